@@ -22,16 +22,13 @@ func TestHost_redactsNotes(t *testing.T) {
 
 	r := newRecipeHost(t)
 	r.Env.Note = func(_, note string) { notes = append(notes, note) }
-	h := r.open(t)
+	applier := r.open(t)
 	c := r.resolve(nodeConfig("one", withSecret+"resources: ["+secretFile+"]"), "hunter2")
 
-	s, _, err := h.sequence("one", c, c.Spec, h.inventorySync("one", c, c.Spec))
-	if err != nil {
-		t.Fatal(err)
-	}
+	note := applier.Target("one", c).resources[0].spec.Note
 
-	s.note("harmless")
-	s.note("hunter2")
+	note("harmless")
+	note("hunter2")
 
 	if !slices.Equal(notes, []string{"harmless", redactedText}) {
 		t.Errorf("got %q", notes)

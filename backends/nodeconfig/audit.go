@@ -26,28 +26,31 @@ func (c *Config) ReadOnly(reason string) *Config {
 // IsReadOnly reports whether runs leave drift alone.
 func (c *Config) IsReadOnly() bool { return c.readOnly != "" }
 
-type readOnly struct {
-	drift.Planner
-	reason string
-}
+// planAudit is the plan of a read-only run. It returns a DriftError instead of correcting drift. Unless the NodeConfig
+// is in Audit mode, the plan still completes the restarts of an earlier change.
+func (r *Run) planAudit(ctx context.Context, found drift.Report) (p plan, _ error) {
+	if r.restarts != nil {
+		journal := r.restarts.Plan(ctx, found)
+		if !journal.MustApply {
+			p.journal, p.restart = journal.Around(nil)
+			return p, nil
+		}
 
-func (o readOnly) Texts(ctx context.Context) drift.Texts {
-	return drift.TextsOf(ctx, o.Planner)
-}
+		found = journal.Findings
+	}
 
-func (o readOnly) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
-	e := &DriftError{Reason: o.reason}
-	for _, f := range r {
+	e := &DriftError{Reason: r.config.readOnly}
+	for _, f := range found {
 		if f.Verdict == drift.Drift {
 			e.Fields = append(e.Fields, f.Path.String())
 		}
 	}
 
 	if len(e.Fields) == 0 {
-		return nil, nil // the engine reports the unknown fields
+		return p, nil // the run reports the unknown fields
 	}
 
-	return nil, e
+	return p, e
 }
 
 // Writable returns c without the effects of suspension, Audit mode and ReadOnly, none of

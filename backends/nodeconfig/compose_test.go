@@ -214,15 +214,15 @@ func TestRetaining_keepsSharing(t *testing.T) {
 		{config("a", "/shared", "new"), config("b", "/shared", "new")},
 		{config("a", "/shared", "old"), config("b", "/other", "old")},
 	} {
-		h, err := OpenApplier(r.Env)
+		applier, err := OpenApplier(r.Env)
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		h.Claims.Set("a", pair[0].Claimant())
-		h.Claims.Set("b", pair[1].Retaining(enforced, r.Env.Handlers).Claimant())
+		applier.Claims.Set("a", pair[0].Claimant())
+		applier.Claims.Set("b", pair[1].Retaining(enforced, r.Env.Handlers).Claimant())
 
-		if err := h.Claims.Conflict("b"); err != nil {
+		if err := applier.Claims.Conflict("b"); err != nil {
 			t.Error(err)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 const conditionTimeout = 30 * time.Second
 
 // conditions answers what templates ask about a host.
-type conditions struct{ host *Applier }
+type conditions struct{ applier *Applier }
 
 // HasFile implements template.Host.
 func (c conditions) HasFile(name string) (bool, error) {
@@ -31,7 +31,7 @@ func (c conditions) HasFile(name string) (bool, error) {
 
 func (c conditions) hasAny(names ...string) (bool, error) {
 	for _, name := range names {
-		if _, err := c.host.Tree.Stat(name); !host.IsMissing(err) {
+		if _, err := c.applier.Tree.Stat(name); !host.IsMissing(err) {
 			return err == nil, err
 		}
 	}
@@ -67,7 +67,7 @@ func (c conditions) HasSetting(file, setting string) (bool, error) {
 
 // holds reports whether the host is as a resource declares it.
 func (c conditions) holds(handlerName string, params map[string]string) (bool, error) {
-	h, err := c.host.env.Handlers.Lookup(handlerName)
+	h, err := c.applier.env.Handlers.Lookup(handlerName)
 	if err != nil {
 		return false, err
 	}
@@ -76,7 +76,7 @@ func (c conditions) holds(handlerName string, params map[string]string) (bool, e
 	ctx, cancel := context.WithTimeout(context.Background(), conditionTimeout)
 	defer cancel()
 
-	result := drift.Check(ctx, c.host.Handlers.Target(handler.Spec{Handler: h, Params: params}))
+	result := drift.Check(ctx, c.applier.Handlers.Target(handler.Spec{Handler: h, Params: params}))
 
 	return result.Before.InSync(), result.Err
 }

@@ -1,6 +1,6 @@
 // Package nodeconfig turns a NodeConfig document into a drift.Target, for both the CLI and the node agent. New
-// validates the document, Config.Resolve renders it for a node, and Applier.Target builds the target. The package
-// works on any host, and imports no Kubernetes client.
+// validates the document, Config.Resolve renders it for a node, and Applier.Target returns its Run. Start reading
+// at Run.Reconcile. The package works on any host, and imports no Kubernetes client.
 package nodeconfig
 
 import (

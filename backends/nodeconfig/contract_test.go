@@ -41,11 +41,11 @@ func TestTargets_contract(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			m, err := OpenApplier(env)
+			applier, err := OpenApplier(env)
 			if err != nil {
 				t.Fatal(err)
 			}
-			return append(ts, m.OrphanTarget("open"))
+			return append(ts, applier.OrphanTarget("open"))
 		},
 		Run:  f.Systemd,
 		Root: f.Env.Root,

@@ -46,13 +46,13 @@ func killed(t *testing.T, journal string) {
 		Run: func(ctx context.Context, dir string, hook drift.Hook) drift.Result {
 			s := systemdOf(dir)
 			env := plugin.Env{Root: filepath.Join(dir, "root"), Run: s, Handlers: nodetest.Handlers(nodetest.NewSetting())}
-			m, err := OpenApplier(env)
+			applier, err := OpenApplier(env)
 			if err != nil {
 				return drift.Result{Err: err}
 			}
 			c := read(env, []plugin.Doc{nodetest.Document("one.yaml", settingDoc+services)}).configs[0]
-			return drift.Ensure(ctx, m.Target("one", c), drift.Options{Hook: hook, Lock: func(ctx context.Context) (func(), error) {
-				return m.Tree.Lock(ctx, "test")
+			return drift.Ensure(ctx, applier.Target("one", c), drift.Options{Hook: hook, Lock: func(ctx context.Context) (func(), error) {
+				return applier.Tree.Lock(ctx, "test")
 			}})
 		},
 		Check: func(t testing.TB, dir string) {

@@ -146,7 +146,7 @@ func TestTarget_oneRestartForAPass(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var runs []*drift.Reconciliation
+	var runs []*drift.PassRun
 	for _, target := range ts {
 		runs = append(runs, drift.Begin(t.Context(), target.(drift.Planner), drift.Options{}))
 	}

@@ -156,21 +156,18 @@ func (a *Applier) RemoveInventory(ctx context.Context, name string) error {
 // Units returns the units that a run of a rendered NodeConfig may restart or reload.
 func (a *Applier) Units(c *Config) restart.Units {
 	spec, _ := c.Unpack() // a run reports the error
-	units, _, _ := a.inventorySync(c.Name, c, spec).withPruned(restart.Units{Restart: spec.Services, Reload: spec.Reload}, nil)
-
-	return units
+	return a.inventorySync(c.Name, c, spec).withPruned(spec)
 }
 
 // RequiredUnits returns the units that must still be active after the run, if they were before it.
 // Pruning may stop or remove the others.
 func (a *Applier) RequiredUnits(c *Config) restart.Units {
 	spec, _ := c.Unpack() // a run reports the error
-	l := a.inventorySync(c.Name, c, spec)
+	pruned := a.inventorySync(c.Name, c, spec).toPrune()
 
 	isPruned := func(unit string) bool {
 		claim := handler.Claim{Kind: handler.KindUnit, Name: systemd.FullName(unit)}
-
-		return l != nil && slices.ContainsFunc(l.left(), func(e inventory.Entry) bool { return e.Claim == claim && l.prunes(e) })
+		return slices.ContainsFunc(pruned, func(e inventory.Entry) bool { return e.Claim == claim })
 	}
 
 	return restart.Units{

@@ -14,14 +14,14 @@ import (
 func (r recipeHost) open(t *testing.T) *Applier {
 	t.Helper()
 
-	h, err := OpenApplier(r.Env)
+	applier, err := OpenApplier(r.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	t.Cleanup(func() { _ = h.Tree.Close() })
+	t.Cleanup(func() { _ = applier.Tree.Close() })
 
-	return h
+	return applier
 }
 
 func TestRecordPruneOptOut_withdrawsTheConsentToPrune(t *testing.T) {

@@ -9,8 +9,14 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// document describes a rendered NodeConfig to a transaction.
-func (a *Applier) document(c *Config) *history.Document {
+// HasRollout tells a transaction whether Document can have health checks.
+func (r *Run) HasRollout() bool { return r.config.Rollout != nil }
+
+// Document describes the NodeConfig to a transaction.
+func (r *Run) Document() *history.Document {
+	a := r.applier
+	c := r.config
+
 	spec, err := c.Unpack()
 	if err != nil || c.Err != nil || c.Idle() != "" { // it changes nothing
 		return &history.Document{Source: c.Source}
@@ -47,7 +53,7 @@ func (a *Applier) document(c *Config) *history.Document {
 
 // wasSensitive reports whether an earlier version of the NodeConfig, whose files may be replaced now, had Secrets.
 func (s *inventorySync) wasSensitive() bool {
-	return s != nil && slices.ContainsFunc(s.list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
+	return slices.ContainsFunc(s.list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
 }
 
 // IsEnforced reports whether the last agent that ran on a host managed the named NodeConfig. It returns true if that

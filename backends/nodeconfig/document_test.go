@@ -14,24 +14,24 @@ import (
 func TestDocument_passesOnSecrecyAndConsent(t *testing.T) {
 	for _, set := range []bool{false, true} {
 		w := newUsedHost(t)
-		h := w.open(t)
+		applier := w.open(t)
 
 		c := w.resolve(pruned("one", publicFile), "")
 		c.sensitive = set
 		c.AllowLockout = !set
 
-		if got := h.document(c); got.Sensitive != set || got.AllowLockout == set {
+		if got := applier.Target("one", c).Document(); got.Sensitive != set || got.AllowLockout == set {
 			t.Errorf("sensitive: %t; got %+v", set, got)
 		}
 
 		earlier := &inventory.List{Name: "one", Entries: []inventory.Entry{{Sensitive: set}}}
-		if err := h.inventory().Save(t.Context(), FileName("one"), earlier); err != nil {
+		if err := applier.inventory().Save(t.Context(), FileName("one"), earlier); err != nil {
 			t.Fatal(err)
 		}
 
 		c.sensitive = false
 
-		if got := h.document(c); got.Sensitive != set {
+		if got := applier.Target("one", c).Document(); got.Sensitive != set {
 			t.Errorf("was sensitive: %t; got %+v", set, got)
 		}
 	}
@@ -43,7 +43,7 @@ func TestDocument_passesOnWhatHoldsARolloutBack(t *testing.T) {
 	for _, paused := range []bool{false, true} {
 		doc := strings.Replace(pruned("one", publicFile), "prune", fmt.Sprintf("rollout: {paused: %t}, services: [a], prune", paused), 1)
 
-		if got := w.open(t).document(w.resolve(doc, "")).HealthChecks; got == nil || got.Paused != paused || len(got.Required) != 1 {
+		if got := w.open(t).Target("one", w.resolve(doc, "")).Document().HealthChecks; got == nil || got.Paused != paused || len(got.Required) != 1 {
 			t.Errorf("paused: %t; got %+v", paused, got)
 		}
 	}

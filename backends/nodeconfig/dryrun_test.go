@@ -74,19 +74,22 @@ func newReadOnlyHost(t *testing.T) recipeHost {
 
 func dryRunOf(t *testing.T, cli bool, docs ...string) (err error) {
 	w := newReadOnlyHost(t)
-	h := w.open(t)
-	h.cli = cli
+	applier := w.open(t)
+	applier.cli = cli
 
 	for _, doc := range docs {
 		c := w.resolve(doc, "")
-		err = errors.Join(err, drift.Ensure(t.Context(), h.Target(c.Name, c), drift.Options{DryRun: true}).Err)
+		err = errors.Join(err, drift.Ensure(t.Context(), applier.Target(c.Name, c), drift.Options{DryRun: true}).Err)
 	}
 
 	return err
 }
 
 // twoPackages is a handler whose package "library" can only go after "program". It can never change "held".
-type twoPackages struct{ handler.Handler }
+type twoPackages struct {
+	handler.Handler
+	handler.Restorer
+}
 
 func (twoPackages) Name() string { return "removal" }
 
@@ -226,12 +229,12 @@ func TestDryRun_judgesWhatComesWithPruning(t *testing.T) {
 		w := newReadOnlyHost(t)
 		openRecipeHost(t, w.Env.Root).converge(t, pruned("one", replacedFile))
 
-		h, _ := w.stored(t, "one")
+		applier, _ := w.stored(t, "one")
 
 		for i, doc := range docs {
 			c := w.resolve(doc, "")
 
-			err := drift.Ensure(t.Context(), h.Target(c.Name, c), drift.Options{DryRun: true}).Err
+			err := drift.Ensure(t.Context(), applier.Target(c.Name, c), drift.Options{DryRun: true}).Err
 			if isLast := i == len(docs)-1; (err != nil) != isLast {
 				t.Errorf("%s: %s: got %v", name, c.Name, err)
 			}
@@ -241,10 +244,10 @@ func TestDryRun_judgesWhatComesWithPruning(t *testing.T) {
 
 // dryRun tries a new version of the NodeConfig "one".
 func (r recipeHost) dryRun(t *testing.T, doc string) drift.Result {
-	h, _ := r.stored(t, "one")
-	h.env.ReadOnly = true
+	applier, _ := r.stored(t, "one")
+	applier.env.ReadOnly = true
 
-	return drift.Ensure(t.Context(), h.Target("one", r.resolve(doc, "")), drift.Options{DryRun: true})
+	return drift.Ensure(t.Context(), applier.Target("one", r.resolve(doc, "")), drift.Options{DryRun: true})
 }
 
 func TestPrune_makesRoomForOneLineInThePlaceOfTwo(t *testing.T) {

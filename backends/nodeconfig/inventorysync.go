@@ -2,9 +2,7 @@ package nodeconfig
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 	"sync"
 
@@ -19,10 +17,10 @@ import (
 
 // An inventorySync keeps the inventory of one NodeConfig in step with its spec.
 type inventorySync struct {
-	host   *Applier
-	config *Config
-	store  *inventory.Store
-	note   func(string)
+	applier *Applier
+	config  *Config
+	store   *inventory.Store
+	note    func(string)
 
 	// active are the resources that apply to the host, and units those that read their objects.
 	active []v1alpha1.Resource
@@ -42,20 +40,20 @@ type inventorySync struct {
 	neverChanged sync.Map // by ID; see wasNeverChanged
 }
 
-// inventorySync returns the inventorySync for a rendered spec. It is nil for a KataConfig, whose agent removes its one
-// file by itself.
+// inventorySync returns the inventorySync for a rendered spec. That of a KataConfig stays empty, because its agent
+// removes its one file by itself.
 func (a *Applier) inventorySync(id string, c *Config, spec v1alpha1.NodeConfigSpec) *inventorySync {
 	if c.isKataConfig() {
-		return nil
+		spec = v1alpha1.NodeConfigSpec{}
 	}
 
 	hidden := redactor{values: c.Hidden}
 	s := &inventorySync{
-		host:   a,
-		config: c,
-		store:  a.inventory(),
-		note:   func(note string) { a.env.Note(id, hidden.text(note)) },
-		prune:  spec.Prune,
+		applier: a,
+		config:  c,
+		store:   a.inventory(),
+		note:    func(note string) { a.env.Note(id, hidden.text(note)) },
+		prune:   spec.Prune,
 	}
 
 	for _, r := range spec.AllResources() {
@@ -77,7 +75,7 @@ func (a *Applier) inventorySync(id string, c *Config, spec v1alpha1.NodeConfigSp
 
 func (s *inventorySync) load() {
 	file := FileName(s.config.Name)
-	if s.host.listed != nil && !s.host.listed[file] {
+	if isUnlisted := s.applier.listed != nil && !s.applier.listed[file]; isUnlisted || s.config.isKataConfig() {
 		s.list = new(inventory.List)
 		return
 	}
@@ -105,7 +103,7 @@ func (s *inventorySync) declared() []object {
 
 // objects returns what a resource manages.
 func (s *inventorySync) objects(r v1alpha1.Resource) []object {
-	return s.config.objects(describeResource(r, s.host.env.Handlers))
+	return s.config.objects(describeResource(r, s.applier.env.Handlers))
 }
 
 func (s *inventorySync) declares(id string) bool {
@@ -123,15 +121,6 @@ func (s *inventorySync) left() (entries []inventory.Entry) {
 	return entries
 }
 
-// unreadable returns why the inventory is unknown, if that matters. Without root, it matters only for pruning.
-func (s *inventorySync) unreadable() error {
-	if s.loadErr == nil || (errors.Is(s.loadErr, fs.ErrPermission) && !s.prune) {
-		return nil
-	}
-
-	return fmt.Errorf("read the inventory: %w", s.loadErr)
-}
-
 // open loads the history of an entry.
 func (s *inventorySync) open(e inventory.Entry) (*inventory.Object, error) {
 	spec, err := s.spec(e)
@@ -139,19 +128,19 @@ func (s *inventorySync) open(e inventory.Entry) (*inventory.Object, error) {
 		return nil, err
 	}
 
-	return s.store.Object(e.ID, spec.Handler, s.host.Handlers.Request(spec))
+	return s.store.Object(e.ID, spec.Handler, s.applier.Handlers.Request(spec))
 }
 
 // spec returns what the handler of an entry gets, apart from its parameters.
 func (s *inventorySync) spec(e inventory.Entry) (handler.Spec, error) {
-	h, err := s.host.env.Handlers.Lookup(e.Handler)
+	h, err := s.applier.env.Handlers.Lookup(e.Handler)
 
 	return handler.Spec{
 		ID:             s.config.Name,
 		Subject:        e.Label,
 		Handler:        h,
 		WithholdOutput: e.Sensitive,
-		Verifier:       s.host.verifier(e.Sensitive),
+		Verifier:       s.applier.verifier(e.Sensitive),
 		Note:           s.note,
 	}, err
 }
@@ -192,14 +181,14 @@ func (s *inventorySync) known(id string) inventory.Entry {
 
 func (s *inventorySync) owner() inventory.Owner {
 	switch {
-	case s.host.Source != "":
+	case s.applier.Source != "":
 	case s.list.Owner.Source != "": // the CLI does not take it from an agent
 		return s.list.Owner
 	default:
 		return inventory.Owner{Rollout: s.config.Rollout, AllowLockout: s.config.AllowLockout}
 	}
 
-	owner := inventory.Owner{Source: s.host.Source, UID: s.config.UID, Prune: s.config.prunesOnDeletion()}
+	owner := inventory.Owner{Source: s.applier.Source, UID: s.config.UID, Prune: s.config.prunesOnDeletion()}
 	if owner.Prune {
 		owner.Rollout = s.config.Rollout
 		owner.AllowLockout = s.config.AllowLockout

@@ -164,34 +164,34 @@ func (d documents) resolve(in Inputs, env plugin.Env) {
 // targets returns a target for every NodeConfig and every invalid ConfigMap or Secret.
 // They share the host's cache. The host stays open while the targets are in use.
 func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
-	h, err := OpenApplier(env)
+	a, err := OpenApplier(env)
 	if err != nil {
 		return nil, err
 	}
 
 	if env.ReadOnly {
-		h.Tree.RememberRoutes()
+		a.Tree.RememberRoutes()
 	}
 
 	set := read(env, docs)
 
 	if file := settings(env).Facts; file != "" || set.dependOnHost() {
-		f, overridden, err := CollectFacts(ctx, &h.Tree.View, file)
+		f, overridden, err := CollectFacts(ctx, &a.Tree.View, file)
 		if err != nil {
 			return nil, err
 		}
 
 		WarnOverridden(env.Log, overridden, file)
-		set.resolve(Inputs{Facts: f, Find: set.find, Host: h}, env)
+		set.resolve(Inputs{Facts: f, Find: set.find, Host: a}, env)
 	}
 
-	set.claim(h.Claims)
+	set.claim(a.Claims)
 
-	h.cli = true
-	h.Verifier.Window = settings(env).StabilityWindow
+	a.cli = true
+	a.Verifier.Window = settings(env).StabilityWindow
 
 	if env.ReadOnly {
-		h.listed, _ = h.inventory().Files() // each target reports that
+		a.listed, _ = a.inventory().Files() // each target reports that
 	}
 
 	list := make([]drift.Target, len(docs))
@@ -199,17 +199,17 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 	drift.Parallel(len(docs), runtime.GOMAXPROCS(0), func(i int) {
 		switch c := set.configs[i]; {
 		case c != nil:
-			list[i] = h.Target(set.id(i), c)
+			list[i] = a.Target(set.id(i), c)
 		case set.data[i].Err != nil:
 			list[i] = drift.Refused(set.data[i].source, report.Invalid(set.data[i].Err))
 		}
 	})
 
-	h.listed = nil
+	a.listed = nil
 	list = slices.DeleteFunc(list, func(target drift.Target) bool { return target == nil })
 
 	if env.ReadOnly {
-		list = append(list, h.keptObjects(ctx, set.configs)...)
+		list = append(list, a.keptObjects(ctx, set.configs)...)
 	}
 
 	return list, nil

@@ -1,8 +1,11 @@
 package nodeconfig
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"sync"
 
@@ -27,6 +30,48 @@ func Orphaned(r drift.Report) (labels []string) {
 
 	return labels
 }
+
+// observeOrphaned returns a field below OrphanedField for each orphaned object. Only one that is to be pruned is drift.
+func (s *inventorySync) observeOrphaned(ctx context.Context) (declared, observed drift.State, err error) {
+	// Without root, an unreadable inventory matters only for pruning.
+	if s.loadErr != nil && (s.prune || !errors.Is(s.loadErr, fs.ErrPermission)) {
+		err := fmt.Errorf("read the inventory: %w", s.loadErr)
+		if s.prune {
+			return nil, nil, err
+		}
+
+		return drift.State{{Path: drift.Path{OrphanedField}, Value: drift.Skip{Reason: err.Error()}}}, nil, nil
+	}
+
+	seen := map[string]bool{}
+
+	// Of two entries with one label, one that has yet to be pruned counts.
+	entries := s.orphaned(ctx)
+	slices.SortStableFunc(entries, func(a, b inventory.Entry) int { return cmp.Compare(a.Kept, b.Kept) })
+
+	for _, e := range entries {
+		path := drift.Path{OrphanedField, e.Label}
+
+		switch {
+		case seen[e.Label]:
+		case e.Kept != "":
+			declared = append(declared, keptField(s.config.Name, e))
+		case s.prunes(e):
+			declared = append(declared, drift.Field{Path: path})
+			observed = append(observed, drift.Field{Path: path, Value: "no longer declared"})
+		case s.prune:
+			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: "orphaned, because when is false"}})
+		default:
+			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: orphanedHint}})
+		}
+
+		seen[e.Label] = true
+	}
+
+	return declared, observed, nil
+}
+
+const orphanedHint = "orphaned; set prune: true to prune it"
 
 // orphaned returns the entries that are no longer declared, and still have to be reported or pruned.
 func (s *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
@@ -75,7 +120,7 @@ func (s *inventorySync) successorLists() []*inventory.List {
 	}
 
 	skipped := map[string]bool{}
-	for _, name := range s.host.Claims.Uninvolved(ids) {
+	for _, name := range s.applier.Claims.Uninvolved(ids) {
 		skipped[FileName(name)] = true
 	}
 
@@ -91,7 +136,7 @@ func (s *inventorySync) isStillKept(ctx context.Context, e inventory.Entry) bool
 	}
 
 	if !e.Shared {
-		return s.host.Claims.Holder(e.Claim) == ""
+		return s.applier.Claims.Holder(e.Claim) == ""
 	}
 
 	successor, err := s.successorOf(e)
@@ -102,7 +147,7 @@ func (s *inventorySync) isStillKept(ctx context.Context, e inventory.Entry) bool
 // isMissing reports whether the object of an entry certainly does not exist.
 func (s *inventorySync) isMissing(ctx context.Context, e inventory.Entry) bool {
 	if file := e.Claim.Location(); file != "" {
-		_, err := s.host.Tree.Lstat(file)
+		_, err := s.applier.Tree.Lstat(file)
 		return host.IsMissing(err)
 	}
 
@@ -113,7 +158,7 @@ func (s *inventorySync) isMissing(ctx context.Context, e inventory.Entry) bool {
 		return false
 	}
 
-	exists, err := finder.Exists(ctx, s.host.Handlers.Request(spec), e.Claim)
+	exists, err := finder.Exists(ctx, s.applier.Handlers.Request(spec), e.Claim)
 
 	return err == nil && !exists
 }
@@ -151,13 +196,18 @@ func keptField(nodeConfig string, e inventory.Entry) drift.Field {
 
 // keptObjects is the target that reports what pruning has kept of a NodeConfig that is gone.
 type keptObjects struct {
-	idle
+	id     string
 	fields drift.State
 }
+
+func (o keptObjects) ID() string { return o.id }
 
 func (o keptObjects) Observe(context.Context) (declared, observed drift.State, err error) {
 	return o.fields, nil, nil
 }
+
+// Plan is never called, because what is kept is no drift.
+func (o keptObjects) Plan(context.Context, drift.Report) ([]drift.Step, error) { return nil, nil }
 
 // keptObjects returns those targets. They have no documents, so every diff of the host shows them.
 func (a *Applier) keptObjects(ctx context.Context, given []*Config) (targets []drift.Target) {
@@ -176,7 +226,7 @@ func (a *Applier) keptObjects(ctx context.Context, given []*Config) (targets []d
 			continue
 		}
 
-		target := keptObjects{idle: idle{id: list.Name}}
+		target := keptObjects{id: list.Name}
 		for _, e := range a.storedInventorySync(list.Name).orphaned(ctx) {
 			target.fields = append(target.fields, keptField(list.Name, e))
 		}

@@ -76,13 +76,13 @@ type decider struct {
 }
 
 func (s *inventorySync) decider() (decider, error) {
-	all, err := s.host.owners()
+	all, err := s.applier.owners()
 
 	all.Set(s.config.Name, claimantOf(s.next(false)))
 	all.notGiven = slices.DeleteFunc(all.notGiven, func(name string) bool { return name == s.config.Name })
 
-	if s.host.cli {
-		all.Complete(s.host.env.ReadErr, s.host.env.Now())
+	if s.applier.cli {
+		all.Complete(s.applier.env.ReadErr, s.applier.env.Now())
 	}
 
 	return decider{inv: s, owners: all}, err
@@ -207,12 +207,12 @@ func (d decider) unclaimedOrOwn(e inventory.Entry, files []string) ([]string, er
 func (d decider) successorOfPart(ctx context.Context, e inventory.Entry, o *inventory.Object) (successor, error) {
 	spec, err := d.inv.spec(e)
 
-	editor, ok := spec.Handler.(handler.LineEditor)
+	editor, ok := spec.Handler.(handler.Editor)
 	if !ok || !e.Claim.IsPart() {
 		return successor{}, err
 	}
 
-	request := d.inv.host.Handlers.Request(spec)
+	request := d.inv.applier.Handlers.Request(spec)
 
 	for _, part := range d.owners.Parts(e.Claim.In) {
 		overlaps, err := editor.Overlaps(request, e.Claim, part.Claim, o.EditedLines())
@@ -247,7 +247,7 @@ func (d decider) hasDrift(ctx context.Context, id string) bool {
 
 	o := d.inv.declared()[i]
 	spec := handler.Spec{ID: d.inv.config.Name, Handler: o.handler, Params: o.described.Params}
-	res := drift.Check(ctx, d.inv.host.Handlers.Target(spec))
+	res := drift.Check(ctx, d.inv.applier.Handlers.Target(spec))
 
 	return res.Err != nil || !res.Before.InSync()
 }

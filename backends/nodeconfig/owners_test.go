@@ -34,15 +34,15 @@ func (r recipeHost) expectOrphaned(t *testing.T, doc string, want ...string) {
 func (r recipeHost) stored(t *testing.T, name string) (*Applier, *inventory.List) {
 	t.Helper()
 
-	h := r.open(t)
-	h.cli = true
+	applier := r.open(t)
+	applier.cli = true
 
-	list, err := h.namedInventory(name)
+	list, err := applier.namedInventory(name)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	return h, list
+	return applier, list
 }
 
 const replacedFile = "{type: file, params: {path: /etc/kept, content: ours}}"
@@ -70,7 +70,7 @@ func TestOrphaned_notWhatOnlyItsNextNodeConfigChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	var pass []*drift.Reconciliation
+	var pass []*drift.PassRun
 	for _, target := range list {
 		pass = append(pass, drift.Begin(t.Context(), target.(drift.Planner), drift.Options{}))
 	}
@@ -111,8 +111,8 @@ func TestKept_isReportedUntilItIsAcknowledged(t *testing.T) {
 	removeFile(t, w.Env.Root+"/motd")
 	w.expectOrphaned(t, pruned("one"), "/etc/kept")
 
-	h, list := w.stored(t, "one")
-	if err := h.keepOrphaned(t.Context(), list, false); err != nil {
+	applier, list := w.stored(t, "one")
+	if err := applier.keepOrphaned(t.Context(), list, false); err != nil {
 		t.Fatal(err)
 	}
 
@@ -124,10 +124,10 @@ func TestKept_outlivesItsNodeConfig(t *testing.T) {
 	w.converge(t, pruned("one", replacedFile))
 	contract.Files("etc/kept", "theirs")(t, w.Env.Root)
 
-	h, list := w.stored(t, "one")
+	applier, list := w.stored(t, "one")
 
-	res := drift.Ensure(t.Context(), h.Target("one", Tombstone(list, false)), drift.Options{})
-	if err := errors.Join(res.Err, h.RemoveInventory(t.Context(), "one")); err != nil {
+	res := drift.Ensure(t.Context(), applier.Target("one", Tombstone(list, false)), drift.Options{})
+	if err := errors.Join(res.Err, applier.RemoveInventory(t.Context(), "one")); err != nil {
 		t.Fatal(err)
 	}
 
@@ -261,8 +261,8 @@ func TestPrune_dryRunShowsEachChange(t *testing.T) {
 
 	w.converge(t, pruned("one", resources...))
 
-	h, list := w.stored(t, "one")
-	res := drift.Ensure(t.Context(), h.Target("one", Tombstone(list, false)), drift.Options{DryRun: true})
+	applier, list := w.stored(t, "one")
+	res := drift.Ensure(t.Context(), applier.Target("one", Tombstone(list, false)), drift.Options{DryRun: true})
 
 	shown := report.PlannedTexts(res)
 	for _, o := range res.Steps {
@@ -304,23 +304,23 @@ func TestPrune_units(t *testing.T) {
 	w := newUsedHost(t)
 	w.Env.Handlers.Register("service", service.New())
 
-	h := w.open(t)
+	applier := w.open(t)
 	config := func(unit string) *Config {
 		return w.resolve(nodeConfig("one", `prune: true, services: [old, new], type: service, params: {active: true, unit: `+unit+`}`), "")
 	}
 
-	before := h.inventorySync("one", config("old"), config("old").Spec)
+	before := applier.inventorySync("one", config("old"), config("old").Spec)
 	if err := before.save(t.Context(), before.next(true)); err != nil {
 		t.Fatal(err)
 	}
 
 	renamed := config("new")
-	if got := h.RequiredUnits(renamed).All(); !slices.Equal(got, []string{"new"}) {
+	if got := applier.RequiredUnits(renamed).All(); !slices.Equal(got, []string{"new"}) {
 		t.Errorf("required: %q", got)
 	}
 
-	p := pruner{inv: h.inventorySync("one", renamed, renamed.Spec)}
-	if !p.mustPrecede(drift.Step{Writes: []drift.Path{{"active"}}}, p.inv.left()[0]) {
+	p := pruner{inv: applier.inventorySync("one", renamed, renamed.Spec)}
+	if !p.mustPrecede("", p.inv.left()[0]) {
 		t.Error("the new unit starts while the old one holds its port")
 	}
 }
@@ -329,11 +329,11 @@ func TestPlan_announcesEffectsToTheLockoutCheck(t *testing.T) {
 	w := newUsedHost(t)
 
 	for _, doc := range []string{pruned("one", publicFile), pruned("one")} {
-		h := w.open(t)
-		h.cli = true
+		applier := w.open(t)
+		applier.cli = true
 
 		var effects []drift.Effect
-		for _, o := range drift.Ensure(t.Context(), h.Target("one", w.resolve(doc, "")), drift.Options{DryRun: true}).Steps {
+		for _, o := range drift.Ensure(t.Context(), applier.Target("one", w.resolve(doc, "")), drift.Options{DryRun: true}).Steps {
 			effects = append(effects, drift.EffectsOf(t.Context(), []drift.Step{o.Step})...)
 		}
 
@@ -350,16 +350,16 @@ func TestInventory_damagedIsNotEmpty(t *testing.T) {
 	w.converge(t, pruned("one", publicFile))
 	contract.Files(inventory.Dir+"/lists/other.json", "{")(t, w.Env.Root)
 
-	h := w.open(t)
+	applier := w.open(t)
 	errs := map[string]error{
 		"prune":        w.applyAll(t, pruned("one"))[0],
 		"prune itself": w.applyAll(t, pruned("other"))[0],
-		"disown":       h.RecordPruneOptOut(t.Context(), &Config{Name: "other"}),
-		"remove":       h.RemoveInventory(t.Context(), "other"),
+		"disown":       applier.RecordPruneOptOut(t.Context(), &Config{Name: "other"}),
+		"remove":       applier.RemoveInventory(t.Context(), "other"),
 	}
 
-	_, errs["list"] = h.Inventories()
-	_, errs["decide"] = h.storedInventorySync("one").decider()
+	_, errs["list"] = applier.Inventories()
+	_, errs["decide"] = applier.storedInventorySync("one").decider()
 
 	for name, err := range errs {
 		if err == nil {
@@ -389,9 +389,9 @@ func TestKeep_forgetsOnlyWhatHasLeftAndNothingInADryRun(t *testing.T) {
 	w.converge(t, unpruned("one", newDisk))
 
 	for i, dryRun := range []bool{true, false} {
-		h, list := w.stored(t, "one")
+		applier, list := w.stored(t, "one")
 		before := contract.Snapshot(t, w.Env.Root+inventory.Dir)
-		err := h.keepOrphaned(t.Context(), list, dryRun)
+		err := applier.keepOrphaned(t.Context(), list, dryRun)
 
 		if _, list := w.stored(t, "one"); err != nil || len(list.Entries) != 2-i {
 			t.Errorf("dry run: %t; got %+v, %v", dryRun, list.Entries, err)

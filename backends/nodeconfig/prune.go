@@ -35,7 +35,7 @@ func (s *inventorySync) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool 
 		return true
 	}
 
-	h, err := s.host.env.Handlers.Lookup(r.Type)
+	h, err := s.applier.env.Handlers.Lookup(r.Type)
 	if err != nil || r.Type != e.Handler {
 		return false
 	}
@@ -53,164 +53,52 @@ func (s *inventorySync) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool 
 	})
 }
 
-// withPruned returns the units and the files of a spec, together with those of what it prunes.
-func (s *inventorySync) withPruned(units restart.Units, files []string) (_ restart.Units, _ []string, prunes bool) {
-	if s == nil {
-		return units, files, false
-	}
-
-	for _, e := range s.left() {
-		if !s.prunes(e) {
-			continue
-		}
-
-		prunes = true
-		files = slices.Concat(files, e.Files)
-		units = units.With(e.Units)
-	}
-
-	return units, files, prunes
+// toPrune returns the entries that are left, and are to be pruned.
+func (s *inventorySync) toPrune() []inventory.Entry {
+	return slices.DeleteFunc(s.left(), func(e inventory.Entry) bool { return !s.prunes(e) })
 }
 
 // prunesEarly reports whether a part of a file may be pruned before the declared resources. See mustPrecede.
 func (s *inventorySync) prunesEarly() bool {
-	isEarly := func(e inventory.Entry) bool { return e.PruneEarly && e.Claim.IsPart() && !e.Pruned && s.prunes(e) }
-	return s != nil && slices.ContainsFunc(s.left(), isEarly)
+	isEarly := func(e inventory.Entry) bool { return e.PruneEarly && e.Claim.IsPart() && !e.Pruned }
+	return slices.ContainsFunc(s.toPrune(), isEarly)
 }
 
-// stoppedUnits returns the units that were declared active, and that pruning may therefore stop.
-func (s *inventorySync) stoppedUnits() (units []string) {
-	if s == nil {
-		return nil
-	}
-
-	for _, e := range s.left() {
-		if e.Claim.Kind == handler.KindUnit && e.PruneEarly && s.prunes(e) {
-			units = append(units, e.Claim.Name)
-		}
+// withPruned returns the units of a spec, together with those of what it prunes.
+func (s *inventorySync) withPruned(spec v1alpha1.NodeConfigSpec) restart.Units {
+	units := restart.Units{Restart: spec.Services, Reload: spec.Reload}
+	for _, e := range s.toPrune() {
+		units = units.With(e.Units)
 	}
 
 	return units
 }
 
-// A pruner is a target that also reports or prunes the orphaned objects of its NodeConfig.
+// A pruner plans and performs the pruning of the objects that a NodeConfig no longer declares.
 type pruner struct {
-	drift.Planner
 	inv *inventorySync
-	// resources are told about pruned ones that they watch.
-	resources *sequence
+	// triggers make the resources run that watch a pruned one.
+	triggers triggers
 }
 
-// pruning returns the target with a pruner around it, unless s is nil.
-func (s *inventorySync) pruning(target drift.Planner, resources *sequence) drift.Planner {
-	if s == nil {
-		return target
-	}
-
-	return pruner{target, s, resources}
-}
-
-func (p pruner) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, p.Planner) }
-
-func (p pruner) Observe(ctx context.Context) (declared, observed drift.State, err error) {
-	declared, observed, err = p.Planner.Observe(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	if err := p.inv.unreadable(); err != nil {
-		field := drift.Field{Path: drift.Path{OrphanedField}, Value: drift.Skip{Reason: err.Error()}}
-		if p.inv.prune {
-			return nil, nil, err
-		}
-
-		return append(declared, field), observed, nil
-	}
-
-	seen := map[string]bool{}
-
-	// Of two entries with one label, one that has yet to be pruned counts.
-	entries := p.inv.orphaned(ctx)
-	slices.SortStableFunc(entries, func(a, b inventory.Entry) int { return cmp.Compare(a.Kept, b.Kept) })
-
-	for _, e := range entries {
-		path := drift.Path{OrphanedField, e.Label}
-
-		switch {
-		case seen[e.Label]:
-		case e.Kept != "":
-			declared = append(declared, keptField(p.inv.config.Name, e))
-		case p.inv.prunes(e):
-			declared = append(declared, drift.Field{Path: path})
-			observed = append(observed, drift.Field{Path: path, Value: "no longer declared"})
-		case p.inv.prune:
-			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: "orphaned, because when is false"}})
-		default:
-			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: orphanedHint}})
-		}
-
-		seen[e.Label] = true
-	}
-
-	return declared, observed, nil
-}
-
-const orphanedHint = "orphaned; set prune: true to prune it"
-
-// Plan prunes after the declared resources have succeeded, except for what mustPrecede one of them.
-func (p pruner) Plan(ctx context.Context, r drift.Report) (steps []drift.Step, err error) {
-	own := slices.DeleteFunc(slices.Clone(r), func(f drift.Finding) bool { return f.Path[0] == OrphanedField })
-
-	groups := p.groups(ctx)
-	if len(groups) == 0 {
-		return p.Planner.Plan(ctx, own)
-	}
-
-	if !own.InSync() {
-		steps, err = p.Planner.Plan(ctx, own)
-	}
-
-	for i, group := range groups {
-		at := slices.IndexFunc(steps, func(s drift.Step) bool { return p.mustPrecede(s, group[0]) })
-		if at < 0 {
-			at = len(steps)
-		}
-
-		step, stepErr := p.step(ctx, group, i > 0)
-		if stepErr != nil {
-			return nil, stepErr
-		}
-
-		// Another NodeConfig of this pass may be about to write the file that supersedes it.
-		h, _ := p.inv.host.env.Handlers.Lookup(group[0].Handler)
-		_, mayMove := h.(handler.Superseder)
-		step.Deferred = mayMove && at == len(steps)
-
-		steps = slices.Insert(steps, at, step)
-	}
-
-	// In one field, a failure skips all that follows.
-	for i := range steps {
-		steps[i].Field = "resources"
-	}
-
-	return steps, err
-}
-
-// mustPrecede reports whether an entry has to be pruned before a step: one that may need its place, or runs a
-// command that watches it, and would otherwise run twice.
-func (p pruner) mustPrecede(s drift.Step, e inventory.Entry) bool {
-	if s.Recheck || len(s.Writes) == 0 || s.Writes[0][0] == OrphanedField {
-		return false
-	}
-
+// mustPrecede reports whether an entry has to be pruned before a resource is applied: one that may need its place, or
+// runs a command that watches it, and would otherwise run twice.
+func (p pruner) mustPrecede(resource string, e inventory.Entry) bool {
 	return slices.ContainsFunc(p.inv.declared(), func(o object) bool {
-		isApplied := o.Resource == "" || o.Resource == s.Writes[0][0] // the short form has no name
 		isAlike := o.Claim.In == e.Claim.In && (e.Claim.IsPart() || o.Claim.Kind == e.Claim.Kind)
 		needsPlace := e.PruneEarly && isAlike && !accounts.IsAccessFile(e.Claim.In) // the new key comes first
 
-		return isApplied && (needsPlace || slices.Contains(o.Watches, baseName(e.Resource)))
+		return o.Resource == resource && (needsPlace || slices.Contains(o.Watches, baseName(e.Resource)))
 	})
+}
+
+// mayBeSuperseded reports whether another NodeConfig of the pass may be about to write a file that takes over the
+// setting of an entry.
+func (p pruner) mayBeSuperseded(e inventory.Entry) bool {
+	h, _ := p.inv.applier.env.Handlers.Lookup(e.Handler)
+	_, ok := h.(handler.Superseder)
+
+	return ok
 }
 
 // groups returns the entries to prune by their resource, in the reverse order of their declaration.
@@ -234,7 +122,7 @@ func (p pruner) groups(ctx context.Context) (groups [][]inventory.Entry) {
 }
 
 func (p pruner) rank(e inventory.Entry) int {
-	h, _ := p.inv.host.env.Handlers.Lookup(e.Handler)
+	h, _ := p.inv.applier.env.Handlers.Lookup(e.Handler)
 	_, undoes := h.(handler.Undoer)
 
 	switch {
@@ -249,13 +137,14 @@ func (p pruner) rank(e inventory.Entry) int {
 
 // belongTogether reports whether a handler restores two objects in one step, as it does keys and packages.
 func (p pruner) belongTogether(a, b inventory.Entry) bool {
-	h, _ := p.inv.host.env.Handlers.Lookup(a.Handler)
+	h, _ := p.inv.applier.env.Handlers.Lookup(a.Handler)
 
 	return handler.HasStates(h) && a.PruneTogether && b.PruneTogether && a.Handler == b.Handler && slices.Equal(a.Files, b.Files)
 }
 
-func (p pruner) step(ctx context.Context, group []inventory.Entry, followsPruning bool) (drift.Step, error) {
-	h, _ := p.inv.host.env.Handlers.Lookup(group[0].Handler)
+// plan returns the step that prunes a group.
+func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPruning bool) (drift.Step, error) {
+	h, _ := p.inv.applier.env.Handlers.Lookup(group[0].Handler)
 
 	var labels []string
 	var writes []drift.Path
@@ -292,7 +181,7 @@ func (p pruner) step(ctx context.Context, group []inventory.Entry, followsPrunin
 		Effects:      func(context.Context) []drift.Effect { return slices.Concat(effects, preview.Effects) },
 		Writes:       writes,
 		OwnErrors:    true,
-		Irreversible: inventory.Irreversible(h, group[0]),
+		Irreversible: inventory.Irreversible(h, group[0], acting(decisions)),
 		DryRun: func(ctx context.Context) error {
 			p.noteKept(decisions)
 
@@ -349,15 +238,15 @@ func mayBeInUse(e inventory.Entry) bool {
 
 // try runs the validate commands of an entry for a dry run, and adds its effects to the forecast.
 func (p pruner) try(ctx context.Context, e inventory.Entry, effects []drift.Effect) error {
-	h := p.inv.host
+	a := p.inv.applier
 
 	spec, err := p.inv.spec(e)
-	if err != nil || !h.env.ReadOnly {
+	if err != nil || !a.env.ReadOnly {
 		return err
 	}
 
 	for _, effect := range effects {
-		if err := h.forecast.Validate(ctx, h.forecastStep(ctx, spec, nil), effect); err != nil {
+		if err := a.forecast.Validate(ctx, a.forecastStep(ctx, spec, handler.Resource{}), effect); err != nil {
 			return err
 		}
 	}
@@ -367,7 +256,7 @@ func (p pruner) try(ctx context.Context, e inventory.Entry, effects []drift.Effe
 		object.Script = &handler.Script{}
 	}
 
-	h.forecast.AddPruning(object, e.Files, effects)
+	a.forecast.AddPruning(object, e.Files, effects)
 
 	return nil
 }
@@ -387,7 +276,7 @@ func (e *LossError) Error() string {
 
 // preview returns what pruneGroup would do now.
 func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decision, inventory.Preview, error) {
-	l := p.inv
+	inv := p.inv
 
 	decisions, notGiven, err := p.decide(ctx, group)
 	if err != nil || len(acting(decisions)) == 0 {
@@ -397,7 +286,7 @@ func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decisio
 	preview, err := inventory.PreviewOf(ctx, acting(decisions))
 
 	// An agent has all documents, and keel node prune is an order.
-	hasConsent := !l.host.cli || l.config.Deleted || settings(l.host.env).AllowLoss
+	hasConsent := !inv.applier.cli || inv.config.Deleted || settings(inv.applier.env).AllowLoss
 	if preview.Loss != "" && len(notGiven) > 0 && !hasConsent {
 		err = &LossError{Label: group[0].Label, Loss: preview.Loss, NotGiven: notGiven}
 	}
@@ -450,7 +339,7 @@ func (p pruner) noteKept(decisions []decision) {
 }
 
 func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (changed bool, err error) {
-	if err := p.inv.host.Claims.Settled(p.inv.host.env.Now()); err != nil {
+	if err := p.inv.applier.Claims.Settled(p.inv.applier.env.Now()); err != nil {
 		return false, err
 	}
 
@@ -471,7 +360,8 @@ func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (change
 	return slices.ContainsFunc(restorations, (*inventory.Restoration).HadEffect), p.record(ctx, decisions)
 }
 
-// record marks the entries as pruned, and forgets their histories. After a crash, the bookkeeper does the last.
+// record marks the entries as pruned, and forgets their histories. After a crash in between,
+// the next successful run forgets them.
 func (p pruner) record(ctx context.Context, decisions []decision) error {
 	next := p.inv.next(false)
 
@@ -507,23 +397,23 @@ func (p pruner) record(ctx context.Context, decisions []decision) error {
 }
 
 func (p pruner) restore(ctx context.Context, group []inventory.Entry, restorations []*inventory.Restoration) error {
-	defer p.inv.host.Handlers.ForgetQueries()
+	defer p.inv.applier.Handlers.ForgetQueries()
 
 	spec, err := p.inv.spec(group[0])
 	if err != nil {
 		return err
 	}
 
-	call := p.inv.host.Handlers.Call(ctx, spec)
+	call := p.inv.applier.Handlers.Call(ctx, spec)
 
-	if inventory.Irreversible(spec.Handler, group[0]) {
+	if inventory.Irreversible(spec.Handler, group[0], restorations) {
 		record := host.UndoRecord{Irreversible: "pruning " + group[0].Label}
 		if err := call.Record(ctx, host.Change{UndoRecord: record}); err != nil {
 			return err
 		}
 	}
 
-	if err := p.resources.trigger(ctx, group[0].Resource); err != nil {
+	if err := p.triggers.fire(ctx, group[0].Resource); err != nil {
 		return err
 	}
 

@@ -67,14 +67,14 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 	env.LockTimeout = s.LockTimeout
 	env.Note = func(_, note string) { _, _ = fmt.Fprintln(env.Out, document.Printable(note)) }
 
-	h, err := OpenApplier(env)
+	a, err := OpenApplier(env)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, h.Tree.Close()) }()
+	defer func() { err = errors.Join(err, a.Tree.Close()) }()
 
-	h.cli = true
-	h.Verifier.Window = s.StabilityWindow
+	a.cli = true
+	a.Verifier.Window = s.StabilityWindow
 
 	var summary transaction.Summary
 
@@ -84,25 +84,25 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 		}
 	}()
 
-	options, err := s.Options(&h.Tree.View, "keel node prune", s.DryRun)
+	options, err := s.Options(&a.Tree.View, "keel node prune", s.DryRun)
 	if err != nil {
 		return err
 	}
 
-	change := transaction.New(env, h.Tree, options)
+	change := transaction.New(env, a.Tree, options)
 
-	list, err := h.namedInventory(env.Args[0])
+	list, err := a.namedInventory(env.Args[0])
 	if err != nil {
 		return err
 	}
 
 	if s.Keep {
-		return h.locked(ctx, change, list.Name, func(list *inventory.List) error {
-			return h.keepOrphaned(ctx, list, s.DryRun)
+		return a.locked(ctx, change, list.Name, func(list *inventory.List) error {
+			return a.keepOrphaned(ctx, list, s.DryRun)
 		})
 	}
 
-	pruneErr := h.Recording(change).pruneAll(report.WithProgress(ctx, env.Err), change, list)
+	pruneErr := a.Recording(change).pruneAll(report.WithProgress(ctx, env.Err), change, list)
 
 	summary, err = change.Finish(ctx)
 	_, _ = io.WriteString(env.Out, summary.Recorded()+summary.Notice())
@@ -176,7 +176,7 @@ func (a *Applier) KeepOrphaned(ctx context.Context, name string) error {
 
 // keepOrphaned drops the entries that a NodeConfig no longer declared in its last run.
 func (a *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun bool) error {
-	l := a.storedInventorySync(list.Name)
+	inv := a.storedInventorySync(list.Name)
 	next := &inventory.List{Name: list.Name, Owner: list.Owner}
 
 	for _, e := range list.Entries {
@@ -185,12 +185,12 @@ func (a *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun
 			continue
 		}
 
-		l.note("keeping " + e.Label)
+		inv.note("keeping " + e.Label)
 
 		if dryRun {
 			continue
 		}
-		if err := l.forget(ctx, e); err != nil {
+		if err := inv.forget(ctx, e); err != nil {
 			return err
 		}
 	}
@@ -203,5 +203,5 @@ func (a *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun
 		return a.inventory().Remove(ctx, FileName(list.Name))
 	}
 
-	return l.save(ctx, next)
+	return inv.save(ctx, next)
 }

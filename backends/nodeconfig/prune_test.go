@@ -446,7 +446,7 @@ func TestPrune_removesAKeyOnlyAfterItsSuccessorIsThere(t *testing.T) {
 		old := inventory.Entry{Claim: handler.Part(file, "line", "old"), PruneEarly: true}
 		p := pruner{inv: &inventorySync{described: []object{successor}}}
 
-		if got := p.mustPrecede(drift.Step{Writes: []drift.Path{{"new"}}}, old); got != want {
+		if got := p.mustPrecede("", old); got != want {
 			t.Errorf("%s: pruned first = %t", file, got)
 		}
 	}

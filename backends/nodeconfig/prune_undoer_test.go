@@ -2,16 +2,23 @@ package nodeconfig
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/revert"
+	"github.com/tlspu/keel/core/change/transaction"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // firewall is a third party's handler, with nothing but what the comments of Describer and Undoer ask for.
@@ -49,6 +56,10 @@ func (f firewall) Ensure(ctx context.Context, c handler.Call) (changed bool, err
 func (f firewall) Undo(_ context.Context, c handler.Call) error {
 	delete(f.open, c.Params["port"])
 	return nil
+}
+
+func (firewall) PreviewUndo(context.Context, handler.Request) (handler.Preview, error) {
+	return handler.Preview{}, nil
 }
 
 func (f firewall) expect(t *testing.T, want ...string) {
@@ -112,4 +123,82 @@ func TestPrune_restoresTheFilesOfAnUndoer(t *testing.T) {
 
 	f.expect(t)
 	w.expect(t, "/etc/rule", "")
+}
+
+// commandFirewall has no Undo. It only runs a command, and records that with its reversal.
+type commandFirewall struct {
+	handler.Handler
+	handler.Describer
+	handler.AlwaysReversible
+}
+
+func (commandFirewall) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
+	open := []string{"open", c.Params["port"]}
+
+	if err := c.RecordCommand(ctx, handler.Command{Do: open, Undo: []string{"close", c.Params["port"]}}); err != nil {
+		return false, err
+	}
+
+	_, err = c.Run.Run(ctx, command.Cmd{Argv: open})
+
+	return err == nil, err
+}
+
+// If a pruning were missing from the history, keel undo would revert the change before it.
+func TestPrune_isTheNewestChangeInTheHistory(t *testing.T) {
+	for name, recordsCommands := range map[string]bool{"a recorded command": true, "an Undoer that records nothing": false} {
+		t.Run(name, func(t *testing.T) {
+			w := newRecipeHost(t)
+			f := firewall{open: map[string]bool{}}
+
+			if recordsCommands {
+				w.Env.Handlers.Register(f.Name(), commandFirewall{Handler: f, Describer: f})
+			} else {
+				w.Env.Handlers.Register(f.Name(), f)
+			}
+
+			w.Env.Run = command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+				if c.Argv[0] == "open" {
+					f.open[c.Argv[1]] = true
+				} else if c.Argv[0] == "close" {
+					delete(f.open, c.Argv[1])
+				}
+
+				return nil, nil
+			})
+
+			a := w.open(t)
+			apply := func(doc string) (number int) {
+				change := transaction.New(w.Env, a.Tree, transaction.Options{})
+				must.NoError(t, change.Ensure(t.Context(), a.Recording(change).Target("one", w.resolve(doc, ""))).Err)
+
+				summary, err := change.Finish(t.Context())
+				must.NoError(t, err)
+
+				return summary.Number
+			}
+
+			a.Claims.Complete(nil, time.Time{})
+
+			applied := apply(pruned("one", telnetPort))
+			pruning := apply(pruned("one"))
+			f.expect(t)
+
+			if pruning != applied+1 {
+				t.Fatalf("change %d is followed by %d", applied, pruning)
+			}
+
+			records, err := history.Open(a.Tree).Records(pruning)
+			must.NoError(t, err)
+
+			undo := revert.New(t.Context(), revert.Options{Tree: a.Tree, Run: w.Env.Run, Recorder: host.Recorders{}}, records)
+			undo.Apply(t.Context(), nil)
+
+			if problems := fmt.Sprint(undo.Problems()); recordsCommands {
+				f.expect(t, "23")
+			} else if !strings.Contains(problems, "cannot be undone: pruning port 23") {
+				t.Errorf("the undo reports %s", problems)
+			}
+		})
+	}
 }

@@ -103,7 +103,7 @@ func pass(ctx context.Context, root string, s contract.Systemd, hook drift.Hook,
 	if err != nil {
 		return drift.Result{Err: err}
 	}
-	var runs []*drift.Reconciliation
+	var runs []*drift.PassRun
 	for _, target := range ts {
 		runs = append(runs, drift.Begin(ctx, target.(drift.Planner), drift.Options{Hook: hook}))
 	}

@@ -128,11 +128,11 @@ func TestRevision_keepsOnlySecretsInUse(t *testing.T) {
 // The Secret may have come without a rollout, so that only the inventory knows of it.
 func TestHost_RemovesSecret(t *testing.T) {
 	r := newRecipeHost(t)
-	h := r.open(t)
+	applier := r.open(t)
 	config := func(spec string) *Config { return r.resolve(nodeConfig("one", withSecret+spec), "hunter2") }
 
 	before := config("resources: [" + secretFile + ", " + publicFile + "]")
-	if res := drift.Ensure(t.Context(), h.Target("one", before), drift.Options{}); res.Err != nil {
+	if res := drift.Ensure(t.Context(), applier.Target("one", before), drift.Options{}); res.Err != nil {
 		t.Fatal(res.Err)
 	}
 
@@ -142,7 +142,7 @@ func TestHost_RemovesSecret(t *testing.T) {
 		"prune: true, resources: [" + publicFile + "]":     true,
 		"type: file, params: {path: /key, ensure: absent}": true,
 	} {
-		if got := h.RemovesSecret(config(next)); got != want {
+		if got := applier.RemovesSecret(config(next)); got != want {
 			t.Errorf("%s: removes a secret = %t", next, got)
 		}
 	}

@@ -125,6 +125,28 @@ func checkRelations(problems *document.Problems, spec describedSpec) {
 	}
 }
 
+// checkBarriers allows one restart in the list of a NodeConfig that has something to restart.
+func checkBarriers(problems *document.Problems, spec describedSpec) {
+	seen := false
+
+	for _, r := range spec.all {
+		if !r.described.Barrier {
+			continue
+		}
+
+		switch {
+		case len(spec.Services)+len(spec.Reload) == 0:
+			problems.Add(r.at.Key("type"), "has nothing to restart: list the units in spec.services or spec.reload")
+		case len(spec.Resources) == 0 || seen:
+			problems.Add(r.at.Key("type"), "can stand only once, and only in spec.resources")
+		case r.When != "" || len(r.Items) > 0:
+			problems.Add(r.at.Key("type"), "has neither when nor items: it restarts only after a change")
+		}
+
+		seen = true
+	}
+}
+
 // ManagesPackages reports whether one of the resources is a package.
 func (c *Config) ManagesPackages() bool {
 	return slices.ContainsFunc(c.claims, func(claim handler.Claim) bool { return claim.Kind == handler.KindPackage })

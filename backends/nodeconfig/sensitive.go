@@ -15,8 +15,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// sensitive wraps the target of a sensitive NodeConfig and redacts any secret that its
-// handler leaks into fields, steps or errors.
+// sensitive wraps the target of each resource of a sensitive NodeConfig, and redacts any secret that the handler leaks
+// into fields, steps or errors. It is a wrapper so that no caller can reach the handler without passing the filter.
 type sensitive struct {
 	drift.Planner
 	redactor
@@ -88,24 +88,13 @@ func (s sensitive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, erro
 	defer s.redactPanic()
 
 	steps, err := s.Planner.Plan(ctx, r)
-	for i, step := range steps {
+	for i, step := range steps { // a handler's step has only a text and a Do that could leak
 		steps[i].Text = s.text(step.Text)
-		steps[i].Note = s.text(step.Note)
-		steps[i].Refuse = s.text(step.Refuse)
+		steps[i].Do = func(ctx context.Context) (bool, error) {
+			defer s.redactPanic()
 
-		if do := step.Do; do != nil {
-			steps[i].Do = func(ctx context.Context) (bool, error) {
-				defer s.redactPanic()
-				changed, err := do(ctx)
-				return changed, s.err(err)
-			}
-		}
-
-		if undo := step.Undo; undo != nil {
-			steps[i].Undo = func(ctx context.Context) error {
-				defer s.redactPanic()
-				return s.err(undo(ctx))
-			}
+			changed, err := step.Do(ctx)
+			return changed, s.err(err)
 		}
 	}
 
@@ -189,20 +178,16 @@ func (r redactor) err(err error) error {
 // RemovesSecret reports whether a run of a rendered NodeConfig would remove a file that holds Secret data.
 func (a *Applier) RemovesSecret(c *Config) bool {
 	spec, _ := c.Unpack() // a run reports the error
-
-	l := a.inventorySync(c.Name, c, spec)
-	if l == nil {
-		return false
-	}
+	inv := a.inventorySync(c.Name, c, spec)
 
 	remaining := map[string]bool{} // by place: whether it still exists
-	for _, o := range l.declared() {
+	for _, o := range inv.declared() {
 		remaining[placeOf(o.Entry)] = remaining[placeOf(o.Entry)] || !o.Absent
 	}
 
-	return slices.ContainsFunc(l.list.Entries, func(e inventory.Entry) bool {
+	return slices.ContainsFunc(inv.list.Entries, func(e inventory.Entry) bool {
 		exists, isDeclared := remaining[placeOf(e)]
-		return e.Secret && !exists && (isDeclared || l.prunes(e))
+		return e.Secret && !exists && (isDeclared || inv.prunes(e))
 	})
 }
 

@@ -37,11 +37,8 @@ func (i indiscreet) Observe(context.Context) (declared, observed drift.State, er
 
 func (i indiscreet) Plan(context.Context, drift.Report) ([]drift.Step, error) {
 	return []drift.Step{{
-		Text:   i.text,
-		Note:   i.text,
-		Refuse: i.text,
-		Do:     func(context.Context) (bool, error) { return false, i.fault("do") },
-		Undo:   func(context.Context) error { return i.fault("undo") },
+		Text: i.text,
+		Do:   func(context.Context) (bool, error) { return false, i.fault("do") },
 	}}, i.fault("plan")
 }
 
@@ -55,7 +52,7 @@ func TestSensitiveTarget_redactsFieldsAndSteps(t *testing.T) {
 		declared, observed, _ := target.Observe(t.Context())
 		steps, _ := target.Plan(t.Context(), nil)
 
-		outputs := []string{steps[0].Text, steps[0].Note, steps[0].Refuse}
+		outputs := []string{steps[0].Text}
 		for _, field := range slices.Concat(declared, observed) {
 			outputs = append(outputs, fmt.Sprintf("%#v", field))
 		}
@@ -84,10 +81,10 @@ func TestSensitiveTarget_redactsErrorsAndPanics(t *testing.T) {
 		steps, planErr := target.Plan(t.Context(), nil)
 		_, doErr := steps[0].Do(t.Context())
 
-		return errors.Join(observeErr, planErr, doErr, steps[0].Undo(t.Context()))
+		return errors.Join(observeErr, planErr, doErr)
 	}
 
-	for _, failing := range []string{"observe", "plan", "do", "undo"} {
+	for _, failing := range []string{"observe", "plan", "do"} {
 		for _, panics := range []bool{false, true} {
 			fault := func(call string) error {
 				if call != failing {

@@ -54,7 +54,7 @@ func TestHiding_errors(t *testing.T) {
 }
 
 func TestPrune_withholdsTheOutputForASecretThatIsGone(t *testing.T) {
-	s := &inventorySync{host: newRecipeHost(t).open(t), config: new(Config)}
+	s := &inventorySync{applier: newRecipeHost(t).open(t), config: new(Config)}
 
 	for _, sensitive := range []bool{false, true} {
 		spec, err := s.spec(inventory.Entry{Handler: "file", Sensitive: sensitive})

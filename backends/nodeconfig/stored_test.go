@@ -14,7 +14,7 @@ import (
 
 func TestTriggers_storedFormat(t *testing.T) {
 	record := triggerRecord{Resources: []string{"update-certificates"}}
-	statetest.Check(t, "node-agent", newTriggers(nil, "motd").path, triggerFormat(), record)
+	statetest.Check(t, "node-agent", newTriggers(nil, "motd", nil).path, triggerFormat(), record)
 }
 
 func TestTriggers_leaveANewerRecordAlone(t *testing.T) {
@@ -26,7 +26,7 @@ func TestTriggers_leaveANewerRecordAlone(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = tree.Close() })
 
-	pending := newTriggers(tree, "motd")
+	pending := newTriggers(tree, "motd", nil)
 	statetest.PutNewer(t, root+pending.path)
 
 	_, err = pending.load()

@@ -49,12 +49,12 @@ func (f *fixture) ensure(t testing.TB, doc string) drift.Result {
 // journal opens the journal of the NodeConfig.
 func (f *fixture) journal(t testing.TB) *restart.File {
 	t.Helper()
-	m, err := OpenApplier(f.Env)
+	applier, err := OpenApplier(f.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = m.Tree.Close() })
-	return restart.NewFile(m.Tree, JournalDir+"/one.json")
+	t.Cleanup(func() { _ = applier.Tree.Close() })
+	return restart.NewFile(applier.Tree, JournalDir+"/one.json")
 }
 
 func (f *fixture) record(t testing.TB) (rec restart.Record, open bool) {

@@ -18,9 +18,9 @@ type tracker struct {
 	resource v1alpha1.Resource
 }
 
-// tracker returns nil if s is nil.
+// tracker returns nil for a KataConfig.
 func (s *inventorySync) tracker(r v1alpha1.Resource) handler.Tracker {
-	if s == nil {
+	if s.config.isKataConfig() {
 		return nil
 	}
 
@@ -54,17 +54,17 @@ func (t *tracking) begin(ctx context.Context, req handler.Request, objects []obj
 		return nil
 	}
 
-	l := t.inv
-	if err := l.save(ctx, l.next(false)); err != nil {
+	inv := t.inv
+	if err := inv.save(ctx, inv.next(false)); err != nil {
 		return err
 	}
 
 	for _, o := range objects {
-		if i := slices.IndexFunc(l.declared(), func(other object) bool { return o.is(other.Entry) }); i >= 0 {
-			o.ID = l.declared()[i].ID // see identifyArchives
+		if i := slices.IndexFunc(inv.declared(), func(other object) bool { return o.is(other.Entry) }); i >= 0 {
+			o.ID = inv.declared()[i].ID // see identifyArchives
 		}
 
-		change, err := l.change(ctx, req, o, l.known(o.ID).Digest == o.Digest)
+		change, err := inv.change(ctx, req, o, inv.known(o.ID).Digest == o.Digest)
 		if err != nil {
 			return err
 		}
@@ -109,13 +109,6 @@ func (t *tracking) Record(ctx context.Context, c host.Change) error {
 	return t.failure()
 }
 
-// Redo implements handler.Tracking.
-func (t *tracking) Redo(argv []string) {
-	for _, change := range t.changes {
-		change.Redo(argv)
-	}
-}
-
 // Done implements handler.Tracking.
 func (t *tracking) Done(ctx context.Context, changed bool, failure error) error {
 	for _, change := range t.changes {
@@ -131,59 +124,36 @@ func (t *tracking) Done(ctx context.Context, changed bool, failure error) error 
 	return t.inv.tolerate(t.err)
 }
 
-// bookkeeper is the outermost target of a NodeConfig. It brings the inventory up to date after a run.
-type bookkeeper struct {
-	drift.Planner
-	inv *inventorySync
-}
-
-// keeping returns the target with bookkeeping, unless s is nil.
-func (s *inventorySync) keeping(target drift.Planner) drift.Planner {
-	if s == nil {
-		return target
+// HasOutdatedRecords implements drift.Reconciler. If the inventory needs no update, it notes the orphaned objects now.
+func (r *Run) HasOutdatedRecords(ctx context.Context) bool {
+	s := r.inventory
+	if r.unresolved != nil || s.loadErr != nil {
+		return false
 	}
 
-	return bookkeeper{target, s}
-}
-
-func (b bookkeeper) Texts(ctx context.Context) drift.Texts { return drift.TextsOf(ctx, b.Planner) }
-
-func (b bookkeeper) Forget() {
-	b.inv.load()
-	drift.Forget(b.Planner)
-}
-
-// Bookkeeping implements drift.Bookkeeper.
-func (b bookkeeper) Bookkeeping(ctx context.Context) func(context.Context) error {
-	if b.inv.loadErr != nil {
-		return nil
+	next := s.afterRun(ctx)
+	if !s.isStored(next) {
+		return true
 	}
 
-	next := b.inv.afterRun(ctx)
-	if b.inv.isStored(next) {
-		b.noteOrphaned(next)
-		return nil
-	}
+	s.noteOrphaned(next)
 
-	return func(ctx context.Context) error {
-		b.noteOrphaned(next)
-		return b.inv.tolerate(b.inv.update(ctx))
-	}
+	return false
 }
 
 // noteOrphaned tells the user of keel apply, who sees no status.
-func (b bookkeeper) noteOrphaned(list *inventory.List) {
+func (s *inventorySync) noteOrphaned(list *inventory.List) {
 	var labels []string
 
 	for _, e := range list.Entries {
-		if e.Left && !b.inv.list.Find(e.ID).Pruned {
+		if e.Left && !s.list.Find(e.ID).Pruned {
 			labels = append(labels, e.Label)
 		}
 	}
 
-	if len(labels) > 0 && b.inv.host.cli && !b.inv.noted {
-		b.inv.noted = true
-		b.inv.note("orphaned: " + handler.Listed(labels))
+	if len(labels) > 0 && s.applier.cli && !s.noted {
+		s.noted = true
+		s.note("orphaned: " + handler.Listed(labels))
 	}
 }
 
@@ -247,7 +217,7 @@ func (s *inventorySync) seal(ctx context.Context, o object) error {
 
 	spec.Sensitive = s.config.secretResources[o.Resource]
 
-	change, err := s.change(ctx, s.host.Handlers.Request(spec), o, true)
+	change, err := s.change(ctx, s.applier.Handlers.Request(spec), o, true)
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )
@@ -16,12 +18,84 @@ const triggerDir = "/var/lib/keel/triggers"
 // triggers is the durable list of a NodeConfig's resources that must run because a resource
 // that they watch has changed. It is written before the change, so a crash cannot lose a run.
 type triggers struct {
-	tree *host.Tree
-	path string
+	tree      *host.Tree
+	path      string
+	resources []*resource
 }
 
-func newTriggers(tree *host.Tree, nodeConfig string) triggers {
-	return triggers{tree, path.Join(triggerDir, FileName(nodeConfig))}
+func newTriggers(tree *host.Tree, nodeConfig string, resources []*resource) triggers {
+	return triggers{tree, path.Join(triggerDir, FileName(nodeConfig)), resources}
+}
+
+// pending returns the resources that must run because of a change. A name that no longer watches anything
+// may have been renamed since it failed, so it stands for all that do.
+func (t triggers) pending() ([]string, error) {
+	names, err := t.load()
+
+	var followers []string
+
+	for _, r := range t.resources {
+		if !r.isSkipped && len(r.described.Watches) > 0 {
+			followers = append(followers, r.name)
+		}
+	}
+
+	isGone := func(name string) bool { return !slices.Contains(followers, name) }
+	if slices.ContainsFunc(names, isGone) {
+		return followers, err
+	}
+
+	return names, err
+}
+
+// followers returns the names of the resources that watch the named one.
+func (t triggers) followers(watched string) (names []string) {
+	for _, r := range t.resources {
+		if !r.isSkipped && slices.Contains(r.described.Watches, baseName(watched)) {
+			names = append(names, r.name)
+		}
+	}
+
+	return names
+}
+
+// fire makes the resources run that watch the named one.
+func (t triggers) fire(ctx context.Context, watched string) error {
+	followers := t.followers(watched)
+	if len(followers) == 0 {
+		return nil
+	}
+
+	pending, err := t.pending()
+	if err != nil {
+		return err
+	}
+
+	return t.save(ctx, union(pending, followers))
+}
+
+// settle updates the triggers after the named resource was reconciled. They return to what was pending before if the
+// resource has not changed. After a success, the resource itself is no longer pending.
+func (t triggers) settle(ctx context.Context, name string, pending []string, result drift.Result) error {
+	followers := t.followers(name)
+
+	mayHaveFired := len(followers) > 0 && len(result.Steps) > 0
+	if !mayHaveFired && !slices.Contains(pending, name) {
+		return nil
+	}
+
+	if result.Changed {
+		pending = union(pending, followers)
+	}
+	if result.Err == nil {
+		pending = slices.DeleteFunc(pending, func(other string) bool { return other == name })
+	}
+
+	return t.save(ctx, pending)
+}
+
+func union(a, b []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 }
 
 // triggerRecord is the content of a file in triggerDir.

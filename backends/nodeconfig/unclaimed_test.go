@@ -56,19 +56,19 @@ func TestKind_purge(t *testing.T) {
 // An unreadable claims file is an error, not proof that there is no agent.
 func TestHost_checkSoleManager(t *testing.T) {
 	f := newFixture(t)
-	m, err := OpenApplier(f.Env)
+	applier, err := OpenApplier(f.Env)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = m.Tree.Close() })
-	if err := m.checkSoleManager(); err != nil {
+	t.Cleanup(func() { _ = applier.Tree.Close() })
+	if err := applier.checkSoleManager(); err != nil {
 		t.Errorf("on a new machine: %v", err)
 	}
 	lib := filepath.Join(f.Env.Root, "var/lib")
 	if err := errors.Join(os.MkdirAll(lib, 0o755), os.Symlink("keel", filepath.Join(lib, "keel"))); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.checkSoleManager(); err == nil || !strings.HasPrefix(err.Error(), "check whether an agent manages this host: ") {
+	if err := applier.checkSoleManager(); err == nil || !strings.HasPrefix(err.Error(), "check whether an agent manages this host: ") {
 		t.Errorf("behind a symlink to itself: %v", err)
 	}
 }

@@ -387,17 +387,7 @@ func (t *noteTarget) Observe(context.Context) (declared, observed drift.State, e
 	if t.n.Unknown != "" {
 		have = drift.Unknown{Kind: drift.Permission, Reason: t.n.Unknown}
 	}
-	return declared, drift.State{{Path: path, Value: have}}, nil
-}
-
-func (t *noteTarget) Compare(declared, observed drift.State) drift.Report {
-	r := drift.Compare(declared, observed)
-	for i := range r {
-		if r[i].Verdict == drift.Drift {
-			r[i].Note = t.n.Remark
-		}
-	}
-	return r
+	return declared, drift.State{{Path: path, Value: have, Note: t.n.Remark}}, nil
 }
 
 func (t *noteTarget) Plan(context.Context, drift.Report) ([]drift.Step, error) {

@@ -118,9 +118,9 @@ func (run *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool
 
 	drifted := func(r drift.Result) bool { return r.Err != nil || !r.Before.InSync() }
 
-	keepsBooks := func(t drift.Target) bool {
-		keeper, ok := t.(drift.Bookkeeper)
-		return ok && keeper.Bookkeeping(ctx) != nil
+	hasOutdatedRecords := func(t drift.Target) bool {
+		reconciler, ok := t.(drift.Reconciler)
+		return ok && reconciler.HasOutdatedRecords(ctx)
 	}
 
 	if slices.ContainsFunc(targets, onlyCompared) {
@@ -128,7 +128,7 @@ func (run *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool
 	}
 
 	results := checkAll(ctx, targets)
-	if slices.ContainsFunc(results, drifted) || slices.ContainsFunc(targets, keepsBooks) {
+	if slices.ContainsFunc(results, drifted) || slices.ContainsFunc(targets, hasOutdatedRecords) {
 		for _, t := range targets {
 			drift.Forget(t)
 		}

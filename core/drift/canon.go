@@ -13,7 +13,7 @@ import (
 // is returned unchanged. A value without a legal form gives an Unknown of kind Bug.
 func Canon(v any) any {
 	switch v := v.(type) {
-	case nil, string, bool, int64, Secret, Unknown, Skip:
+	case nil, string, bool, int64, Secret, Unknown, Skip, Mismatch:
 		return v
 	case float64:
 		return canonFloat(v)
@@ -106,6 +106,8 @@ func Text(v any) string {
 		return v.Reason
 	case Skip:
 		return v.Reason
+	case Mismatch:
+		return v.Description
 	}
 
 	return "" // unreachable: Canon returns no other type
@@ -117,7 +119,7 @@ func equal(a, b any) bool {
 	case []string:
 		b, ok := b.([]string)
 		return ok && slices.Equal(a, b)
-	case Skip:
+	case Skip, Mismatch:
 		return false
 	}
 

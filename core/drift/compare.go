@@ -61,6 +61,11 @@ func (r Report) At(p Path) (f Finding, ok bool) {
 	return Finding{}, false
 }
 
+// without returns the findings that none of the paths overlaps.
+func (r Report) without(paths []Path) Report {
+	return slices.DeleteFunc(slices.Clone(r), func(f Finding) bool { return slices.ContainsFunc(paths, f.Path.overlaps) })
+}
+
 // InSync reports whether every declared field is the same or is not compared.
 func (r Report) InSync() bool { return r.Count(Drift)+r.Count(Unreadable) == 0 }
 
@@ -139,6 +144,8 @@ func compareField(field Field, seen map[string]Field) Finding {
 		return finding.unknown(observed)
 	case Skip:
 		return finding.unknown(Unknown{Bug, "the reader skipped it: " + observed.Reason})
+	case Mismatch:
+		actual.Display = observed.Description
 	}
 
 	finding.Observed = actual.display()

@@ -103,10 +103,61 @@ func Parallel(n, parallel int, f func(i int)) {
 	calls.Wait()
 }
 
-// Ensure observes, plans, runs the steps and observes again. It is Begin followed by
-// Finish.
-func Ensure(ctx context.Context, t Planner, o Options) Result {
-	return Begin(ctx, t, o).Finish(ctx)
+// Ensure observes a target, plans, runs the steps and observes again.
+//
+// Once ctx is done, Ensure starts no further step. It still observes the result of the steps that ran, within the
+// deadline of ctx.
+func Ensure(ctx context.Context, t Planner, o Options) Result { return reconcile(ctx, t, o, nil) }
+
+func reconcile(ctx context.Context, t Planner, o Options, yield func() context.Context) Result {
+	r := &Reconciliation{target: t, options: o, res: Result{Target: t.ID()}, yield: yield}
+
+	err := recoverPanic(func() error {
+		if reconciler, ok := t.(Reconciler); ok {
+			return reconciler.Reconcile(ctx, r)
+		}
+
+		return r.followPlan(ctx)
+	})
+
+	if o.Supervisor != nil {
+		err = o.Supervisor.Conclude(t, err)
+	}
+
+	r.res.Err = err
+
+	return r.res
+}
+
+// followPlan is the run of an ordinary target, such as one resource.
+func (r *Reconciliation) followPlan(ctx context.Context) error {
+	found, err := r.Observe(ctx)
+	if err != nil || found.InSync() {
+		return err
+	}
+
+	if r.IsDryRun() {
+		return r.Preview(ctx, found)
+	}
+
+	err = r.Change(ctx, func(found Report) error {
+		steps, err := r.plan(ctx, found)
+		if err == nil {
+			r.Do(ctx, steps...)
+		}
+
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	ctx = r.AwaitPass(ctx)
+	if err := r.RunDeferred(ctx); err != nil {
+		return err
+	}
+
+	return r.Verify(r.AwaitPass(ctx))
 }
 
 // observe observes and compares. It turns a panic into an error.
@@ -117,38 +168,12 @@ func observe(ctx context.Context, t Target) (r Report, err error) {
 			return err
 		}
 
-		if comparer, ok := t.(Comparer); ok {
-			r = comparer.Compare(declared, observed)
-		} else {
-			r = Compare(declared, observed)
-		}
+		r = Compare(declared, observed)
 
 		return nil
 	})
-	if err == nil && r == nil {
-		r = Report{}
-	}
 
 	return r, err
-}
-
-// planned returns the outcomes that a dry run shows, before any Step.DryRun.
-func planned(r Report, steps []Step) []Outcome {
-	outcomes := make([]Outcome, 0, len(steps))
-	for _, s := range steps {
-		if s.Recheck {
-			continue
-		}
-		if s.Detail != "" {
-			s.Text += ": " + s.Detail
-		}
-
-		o := Outcome{Step: s, Skipped: true}
-		o.Refused, o.Err = refusal(r, s)
-		outcomes = append(outcomes, o)
-	}
-
-	return outcomes
 }
 
 // Refused returns a target that always fails with err. It represents an invalid

@@ -279,22 +279,8 @@ func TestEnsure_secondObservationFails(t *testing.T) {
 	}
 }
 
-// normalising is a shelf that compares without regard to case.
-type normalising struct{ shelf }
-
-func (n *normalising) Compare(declared, observed State) Report {
-	for _, s := range []State{declared, observed} {
-		for i := range s {
-			if text, ok := s[i].Value.(string); ok {
-				s[i].Value = strings.ToLower(text)
-			}
-		}
-	}
-	return Compare(declared, observed)
-}
-
 func TestCheck(t *testing.T) {
-	res := Check(t.Context(), &normalising{shelf{want: map[string]any{"a": "X", "b": "y"}, have: map[string]any{"a": "x", "b": nil}}})
+	res := Check(t.Context(), &shelf{want: map[string]any{"a": "x", "b": "y"}, have: map[string]any{"a": "x", "b": nil}})
 	if got := list(res.Before); got != "a: same x/x\nb: drift y/nothing\n" || res.Err != nil {
 		t.Errorf("got %q, %v", got, res.Err)
 	}

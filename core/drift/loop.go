@@ -14,7 +14,7 @@ import (
 // Ensure for Planners and Check for other Targets.
 //
 // A pass runs each target that is due when the pass begins once, ordered by rank and
-// ID. Late steps follow after all of them, in the same order.
+// ID. Deferred steps follow after all of them, in the same order.
 type Loop struct {
 	// Schedule may be changed only on the loop's goroutine, as by Refresh and Exclusive.
 	Schedule Schedule
@@ -205,7 +205,7 @@ func (l *Loop) pass(ctx context.Context) {
 			l.Schedule.requeue(e)
 		case l.Schedule.holds(e):
 			r := l.begin(ctx, e)
-			if r.reconciliation != nil && r.reconciliation.HasDeferred() {
+			if r.started != nil && r.started.HasDeferred() {
 				deferred = append(deferred, r)
 			} else {
 				l.end(ctx, r)
@@ -214,7 +214,7 @@ func (l *Loop) pass(ctx context.Context) {
 	}
 
 	for _, r := range deferred {
-		l.timed(ctx, r, r.reconciliation.RunDeferred)
+		l.timed(ctx, r, r.started.RunDeferred)
 	}
 
 	for _, r := range deferred {
@@ -230,11 +230,11 @@ func (l *Loop) pass(ctx context.Context) {
 
 // A run is one run of a target that was taken from the schedule.
 type run struct {
-	entry          *entry
-	trigger        Trigger
-	reconciliation *Reconciliation // nil: only checked, or no target
-	res            Result
-	took           time.Duration
+	entry   *entry
+	trigger Trigger
+	started *PassRun // nil: only checked, or no target
+	res     Result
+	took    time.Duration
 }
 
 // timed calls f with the deadline of a run and adds the time it took.
@@ -261,7 +261,7 @@ func (l *Loop) begin(ctx context.Context, e *entry) *run {
 		})
 
 		if planner, ok := t.(Planner); ok {
-			r.reconciliation = Begin(ctx, planner, l.Options)
+			r.started = Begin(ctx, planner, l.Options)
 		} else if t != nil {
 			r.res = Check(ctx, t)
 		}
@@ -272,8 +272,8 @@ func (l *Loop) begin(ctx context.Context, e *entry) *run {
 
 // end runs the deferred steps and reports the Result.
 func (l *Loop) end(ctx context.Context, r *run) {
-	if r.reconciliation != nil {
-		l.timed(ctx, r, func(ctx context.Context) { r.res = r.reconciliation.Finish(ctx) })
+	if r.started != nil {
+		l.timed(ctx, r, func(ctx context.Context) { r.res = r.started.Finish(ctx) })
 	}
 
 	r.res.Trigger = r.trigger

@@ -18,12 +18,6 @@ type Target interface {
 	Observe(ctx context.Context) (declared, observed State, err error)
 }
 
-// A Comparer is a Target with its own comparison, for verdicts that need more than
-// equality. It usually normalises values, calls Compare and may append findings.
-type Comparer interface {
-	Compare(declared, observed State) Report
-}
-
 // A Forgetter is a Target that caches observations. Ensure calls Forget after it has
 // taken the lock, because another process may have changed the machine in the meantime.
 type Forgetter interface {
@@ -35,14 +29,6 @@ func Forget(t Target) {
 	if f, ok := t.(Forgetter); ok {
 		f.Forget()
 	}
-}
-
-// A Bookkeeper is a Target that updates Keel's own records after a successful run, such as the inventory of a
-// NodeConfig. Outdated records do not count as drift, and updating them does not count as a change.
-type Bookkeeper interface {
-	// Bookkeeping returns the update that is due after a successful run, or nil. The update runs
-	// under the lock.
-	Bookkeeping(ctx context.Context) func(context.Context) error
 }
 
 // A Planner is a Target that can plan the steps that correct its drift. Ensure calls Plan if a declared field is not
@@ -57,7 +43,7 @@ type Planner interface {
 }
 
 // A Step is one action of a plan, such as "write /etc/hosts". Exactly one of Do, Note and Refuse is set. A path in
-// Writes covers all paths below it. Run refuses a Do that writes a field with a note or an unknown field.
+// Writes covers all paths below it. The engine refuses a Do that writes a field with a note or an unknown field.
 type Step struct {
 	Field  string // a failed step skips the rest of its field and undoes what the field changed; empty: no field
 	Text   string // such as "write /etc/hosts (mode 0644)"; never a secret
@@ -75,9 +61,7 @@ type Step struct {
 	Irreversible bool
 	// OwnErrors leaves Text out of an error. Set it if the errors of the step name their object.
 	OwnErrors bool
-	// Recheck marks a step that acts only if earlier steps had side effects. A dry run omits it.
-	Recheck bool
-	// AllowUnknown reports that Do observes the field itself before it writes, so Run allows it
+	// AllowUnknown reports that Do observes the field itself before it writes, so the engine allows it
 	// for an unknown field. A field with a note is still refused.
 	AllowUnknown bool
 	// Deferred steps run after the changes of all targets of a pass. A failed deferred step
@@ -90,9 +74,9 @@ type Step struct {
 	Do func(context.Context) (changed bool, err error)
 	// DryRun returns the reason why Do would fail. Only a dry run calls it. It changes nothing.
 	DryRun func(context.Context) error
-	// Verify, if set on a deferred step, confirms the effect of a successful Do. It runs
-	// after the deferred steps of all targets in a pass, so that their waits overlap. Its
-	// error becomes the step's error, and the step then counts as unchanged.
+	// Verify, if set, confirms the effect of a successful Do. For a deferred step it runs after the deferred steps of
+	// all targets in a pass, so that their waits overlap. Its error becomes the step's error, and the step then counts
+	// as unchanged.
 	Verify func(context.Context) error
 	// Undo reverts Do, with its own deadline. If it is nil, the change stays when a
 	// later step of the field fails.

@@ -1,6 +1,7 @@
 package drift
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -13,273 +14,275 @@ import (
 // drift that only the first made visible, and one more.
 const maxRounds = 3
 
-// A Reconciliation is a run of one target that does the work of Ensure in two phases, Begin and Finish. A pass calls
-// Begin for all targets and then Finish for all, so that deferred steps run after every change. See Step.Deferred.
-type Reconciliation struct {
-	target     Planner
-	options    Options
-	res        Result
-	outcomes   []Outcome // of the last round
-	deferred   []Step    // for RunDeferred
-	unverified []Outcome // of the deferred steps, for Finish
+// A Reconciler is a Planner with several resources that spells out its own run, as a NodeConfig does. Ensure and a
+// Loop call Reconcile instead of running the plan, which then only tells readers such as keel diff what to expect.
+type Reconciler interface {
+	Planner
+	// Reconcile performs the whole run and returns its error.
+	Reconcile(ctx context.Context, r *Reconciliation) error
+	// HasOutdatedRecords reports whether Reconcile has work to do even without drift, because Keel's own records
+	// about the target are out of date.
+	HasOutdatedRecords(ctx context.Context) bool
 }
 
-// Begin observes, plans, runs all steps but the deferred ones, and observes again. It makes
-// at most three rounds. It stops early if a round changed nothing, left only deferred steps,
-// or failed. A Wait from Plan ends it with its Result filled.
+// A Reconciliation is one run of a target in progress. Its methods take the lock, inform the Supervisor and collect
+// the Result. The order of the calls is up to the run: Ensure has the usual one, and a Reconciler has its own.
 //
-// Once ctx is done, Begin starts no further step. It still observes the result of the
-// steps that ran, within the deadline of ctx.
-func Begin(ctx context.Context, t Planner, o Options) *Reconciliation {
-	r := &Reconciliation{target: t, options: o, res: Result{Target: t.ID()}}
-	r.res.Before, r.res.Err = observe(ctx, t)
-	if r.res.Err != nil || r.res.Before.InSync() {
-		return r
-	}
+// A failed step does not make a method return an error, because the remaining steps still have to be listed as
+// skipped. Verify reports all failures at the end.
+type Reconciliation struct {
+	target  Planner
+	options Options
+	res     Result
+	// yield waits for the other targets of a pass, and returns the context in which to continue. It is nil outside a pass.
+	yield func() context.Context
 
-	if o.Lock != nil && !o.DryRun {
-		unlock, err := r.lock(ctx)
-		if err != nil {
-			r.res.Err = err
-			return r
+	outcomes []Outcome // since the latest plan
+	recorded int       // how many of the outcomes are in res
+	failed   []string  // the fields in which a step has failed
+	deferred []Step
+	waits    bool   // the run has work left for the end of the pass
+	watched  []Path // see Watch
+	excused  []Path // see Excuse
+}
+
+// IsDryRun reports whether the run must call Preview instead of Change.
+func (r *Reconciliation) IsDryRun() bool { return r.options.DryRun }
+
+// Observe observes and compares the target, and stores the report in Result.Before.
+func (r *Reconciliation) Observe(ctx context.Context) (found Report, err error) {
+	r.res.Before, err = observe(ctx, r.target)
+	return r.res.Before, err
+}
+
+// Change takes the lock, observes again, and calls apply if the target still has drift. The function apply makes a
+// plan, and passes its steps to Admit and then to Do. If the steps succeed but uncover more drift, Change calls apply
+// again, at most three times in all.
+//
+// Change returns an error only if the run must end at once, for example because the Supervisor has rolled it back.
+func (r *Reconciliation) Change(ctx context.Context, apply func(found Report) error) error {
+	return r.Locked(ctx, func() {
+		if r.options.Lock != nil {
+			r.res.Before, r.res.Err = observe(ctx, r.target)
 		}
-		defer unlock()
 
-		r.res.Before, r.res.Err = observe(ctx, t)
 		if r.res.Err != nil || r.res.Before.InSync() {
-			return r
+			return
 		}
-	}
 
-	r.supervised(ctx, func() {
 		for range maxRounds {
-			if more := r.round(ctx); !more {
+			if more := r.round(ctx, apply); !more {
 				break
 			}
 		}
 	})
-
-	return r
 }
 
-// HasDeferred reports whether Finish has steps to run.
-func (r *Reconciliation) HasDeferred() bool { return len(r.deferred) > 0 }
-
-// RunDeferred runs the deferred steps, except those whose field failed in Begin. Further
-// calls do nothing.
-func (r *Reconciliation) RunDeferred(ctx context.Context) {
-	if !r.HasDeferred() {
-		return
-	}
-
-	if r.options.DryRun {
-		r.dryRun(ctx, true)
-		r.deferred = nil
-
-		return
-	}
-
-	r.locked(ctx, func() {
-		outcomes := resume(ctx, r.res.Last(), r.outcomes, r.deferred, r.options.Hook)
-		if slices.ContainsFunc(outcomes, needsVerify) {
-			r.unverified = outcomes
-		} else {
-			r.record(ctx, outcomes)
-		}
-	})
-
-	r.deferred = nil
-}
-
-// Finish runs and verifies the deferred steps, and returns the Result of the whole run. Call
-// it exactly once, even without deferred steps.
-func (r *Reconciliation) Finish(ctx context.Context) Result {
-	r.RunDeferred(ctx)
-	r.verify(ctx)
-	r.keepBooks(ctx)
-
-	if r.options.Supervisor != nil {
-		r.res.Err = r.options.Supervisor.Conclude(r.target, r.res.Err)
-	}
-
-	return r.res
-}
-
-// keepBooks updates the records of a Bookkeeper.
-func (r *Reconciliation) keepBooks(ctx context.Context) {
-	keeper, ok := r.target.(Bookkeeper)
-	if !ok || r.res.Err != nil || r.options.DryRun || ctx.Err() != nil {
-		return
-	}
-
-	if update := keeper.Bookkeeping(ctx); update != nil {
-		r.locked(ctx, func() {
-			r.res.Err = recoverPanic(func() error { return update(ctx) })
-		})
-	}
-}
-
-// verify confirms the effects of the deferred steps.
-func (r *Reconciliation) verify(ctx context.Context) {
-	if r.unverified == nil {
-		return
-	}
-
-	ctx, cancel := withoutCancel(ctx) // Verify is part of a step that has started
-	defer cancel()
-
-	r.locked(ctx, func() {
-		for i, o := range r.unverified {
-			if needsVerify(o) {
-				done := wait.Announce(ctx, o.Step.Text+": checking that it stays up")
-				o.Err = recoverPanic(func() error { return o.Step.Verify(ctx) })
-				done()
-
-				o.Changed = o.Changed && o.Err == nil
-				r.unverified[i] = o
-			}
-		}
-
-		r.record(ctx, r.unverified)
-	})
-}
-
-func needsVerify(o Outcome) bool {
-	return o.Step.Verify != nil && !o.Skipped && !o.Failed()
-}
-
-// locked calls f under the lock. A cancelled run starts no step, so it needs no lock.
-func (r *Reconciliation) locked(ctx context.Context, f func()) {
-	if r.options.Lock != nil && ctx.Err() == nil {
-		unlock, err := r.lock(ctx)
-		if err != nil {
-			r.res.Err = err
-			return
-		}
-		defer unlock()
-	}
-
-	r.supervised(ctx, f)
-}
-
-// supervised calls f, and ends the run if the Supervisor objects to what it did.
-func (r *Reconciliation) supervised(ctx context.Context, f func()) {
-	if r.options.Supervisor == nil || r.options.DryRun {
-		f()
-		return
-	}
-
-	reverted, err := r.options.Supervisor.Supervise(ctx, r.target, func() error {
-		f()
-		return join(failures(r.outcomes))
-	})
-	if err == nil {
-		return
-	}
-
-	r.res.Err = err
-	r.deferred = nil
-	r.unverified = nil
-
-	if reverted {
-		Forget(r.target)
-		r.res.MarkUndone()
-	}
-}
-
-// lock takes the lock and drops cached observations: another process may have changed
-// the machine in the meantime.
-func (r *Reconciliation) lock(ctx context.Context) (unlock func(), err error) {
-	unlock, err = r.options.Lock(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	Forget(r.target)
-	return unlock, nil
-}
-
-// round plans and runs once. It reports whether another round may help.
-func (r *Reconciliation) round(ctx context.Context) (more bool) {
+// round calls apply once. It reports whether another round may help.
+func (r *Reconciliation) round(ctx context.Context, apply func(Report) error) (more bool) {
 	before := r.res.Last()
-	var steps []Step
 
-	err := recoverPanic(func() (err error) {
-		steps, err = r.target.Plan(ctx, before)
-		if err != nil || r.options.Supervisor == nil || !Acts(steps) {
-			return err
-		}
-
-		return r.options.Supervisor.Admit(ctx, r.target, steps)
-	})
-	if err != nil {
+	if err := recoverPanic(func() error { return apply(before) }); err != nil {
 		r.res.Err = err
 		return false
 	}
 
-	if r.options.DryRun {
-		r.res.Steps = planned(before, steps)
-		r.deferred = slices.DeleteFunc(filter(steps, true), func(s Step) bool { return s.DryRun == nil })
-		r.dryRun(ctx, false)
-
+	if changed := r.record(ctx, false); !changed || len(failures(r.outcomes)) > 0 {
 		return false
+	}
+
+	later := slices.Clone(r.watched)
+	for _, step := range r.deferred {
+		later = append(later, step.Writes...)
+	}
+
+	return !r.res.Last().without(later).InSync() && !reflect.DeepEqual(before, r.res.Last())
+}
+
+// plan returns the admitted plan of the target.
+func (r *Reconciliation) plan(ctx context.Context, found Report) ([]Step, error) {
+	steps, err := r.target.Plan(ctx, found)
+	if err != nil {
+		return nil, err
+	}
+
+	return steps, r.Admit(ctx, steps)
+}
+
+// Admit shows a plan to the Supervisor, and returns the error with which the Supervisor refuses it. Otherwise Admit
+// keeps the plan's deferred steps for RunDeferred.
+func (r *Reconciliation) Admit(ctx context.Context, steps []Step) error {
+	if r.options.Supervisor != nil && Acts(steps) {
+		if err := r.options.Supervisor.Admit(ctx, r.target, steps); err != nil {
+			return err
+		}
 	}
 
 	r.outcomes = nil
+	r.recorded = 0
 
 	if deferred := filter(steps, true); len(deferred) > 0 {
 		r.deferred = deferred
+		r.waits = true
 	}
 
-	immediate := filter(steps, false)
-	outcomes := Run(ctx, before, immediate, r.options.Hook)
-
-	changed := r.record(ctx, outcomes)
-	if !changed || len(failures(r.outcomes)) > 0 || r.done() {
-		return false
-	}
-
-	return !reflect.DeepEqual(before, r.res.Last())
+	return nil
 }
 
-// dryRun asks the deferred steps, or the others, whether they would fail. It keeps the order of the real run, because
-// another target may provide what a deferred step needs.
-func (r *Reconciliation) dryRun(ctx context.Context, deferred bool) {
-	for i, o := range r.res.Steps {
-		if o.Step.Deferred != deferred || o.Step.DryRun == nil || o.Failed() {
-			continue
+// Do runs the steps in order, except for the deferred ones. After a step has failed, Do skips the rest of its Field,
+// also in later calls.
+func (r *Reconciliation) Do(ctx context.Context, steps ...Step) { r.run(ctx, filter(steps, false)) }
+
+// Watch postpones the verdict on fields until the end of the pass, when Verify observes them once more.
+func (r *Reconciliation) Watch(fields ...Path) {
+	r.watched = append(r.watched, fields...)
+	r.waits = true
+}
+
+// Excuse keeps Verify from reporting the remaining drift of a field. The caller reports the cause instead.
+func (r *Reconciliation) Excuse(field Path) { r.excused = append(r.excused, field) }
+
+// AwaitPass lets the other targets of the pass reach the same point of their runs, and returns the context in which
+// to continue. It returns at once if the run has neither deferred steps nor watched fields. Do not hold the lock.
+func (r *Reconciliation) AwaitPass(ctx context.Context) context.Context {
+	if !r.waits || r.yield == nil {
+		return ctx
+	}
+
+	return r.yield()
+}
+
+// RunDeferred runs the deferred steps of the admitted plan under the lock. Its error is as that of Change.
+func (r *Reconciliation) RunDeferred(ctx context.Context) error {
+	if len(r.deferred) == 0 {
+		return nil
+	}
+
+	return r.Locked(ctx, func() {
+		r.run(ctx, r.deferred)
+
+		if !slices.ContainsFunc(r.outcomes[r.recorded:], needsVerify) {
+			r.record(ctx, false)
+		}
+	})
+}
+
+// Verify confirms the effects of the deferred steps under the lock, and returns the error of the whole run: the
+// failed steps, and the drift that remains.
+func (r *Reconciliation) Verify(ctx context.Context) error {
+	isWatching := len(r.watched) > 0 && len(failures(r.outcomes)) == 0 && ctx.Err() == nil
+	if r.recorded == len(r.outcomes) && !isWatching {
+		return r.res.Err
+	}
+
+	ctx, cancel := withoutCancel(ctx) // Step.Verify is part of a step that has started
+	defer cancel()
+
+	err := r.Locked(ctx, func() {
+		for i := r.recorded; i < len(r.outcomes); i++ {
+			if o := &r.outcomes[i]; needsVerify(*o) {
+				done := wait.Announce(ctx, o.Step.Text+": checking that it stays up")
+				o.verify(ctx)
+				done()
+			}
 		}
 
-		if err := recoverPanic(func() error { return o.Step.DryRun(ctx) }); err != nil {
-			r.res.Steps[i].Refused = err.Error()
+		r.record(ctx, true)
+	})
+
+	return cmp.Or(err, r.res.Err)
+}
+
+// Preview is the dry run for the drift that Observe has found. It lists the steps of the target's plan in the Result,
+// and asks each whether it would fail. It keeps the order of the real run, because another target of the pass may
+// provide what a deferred step needs.
+func (r *Reconciliation) Preview(ctx context.Context, found Report) error {
+	steps, err := r.plan(ctx, found)
+	if err != nil {
+		return err
+	}
+
+	r.res.Steps = make([]Outcome, len(steps))
+
+	for i, step := range steps {
+		if step.Detail != "" {
+			step.Text += ": " + step.Detail
+		}
+
+		o := Outcome{Step: step, Skipped: true}
+		o.Refused, o.Err = refusal(found, step)
+		r.res.Steps[i] = o
+	}
+
+	try := func(ctx context.Context, deferred bool) {
+		for i, o := range r.res.Steps {
+			if o.Step.Deferred != deferred || o.Step.DryRun == nil || o.Failed() {
+				continue
+			}
+
+			if err := recoverPanic(func() error { return o.Step.DryRun(ctx) }); err != nil {
+				r.res.Steps[i].Refused = err.Error()
+			}
 		}
 	}
 
-	r.res.Err = runError(r.res.Before, r.res.Steps)
+	r.waits = slices.ContainsFunc(r.deferred, func(s Step) bool { return s.DryRun != nil })
+
+	try(ctx, false)
+	try(r.AwaitPass(ctx), true)
+
+	return runError(found, r.res.Steps)
 }
 
-// record adds outcomes to the Result, observes again if a step ran, and reports whether
-// anything changed.
-func (r *Reconciliation) record(ctx context.Context, outcomes []Outcome) (changed bool) {
-	r.res.Steps = append(r.res.Steps, outcomes...)
-	r.outcomes = append(r.outcomes, outcomes...)
+// Locked calls part under the lock and the Supervisor. Its error is as that of Change.
+func (r *Reconciliation) Locked(ctx context.Context, part func()) error {
+	onlySkips := r.waits && ctx.Err() != nil // a cancelled run only lists its deferred steps as not started
 
-	acted := false
-	for _, o := range outcomes {
-		changed = changed || (o.Changed && !o.Undone)
+	if r.options.Lock != nil && !onlySkips {
+		unlock, err := r.options.Lock(ctx)
+		if err != nil {
+			return err
+		}
+		defer unlock()
 
+		Forget(r.target) // another process may have changed the machine in the meantime
+	}
+
+	if r.options.Supervisor == nil {
+		part()
+		return nil
+	}
+
+	reverted, err := r.options.Supervisor.Supervise(ctx, r.target, func() error {
+		part()
+		return join(failures(r.outcomes))
+	})
+	if err != nil && reverted {
+		Forget(r.target)
+		r.res.MarkUndone()
+	}
+
+	return err
+}
+
+// record adds the new outcomes to the Result, and reports whether anything changed. It observes the target again if a
+// step ran or mustObserve is set, even if the run was cancelled.
+func (r *Reconciliation) record(ctx context.Context, mustObserve bool) (changed bool) {
+	for _, o := range r.outcomes[r.recorded:] {
 		ran := o.Step.Do != nil && o.Refused == "" && !o.Skipped
-		acted = acted || ran
+		mustObserve = mustObserve || ran
+		changed = changed || (o.Changed && !o.Undone)
 	}
 
+	r.res.Steps = append(r.res.Steps, r.outcomes[r.recorded:]...)
 	r.res.Changed = r.res.Changed || changed
+	r.recorded = len(r.outcomes)
 
-	if acted {
-		// Observe the result even if the run was cancelled.
-		again, cancel := withoutCancel(ctx)
+	if mustObserve {
+		ctx, cancel := withoutCancel(ctx)
 		defer cancel()
 
-		after, err := observe(again, r.target)
+		after, err := observe(ctx, r.target)
 		if err != nil {
 			r.res.Err = join(append(failures(r.outcomes), fmt.Errorf("verify the change: %w", err)))
 			return false
@@ -288,17 +291,8 @@ func (r *Reconciliation) record(ctx context.Context, outcomes []Outcome) (change
 		r.res.After = after
 	}
 
-	r.res.Err = runError(r.res.Last(), r.outcomes)
+	r.res.Err = runError(r.res.Last().without(r.excused), r.outcomes)
 	return changed
-}
-
-// done reports whether only deferred steps are left to do.
-func (r *Reconciliation) done() bool {
-	left := slices.DeleteFunc(slices.Clone(r.res.Last()), func(f Finding) bool {
-		return slices.ContainsFunc(r.deferred, func(s Step) bool { return touches(s, f.Path) })
-	})
-
-	return left.InSync()
 }
 
 // filter returns the deferred steps, or the others.

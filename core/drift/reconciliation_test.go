@@ -3,7 +3,6 @@ package drift
 import (
 	"context"
 	"errors"
-	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -130,36 +129,26 @@ func TestReconciliation_runsNoDeferredStepWithoutTheLock(t *testing.T) {
 	}
 }
 
-type bookkeeping struct{ *deferred }
+// A partly target's deferred step writes only a part of the field that stays drifted until then.
+type partly struct {
+	*deferred
 
-func (b bookkeeping) Bookkeeping(context.Context) func(context.Context) error {
-	return func(context.Context) error {
-		*b.log = append(*b.log, "books")
-		return nil
-	}
+	plans int
 }
 
-func TestReconciliation_keepsBooksOnlyAfterASuccess(t *testing.T) {
-	for _, tt := range []struct {
-		fails     error
-		dryRun    bool
-		cancelled bool
-		want      bool
-	}{{want: true}, {fails: io.EOF}, {dryRun: true}, {cancelled: true}} {
-		var log []string
-		target := bookkeeping{&deferred{log: &log, changed: tt.fails == nil, fails: tt.fails}}
-		ctx, cancel := context.WithCancel(t.Context())
+func (p *partly) Plan(ctx context.Context, r Report) ([]Step, error) {
+	p.plans++
 
-		v := Begin(ctx, target, Options{DryRun: tt.dryRun})
-		if tt.cancelled {
-			cancel()
-		}
+	steps, err := p.deferred.Plan(ctx, r)
+	steps[1].Writes = []Path{{"late", "reload"}}
 
-		v.Finish(ctx)
-		cancel()
+	return steps, err
+}
 
-		if slices.Contains(log, "books") != tt.want {
-			t.Errorf("%+v: ran %q", tt, log)
-		}
+func TestEnsure_plansNoSecondRoundForWhatIsDeferred(t *testing.T) {
+	target := &partly{deferred: &deferred{log: new([]string)}}
+
+	if res := Ensure(t.Context(), target, Options{}); res.Err != nil || target.plans != 1 {
+		t.Errorf("made %d plans, with the error %v", target.plans, res.Err)
 	}
 }

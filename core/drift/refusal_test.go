@@ -20,7 +20,7 @@ func TestRun_whatBlocksAWrite(t *testing.T) {
 		tt.observed.Path = Path{"a"}
 		r := Compare(State{{Path: Path{"a"}, Value: "new"}}, State{tt.observed})
 		step := Step{Writes: []Path{{"a"}}, Do: func(context.Context) (bool, error) { return true, nil }}
-		if o := Run(t.Context(), r, []Step{step}, nil)[0]; o.Changed != tt.writes || (r.Refusal() == nil) != tt.writes || r[0].Hint != tt.observed.Hint {
+		if o := runSteps(t.Context(), r, []Step{step}, nil)[0]; o.Changed != tt.writes || (r.Refusal() == nil) != tt.writes || r[0].Hint != tt.observed.Hint {
 			t.Errorf("%s: outcome %+v, report %+v", tt.name, o, r)
 		}
 	}

@@ -6,88 +6,82 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 
 	"github.com/tlspu/keel/core/wait"
 )
 
-// Run runs the steps in order. If a step fails, Run skips the rest of its field and
-// undoes the field's changes in reverse order; other fields continue. A panic becomes
-// the error of its step and undoes nothing. Once ctx is done, Run starts no further
-// step and undoes nothing: the next run finds what was done.
-func Run(ctx context.Context, r Report, steps []Step, h Hook) []Outcome {
-	return resume(ctx, r, nil, steps, h)
-}
+// run runs steps in order, and appends their outcomes. If a step fails, run skips the rest of its field and undoes
+// what the given steps have changed in that field; other fields continue. A panic becomes the error of its step and
+// undoes nothing. Once ctx is done, run starts no further step and undoes nothing: the next run finds what was done.
+func (r *Reconciliation) run(ctx context.Context, steps []Step) {
+	first := len(r.outcomes)
 
-// resume is Run after earlier steps. It returns only the outcomes of steps.
-func resume(ctx context.Context, r Report, earlier []Outcome, steps []Step, h Hook) []Outcome {
-	run := runner{
-		ctx:      ctx,
-		report:   r,
-		hook:     h,
-		failed:   map[string]bool{},
-		outcomes: make([]Outcome, 0, len(steps)),
-	}
-	for _, o := range earlier {
-		if field := o.Step.Field; field != "" && o.Failed() {
-			run.failed[field] = true
-		}
-	}
-
-	for i, s := range steps {
+	for _, s := range steps {
 		o := Outcome{Step: s}
 		switch {
 		case ctx.Err() != nil:
 			o.Skipped = true
 			o.Err = ctx.Err()
-		case run.failed[s.Field]:
+		case slices.Contains(r.failed, s.Field):
 			o.Skipped = true
 		default:
-			run.step(len(earlier)+i, &o)
+			r.step(ctx, &o)
 		}
 
-		run.outcomes = append(run.outcomes, o)
-		if o.Failed() && !o.Skipped {
-			run.fail(s.Field, o.Err)
+		r.outcomes = append(r.outcomes, o)
+		if !o.Failed() || o.Skipped {
+			continue
+		}
+
+		if s.Field == "" {
+			undo(ctx, r.outcomes[len(r.outcomes)-1:])
+		} else {
+			r.failed = append(r.failed, s.Field)
+			undo(ctx, r.outcomes[first:])
 		}
 	}
-
-	return run.outcomes
-}
-
-type runner struct {
-	ctx      context.Context
-	report   Report
-	hook     Hook
-	failed   map[string]bool // by field
-	outcomes []Outcome
 }
 
 // step runs one step, or refuses it.
-func (r *runner) step(i int, o *Outcome) {
-	o.Refused, o.Err = refusal(r.report, o.Step)
+func (r *Reconciliation) step(runCtx context.Context, o *Outcome) {
+	o.Refused, o.Err = refusal(r.res.Last(), o.Step)
 	if o.Failed() || o.Step.Do == nil {
 		return
 	}
 
-	ctx, cancel := withoutCancel(r.ctx)
+	ctx, cancel := withoutCancel(runCtx)
 	defer cancel()
 
-	o.Err = recoverPanic(func() (err error) {
-		if r.hook != nil {
-			if err := r.hook(r.ctx, i, o.Step, nil); err != nil {
+	hook := r.options.Hook
+	o.Err = recoverPanic(func() error {
+		if hook != nil {
+			if err := hook(runCtx, len(r.outcomes), o.Step, nil); err != nil {
 				return err
 			}
 		}
 
 		defer wait.Announce(ctx, cmp.Or(o.Step.Title, o.Step.Text))()
 
-		o.Changed, err = o.Step.Do(ctx)
-		return err
+		o.Changed, o.Err = o.Step.Do(ctx)
+		if needsVerify(*o) && !o.Step.Deferred {
+			o.verify(ctx)
+		}
+
+		return o.Err
 	})
 
-	if r.hook != nil {
-		_ = r.hook(r.ctx, i, o.Step, o) // Hook documents that this error is ignored
+	if hook != nil {
+		_ = hook(runCtx, len(r.outcomes), o.Step, o) // Hook documents that this error is ignored
 	}
+}
+
+func needsVerify(o Outcome) bool { return o.Step.Verify != nil && !o.Skipped && !o.Failed() }
+
+// verify calls Step.Verify and stores its verdict.
+func (o *Outcome) verify(ctx context.Context) {
+	o.Err = recoverPanic(func() error { return o.Step.Verify(ctx) })
+	o.Changed = o.Changed && o.Err == nil
 }
 
 // refusal returns the reason why a step must not run: it refuses itself, or it writes a field that
@@ -129,35 +123,21 @@ func refusal(report Report, s Step) (refused string, err error) {
 }
 
 // touches reports whether step s writes the field p or a part of it.
-func touches(s Step, p Path) bool {
-	for _, w := range s.Writes {
-		if w.Covers(p) || p.Covers(w) {
-			return true
-		}
-	}
+func touches(s Step, p Path) bool { return slices.ContainsFunc(s.Writes, p.overlaps) }
 
-	return false
-}
-
-// fail undoes the changes of a field, newest first, unless the step panicked. Without a
-// field only the failed step itself is undone.
-func (r *runner) fail(field string, cause error) {
-	last := len(r.outcomes) - 1
-	first := last
-	if field != "" {
-		r.failed[field] = true
-		first = 0
-	}
-
-	if _, panicked := errors.AsType[*Panic](cause); panicked {
+// undo reverts the outcomes that share the field of the last one, which has failed, newest first. After a panic it
+// reverts nothing.
+func undo(ctx context.Context, outcomes []Outcome) {
+	failed := outcomes[len(outcomes)-1]
+	if _, panicked := errors.AsType[*Panic](failed.Err); panicked {
 		return
 	}
 
-	ctx := context.WithoutCancel(r.ctx)
-	for i := last; i >= first; i-- {
-		o := &r.outcomes[i]
+	ctx = context.WithoutCancel(ctx)
+	for i := range slices.Backward(outcomes) {
+		o := &outcomes[i]
 		undoable := o.Changed && !o.Undone && o.Step.Undo != nil
-		if o.Step.Field != field || !undoable {
+		if o.Step.Field != failed.Step.Field || !undoable {
 			continue
 		}
 

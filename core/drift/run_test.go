@@ -50,7 +50,7 @@ func TestRun_failedStepSkipsItsField(t *testing.T) {
 		j.step("a", "a4", true, nil),
 		j.step("b", "b2", true, nil),
 	}
-	got := outcomes(Run(t.Context(), nil, steps, nil))
+	got := outcomes(runSteps(t.Context(), nil, steps, nil))
 	want := "a1: changed undone\nb1: changed\na2:\na3: changed undone error no space\na4: skipped\nb2: changed\n"
 	if got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
@@ -62,7 +62,7 @@ func TestRun_failedStepSkipsItsField(t *testing.T) {
 
 func TestRun_emptyFieldIsTheStepAlone(t *testing.T) {
 	var j journal
-	Run(t.Context(), nil, []Step{j.step("", "1", true, nil), j.step("", "2", true, errors.New("x")), j.step("", "3", true, nil)}, nil)
+	runSteps(t.Context(), nil, []Step{j.step("", "1", true, nil), j.step("", "2", true, errors.New("x")), j.step("", "3", true, nil)}, nil)
 	if want := "do 1, do 2, undo 2, do 3"; j.String() != want {
 		t.Errorf("order: %s, want %s", &j, want)
 	}
@@ -71,7 +71,7 @@ func TestRun_emptyFieldIsTheStepAlone(t *testing.T) {
 func TestRun_panicUndoesNothing(t *testing.T) {
 	var j journal
 	bad := Step{Field: "a", Text: "bad", Do: func(context.Context) (bool, error) { panic("boom") }}
-	got := outcomes(Run(t.Context(), nil, []Step{j.step("a", "a1", true, nil), bad, j.step("a", "a2", true, nil), j.step("b", "b1", true, nil)}, nil))
+	got := outcomes(runSteps(t.Context(), nil, []Step{j.step("a", "a1", true, nil), bad, j.step("a", "a2", true, nil), j.step("b", "b1", true, nil)}, nil))
 	want := "a1: changed\nbad: error panic: boom (a bug in Keel; please report it)\na2: skipped\nb1: changed\n"
 	if got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
@@ -82,7 +82,7 @@ func TestRun_reportsAFailedUndo(t *testing.T) {
 	var j journal
 	first := j.step("a", "a1", true, nil)
 	first.Undo = func(context.Context) error { return errors.New("busy") }
-	got := outcomes(Run(t.Context(), nil, []Step{first, j.step("a", "a2", false, errors.New("x"))}, nil))
+	got := outcomes(runSteps(t.Context(), nil, []Step{first, j.step("a", "a2", false, errors.New("x"))}, nil))
 	if want := "a1: changed error undo: busy\na2: error x\n"; got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
 	}
@@ -115,7 +115,7 @@ func TestRun_refusals(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := outcomes(Run(t.Context(), report, []Step{tt.step}, nil)); got != tt.want {
+			if got := outcomes(runSteps(t.Context(), report, []Step{tt.step}, nil)); got != tt.want {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}
 		})
@@ -124,7 +124,7 @@ func TestRun_refusals(t *testing.T) {
 
 func TestRun_refusalFailsItsField(t *testing.T) {
 	var j journal
-	got := outcomes(Run(t.Context(), nil, []Step{j.step("a", "a1", true, nil), {Field: "a", Text: "no", Refuse: "never"}, j.step("a", "a2", true, nil)}, nil))
+	got := outcomes(runSteps(t.Context(), nil, []Step{j.step("a", "a1", true, nil), {Field: "a", Text: "no", Refuse: "never"}, j.step("a", "a2", true, nil)}, nil))
 	if want := "a1: changed undone\nno: refused never\na2: skipped\n"; got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
 	}
@@ -137,7 +137,7 @@ func TestRun_cancellationFinishesOnlyTheCurrentStep(t *testing.T) {
 		cancel()
 		return true, ctx.Err()
 	}, Undo: func(context.Context) error { t.Error("undone"); return nil }}
-	got := outcomes(Run(ctx, nil, []Step{running, j.step("a", "next", true, nil)}, nil))
+	got := outcomes(runSteps(ctx, nil, []Step{running, j.step("a", "next", true, nil)}, nil))
 	if want := "running: changed\nnext: skipped error context canceled\n"; got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
 	}
@@ -148,7 +148,7 @@ func TestRun_deadlineReachesTheStepAndNotItsUndo(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		undone := false
-		Run(ctx, nil, []Step{{
+		runSteps(ctx, nil, []Step{{
 			Text: "slow",
 			Do:   func(ctx context.Context) (bool, error) { <-ctx.Done(); return true, ctx.Err() },
 			Undo: func(ctx context.Context) error { undone = true; return ctx.Err() },
@@ -173,7 +173,7 @@ func TestRun_hook(t *testing.T) {
 		seen = append(seen, fmt.Sprintf("before %d %s", i, s.Text))
 		return nil
 	}
-	got := outcomes(Run(t.Context(), nil, []Step{j.step("", "a", true, nil), j.step("", "b", true, nil)}, hook))
+	got := outcomes(runSteps(t.Context(), nil, []Step{j.step("", "a", true, nil), j.step("", "b", true, nil)}, hook))
 	if want := "a: changed\nb: error stop\n"; got != want {
 		t.Errorf("got:\n%swant:\n%s", got, want)
 	}
@@ -183,4 +183,12 @@ func TestRun_hook(t *testing.T) {
 	if j.String() != "do a" {
 		t.Errorf("done: %s", &j)
 	}
+}
+
+// runSteps runs steps as a Reconciliation does after it has found r.
+func runSteps(ctx context.Context, r Report, steps []Step, h Hook) []Outcome {
+	rec := &Reconciliation{options: Options{Hook: h}, res: Result{Before: r}}
+	rec.run(ctx, steps)
+
+	return rec.outcomes
 }

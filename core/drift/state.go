@@ -29,6 +29,9 @@ func (p Path) Covers(q Path) bool {
 	return true
 }
 
+// overlaps reports whether one of the paths covers the other.
+func (p Path) overlaps(q Path) bool { return p.Covers(q) || q.Covers(p) }
+
 // key returns the path as a map key. Unlike String, it keeps segments apart.
 func (p Path) key() string {
 	key := make([]byte, 0, 64) // on the stack
@@ -42,8 +45,8 @@ func (p Path) key() string {
 }
 
 // Field is one value of a State. Legal values: nil (absent), string, bool, int64,
-// float64, []string, Secret, Unknown, Skip. Canon converts other values to these or
-// reports a bug.
+// float64, []string, Secret, Unknown, Skip, Mismatch. Canon converts other values to
+// these or reports a bug.
 type Field struct {
 	Path  Path
 	Value any
@@ -101,6 +104,11 @@ type Skip struct {
 	Reason   string
 	Withhold bool
 }
+
+// Mismatch is the placeholder, in an observed State, for a field that is known to differ from its declaration although
+// its value is not known. A dry run uses it for a field that an earlier step would change. Description is shown in the
+// place of the value.
+type Mismatch struct{ Description string }
 
 // UnknownFrom returns the Unknown for a failed observation. err must not be nil. An error of
 // no known kind becomes Malformed.

@@ -35,6 +35,13 @@ type Resource struct {
 	Step string
 	// Barrier makes the services of its NodeConfig restart at its place in the list, instead of at the end.
 	Barrier bool
+	// Users and Groups are the accounts that must exist before the resource is applied, such as the owner of a file.
+	// A dry run needs them to tell whether an earlier step provides or removes one. Empty names are ignored.
+	Users  []string
+	Groups []string
+	// ConfigDirs are the directories whose files influence DryRunner.DryRun, such as a package manager's
+	// configuration. A dry run skips that call if an earlier step would write there.
+	ConfigDirs []string
 	// Floating names a parameter whose value means something else over time, such as the latest version. A
 	// rollout rejects it.
 	Floating string
@@ -54,7 +61,7 @@ type Object struct {
 	Params map[string]string
 	// Script is set if the object is the effect of a script. Its handler must be an Undoer.
 	Script *Script
-	// Validator is kept for LineEditor.Check. If it is empty, there is no check.
+	// Validator is kept for Checker.Check. If it is empty, there is no check.
 	Validator string
 	// Rewrites are files that change with it although it does not claim them. Pruning restores those that Ensure preserves.
 	Rewrites []string
@@ -64,7 +71,7 @@ type Object struct {
 	// Container is set for a path that only holds other objects. NodeConfigs can share it even if they
 	// restart different services.
 	Container bool
-	// Live is set if its commands from Call.OnRollback change the running system. See command.Cmd.Live.
+	// Live is set if its commands from Call.RecordCommand change the running system. See command.Cmd.Live.
 	Live bool
 	// PruneEarly is set if another object may need its place, such as a line's or a unit's port. It is pruned
 	// before the next change to its file, or else to an object of its kind, instead of after all resources.
@@ -100,6 +107,14 @@ func (s Script) Traits() []string {
 
 // Manages returns a Resource with the given objects and no other settings.
 func Manages(objects ...Object) Resource { return Resource{Objects: objects} }
+
+// OwnedBy returns r with the owner and the group of its files. Either may be empty.
+func (r Resource) OwnedBy(owner, group string) Resource {
+	r.Users = []string{owner}
+	r.Groups = []string{group}
+
+	return r
+}
 
 // Describe returns the description of a resource, in which all objects have Params. It is zero if h is nil or no
 // Describer.

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
@@ -28,7 +27,7 @@ type Handler interface {
 	// Observe returns both sides in comparable form and changes nothing. Leave out
 	// parameters that are policy, not state. After a successful Ensure both sides must
 	// be equal.
-	Observe(ctx context.Context, l Request) (declared, observed drift.State, err error)
+	Observe(ctx context.Context, req Request) (declared, observed drift.State, err error)
 	// Ensure makes the machine match the parameters and reports whether it changed
 	// anything. A second call must return false, nil. changed must be correct even if
 	// err is set. Return a *drift.Wait if the change must be retried later, for example
@@ -99,13 +98,11 @@ type Call struct {
 
 	root   string
 	prunes bool
-	paths  []string // see WithPaths
 	undo   host.Recorders
-	redo   func(argv []string) // may be nil
 }
 
 // A Reverter is a Handler whose changes can be undone. Those through Call.Tree and the account tools are
-// recorded automatically; for all others, Ensure must call OnRollback or AfterRollback first.
+// recorded automatically; for all others, Ensure must call Call.RecordCommand first.
 // A rollback reports a change of any other Handler as incomplete.
 type Reverter interface {
 	// Reversible reports whether correcting the drift in r can be undone.
@@ -118,52 +115,17 @@ type AlwaysReversible struct{}
 // Reversible returns true.
 func (AlwaysReversible) Reversible(map[string]string, drift.Report) bool { return true }
 
-// WithPaths returns a Call whose recorded commands take these host paths as arguments. A revert may come months later,
-// so it runs such a command only if the paths still pass host.View.CheckFixedWhileMounted.
-func (c Call) WithPaths(paths ...string) Call {
-	c.paths = paths
-
-	return c
-}
-
-// OnRollback records the command that reverts the next change. A rollback runs these commands
-// and restores files in reverse order. The command must also succeed if the change was never
-// made or a reboot has reverted it. Pruning runs it too, with PruneVariable set.
-func (c Call) OnRollback(ctx context.Context, argv ...string) error {
-	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv, Paths: c.paths}})
-}
-
-// OnRollbackWithInput is like OnRollback, but appends the path of a private file with input to
-// argv. Use it for data that may be secret.
-func (c Call) OnRollbackWithInput(ctx context.Context, input string, argv ...string) error {
-	record := host.UndoRecord{Command: argv, Paths: c.paths}
-	return c.undo.Record(ctx, host.Change{UndoRecord: record, Input: strings.NewReader(input)})
-}
-
-// AfterRollback is like OnRollback, but the command runs once all files are restored and
-// systemd has reloaded them.
-func (c Call) AfterRollback(ctx context.Context, argv ...string) error {
-	return c.undo.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: argv, Paths: c.paths, Deferred: true}})
-}
-
-// RepeatAfterRollback is like AfterRollback, for a command that derives something from files. Such
-// commands run last, in the order in which they were recorded. keel undo runs one from Ensure only on request.
-func (c Call) RepeatAfterRollback(ctx context.Context, argv ...string) error {
-	record := host.UndoRecord{Command: argv, Paths: c.paths, Deferred: true, Repeat: true, Rerun: !c.prunes}
-	return c.undo.Record(ctx, host.Change{UndoRecord: record})
-}
-
 // A Previewer is a Handler that can show a change in more detail than its fields do.
 type Previewer interface {
 	// Preview returns what Ensure would do now. It changes nothing. Its result is not shown if the
 	// parameters are sensitive.
-	Preview(ctx context.Context, l Request) (Preview, error)
+	Preview(ctx context.Context, req Request) (Preview, error)
 }
 
 // A DryRunner is a Handler that knows of refusals which Observe does not look for, because that takes too long.
 type DryRunner interface {
 	// DryRun returns the error with which Ensure would certainly refuse now, or nil. It changes nothing.
-	DryRun(ctx context.Context, l Request) error
+	DryRun(ctx context.Context, req Request) error
 }
 
 // A Preview describes a planned change for a dry run, such as the diff of a file or the commands that would run. Each

@@ -36,8 +36,8 @@ func (l lamp) Ensure(context.Context, Call) (bool, error) {
 	return changed, nil
 }
 
-func (l lamp) Observe(ctx context.Context, look Request) (declared, observed drift.State, err error) {
-	out, err := look.Query.Run(ctx, command.Cmd{Argv: []string{"lamp", "status"}, Query: true})
+func (l lamp) Observe(ctx context.Context, req Request) (declared, observed drift.State, err error) {
+	out, err := req.Query.Run(ctx, command.Cmd{Argv: []string{"lamp", "status"}, Query: true})
 	if err != nil {
 		return nil, nil, err
 	}

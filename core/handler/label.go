@@ -21,7 +21,7 @@ import (
 func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode) (string, error) {
 	reported := false
 	return func(path string, mode fs.FileMode) (string, error) {
-		_, err := t.host.tree.Stat("/sys/fs/selinux/enforce")
+		_, err := t.executor.tree.Stat("/sys/fs/selinux/enforce")
 		if host.IsMissing(err) {
 			return "", nil
 		}
@@ -34,7 +34,7 @@ func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode)
 			kind = "dir"
 		}
 
-		out, err := t.host.cache.Run(ctx, command.Cmd{
+		out, err := t.executor.cache.Run(ctx, command.Cmd{
 			Argv:  []string{"matchpathcon", "-n", "-m", kind, path},
 			Query: true,
 		})
@@ -64,7 +64,7 @@ const labelField = "selinuxLabel"
 
 // ownFiles returns the existing files that the resource manages as a whole, on a machine with SELinux.
 func (t *target) ownFiles() (files []string) {
-	if !t.spec.CompareLabels || !t.host.hasSELinux() {
+	if !t.spec.CompareLabels || !t.executor.hasSELinux() {
 		return nil
 	}
 
@@ -76,10 +76,10 @@ func (t *target) ownFiles() (files []string) {
 			continue
 		}
 
-		if resolved, err := t.host.tree.Resolve(file); err == nil && claim.Kind == KindFile {
+		if resolved, err := t.executor.tree.Resolve(file); err == nil && claim.Kind == KindFile {
 			file = resolved
 		}
-		if _, err := t.host.tree.Lstat(file); err == nil && !slices.Contains(files, file) {
+		if _, err := t.executor.tree.Lstat(file); err == nil && !slices.Contains(files, file) {
 			files = append(files, file)
 		}
 	}
@@ -114,7 +114,7 @@ func (t *target) wrongLabels(ctx context.Context, run command.Runner) (wrong []r
 
 // observeLabels returns a field for each wrong label, so that reports without SELinux stay as they are.
 func (t *target) observeLabels(ctx context.Context) (declared, observed drift.State) {
-	wrong, err := t.wrongLabels(ctx, t.host.Query())
+	wrong, err := t.wrongLabels(ctx, t.executor.Query())
 
 	state := func(value any) drift.State { return drift.State{{Path: drift.Path{labelField}, Value: value}} }
 
@@ -136,7 +136,7 @@ func (t *target) observeLabels(ctx context.Context) (declared, observed drift.St
 
 // relabel gives the resource's files the labels of the policy.
 func (t *target) relabel(ctx context.Context) (changed bool, err error) {
-	wrong, err := t.wrongLabels(ctx, t.host.run)
+	wrong, err := t.wrongLabels(ctx, t.executor.run)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -147,7 +147,7 @@ func (t *target) relabel(ctx context.Context) (changed bool, err error) {
 		if err := t.Record(ctx, host.Change{UndoRecord: undo}); err != nil {
 			return changed, err
 		}
-		if _, err := t.host.run.Run(ctx, command.Cmd{Argv: []string{"restorecon", "--", w.file}}); err != nil {
+		if _, err := t.executor.run.Run(ctx, command.Cmd{Argv: []string{"restorecon", "--", w.file}}); err != nil {
 			return changed, err
 		}
 

@@ -123,7 +123,7 @@ func TestRelabel_recordsTheDirectoryOfItsUndo(t *testing.T) {
 	})
 
 	spec := Spec{ID: "x", Handler: ownerOfFile{newLamp()}, CompareLabels: true}
-	labelled := &target{host: NewExecutor(root, tree, restorecon).WithUndo(recorder), spec: spec}
+	labelled := &target{executor: NewExecutor(root, tree, restorecon).WithUndo(recorder), spec: spec}
 
 	if _, err := labelled.relabel(t.Context()); err != nil || !cmp.Equal(paths, []string{"/srv"}) {
 		t.Errorf("got %q, %v", paths, err)

@@ -13,16 +13,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// PruneVariable is in the environment of the commands from Call.OnRollback when they prune.
+// PruneVariable is in the environment of each Command.Undo that prunes.
 const PruneVariable = "KEEL_PRUNE"
-
-// ToRedo names a command that repeats the next change. Call it before OnRollback. If the change is
-// pruned or undone, and that is reverted in turn, the command runs once all files are in place again.
-func (c Call) ToRedo(argv ...string) {
-	if c.redo != nil {
-		c.redo(argv)
-	}
-}
 
 // An ObjectState is the state of an object, in a form that only its handler knows. It has "ensure": "absent" if
 // the object does not exist. It may hold secrets.
@@ -47,36 +39,37 @@ func HasStates(h Handler) bool {
 
 // A Restorer is a Describer that prunes an object by returning it to a state that it captured earlier. Packages and
 // users need that, because restoring files would not undo them. For a handler that is neither a Restorer nor an
-// Undoer, pruning reverts what Call.Tree and Call.OnRollback have recorded.
+// Undoer, pruning reverts what Call.Tree and Call.RecordCommand have recorded.
 type Restorer interface {
 	// Capture returns the state of one object, or nil if the recorded changes suffice. The
 	// parameters are its Object.Params, or an earlier result.
-	Capture(ctx context.Context, l Request) (ObjectState, error)
+	Capture(ctx context.Context, req Request) (ObjectState, error)
 
 	// Restore returns an object to its state, or several with Object.PruneTogether. It may be repeated.
-	// It must not give back access or privileges, but return a KeptError with WouldGrant.
+	// It must record its changes as Ensure does. It must not give back access or privileges, but return a KeptError
+	// with WouldGrant.
 	Restore(ctx context.Context, c Call, states []ObjectState) error
+
+	// PreviewPrune returns what Restore would do, and changes nothing. The preview may be zero, and may come together
+	// with a KeptError.
+	PreviewPrune(ctx context.Context, req Request, states []ObjectState) (Preview, error)
 }
 
-// An Undoer is a Describer that needs only the parameters of an object to prune it. Ensure should call
-// Call.OnRollback before its change: otherwise Keel forgets the change if it is killed right after it.
+// An Undoer is a Describer that prunes an object with code of its own, and needs only the object's parameters for
+// that. Ensure should still call Call.RecordCommand, or else the pruning cannot be undone.
 type Undoer interface {
-	// Undo reverts what Ensure has changed, in the place of the commands from Call.OnRollback. It gets
-	// the latest Object.Params, and runs once the files of its NodeConfig are pruned. It may be repeated.
+	// Undo reverts what Ensure has changed, in the place of Command.Undo. It gets the latest Object.Params, and runs
+	// once the files of its NodeConfig are pruned. It may be repeated. For a Script it must record its own change.
 	Undo(ctx context.Context, c Call) error
-}
 
-// A PrunePreviewer is a Restorer or an Undoer that can show what pruning would do.
-type PrunePreviewer interface {
-	// PreviewPrune gets the arguments of Restore, or the parameters of Undo, and changes nothing. It may
-	// return a preview together with a KeptError.
-	PreviewPrune(ctx context.Context, l Request, states []ObjectState) (Preview, error)
+	// PreviewUndo is to Undo what Restorer.PreviewPrune is to Restore.
+	PreviewUndo(ctx context.Context, req Request) (Preview, error)
 }
 
 // A Finder is a Describer that can check whether an object without a path, such as a user, still exists. Once the
 // object is gone, Keel stops reporting it as orphaned.
 type Finder interface {
-	Exists(ctx context.Context, l Request, id Claim) (bool, error)
+	Exists(ctx context.Context, req Request, id Claim) (bool, error)
 }
 
 // A Checker is a Handler of files that can validate their restored content.
@@ -108,6 +101,8 @@ func (c Call) Validate(ctx context.Context, h Handler, validator, file string, c
 // revert decides what goes back. Its parameters and states name the file in "path", and it writes with
 // host.Attr.Reversal.
 type Editor interface {
+	Checker
+
 	// Identify returns a state without its values, for host.Reversal.Objects.
 	Identify(state ObjectState) map[string]string
 	// PartIn returns the state of a part in a text, or nil if the changed lines suffice. part is its Object.Params,
@@ -115,22 +110,16 @@ type Editor interface {
 	PartIn(part map[string]string, text []byte) (ObjectState, error)
 	// WithPart returns a text in which a part has that state, and all else is as it was.
 	WithPart(state ObjectState, text []byte) ([]byte, error)
+	// Overlaps reports whether other, a part of the same file, covers in other words the part own, which has added or
+	// removed the given lines.
+	Overlaps(req Request, own, other Claim, lines []string) (bool, error)
 }
 
 // A Superseder is a Describer whose setting in the running system can also come from files that it does not manage.
 type Superseder interface {
 	// IsSuperseded reports whether such a file asks for what the parameters did. Pruning then leaves the running
 	// system alone. The object's own files are already restored.
-	IsSuperseded(l Request) (bool, error)
-}
-
-// A LineEditor is a Describer whose objects are lines of a shared file, which pruning restores.
-type LineEditor interface {
-	Checker
-
-	// Overlaps reports whether other, a part of the same file, covers in other words the object own,
-	// which has added or removed lines.
-	Overlaps(l Request, own, other Claim, lines []string) (bool, error)
+	IsSuperseded(req Request) (bool, error)
 }
 
 // WouldGrant is the reason for not restoring something that would let someone in.
@@ -148,16 +137,13 @@ func (e *KeptError) Error() string { return e.Reason }
 
 // A Tracker records the state of objects before a handler changes them, so that pruning can restore them.
 type Tracker interface {
-	// Track is called before the objects in l.Params are changed.
-	Track(ctx context.Context, l Request) (Tracking, error)
+	// Track is called before the objects in req.Params are changed.
+	Track(ctx context.Context, req Request) (Tracking, error)
 }
 
 // A Tracking records, for a Tracker, the changes that one call of Handler.Ensure makes.
 type Tracking interface {
 	host.Recorder
-
-	// Redo receives the commands of Call.ToRedo.
-	Redo(argv []string)
 
 	// Done is called with the result of Ensure.
 	Done(ctx context.Context, changed bool, failure error) error

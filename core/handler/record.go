@@ -2,6 +2,8 @@ package handler
 
 import (
 	"context"
+	"errors"
+	"strings"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -38,7 +40,7 @@ func (e *Executor) PreserveTracking(ctx context.Context, path string) error {
 
 // Record implements host.Recorder. It adds what the change belongs to.
 func (t *target) Record(ctx context.Context, c host.Change) error {
-	if t.host.undo == nil {
+	if t.executor.undo == nil {
 		return nil
 	}
 
@@ -53,12 +55,7 @@ func (t *target) Record(ctx context.Context, c host.Change) error {
 		}
 	}
 
-	if c.Command != nil {
-		c.Redo = t.redo
-		t.redo = nil
-	}
-
-	return t.host.undo.Record(ctx, c)
+	return t.executor.undo.Record(ctx, c)
 }
 
 func (t *target) subject() string {
@@ -69,7 +66,50 @@ func (t *target) subject() string {
 	return t.spec.Subject
 }
 
-// Record implements host.Recorder, for a change that goes through neither Tree nor OnRollback.
+// A Command is a change that a program makes, together with its reversal.
+type Command struct {
+	// Do makes the change. Keel does not run it now, but when a pruning or an undo of the change is reverted in turn.
+	// By then all files are in place again.
+	Do []string
+	// Undo reverts the change, in a rollback, for keel undo, and for pruning, which sets PruneVariable. It must also
+	// succeed if the change was never made, or if a reboot has reverted it.
+	Undo []string
+	// Input, unless it is empty, is kept in a private file, whose path Undo gets as its last argument. Use it for
+	// data that may be secret.
+	Input string
+	// Paths are the host paths in the arguments. A revert may come months later, so it runs a command only if the paths
+	// still pass host.View.CheckFixedWhileMounted.
+	Paths []string
+
+	// AfterFiles delays Undo until all files are restored and systemd has reloaded them. Otherwise commands and files
+	// are reverted in the reverse order of their changes.
+	AfterFiles bool
+	// Repeat replaces Undo for a command that derives something from files: Do runs again on the restored files. Such
+	// commands run last, in their original order. keel undo repeats one from Ensure only on request.
+	Repeat bool
+}
+
+// RecordCommand records a change in the history and for pruning. Call it before you make the change, and do not make
+// the change if it fails.
+func (c Call) RecordCommand(ctx context.Context, cmd Command) error {
+	record := host.UndoRecord{Command: cmd.Undo, Redo: cmd.Do, Paths: cmd.Paths, Deferred: cmd.AfterFiles}
+	if cmd.Repeat {
+		record = host.UndoRecord{Command: cmd.Do, Paths: cmd.Paths, Deferred: true, Repeat: true, Rerun: !c.prunes}
+	}
+
+	if hasUndo := len(cmd.Undo) > 0; len(cmd.Do) == 0 || hasUndo == cmd.Repeat {
+		return errors.New("a recorded command needs Do, and either Undo or Repeat (a bug in the handler)")
+	}
+
+	change := host.Change{UndoRecord: record}
+	if cmd.Input != "" {
+		change.Input = strings.NewReader(cmd.Input)
+	}
+
+	return c.Record(ctx, change)
+}
+
+// Record implements host.Recorder, for a change that goes through neither Tree nor RecordCommand.
 func (c Call) Record(ctx context.Context, change host.Change) error {
 	return c.undo.Record(ctx, change)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -20,7 +21,7 @@ func recordedTarget(t *testing.T, l lamp, result error) (*target, *[]host.Change
 	var changes []host.Change
 
 	setting := l.target(t, l, nil).(*target)
-	setting.host = setting.host.WithUndo(host.RecorderFunc(func(_ context.Context, c host.Change) error {
+	setting.executor = setting.executor.WithUndo(host.RecorderFunc(func(_ context.Context, c host.Change) error {
 		changes = append(changes, c)
 		return result
 	}))
@@ -60,12 +61,41 @@ func TestRecord_failuresReachTheCaller(t *testing.T) {
 	for _, result := range []error{nil, fs.ErrPermission} {
 		setting, _ := recordedTarget(t, newLamp(), result)
 
-		if err := setting.host.Preserve(t.Context(), "/a"); !errors.Is(err, result) {
+		if err := setting.executor.Preserve(t.Context(), "/a"); !errors.Is(err, result) {
 			t.Errorf("Preserve: got %v, want %v", err, result)
 		}
 
 		if err := setting.call(t.Context(), nil).Record(t.Context(), host.Change{}); !errors.Is(err, result) {
 			t.Errorf("Record: got %v, want %v", err, result)
+		}
+	}
+}
+
+func TestRecordCommand_needsBothDirections(t *testing.T) {
+	on := []string{"on"}
+	off := []string{"off"}
+
+	for _, tt := range []struct {
+		command Command
+		want    host.UndoRecord // zero if the command is refused
+	}{
+		{Command{Do: on, Undo: off, Paths: on}, host.UndoRecord{Command: off, Redo: on, Paths: on}},
+		{Command{Do: on, Undo: off, AfterFiles: true}, host.UndoRecord{Command: off, Redo: on, Deferred: true}},
+		{Command{Do: on, Repeat: true}, host.UndoRecord{Command: on, Deferred: true, Repeat: true, Rerun: true}},
+		{command: Command{Do: on}},
+		{command: Command{Undo: off}},
+		{command: Command{Do: on, Undo: off, Repeat: true}},
+	} {
+		var got host.UndoRecord
+
+		call := Call{undo: host.Recorders{host.RecorderFunc(func(_ context.Context, c host.Change) error {
+			got = c.UndoRecord
+			return nil
+		})}}
+
+		err := call.RecordCommand(t.Context(), tt.command)
+		if !reflect.DeepEqual(got, tt.want) || (err == nil) != (tt.want.Command != nil) {
+			t.Errorf("%+v: recorded %+v, with the error %v", tt.command, got, err)
 		}
 	}
 }

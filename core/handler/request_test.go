@@ -13,7 +13,7 @@ import (
 
 func TestRequest_carriesTheSecrecyOfItsSpec(t *testing.T) {
 	l := newLamp()
-	machine := l.target(t, l, nil).(*target).host
+	machine := l.target(t, l, nil).(*target).executor
 
 	for _, tt := range []struct {
 		spec  Spec
@@ -33,7 +33,7 @@ func TestRequest_carriesTheSecrecyOfItsSpec(t *testing.T) {
 
 func TestRequest_allowsNothingDestructiveByDefault(t *testing.T) {
 	l := newLamp()
-	req := l.target(t, l, nil).(*target).host.Request(Spec{})
+	req := l.target(t, l, nil).(*target).executor.Request(Spec{})
 
 	if _, err := req.Unclaimed([]string{"/etc/a"}); err == nil {
 		t.Error("a file counts as unclaimed, although the claims are unknown")

@@ -57,7 +57,7 @@ func TestTexts_withholdsTheErrorOfASensitivePreview(t *testing.T) {
 }
 
 func TestCheckWorldSearchable(t *testing.T) {
-	m := newLamp().target(t, lamp{}, nil).(*target).host
+	m := newLamp().target(t, lamp{}, nil).(*target).executor
 
 	err := errors.Join(
 		os.MkdirAll(m.root+"/open/closed/open", 0o700),

@@ -72,10 +72,9 @@ type Spec struct {
 	Verifier       systemd.Verifier
 	Unclaimed      func(files []string) ([]string, error) // nil: other claims are unknown
 	Listed         func(files []string) (file, by string)
-	Settled        func() error                // nil: other claims do not change
-	Note           func(sentence string)       // nil: notes are dropped
-	DryRun         func(context.Context) error // for drift.Step.DryRun; may be nil
-	Tracker        Tracker                     // nil: nothing is kept for pruning
+	Settled        func() error          // nil: other claims do not change
+	Note           func(sentence string) // nil: notes are dropped
+	Tracker        Tracker               // nil: nothing is kept for pruning
 }
 
 // Target returns the drift.Target for a resource. Its plan is one step that calls Ensure.
@@ -97,30 +96,28 @@ func (e *Executor) target(s Spec) *target {
 		s.Note = func(string) {}
 	}
 
-	return &target{host: e, spec: s}
+	return &target{executor: e, spec: s}
 }
 
 type target struct {
-	host *Executor
-	spec Spec
+	executor *Executor
+	spec     Spec
 	// ensured: the next Observe follows a successful Ensure of a handler that cannot
 	// observe. It returns the declared side.
 	ensured bool
-	// redo is for the next record of a command.
-	redo []string
 }
 
 func (t *target) ID() string { return t.spec.ID }
 
 // Forget drops cached results of commands.
-func (t *target) Forget() { t.host.ForgetQueries() }
+func (t *target) Forget() { t.executor.ForgetQueries() }
 
 func (t *target) request() Request {
 	return Request{
 		ID:             t.spec.ID,
 		Params:         t.spec.Params,
-		Files:          &t.host.tree.View,
-		Query:          t.host.Query(),
+		Files:          &t.executor.tree.View,
+		Query:          t.executor.Query(),
 		Sensitive:      t.spec.Sensitive,
 		WithholdOutput: t.spec.WithholdOutput,
 		Triggered:      t.spec.Triggered,
@@ -180,7 +177,6 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	step.Irreversible = !ok || !reverter.Reversible(t.spec.Params, r)
 
 	step.Effects = t.effects
-	step.DryRun = t.spec.DryRun
 	step.Do = func(ctx context.Context) (bool, error) {
 		return t.ensure(ctx, step.Irreversible)
 	}
@@ -228,29 +224,21 @@ func (t *target) ensure(ctx context.Context, irreversible bool) (bool, error) {
 func (t *target) call(ctx context.Context, tracking Tracking) Call {
 	c := Call{
 		Request: t.request(),
-		Run:     tools.Native(t.host.run, &t.host.tree.View),
+		Run:     tools.Native(t.executor.run, &t.executor.tree.View),
 		Settled: t.spec.Settled,
 		Note:    t.spec.Note,
-		root:    t.host.root,
+		root:    t.executor.root,
 	}
 
-	if t.host.undo != nil {
+	if t.executor.undo != nil {
 		c.undo = append(c.undo, t)
-		c.Run = tools.Recording(c.Run, t.host.tree, t)
+		c.Run = tools.Recording(c.Run, t.executor.tree, t)
 	}
 	if tracking != nil {
 		c.undo = append(c.undo, tracking)
 	}
 
-	c.redo = func(argv []string) {
-		t.redo = argv
-
-		if tracking != nil {
-			tracking.Redo(argv)
-		}
-	}
-
-	c.Tree = t.host.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)).WithUndo(ctx, c.undo...)
+	c.Tree = t.executor.tree.WithNotes(t.spec.Note).WithLabels(t.labels(ctx)).WithUndo(ctx, c.undo...)
 
 	return c
 }
@@ -267,18 +255,23 @@ func subject(s Spec) string {
 // text describes the step: the first claim and the fields that differ. If nothing is
 // declared to exist, the step removes.
 func text(s Spec, r drift.Report) string {
-	if step := Describe(s.Handler, s.Params).Step; step != "" && !s.Sensitive {
-		return step
+	described := Describe(s.Handler, s.Params)
+	if described.Step != "" && !s.Sensitive {
+		return described.Step
 	}
+
+	isPresent := func(o Object) bool { return !o.Absent }
+	mustExist := len(described.Objects) == 0 || slices.ContainsFunc(described.Objects, isPresent)
 
 	verb := "remove"
 	var fields []string
 	for _, f := range r {
-		if f.Verdict != drift.NotDeclared && f.Declared != nil {
+		isDeclared := f.Verdict != drift.NotDeclared && f.Declared != nil
+		if isDeclared || (f.Verdict == drift.Unreadable && mustExist) {
 			verb = "ensure"
 		}
 
-		if f.Verdict == drift.Drift || f.Verdict == drift.Unreadable {
+		if differs := f.Verdict == drift.Drift || f.Verdict == drift.Unreadable; differs && len(f.Path) > 0 {
 			field := f.Path.String()
 			if f.Verdict == drift.Drift && f.Explained {
 				field = fmt.Sprintf("%s from %v to %v", field, f.Observed, f.Declared)

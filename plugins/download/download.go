@@ -39,7 +39,7 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 		id = handler.Part(params["path"], handler.KindArchive, want.manifestFile())
 	}
 
-	return handler.Manages(handler.Object{ID: id})
+	return handler.Manages(handler.Object{ID: id}).OwnedBy(params["owner"], params["group"])
 }
 
 // Validate names every missing or invalid parameter.

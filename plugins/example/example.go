@@ -13,7 +13,7 @@ import (
 )
 
 // Handler manages a symlink. It makes all its changes through Call.Tree, which records them, so keel undo and a
-// rollback can revert them. A handler that runs commands must also call Call.OnRollback.
+// rollback can revert them. A handler that runs commands must also call Call.RecordCommand.
 type Handler struct{ handler.AlwaysReversible }
 
 // New returns the handler.

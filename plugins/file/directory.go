@@ -75,7 +75,7 @@ func (Directory) Describe(params map[string]string) handler.Resource {
 		Also:      []handler.Claim{handler.File(params["path"])},
 		Absent:    params["ensure"] == "absent",
 		Container: true,
-	})
+	}).OwnedBy(params["owner"], params["group"])
 }
 
 // Validate names every missing or invalid parameter.

@@ -99,7 +99,7 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 		o.Also = []handler.Claim{handler.File(name)}
 	}
 
-	return handler.Resource{Objects: []handler.Object{o}, Lenient: true}
+	return handler.Resource{Objects: []handler.Object{o}, Lenient: true}.OwnedBy(params["owner"], params["group"])
 }
 
 // Validate names every missing or invalid parameter.

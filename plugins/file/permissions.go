@@ -60,8 +60,9 @@ func (Permissions) Params() []handler.Param {
 // Describe returns the pattern. Which files it matches is only known on the host.
 func (Permissions) Describe(params map[string]string) handler.Resource {
 	pattern := cmp.Or(params["type"], "file") + " " + params["path"]
+	id := handler.Claim{Kind: "permissions", Name: pattern}
 
-	return handler.Manages(handler.Object{ID: handler.Claim{Kind: "permissions", Name: pattern}})
+	return handler.Manages(handler.Object{ID: id}).OwnedBy(params["owner"], params["group"])
 }
 
 // Validate names every missing or invalid parameter.

@@ -271,7 +271,17 @@ func (w word) withSameName(line string) (found []string) {
 	return found
 }
 
-// Overlaps implements handler.LineEditor. A claim does not say whether it has a line or an expression.
+// Overlaps implements handler.Editor. A key has only one spelling, so no other claim covers it.
+func (Keys) Overlaps(handler.Request, handler.Claim, handler.Claim, []string) (bool, error) {
+	return false, nil
+}
+
+// Overlaps implements handler.Editor. A block has only one marker, so no other claim covers it.
+func (Block) Overlaps(handler.Request, handler.Claim, handler.Claim, []string) (bool, error) {
+	return false, nil
+}
+
+// Overlaps implements handler.Editor. A claim does not say whether it has a line or an expression.
 func (Line) Overlaps(req handler.Request, own, other handler.Claim, lines []string) (bool, error) {
 	t, err := readText(req, own.In)
 	if err != nil {

@@ -85,30 +85,30 @@ func isModule(name string) bool { return len(name) <= 55 && moduleName.MatchStri
 // normalizeName returns a module's name as the kernel lists it.
 func normalizeName(name string) string { return strings.ReplaceAll(name, "-", "_") }
 
-func readModule(p *handler.Values) (module, error) {
+func readModule(values *handler.Values) (module, error) {
 	var m module
-	if v, ok := p.Required("module", "br_netfilter"); ok {
+	if v, ok := values.Required("module", "br_netfilter"); ok {
 		m.name = normalizeName(v)
 		m.spelling = v
 
 		if v[0] == '-' || !isModule(m.name) {
-			p.Fail("module", `%s is not the name of a module: write it without path and ".ko", as in "br_netfilter"`,
-				p.Show(v))
+			values.Fail("module", `%s is not the name of a module: write it without path and ".ko", as in "br_netfilter"`,
+				values.Show(v))
 		}
 	}
 
-	m.absent = p.Absent()
-	if v, ok := p.Get("parameters"); ok {
+	m.absent = values.Absent()
+	if v, ok := values.Get("parameters"); ok {
 		m.parameters = strings.TrimSpace(v)
 		switch {
 		case m.absent:
-			p.Fail("parameters", "a module that is not loaded has none: remove parameters, or write ensure: present")
+			values.Fail("parameters", "a module that is not loaded has none: remove parameters, or write ensure: present")
 		case m.parameters == "" || strings.ContainsAny(m.parameters, "\n\r\\#\x00"):
-			p.Fail("parameters", `%s is not one line of parameters: write them as in "hashsize=65536"`, p.Show(v))
+			values.Fail("parameters", `%s is not one line of parameters: write them as in "hashsize=65536"`, values.Show(v))
 		}
 	}
 
-	return m, p.Err()
+	return m, values.Err()
 }
 
 // boot returns the file that loads the module at boot.
@@ -510,9 +510,7 @@ func (m module) probe(ctx context.Context, c handler.Call, program string) (chan
 		undo, redo = redo, undo // the ban is written later, and so removed first
 	}
 
-	c.ToRedo(redo...)
-
-	if err := c.OnRollback(ctx, undo...); err != nil {
+	if err := c.RecordCommand(ctx, handler.Command{Do: redo, Undo: undo}); err != nil {
 		return false, err
 	}
 

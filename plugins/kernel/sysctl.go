@@ -152,66 +152,66 @@ type sysctl struct {
 	ignoreMissing bool
 }
 
-func readSysctls(p *handler.Values) (list []sysctl, err error) {
-	ignoreMissing := p.Flag("ignoreMissing")
-	if _, ok := p.Params["values"]; !ok {
-		s, err := readSysctl(p)
+func readSysctls(v *handler.Values) (list []sysctl, err error) {
+	ignoreMissing := v.Flag("ignoreMissing")
+	if _, ok := v.Params["values"]; !ok {
+		s, err := readSysctl(v)
 		s.ignoreMissing = ignoreMissing
 		return []sysctl{s}, err
 	}
 
-	if p.Params["key"]+p.Params["value"] != "" {
-		p.Fail("values", "cannot be combined with key and value")
+	if v.Params["key"]+v.Params["value"] != "" {
+		v.Fail("values", "cannot be combined with key and value")
 	}
 
-	if _, ok := p.Get("values"); !ok {
-		return nil, p.Err()
+	if _, ok := v.Get("values"); !ok {
+		return nil, v.Err()
 	}
 
-	for key, value := range assignments(p.Params) {
+	for key, value := range assignments(v.Params) {
 		s, err := readSysctl(&handler.Values{
 			Params:    map[string]string{"key": key, "value": value},
-			Sensitive: p.Sensitive,
+			Sensitive: v.Sensitive,
 		})
 
 		s.label = s.key.String()
 		s.ignoreMissing = ignoreMissing
 
 		if err != nil {
-			p.Fail("values", `the line with %s is not of the form "net.ipv4.ip_forward = 1"`, p.Show(key))
+			v.Fail("values", `the line with %s is not of the form "net.ipv4.ip_forward = 1"`, v.Show(key))
 		} else if slices.ContainsFunc(list, func(other sysctl) bool { return other.label == s.label }) {
-			p.Fail("values", "%s is listed twice", s.label)
+			v.Fail("values", "%s is listed twice", s.label)
 		}
 
 		list = append(list, s)
 	}
 
 	if len(list) == 0 {
-		p.Fail("values", "has no setting")
+		v.Fail("values", "has no setting")
 	}
 
-	return list, p.Err()
+	return list, v.Err()
 }
 
-func readSysctl(p *handler.Values) (sysctl, error) {
+func readSysctl(values *handler.Values) (sysctl, error) {
 	var s sysctl
-	if v, ok := p.Required("key", "net.ipv4.ip_forward"); ok {
+	if v, ok := values.Required("key", "net.ipv4.ip_forward"); ok {
 		k, err := parseKey(v)
 		s.key = k
 
 		if err != nil {
-			p.Fail("key", "%s %w", p.Show(v), err)
+			values.Fail("key", "%s %w", values.Show(v), err)
 		}
 	}
 
-	if v, ok := p.Required("value", "1"); ok {
+	if v, ok := values.Required("value", "1"); ok {
 		s.value = normalizeValue(v)
 		if s.value == "" || strings.ContainsAny(strings.TrimSpace(v), "\n\r\x00") {
-			p.Fail("value", "is not one line of text: write the value as sysctl prints it")
+			values.Fail("value", "is not one line of text: write the value as sysctl prints it")
 		}
 	}
 
-	return s, p.Err()
+	return s, values.Err()
 }
 
 // normalizeValue returns a value with single spaces. The kernel separates numbers by tabs.
@@ -553,9 +553,11 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 		return false, err
 	}
 
-	c.ToRedo("sysctl", "-q", "-e", "-p", s.key.file())
-
-	err = c.OnRollbackWithInput(ctx, before+"\n", "sh", "-ec", restoreSysctl, "/proc/sys/"+strings.Join(s.key, "/"))
+	err = c.RecordCommand(ctx, handler.Command{
+		Do:    []string{"sysctl", "-q", "-e", "-p", s.key.file()},
+		Undo:  []string{"sh", "-ec", restoreSysctl, "/proc/sys/" + strings.Join(s.key, "/")},
+		Input: before + "\n",
+	})
 	if err != nil {
 		return false, err
 	}

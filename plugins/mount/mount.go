@@ -392,7 +392,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	}
 
 	if argv := m.command(live); argv != nil {
-		if err := m.recordUndo(ctx, c.WithPaths(m.paths()...), live); err != nil {
+		if err := m.recordUndo(ctx, c, live); err != nil {
 			return changed, err
 		}
 

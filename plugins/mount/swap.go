@@ -249,9 +249,12 @@ func (Swap) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 		}
 
 		for _, area := range s.areas(priorities) {
-			c.ToRedo("sh", "-ec", redo, area, "-1")
-
-			if err := c.WithPaths(area).OnRollback(ctx, "sh", "-ec", undo, area, priorities[area]); err != nil {
+			err := c.RecordCommand(ctx, handler.Command{
+				Do:    []string{"sh", "-ec", redo, area, "-1"},
+				Undo:  []string{"sh", "-ec", undo, area, priorities[area]},
+				Paths: []string{area},
+			})
+			if err != nil {
 				return changed, err
 			}
 			if err := change(ctx, c.Run, swapTimeout, program, "--", area); err != nil {

@@ -47,13 +47,14 @@ func (Handler) Reversible(params map[string]string, r drift.Report) bool {
 
 // recordUndo records how to revert the command for live.
 func (m mount) recordUndo(ctx context.Context, c handler.Call, live drift.Finding) error {
+	mount := []string{"sh", "-ec", undoUnmount, m.path}
+	unmount := []string{"sh", "-ec", undoMount, m.path}
+
 	switch {
 	case m.absent:
-		c.ToRedo("sh", "-ec", undoMount, m.path)
-		return c.OnRollback(ctx, "sh", "-ec", undoUnmount, m.path)
+		return c.RecordCommand(ctx, handler.Command{Do: unmount, Undo: mount, Paths: m.paths()})
 	case live.Observed == nil:
-		c.ToRedo("sh", "-ec", undoUnmount, m.path)
-		return c.OnRollback(ctx, "sh", "-ec", undoMount, m.path)
+		return c.RecordCommand(ctx, handler.Command{Do: mount, Undo: unmount, Paths: m.paths()})
 	}
 
 	top, err := m.find(ctx, c.Query)
@@ -66,7 +67,9 @@ func (m mount) recordUndo(ctx context.Context, c handler.Call, live drift.Findin
 		operation += ",bind" // otherwise it would change the file system of the source
 	}
 
-	c.ToRedo("mount", "-o", operation, "--target", m.path)
-
-	return c.OnRollback(ctx, "sh", "-ec", undoRemount, m.path, top.options, operation, m.source)
+	return c.RecordCommand(ctx, handler.Command{
+		Do:    []string{"mount", "-o", operation, "--target", m.path},
+		Undo:  []string{"sh", "-ec", undoRemount, m.path, top.options, operation, m.source},
+		Paths: m.paths(),
+	})
 }

@@ -78,7 +78,7 @@ func (Handler) Params() []handler.Param {
 
 // Describe returns each package.
 func (Handler) Describe(params map[string]string) handler.Resource {
-	r := handler.Resource{Lenient: true}
+	r := handler.Resource{Lenient: true, ConfigDirs: []string{"/etc/apt"}}
 	if params["ensure"] == "latest" {
 		r.Floating = "ensure"
 	}

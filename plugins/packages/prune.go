@@ -128,7 +128,7 @@ func added(states []handler.ObjectState) (names []string) {
 	return names
 }
 
-// PreviewPrune implements handler.PrunePreviewer.
+// PreviewPrune implements handler.Restorer.
 func (h Handler) PreviewPrune(ctx context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
 	req.Params = states[0]
 	c, err := h.client(ctx, req)

@@ -85,14 +85,10 @@ func (freebsd) set(ctx context.Context, c handler.Call, want desired, setting st
 	to := want.settings[setting]
 
 	forth := rcd.Command(verbFor(setting, to), name)
-	c.ToRedo(forth...)
+	back := rcd.Command(verbFor(setting, !to), name)
+	stops := setting == active && !to
 
-	record := c.OnRollback
-	if setting == active && !to {
-		record = c.AfterRollback
-	}
-
-	if err := record(ctx, rcd.Command(verbFor(setting, !to), name)...); err != nil {
+	if err := c.RecordCommand(ctx, handler.Command{Do: forth, Undo: back, AfterFiles: stops}); err != nil {
 		return err
 	}
 

@@ -363,16 +363,17 @@ func verbFor(setting string, to bool) string {
 
 // recordUndo tells a rollback how to undo the change of a setting.
 func recordUndo(ctx context.Context, c handler.Call, unit, setting string, to bool) error {
-	c.ToRedo("systemctl", verbFor(setting, to), "--", unit)
-
-	switch {
-	case setting != active:
-		return c.OnRollback(ctx, "systemctl", verbFor(setting, !to), "--", unit)
-	case to: // after a boot, a new unit is already gone
-		return c.OnRollback(ctx, "sh", "-c", `systemctl stop -- "$0" || ! systemctl --quiet is-active -- "$0"`, unit)
-	default:
-		return c.AfterRollback(ctx, "systemctl", "start", "--", unit)
+	change := handler.Command{
+		Do:         []string{"systemctl", verbFor(setting, to), "--", unit},
+		Undo:       []string{"systemctl", verbFor(setting, !to), "--", unit},
+		AfterFiles: setting == active && !to,
 	}
+
+	if setting == active && to { // after a boot, a new unit is already gone
+		change.Undo = []string{"sh", "-c", `systemctl stop -- "$0" || ! systemctl --quiet is-active -- "$0"`, unit}
+	}
+
+	return c.RecordCommand(ctx, change)
 }
 
 // start starts a unit with its current unit files and waits for the stability window. A

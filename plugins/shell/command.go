@@ -107,23 +107,27 @@ func repeatable(params map[string]string) bool {
 func recordUndo(ctx context.Context, c handler.Call, want desired) error {
 	switch {
 	case c.Params["undo"] != "":
-		return c.AfterRollback(ctx, "env", home(c.Files), "sh", "-ec", c.Params["undo"])
+		// This is no handler.Command, because reverting an undo must not run an arbitrary script a second time.
+		undo := []string{"env", home(c.Files), "sh", "-ec", c.Params["undo"]}
+		return c.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: undo, Deferred: true}})
 	case repeatable(c.Params):
-		return repeatAfterRollback(ctx, c, want)
+		return recordRepetition(ctx, c, want)
 	}
 
 	return nil
 }
 
-func repeatAfterRollback(ctx context.Context, c handler.Call, want desired) error {
+func recordRepetition(ctx context.Context, c handler.Call, want desired) error {
 	const guarded = `sh -ec "$2" >/dev/null 2>&1 || exec sh -ec "$1"`
 
 	unless := cmp.Or(want.unless, "false")
-	return c.RepeatAfterRollback(ctx, "env", home(c.Files), "sh", "-c", guarded, "sh", want.script, unless)
+	argv := []string{"env", home(c.Files), "sh", "-c", guarded, "sh", want.script, unless}
+
+	return c.RecordCommand(ctx, handler.Command{Do: argv, Repeat: true})
 }
 
-// PreviewPrune implements handler.PrunePreviewer.
-func (Handler) PreviewPrune(_ context.Context, req handler.Request, _ []handler.ObjectState) (handler.Preview, error) {
+// PreviewUndo implements handler.Undoer.
+func (Handler) PreviewUndo(_ context.Context, req handler.Request) (handler.Preview, error) {
 	script := req.Params["undo"]
 	if script == "" {
 		return handler.Preview{}, &handler.KeptError{Reason: noUndo}
@@ -153,7 +157,7 @@ func (Handler) Undo(ctx context.Context, c handler.Call) error {
 		script = want.script
 	}
 
-	if err := repeatAfterRollback(ctx, c, want); err != nil {
+	if err := recordRepetition(ctx, c, want); err != nil {
 		return err
 	}
 

@@ -33,9 +33,9 @@ func TestUndo_runsOnlyWhatIsSafe(t *testing.T) {
 	}
 }
 
-func TestPreviewPrune_announcesAnUndoScriptAsALoss(t *testing.T) {
+func TestPreviewUndo_announcesAnUndoScriptAsALoss(t *testing.T) {
 	for _, script := range []string{"", "rm data"} {
-		got, err := Handler{}.PreviewPrune(t.Context(), handler.Request{Params: params{"undo": script}}, nil)
+		got, err := Handler{}.PreviewUndo(t.Context(), handler.Request{Params: params{"undo": script}})
 
 		if runs := script != ""; (got.Loss != "") != runs || (err == nil) != runs {
 			t.Errorf("%q: got %+v, %v", script, got, err)

@@ -55,7 +55,7 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 		})
 	}
 
-	return handler.Manages(objects...)
+	return handler.Resource{Objects: objects, Groups: append(handler.List(params["groups"]), params["group"])}
 }
 
 // Exists implements handler.Finder. Something is left of a removed user as long as its home is.

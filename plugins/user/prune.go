@@ -101,7 +101,7 @@ func isBusy(err error) bool {
 	return exited && exit.Code == loggedIn
 }
 
-// PreviewPrune implements handler.PrunePreviewer.
+// PreviewPrune implements handler.Restorer.
 func (h Handler) PreviewPrune(
 	ctx context.Context,
 	req handler.Request,
@@ -250,7 +250,7 @@ func (Group) Restore(ctx context.Context, c handler.Call, states []handler.Objec
 	return cmp.Or(err, p.kept())
 }
 
-// PreviewPrune implements handler.PrunePreviewer. It is empty for a group in use, whose members may be pruned first.
+// PreviewPrune implements handler.Restorer. It is empty for a group in use, whose members may be pruned first.
 func (Group) PreviewPrune(ctx context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
 	p, err := planGroup(ctx, req, states[0])
 	return handler.Preview{Commands: p.commands()}, err

@@ -309,8 +309,8 @@ func TestClaims_againAfterAnEdit(t *testing.T) {
 	claims.Set("b", claiming("b", 0, "path:/y"))
 	claims.Remove("a")
 	claims.Set("b", claiming("b", 0, "path:/z"))
-	claims.hostChanged("c", claiming("c", 1, "path:/x"))
-	err := errors.Join(claims.recheck("a"), claims.recheck("b"), claims.Conflict("c"))
+	claims.HostChanged("c", claiming("c", 1, "path:/x"))
+	err := errors.Join(claims.Recheck("a"), claims.Recheck("b"), claims.Conflict("c"))
 	claims.Set("d", claiming("d", 2, "path:/y"))
 	if err = errors.Join(err, claims.Conflict("d")); err != nil {
 		t.Errorf("what was released still has an owner: %v", err)

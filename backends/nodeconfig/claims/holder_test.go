@@ -1,16 +1,15 @@
 package claims
 
 import (
-	"errors"
 	"io/fs"
 	"os"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // hostWith returns a registry that knows all NodeConfigs, on a host with the given
@@ -125,29 +124,19 @@ func TestSettled_waitsAfterEachChange(t *testing.T) {
 	}
 }
 
-func TestGuard_noticesASymlinkThatJoinsTwoClaims(t *testing.T) {
+func TestRecheck_resolvesClaimsAgainAfterAChange(t *testing.T) {
 	r, root := hostWith(t, "etc/a", "")
-	second := holding("two", handler.Path("/link/a"))
-	r.Set("one", holding("one", handler.Path("/etc/a")))
-	r.Set("two", second)
+	first := holding("one", handler.Path("/etc/a"))
+	r.Set("one", first)
+	r.Set("two", holding("two", handler.Path("/link/a")))
 
-	reached := errors.New("the target is reached")
-	guarded := r.Guard(drift.Refused("two", reached), "two", second)
+	must.NoError(t, os.Symlink("etc", root+"/link"))
+	must.NoError(t, r.Recheck("two"))
 
-	if _, _, err := guarded.Observe(t.Context()); !errors.Is(err, reached) {
-		t.Fatalf("without a conflict: %v", err)
-	}
-	if err := os.Symlink("etc", root+"/link"); err != nil {
-		t.Fatal(err)
-	}
+	r.HostChanged("one", first)
 
-	_, planErr := guarded.Plan(t.Context(), nil)
-	_, _, observeErr := guarded.Observe(t.Context())
-
-	for _, err := range []error{planErr, observeErr} {
-		if err == nil || errors.Is(err, reached) {
-			t.Errorf("with a conflict: %v", err)
-		}
+	if r.Recheck("two") == nil {
+		t.Error("the conflict is not noticed")
 	}
 }
 

@@ -364,3 +364,24 @@ func (o owner) conflictError(claim handler.Claim) error {
 
 	return fmt.Errorf("%s belongs to the older NodeConfig %s%s: %s", claim.Short(), o.config.Name, where, advice)
 }
+
+// HostChanged invalidates the resolved claims after a NodeConfig has modified the host, because a new directory or
+// symlink can make two paths refer to the same file.
+func (r *Registry) HostChanged(id string, config *Claimant) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.changes++
+	r.set(id, config)
+}
+
+// Recheck returns the conflict of a NodeConfig. It resolves the claims again only after a call of HostChanged.
+func (r *Registry) Recheck(id string) error {
+	r.mu.Lock()
+	if m := r.members[id]; m != nil && m.seen != r.changes {
+		r.set(id, m.config)
+	}
+	r.mu.Unlock()
+
+	return r.Conflict(id)
+}

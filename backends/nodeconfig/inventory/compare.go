@@ -150,8 +150,11 @@ func StandsAlone(h handler.Handler, e Entry) bool {
 	return restores && !e.Claim.IsPart()
 }
 
-// Irreversible reports whether a rollback cannot bring back what a handler prunes.
-func Irreversible(h handler.Handler, e Entry) bool {
+// Irreversible reports whether neither a rollback nor keel undo can bring back what pruning an entry removes. That
+// includes an object whose handler has recorded no command that makes it again, unless the object is a script.
+func Irreversible(h handler.Handler, e Entry, restorations []*Restoration) bool {
 	_, reverts := h.(handler.Reverter)
-	return StandsAlone(h, e) && !reverts
+	lacksRedo := func(r *Restoration) bool { return (r.Ran || r.hasCommands()) && len(r.Redo) == 0 }
+
+	return (StandsAlone(h, e) && !reverts) || (!e.IsScript() && slices.ContainsFunc(restorations, lacksRedo))
 }

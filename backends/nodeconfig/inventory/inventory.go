@@ -114,12 +114,14 @@ func (l *List) Find(id string) *Entry {
 
 // A Store is the inventory of one host.
 type Store struct {
-	tree *host.Tree
-	host *handler.Executor
+	tree     *host.Tree
+	executor *handler.Executor
 }
 
 // Open returns the inventory of a host.
-func Open(tree *host.Tree, h *handler.Executor) *Store { return &Store{tree: tree.Own(), host: h} }
+func Open(tree *host.Tree, executor *handler.Executor) *Store {
+	return &Store{tree: tree.Own(), executor: executor}
+}
 
 // Load returns the list in a file of the inventory. It is empty if there is none.
 func (s *Store) Load(file string) (*List, error) {
@@ -203,9 +205,9 @@ func (s *Store) save(ctx context.Context, file string, record any, attr host.Att
 	}
 
 	if tracksPackages {
-		err = s.host.PreserveTracking(ctx, file)
+		err = s.executor.PreserveTracking(ctx, file)
 	} else {
-		err = s.host.Preserve(ctx, file)
+		err = s.executor.Preserve(ctx, file)
 	}
 
 	if err != nil {
@@ -231,7 +233,7 @@ func (s *Store) remove(ctx context.Context, file string) error {
 	if _, err := s.tree.Lstat(file); host.IsMissing(err) {
 		return nil
 	}
-	if err := s.host.Preserve(ctx, file); err != nil {
+	if err := s.executor.Preserve(ctx, file); err != nil {
 		return err
 	}
 

@@ -53,7 +53,7 @@ type history struct {
 	OnlyFailed bool `json:"onlyFailed,omitempty"`
 	// Live is handler.Object.Live.
 	Live bool `json:"live,omitempty"`
-	// Redo holds the commands of handler.Call.ToRedo.
+	// Redo holds each handler.Command.Do.
 	Redo [][]string `json:"redo,omitempty"`
 	// Pruning is set once pruning has begun, so that its own changes are not taken for someone else's.
 	Pruning bool `json:"pruning,omitempty"`
@@ -150,7 +150,7 @@ func (o *Object) save(ctx context.Context) error {
 func (o *Object) Forget(ctx context.Context) error {
 	files, err := o.log.Files()
 	if err == nil {
-		err = o.store.host.Preserve(ctx, files...)
+		err = o.store.executor.Preserve(ctx, files...)
 	}
 	if err != nil {
 		return err

@@ -133,10 +133,9 @@ func (p *Preview) addFile(r *Restoration, record *host.UndoRecord) error {
 	return err
 }
 
-func (p *Preview) addHandler(ctx context.Context, all []*Restoration) error {
+func (p *Preview) addHandler(ctx context.Context, all []*Restoration) (err error) {
 	states := statesOf(all)
 	first := all[0]
-	previewer, canPreview := first.handler.(handler.PrunePreviewer)
 
 	switch {
 	case len(states) == 0 && !first.Ran:
@@ -144,17 +143,21 @@ func (p *Preview) addHandler(ctx context.Context, all []*Restoration) error {
 	case first.Successor != "":
 		p.add("update its effect, which is still needed")
 		return nil
-	case !canPreview:
-		p.addStates(all)
-		return nil
 	}
 
 	request := first.request
 	request.Params = first.Params
 
-	preview, err := previewer.PreviewPrune(ctx, request, states)
+	var preview handler.Preview
 
-	if err == nil && len(states) > 0 && reflect.ValueOf(preview).IsZero() {
+	switch h := first.handler.(type) {
+	case handler.Undoer:
+		preview, err = h.PreviewUndo(ctx, request)
+	case handler.Restorer:
+		preview, err = h.PreviewPrune(ctx, request, states)
+	}
+
+	if err == nil && reflect.ValueOf(preview).IsZero() {
 		p.addStates(all)
 	}
 

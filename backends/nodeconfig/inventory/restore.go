@@ -207,7 +207,7 @@ func (r *Restoration) begin(ctx context.Context, c handler.Call) error {
 	}
 
 	for _, argv := range r.Redo {
-		if err := c.WithPaths(paths...).RepeatAfterRollback(ctx, argv...); err != nil {
+		if err := c.RecordCommand(ctx, handler.Command{Do: argv, Paths: paths, Repeat: true}); err != nil {
 			return err
 		}
 	}

@@ -62,7 +62,7 @@ func (f *fixture) read() string {
 }
 
 func (f *fixture) object() *Object {
-	o, err := f.store.Object(IDOf(f.options.Declared.ID), f.spec.Handler, f.store.host.Request(f.spec))
+	o, err := f.store.Object(IDOf(f.options.Declared.ID), f.spec.Handler, f.store.executor.Request(f.spec))
 	must.NoError(f.t, err)
 
 	return o
@@ -115,7 +115,7 @@ func (f *fixture) prune() (kept string, err error) {
 	}
 
 	if r.Acts() {
-		err = Restore(ctx, f.store.host.Call(ctx, f.spec), []*Restoration{r})
+		err = Restore(ctx, f.store.executor.Call(ctx, f.spec), []*Restoration{r})
 	}
 
 	return strings.Join(r.Kept, "\n"), err
@@ -394,6 +394,10 @@ func (r restorer) Restore(_ context.Context, _ handler.Call, states []handler.Ob
 	return nil
 }
 
+func (restorer) PreviewPrune(context.Context, handler.Request, []handler.ObjectState) (handler.Preview, error) {
+	return handler.Preview{}, nil
+}
+
 func TestRestore_returnsToTheFirstState(t *testing.T) {
 	for now, want := range map[setting]string{
 		{value: "newer"}:                        "old",
@@ -420,6 +424,10 @@ type undoer struct{ *setting }
 func (u undoer) Undo(context.Context, handler.Call) error {
 	u.value = "undone"
 	return nil
+}
+
+func (undoer) PreviewUndo(context.Context, handler.Request) (handler.Preview, error) {
+	return handler.Preview{}, nil
 }
 
 func TestRestore_undoesARepairOnlyOfAScript(t *testing.T) {
@@ -451,7 +459,7 @@ func TestRestore_undoesARepairOnlyOfAScript(t *testing.T) {
 // A strictEditor rejects every file.
 type strictEditor struct {
 	handler.Handler
-	handler.LineEditor
+	handler.Checker
 }
 
 func (strictEditor) Check(_ context.Context, _ handler.Call, validator, _ string) error {
@@ -476,7 +484,7 @@ func TestRestore_canBeRolledBack(t *testing.T) {
 	f.spec.Subject = "a file"
 
 	log := f.tree.UndoLog("/var/lib/keel/undo")
-	f.store = Open(f.tree, f.store.host.WithUndo(log))
+	f.store = Open(f.tree, f.store.executor.WithUndo(log))
 
 	f.expectPruned("")
 	must.NoError(t, f.object().Forget(t.Context()))
@@ -696,7 +704,7 @@ func TestRestore_anUnreadableFileIsNotEmpty(t *testing.T) {
 	must.NoError(t, os.Remove(f.root+file))
 	must.NoError(t, os.Symlink("a", f.root+file))
 
-	c := f.store.host.Call(ctx, f.spec)
+	c := f.store.executor.Call(ctx, f.spec)
 	errs := map[string]error{"edit": restoreEdits(ctx, c, []*Restoration{r})}
 
 	_, errs["access"] = r.decide(r.Edits[0].change())

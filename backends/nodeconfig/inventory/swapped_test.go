@@ -95,7 +95,7 @@ func TestRestore_removesNoEmptyFileInAnotherDirectory(t *testing.T) {
 	must.NoError(t, os.Rename(f.root+"/etc/d", f.root+"/etc/old"))
 	contract.Files("/etc/d/a", "")(t, f.root)
 
-	if err := Restore(t.Context(), f.store.host.Call(t.Context(), f.spec), []*Restoration{r}); !errors.Is(err, host.ErrSwapped) {
+	if err := Restore(t.Context(), f.store.executor.Call(t.Context(), f.spec), []*Restoration{r}); !errors.Is(err, host.ErrSwapped) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -103,16 +103,16 @@ func TestRestore_removesNoEmptyFileInAnotherDirectory(t *testing.T) {
 func TestRestore_runsNoCommandWhosePathOthersCanRedirect(t *testing.T) {
 	f := newFixture(t)
 	f.ensure(func(_ *host.Tree, c *Change) error {
-		c.Redo([]string{"mount", file})
+		record := host.UndoRecord{Command: []string{"umount", file}, Redo: []string{"mount", file}, Paths: []string{file}}
 
-		return c.Record(t.Context(), host.Change{UndoRecord: host.UndoRecord{Command: []string{"umount", file}, Paths: []string{file}}})
+		return c.Record(t.Context(), host.Change{UndoRecord: record})
 	})
 
 	f.share()
 	f.spec.Subject = "a mount"
 
 	log := f.tree.UndoLog("/var/lib/keel/undo")
-	f.store = Open(f.tree, f.store.host.WithUndo(log))
+	f.store = Open(f.tree, f.store.executor.WithUndo(log))
 	f.expectPruned("cannot safely use " + file)
 
 	if f.ran != nil {

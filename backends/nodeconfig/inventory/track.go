@@ -141,6 +141,12 @@ func (o *Object) noteVersion(ctx context.Context, records []*host.UndoRecord, se
 
 // Record implements host.Recorder. It keeps only the first of the changes that are undone in the same way.
 func (c *Change) Record(ctx context.Context, change host.Change) error {
+	if redo := change.Redo; redo != nil { // one list serves all records, and also an Undoer, which has none
+		others := slices.DeleteFunc(c.Redo, func(known []string) bool { return slices.Equal(known, redo) })
+		c.Redo = append(others, redo)
+		change.Redo = nil
+	}
+
 	if c.needsUndo() {
 		c.Ran = true
 		c.noteParams()
@@ -297,19 +303,13 @@ func (c *Change) append(ctx context.Context, change host.Change) error {
 		return err
 	}
 
-	if err := c.store.host.Preserve(ctx, c.log.RecordsPath()); err != nil {
+	if err := c.store.executor.Preserve(ctx, c.log.RecordsPath()); err != nil {
 		return err
 	}
 
 	c.records = append(c.records, &change.UndoRecord)
 
 	return c.log.Record(ctx, change)
-}
-
-// Redo receives the commands of handler.Call.ToRedo.
-func (c *Change) Redo(argv []string) {
-	others := slices.DeleteFunc(c.history.Redo, func(known []string) bool { return slices.Equal(known, argv) })
-	c.history.Redo = append(others, argv)
 }
 
 func (c *Change) noteParams() {

@@ -41,7 +41,7 @@ func (f *Forecast) checkEarlier(ctx context.Context, s Step) error {
 	}
 
 	for _, other := range earlier {
-		if other.names(s.Objects[0].ID.Name) && f.lasting(ctx, other, other.observe(ctx, f.draft)) != nil {
+		if other.needs(s.Objects[0].ID.Name) && f.lasting(ctx, other, other.observe(ctx, f.draft)) != nil {
 			return fmt.Errorf("%s needs %s: change that resource too", other.Objects[0].ID, s.Objects[0].ID)
 		}
 	}
@@ -85,7 +85,7 @@ func (f *Forecast) Recheck(ctx context.Context, s Step, observed drift.State) er
 
 	for i, field := range observed {
 		if finding, _ := found.report.At(field.Path); finding.Verdict == drift.Drift {
-			observed[i] = drift.Field{Path: field.Path, Value: "changed by an earlier step"}
+			observed[i] = drift.Field{Path: field.Path, Value: drift.Mismatch{Description: "changed by an earlier step"}}
 		}
 	}
 
@@ -120,7 +120,7 @@ func (f *Forecast) mayResolve(s Step, found observation) bool {
 		return true
 	case s.manages(handler.KindUnit):
 		return slices.ContainsFunc(s.Objects, func(o handler.Object) bool { return f.MayChangeUnit(o.ID.Name, false) })
-	case s.managesAccounts(), s.lacksOwner(f.draft):
+	case s.managesAccounts(), s.lacksAccount(f.draft):
 		return false
 	default:
 		return f.did.anyOf(started|uninstalled) || (found.ranProgram && !f.IsEmpty())
@@ -142,7 +142,7 @@ func (f *Forecast) Revise(ctx context.Context, s Step, observed drift.State) {
 		case isUnknown && isUnit && unknown.Kind == drift.Absent && (isResolved || f.did.anyOf(installed)):
 			observed[i].Value = nil
 		case isUnknown && isResolved && finding.Verdict == drift.Drift:
-			observed[i].Value = "another"
+			observed[i].Value = drift.Mismatch{Description: "another"}
 		case isResolved:
 			observed[i].Note = ""
 		}
@@ -206,12 +206,10 @@ func (f *Forecast) mayChangeVerdict(e drift.Effect, verdict error) bool {
 	return f.did != 0 || probe.IsUncertain() || slices.ContainsFunc(f.written, isNamed)
 }
 
-// askHandler calls a handler.DryRunner, unless the steps so far may change what a package manager decides.
+// askHandler calls a handler.DryRunner, unless the steps so far may change its answer.
 func (f *Forecast) askHandler(ctx context.Context, s Step) error {
-	configuresApt := func(file string) bool { return strings.HasPrefix(file, "/etc/apt/") }
-
 	dryRunner, ok := s.Handler.(handler.DryRunner)
-	if !ok || f.did.anyOf(ranScript|uninstalled) || slices.ContainsFunc(f.written, configuresApt) {
+	if !ok || f.did.anyOf(ranScript|uninstalled) || slices.ContainsFunc(f.written, s.isConfiguredBy) {
 		return nil
 	}
 
@@ -229,12 +227,12 @@ func (f *Forecast) tryRemoval(ctx context.Context, s Step) error {
 		}
 	}
 
-	previewer, ok := s.Handler.(handler.PrunePreviewer)
+	restorer, ok := s.Handler.(handler.Restorer)
 	if !ok || labels == nil || f.did.anyOf(ranScript|installed|prunedPackages) {
 		return nil
 	}
 
-	if _, err := previewer.PreviewPrune(ctx, s.Call.Request, f.removed); err != nil {
+	if _, err := restorer.PreviewPrune(ctx, s.Call.Request, f.removed); err != nil {
 		return fmt.Errorf("remove %s: %w", handler.Listed(labels), err)
 	}
 

@@ -20,7 +20,10 @@ import (
 )
 
 // opaque manages an object of any kind, and cannot list its effects. The package "library" can only go after "program".
-type opaque struct{ handler.Handler }
+type opaque struct {
+	handler.Handler
+	handler.Restorer
+}
 
 func (opaque) Params() []handler.Param { return nil }
 
@@ -28,7 +31,7 @@ func (opaque) Describe(p map[string]string) handler.Resource {
 	o := handler.Object{ID: handler.Claim{Kind: handler.Kind(p["kind"]), Name: p["name"]}, Absent: p["ensure"] == "absent"}
 	o.Live = p["kind"] == "mount"
 
-	return handler.Manages(o)
+	return handler.Resource{Objects: []handler.Object{o}, ConfigDirs: []string{"/etc/apt"}}
 }
 
 func (opaque) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
@@ -88,15 +91,15 @@ func try(t *testing.T, steps string) (err error) {
 		line, isPruned := strings.CutPrefix(line, "pruned ")
 		line, isInSync := strings.CutPrefix(line, "unchanged ")
 		spec := specOf(strings.Fields(line))
-		objects := handler.Describe(spec.Handler, spec.Params).Objects
+		described := handler.Describe(spec.Handler, spec.Params)
 
 		if isPruned {
-			f.AddPruning(objects[0], nil, []drift.Effect{{Path: spec.Params["removes"], Absent: true}})
+			f.AddPruning(described.Objects[0], nil, []drift.Effect{{Path: spec.Params["removes"], Absent: true}})
 			continue
 		}
 
 		call := handler.NewExecutor(root, tree, command.RunnerFunc(answer)).Call(t.Context(), spec)
-		step := Step{Handler: spec.Handler, Objects: objects, Call: call}
+		step := Step{Handler: spec.Handler, Resource: described, Call: call}
 
 		if isInSync {
 			return recheck(t, f, step)

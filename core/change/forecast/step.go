@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/accounts/tools"
@@ -15,8 +16,10 @@ import (
 
 // A Step is one resource of a dry run. The errors about it may quote its parameters.
 type Step struct {
+	// Resource is the handler's description of the step's parameters.
+	handler.Resource
+
 	Handler handler.Handler
-	Objects []handler.Object
 	// Call is for the real host. Nothing but a validate command is run with it.
 	Call handler.Call
 }
@@ -86,16 +89,24 @@ func (s Step) effects(ctx context.Context, draft *host.Draft) (_ []drift.Effect,
 	return preview.AllEffects(), err == nil
 }
 
-// names reports whether the step has an account of that name as an owner or a group.
-func (s Step) names(account string) bool {
-	params := s.Call.Params
-	return slices.Contains(append(handler.List(params["groups"]), params["owner"], params["group"]), account)
+// needs reports whether the step needs a user or a group of that name.
+func (s Step) needs(account string) bool {
+	return slices.Contains(s.Users, account) || slices.Contains(s.Groups, account)
 }
 
-// lacksOwner reports whether the owner or the group of the step's files is missing in a draft.
-func (s Step) lacksOwner(draft *host.Draft) bool {
-	_, userErr := accounts.Users().ID(draft.View(), cmp.Or(s.Call.Params["owner"], "0"))
-	_, groupErr := accounts.Groups().ID(draft.View(), cmp.Or(s.Call.Params["group"], "0"))
+// lacksAccount reports whether a user or a group that the step needs is missing in a draft.
+func (s Step) lacksAccount(draft *host.Draft) bool {
+	lacks := func(source accounts.Source, names []string) bool {
+		return slices.ContainsFunc(names, func(name string) bool {
+			_, err := source.ID(draft.View(), cmp.Or(name, "0"))
+			return err != nil
+		})
+	}
 
-	return userErr != nil || groupErr != nil
+	return lacks(accounts.Users(), s.Users) || lacks(accounts.Groups(), s.Groups)
+}
+
+// isConfiguredBy reports whether a file is in one of the step's ConfigDirs.
+func (s Step) isConfiguredBy(file string) bool {
+	return slices.ContainsFunc(s.ConfigDirs, func(dir string) bool { return strings.HasPrefix(file, dir+"/") })
 }

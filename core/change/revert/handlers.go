@@ -145,10 +145,7 @@ func (p *Plan) decideObjects(ctx context.Context, a *Action) error {
 		a.Verb = Remove
 	}
 
-	if previewer, ok := h.(handler.PrunePreviewer); ok {
-		_, err = previewer.PreviewPrune(ctx, request, statesOf(a.objects))
-	}
-
+	_, err = h.PreviewPrune(ctx, request, statesOf(a.objects))
 	if kept, ok := errors.AsType[*handler.KeptError](err); ok {
 		a.decline(Keep, kept.Reason)
 		return nil

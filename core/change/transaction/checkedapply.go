@@ -18,7 +18,8 @@ import (
 
 // HasHealthChecks reports whether a target must run through Ensure, and not together with others in a pass.
 func (t *Transaction) HasHealthChecks(target drift.Target) bool {
-	if d, ok := target.(documented); ok && d.isPlain {
+	// Describing a document reads files, which is too slow for hundreds of documents without a rollout.
+	if document, ok := target.(interface{ HasRollout() bool }); ok && !document.HasRollout() {
 		return false
 	}
 
@@ -48,7 +49,7 @@ func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Re
 			return errors.New("the host has changed meanwhile: run again")
 		}
 
-		return drift.Ensure(ctx, target, options) // for its bookkeeping
+		return drift.Ensure(ctx, target, options) // which may have to update its records
 	}
 
 	a := &checkedApply{Transaction: t, target: target, change: t.changeOf(target)}

@@ -103,7 +103,7 @@ func (t *Transaction) warnOfFinalSteps(ctx context.Context, c *change, steps []d
 	isInSnapshot := func(e drift.Effect) bool { return c.kernel.Covers(e.Subject) }
 
 	for _, s := range steps {
-		isFinal := t.ConfirmWithin > 0 && s.Irreversible && !s.Recheck
+		isFinal := t.ConfirmWithin > 0 && s.Irreversible
 		if isFinal && !slices.ContainsFunc(drift.EffectsOf(ctx, []drift.Step{s}), isInSnapshot) {
 			t.env.Note(c.Name, "--confirm-within cannot revert this step: "+s.Text)
 		}

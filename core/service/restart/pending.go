@@ -113,14 +113,6 @@ func (u Units) String() string {
 	return strings.Join(out, ", ")
 }
 
-// After returns a target that applies change and then restarts and reloads units. Without
-// units it drops restarts that an earlier change required. paths are the files that
-// change writes: if systemd reads one of them, a change is followed by a daemon-reload,
-// even without units.
-func (p Pending) After(change drift.Planner, units Units, paths []string) drift.Planner {
-	return &target{Planner: change, pending: p, units: units, paths: paths}
-}
-
 // Leftover returns a target that completes the pending restarts of a change that is no longer managed, such as that
 // of a deleted NodeConfig.
 func (p Pending) Leftover(id string) drift.Planner { return leftover{id, p} }
@@ -372,6 +364,7 @@ func (p Pending) noteNotBooted() {
 // restarts are unknown.
 func (p Pending) refuse(report drift.Report, err error) drift.Step {
 	step := drift.Step{
+		Field:  StepField,
 		Text:   "manage " + p.Name,
 		Refuse: "cannot determine pending restarts: " + err.Error(),
 	}

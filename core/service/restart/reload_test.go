@@ -98,7 +98,7 @@ func TestAfter_unitFile(t *testing.T) {
 				t.Fatal(err)
 			}
 			for range 2 {
-				target := f.pending(f.Systemd).After(change{&f.value, f.write}, restart.Units{}, []string{path})
+				target := after(f.pending(f.Systemd), change{&f.value, f.write}, restart.Units{}, []string{path})
 				if res := drift.Ensure(t.Context(), target, drift.Options{}); res.Err != nil {
 					t.Fatal(res.Err)
 				}
@@ -123,7 +123,7 @@ func TestAfter_withoutSystemd(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		target := f.pending(nil).After(change{&f.value, f.write}, restart.Units{}, []string{"/etc/systemd/system/a.service"})
+		target := after(f.pending(nil), change{&f.value, f.write}, restart.Units{}, []string{"/etc/systemd/system/a.service"})
 		if res := drift.Ensure(t.Context(), target, drift.Options{}); res.Err != nil || !res.Changed {
 			t.Errorf("phase %q: changed %t, error %v", phase, res.Changed, res.Err)
 		}
@@ -141,7 +141,7 @@ func TestAfter_withoutSystemd(t *testing.T) {
 func TestAfter_reloadOutlivesItsPath(t *testing.T) {
 	for name, target := range map[string]func(*fixture) drift.Planner{
 		"other path": func(s *fixture) drift.Planner {
-			return s.pending(s.Systemd).After(change{&s.value, s.write}, restart.Units{}, []string{"/etc/a.conf"})
+			return after(s.pending(s.Systemd), change{&s.value, s.write}, restart.Units{}, []string{"/etc/a.conf"})
 		},
 		"leftover": func(s *fixture) drift.Planner { return s.pending(s.Systemd).Leftover("gone") },
 	} {

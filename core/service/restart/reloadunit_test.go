@@ -122,7 +122,7 @@ func openReloading(dir string) (*reloading, error) {
 }
 
 func (r *reloading) after(name string, units restart.Units) drift.Planner {
-	return r.pending(name).After(conf{r.tree, "/" + name}, units, nil)
+	return after(r.pending(name), conf{r.tree, "/" + name}, units, nil)
 }
 
 func (r *reloading) pending(name string) restart.Pending {
@@ -154,7 +154,7 @@ func TestAfter_reloadKilledBetweenEveryTwoSteps(t *testing.T) {
 				return drift.Result{Err: err}
 			}
 			defer func() { res.Err = errors.Join(res.Err, r.tree.Close()) }()
-			var begun []*drift.Reconciliation
+			var begun []*drift.PassRun
 			for _, name := range []string{"one", "two"} {
 				units := restart.Units{Restart: []string{"b.service"}, Reload: []string{"a.service"}}
 				begun = append(begun, drift.Begin(ctx, r.after(name, units), drift.Options{Hook: hook}))
@@ -235,7 +235,7 @@ func TestAfter_aReloadBecomesARestart(t *testing.T) {
 		Name: "one", Journal: restart.NewFile(r.tree, "/journals/one"), Run: failing, Query: r.systemd, View: &r.tree.View,
 		Forget: func() {}, OnVerified: func(int) {}, Note: func(string) {},
 	}
-	res := drift.Ensure(t.Context(), p.After(conf{r.tree, "/one"}, restart.Units{Reload: []string{"a.service"}}, nil), drift.Options{})
+	res := drift.Ensure(t.Context(), after(p, conf{r.tree, "/one"}, restart.Units{Reload: []string{"a.service"}}, nil), drift.Options{})
 	if !errors.Is(res.Err, fault) {
 		t.Errorf("got %v, want %v", res.Err, fault)
 	}
@@ -269,7 +269,7 @@ func TestAfter_triesAReloadThatTheChangeDeclares(t *testing.T) {
 	pending.DeclaresReload = true
 
 	// This change does not keep its promise, which only the attempt shows.
-	target := pending.After(conf{r.tree, "/one"}, restart.Units{Reload: []string{"b.service"}}, nil)
+	target := after(pending, conf{r.tree, "/one"}, restart.Units{Reload: []string{"b.service"}}, nil)
 
 	res := drift.Ensure(t.Context(), target, drift.Options{})
 	if !res.Changed || res.Err == nil {

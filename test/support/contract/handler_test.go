@@ -19,13 +19,15 @@ import (
 // tool is a handler that follows the contract, except where a test changes it. It
 // installs a tool with a command and writes its settings file.
 type tool struct {
-	params   []handler.Param
-	id       func(name string) handler.Claim
-	also     []handler.Claim
-	undo     string // the program
-	validate func(params map[string]string) error
-	ensure   func(h *tool, ctx context.Context, c handler.Call) (changed bool, err error)
-	observe  func(h *tool, ctx context.Context, l handler.Request) (declared, observed drift.State, err error)
+	params     []handler.Param
+	id         func(name string) handler.Claim
+	also       []handler.Claim
+	undo       string // the program
+	script     *handler.Script
+	reversible bool
+	validate   func(params map[string]string) error
+	ensure     func(h *tool, ctx context.Context, c handler.Call) (changed bool, err error)
+	observe    func(h *tool, ctx context.Context, l handler.Request) (declared, observed drift.State, err error)
 }
 
 func newTool() *tool {
@@ -47,13 +49,20 @@ func (*tool) Name() string               { return "tool" }
 func (tl *tool) Params() []handler.Param { return tl.params }
 
 func (tl *tool) Describe(params map[string]string) handler.Resource {
-	return handler.Manages(handler.Object{ID: tl.id(params["name"]), Also: tl.also})
+	return handler.Manages(handler.Object{ID: tl.id(params["name"]), Also: tl.also, Script: tl.script})
 }
 
 func (tl *tool) Undo(ctx context.Context, c handler.Call) error {
 	_, err := c.Run.Run(ctx, command.Cmd{Argv: []string{tl.undo, c.Params["name"]}})
 	return err
 }
+
+func (*tool) PreviewUndo(context.Context, handler.Request) (handler.Preview, error) {
+	return handler.Preview{}, nil
+}
+
+// Reversible is true only for the broken handlers, because tool records no command.
+func (tl *tool) Reversible(map[string]string, drift.Report) bool { return tl.reversible }
 
 func (tl *tool) Validate(params map[string]string) error { return tl.validate(params) }
 func (tl *tool) Ensure(ctx context.Context, c handler.Call) (bool, error) {
@@ -192,6 +201,10 @@ func brokenHandlers() map[string]struct {
 			h.id = func(string) handler.Claim { return handler.Claim{Kind: "tool", Name: "x"} }
 		}, "the replaced resource is not pruned"},
 		"undoes nothing":    {func(h *tool) { h.undo = "has" }, "the removed resource is not pruned"},
+		"records no change": {func(h *tool) { h.reversible = true }, "the change is missing from the history"},
+		"records no pruning": {func(h *tool) {
+			h.script = &handler.Script{Text: "add", Undo: "remove"}
+		}, "the pruning is missing from the history"},
 		"claims too little": {func(h *tool) { h.also = nil }, "/etc/tool changed and is claimed by none"},
 		"claims in no form": {func(h *tool) { h.also = append(h.also, handler.Claim{Kind: "tool"}) }, "needs a lower-case kind and a name"},
 		"writes outside of root": {func(h *tool) {

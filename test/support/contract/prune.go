@@ -60,8 +60,8 @@ func (hs *handlers) removed(t *testing.T, g Good) {
 	m := hs.prepare(t, g)
 	before := m.fields(t, g)
 
-	hs.declare(t, m, resources{"sample": m.params})
-	hs.declare(t, m, nil)
+	hs.declare(t, m, "the change", resources{"sample": m.params})
+	hs.declare(t, m, "the pruning", nil)
 
 	if diff := cmp.Diff(before, m.fields(t, g)); diff != "" {
 		t.Errorf("the removed resource is not pruned (-before +after):\n%s", diff)
@@ -81,8 +81,8 @@ func (hs *handlers) replaced(t *testing.T, g Good) {
 		name = "other"
 	}
 
-	hs.declare(t, m, resources{"sample": m.params})
-	hs.declare(t, m, resources{name: replacement})
+	hs.declare(t, m, "the change", resources{"sample": m.params})
+	hs.declare(t, m, "the replacement", resources{name: replacement})
 
 	if diff := cmp.Diff(before, m.fields(t, g)); diff != "" {
 		t.Errorf("the replaced resource is not pruned (-before +after):\n%s", diff)
@@ -116,8 +116,11 @@ func (m machine) fields(t *testing.T, g Good) map[string]string {
 // resources has the parameters of resources by their names.
 type resources map[string]map[string]string
 
-// declare applies the machine's one NodeConfig, which prunes.
-func (hs *handlers) declare(t *testing.T, m machine, declared resources) {
+// observed returns all that the handler observes, as one text.
+func (m machine) observed(t *testing.T) string { return fmt.Sprint(m.fields(t, Good{})) }
+
+// declare applies the machine's one NodeConfig, which prunes. what names that change in messages.
+func (hs *handlers) declare(t *testing.T, m machine, what string, declared resources) {
 	t.Helper()
 
 	if hs.Kind.Targets == nil {
@@ -126,7 +129,6 @@ func (hs *handlers) declare(t *testing.T, m machine, declared resources) {
 
 	env := plugin.Env{
 		Root:     m.root,
-		Run:      m.run,
 		Handlers: plugin.NewRegistry[handler.Handler]("type"),
 		Log:      slog.New(slog.DiscardHandler),
 		Now:      time.Now,
@@ -136,8 +138,13 @@ func (hs *handlers) declare(t *testing.T, m machine, declared resources) {
 	env.Handlers.Register(placeholder{}.Name(), placeholder{})
 
 	docs := []plugin.Doc{m.nodeConfig(t, declared)}
+	before := m.observed(t)
 
 	for _, isRepeated := range []bool{false, true} {
+		witness := &historyWitness{machine: m}
+		env.Run = witness
+		env.Recorder = witness
+
 		targets, err := hs.Kind.Targets(t.Context(), env, docs)
 		if err != nil {
 			t.Fatal(err)
@@ -150,6 +157,10 @@ func (hs *handlers) declare(t *testing.T, m machine, declared resources) {
 		if isRepeated && res.Changed {
 			t.Errorf("applying %v again changes the machine", declared)
 		}
+
+		after := m.observed(t)
+		witness.check(t, what, after != before)
+		before = after
 	}
 }
 

@@ -50,7 +50,6 @@ func Target(t *testing.T, c Targets) {
 	t.Run("Observe is safe beside others", func(t *testing.T) { targetBeside(t, c.New(t, run)) })
 	t.Run("Observe changes nothing", func(t *testing.T) { targetReadOnly(t, c, run) })
 	t.Run("Observe returns soon when cancelled", func(t *testing.T) { targetCancelled(t, c.New(t, run)) })
-	t.Run("a field that is not observed is unknown", func(t *testing.T) { targetSilence(t, c.New(t, run)) })
 
 	if c.Drifted != nil {
 		t.Run("Ensure acts on what it sees under the lock", func(t *testing.T) { targetFresh(t, c) })
@@ -215,43 +214,6 @@ func targetCancelled(t *testing.T, targets []drift.Target) {
 	}
 }
 
-// targetSilence removes the result for each observed path, one at a time. The declared fields
-// there must become unknown, neither same nor drift.
-func targetSilence(t *testing.T, targets []drift.Target) {
-	for _, target := range targets {
-		declared, observed := observe(t, target)
-		compare := drift.Compare
-		if c, ok := target.(drift.Comparer); ok {
-			compare = c.Compare
-		}
-
-		for _, gone := range observed {
-			there := func(l drift.Field) bool { return slices.Equal(l.Path, gone.Path) }
-			if !slices.ContainsFunc(declared, there) || skipped(declared, gone.Path) {
-				continue
-			}
-
-			responded := false
-			for _, f := range compare(declared, slices.DeleteFunc(slices.Clone(observed), there)) {
-				if !slices.Equal(f.Path, gone.Path) {
-					continue
-				}
-
-				responded = true
-
-				if f.Verdict != drift.Unreadable {
-					t.Errorf("%s: with %v not observed its verdict is %q, want %q",
-						target.ID(), f.Path, f.Verdict, drift.Unreadable)
-				}
-			}
-
-			if !responded {
-				t.Errorf("%s: with %v not observed the report does not hold it", target.ID(), gone.Path)
-			}
-		}
-	}
-}
-
 // targetFresh fixes the drift in another process while Ensure waits for the lock.
 func targetFresh(t *testing.T, c Targets) {
 	target, fix := c.Drifted(t)
@@ -272,14 +234,6 @@ func targetFresh(t *testing.T, c Targets) {
 	case len(r.Steps) > 0 || r.Changed || !r.Before.InSync():
 		t.Errorf("%s acts on what it saw before the lock: %+v", target.ID(), r)
 	}
-}
-
-// skipped reports whether a declared Skip covers p.
-func skipped(declared drift.State, p drift.Path) bool {
-	return slices.ContainsFunc(declared, func(f drift.Field) bool {
-		_, skip := f.Value.(drift.Skip)
-		return skip && f.Path.Covers(p)
-	})
 }
 
 func observe(t testing.TB, target drift.Target) (declared, observed drift.State) {

@@ -27,19 +27,6 @@ func (s *sample) Observe(ctx context.Context) (declared, observed drift.State, e
 	return s.observe(ctx)
 }
 
-// trusting treats unobserved fields as unchanged.
-type trusting struct{ sample }
-
-func (trusting) Compare(declared, observed drift.State) drift.Report {
-	r := drift.Compare(declared, observed)
-	for i := range r {
-		if r[i].Verdict == drift.Unreadable {
-			r[i].Verdict = drift.Same
-		}
-	}
-	return r
-}
-
 func newField(value any, path ...string) drift.Field { return drift.Field{Path: path, Value: value} }
 
 func both(s drift.State) func(context.Context) (declared, observed drift.State, err error) {
@@ -106,9 +93,6 @@ func brokenTargets() []broken {
 			}
 			return nil, nil, nil
 		}), "hides that it was cancelled"},
-		{"treats a missing field as a result", func(string, command.Runner) []drift.Target {
-			return []drift.Target{&trusting{sample{"x", both(drift.State{newField("a", "n")})}}}
-		}, `its verdict is "same"`},
 	}
 }
 

@@ -30,11 +30,7 @@ func Recorded(t testing.TB, root string, run command.Runner, s handler.Spec) ([]
 	}
 
 	checked := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
-		harmless := c.Query ||
-			slices.Contains(c.Argv, "daemon-reload") ||
-			strings.HasPrefix(s.Params["validate"], c.Argv[0])
-
-		if !harmless && !slices.ContainsFunc(records(), beyondFiles) {
+		if !isHarmless(c, s.Params) && !slices.ContainsFunc(records(), beyondFiles) {
 			t.Errorf("%s runs without an undo record", c)
 		}
 
@@ -48,6 +44,50 @@ func Recorded(t testing.TB, root string, run command.Runner, s handler.Spec) ([]
 	}
 
 	return records(), log
+}
+
+// isHarmless reports whether a command leaves nothing behind that an undo would have to revert.
+func isHarmless(c command.Cmd, params map[string]string) bool {
+	return c.Query || slices.Contains(c.Argv, "daemon-reload") || strings.HasPrefix(params["validate"], c.Argv[0])
+}
+
+// A historyWitness compares what one run does to a machine with what the run gives the history. If a change is missing
+// there, keel undo takes an older, unrelated change for the newest one.
+type historyWitness struct {
+	machine    machine
+	records    []*host.UndoRecord
+	unrecorded []command.Cmd
+}
+
+// Record implements host.Recorder.
+func (w *historyWitness) Record(_ context.Context, c host.Change) error {
+	if !c.IsOwn() {
+		w.records = append(w.records, &c.UndoRecord)
+	}
+
+	return nil
+}
+
+// Run implements command.Runner.
+func (w *historyWitness) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
+	if !isHarmless(c, w.machine.params) && !slices.ContainsFunc(w.records, beyondFiles) {
+		w.unrecorded = append(w.unrecorded, c)
+	}
+
+	return w.machine.run.Run(ctx, c)
+}
+
+// check fails the test unless the history has the change, which is described by what.
+func (w *historyWitness) check(t *testing.T, what string, changed bool) {
+	t.Helper()
+
+	for _, c := range w.unrecorded {
+		t.Errorf("%s is missing from the history: call Call.RecordCommand before %s runs", what, c)
+	}
+
+	if changed && len(w.records) == 0 {
+		t.Errorf("%s is missing from the history: the machine has changed, but nothing was recorded", what)
+	}
 }
 
 func beyondFiles(r *host.UndoRecord) bool { return r.File == nil }

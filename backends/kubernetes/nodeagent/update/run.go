@@ -221,13 +221,13 @@ func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
 		Hook:       func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) },
 	}
 
-	res := drift.Ensure(ctx, s.target(h, c), options)
+	res := drift.Ensure(ctx, updateRun{h.Target(c.Name, c), s.Attempt}, options)
 	for errors.As(res.Err, new(*drift.Wait)) { // for example, the package manager is locked
 		if err := r.pause(ctx); err != nil {
 			return nil, err
 		}
 
-		res = drift.Ensure(ctx, s.target(h, c), options)
+		res = drift.Ensure(ctx, updateRun{h.Target(c.Name, c), s.Attempt}, options)
 	}
 
 	if res.Err != nil && !handler.OnlyNeedsReboot(res) {
@@ -240,20 +240,23 @@ func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
 	return &Applied{res, h.Restarted}, err
 }
 
-// target returns the drift target that applies c. Its entry in the host's history lists only the health check scripts
-// that passed before the update, and the units that were running then.
-func (s *state) target(a *nodeconfig.Applier, c *nodeconfig.Config) drift.Planner {
-	target := a.Target(c.Name, c)
+// An updateRun is the run of a NodeConfig in an update.
+type updateRun struct {
+	*nodeconfig.Run
 
-	return transaction.WithDocument(target, func() *history.Document {
-		d := transaction.DocumentOf(target)
-		if d.HealthChecks != nil {
-			d.HealthChecks.Checks = s.Attempt.PassedScripts(d.HealthChecks.Checks)
-			d.HealthChecks.Required = s.Attempt.Running
-		}
+	attempt *attempt
+}
 
-		return d
-	})
+// Document returns the entry for the host's history. It lists only the health check scripts that passed before the
+// update, and the units that were running then.
+func (r updateRun) Document() *history.Document {
+	d := r.Run.Document()
+	if d.HealthChecks != nil {
+		d.HealthChecks.Checks = r.attempt.PassedScripts(d.HealthChecks.Checks)
+		d.HealthChecks.Required = r.attempt.Running
+	}
+
+	return d
 }
 
 // verify returns once all checks have passed without a break for minReadySeconds.

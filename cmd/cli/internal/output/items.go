@@ -47,7 +47,7 @@ func itemsOf(ctx context.Context, t drift.Target, findings drift.Report, diffs D
 	differences := report.Differences{Findings: findings, Diffs: diffs}
 
 	for _, step := range steps {
-		if step.Internal || step.Recheck || step.Do == nil {
+		if step.Internal || step.Do == nil {
 			continue
 		}
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,6 +38,40 @@ func (c change) Plan(context.Context, drift.Report) ([]drift.Step, error) {
 		Text: "change", Writes: []drift.Path{{"value"}},
 		Do: func(context.Context) (bool, error) { return c.do() },
 	}}, nil
+}
+
+// A restarting target makes a change between the steps of a restart.Plan, as the run of a NodeConfig does.
+type restarting struct {
+	drift.Planner
+
+	restarts restart.Change
+}
+
+func after(p restart.Pending, change drift.Planner, units restart.Units, files []string) drift.Planner {
+	return &restarting{change, restart.Change{Pending: p, Units: units, Files: files, Observe: change.Observe}}
+}
+
+func (r *restarting) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	declared, observed, err = r.Planner.Observe(ctx)
+	want, got, unitsErr := r.restarts.ObserveUnits(ctx)
+
+	return append(declared, want...), append(observed, got...), errors.Join(err, unitsErr)
+}
+
+func (r *restarting) Plan(ctx context.Context, found drift.Report) (steps []drift.Step, err error) {
+	plan := r.restarts.Plan(ctx, found)
+	if plan.MustApply {
+		steps, err = r.Planner.Plan(ctx, plan.Findings)
+	}
+
+	for i, step := range steps {
+		step.Field = restart.StepField
+		steps[i] = plan.Track(step)
+	}
+
+	first, last := plan.Around(steps)
+
+	return slices.Concat(first, steps, last), err
 }
 
 // fixture is a machine with a change that requires restarts.
@@ -77,7 +112,7 @@ func (f *fixture) write() (bool, error) {
 // ensure runs once: a change made by do, then restarts of units.
 func (f *fixture) ensure(t *testing.T, do func() (bool, error), units ...string) drift.Result {
 	t.Helper()
-	return drift.Ensure(t.Context(), f.pending(f.Systemd).After(change{&f.value, do}, restart.Units{Restart: units}, nil), drift.Options{})
+	return drift.Ensure(t.Context(), after(f.pending(f.Systemd), change{&f.value, do}, restart.Units{Restart: units}, nil), drift.Options{})
 }
 
 func TestPending_contract(t *testing.T) {
@@ -88,7 +123,7 @@ func TestPending_contract(t *testing.T) {
 	contract.Target(t, contract.Targets{
 		New: func(_ testing.TB, run command.Runner) []drift.Target {
 			p := f.pending(run)
-			return []drift.Target{p.After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil), p.Leftover("gone")}
+			return []drift.Target{after(p, change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil), p.Leftover("gone")}
 		},
 		Run:  f.Systemd,
 		Root: f.Env.Root,
@@ -158,7 +193,7 @@ func TestAfter_maskedUnit(t *testing.T) {
 				ensure := func(units restart.Units) error {
 					p := f.pending(f.Systemd)
 					p.Query = f.Systemd
-					return drift.Ensure(t.Context(), p.After(change{&f.value, f.write}, units, nil), drift.Options{}).Err
+					return drift.Ensure(t.Context(), after(p, change{&f.value, f.write}, units, nil), drift.Options{}).Err
 				}
 				for range 3 {
 					if err := ensure(units); err == nil || !strings.Contains(err.Error(), "it is masked and runs with its previous configuration: unmask or stop it") {
@@ -182,7 +217,7 @@ func TestAfter_maskedUnit(t *testing.T) {
 // stopped.
 func TestAfter_stoppedBeforeItsRestart(t *testing.T) {
 	f := newFixture(t)
-	run := drift.Begin(t.Context(), f.pending(f.Systemd).After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
+	run := drift.Begin(t.Context(), after(f.pending(f.Systemd), change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
 	f.Systemd.Change(t, func(u *contract.SystemdState) { u.Units["a.service"].Active = "inactive" })
 	if res := run.Finish(t.Context()); res.Err != nil || !res.Changed {
 		t.Errorf("changed %t, error %v", res.Changed, res.Err)
@@ -222,7 +257,7 @@ func TestAfter_dryRun(t *testing.T) {
 		f := newFixture(t)
 		f.boot(t)
 		f.Systemd.Change(t, func(u *contract.SystemdState) { *u = tt.state })
-		res := drift.Ensure(t.Context(), f.pending(f.Systemd).After(change{&f.value, f.write}, restart.Units{Restart: tt.units}, tt.paths), drift.Options{DryRun: true})
+		res := drift.Ensure(t.Context(), after(f.pending(f.Systemd), change{&f.value, f.write}, restart.Units{Restart: tt.units}, tt.paths), drift.Options{DryRun: true})
 		if (res.Err != nil) != tt.fails || tt.fails && !strings.Contains(res.Err.Error(), "keel node restarts drop one") {
 			t.Errorf("%s: error %v", tt.name, res.Err)
 		}
@@ -288,7 +323,7 @@ func TestAfter_waitWithoutRestoring(t *testing.T) {
 	p := f.pending(f.Systemd)
 	j := &memory{}
 	p.Journal = j
-	res := drift.Ensure(t.Context(), p.After(change{&f.value, func() (bool, error) {
+	res := drift.Ensure(t.Context(), after(p, change{&f.value, func() (bool, error) {
 		j.err = full
 		return false, &drift.Wait{Reason: "another program holds the lock"}
 	}}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
@@ -301,7 +336,7 @@ func TestAfter_waitWithoutRestoring(t *testing.T) {
 // records in between must not be cleared.
 func TestAfter_journalModifiedBeforeVerification(t *testing.T) {
 	f := newFixture(t)
-	run := drift.Begin(t.Context(), f.pending(f.Systemd).After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
+	run := drift.Begin(t.Context(), after(f.pending(f.Systemd), change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil), drift.Options{})
 	run.RunDeferred(t.Context())
 	if err := f.journal.Save(t.Context(), record(restart.Ensuring, "b.service")); err != nil {
 		t.Fatal(err)
@@ -342,7 +377,7 @@ func TestAfter_changesNothingWithoutItsJournal(t *testing.T) {
 		f := newFixture(t)
 		p := f.pending(f.Systemd)
 		p.Journal = &flakyJournal{Journal: f.journal, callsLeft: failingCall}
-		target := p.After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil)
+		target := after(p, change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil)
 
 		if res := drift.Ensure(t.Context(), target, drift.Options{}); f.value != want || (res.Err == nil) != (want == "new") {
 			t.Errorf("call %d fails: got %s, %v", failingCall, f.value, res.Err)
@@ -355,7 +390,7 @@ func TestAfter_keepsItsJournalUntilTheCallerConfirms(t *testing.T) {
 		f := newFixture(t)
 		p := f.pending(f.Systemd)
 		p.Confirm = func(context.Context) error { return verdict }
-		target := p.After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil)
+		target := after(p, change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil)
 
 		res := drift.Ensure(t.Context(), target, drift.Options{})
 		if _, open, _ := f.journal.Load(t.Context()); !errors.Is(res.Err, verdict) || open != (verdict != nil) {
@@ -373,7 +408,7 @@ func TestPending_leavesDownWhatTheChangeHasStopped(t *testing.T) {
 		p := f.pending(f.Systemd)
 		p.Stops = []string{"a.service"}
 
-		res := drift.Ensure(t.Context(), p.After(change{&f.value, f.write}, restart.Units{Restart: p.Stops}, nil), drift.Options{})
+		res := drift.Ensure(t.Context(), after(p, change{&f.value, f.write}, restart.Units{Restart: p.Stops}, nil), drift.Options{})
 		if res.Err != nil || f.verified != wantRestarts {
 			t.Errorf("%s: %d restarts, %v", state, f.verified, res.Err)
 		}
@@ -411,7 +446,7 @@ func TestAfter_dryRunRefusesAUnitThatNoStepBrings(t *testing.T) {
 		pending.Forecast = later
 		pending.Final = tt.final
 
-		target := pending.After(change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil)
+		target := after(pending, change{&f.value, f.write}, restart.Units{Restart: []string{"a.service"}}, nil)
 		run := drift.Begin(t.Context(), target, drift.Options{DryRun: true})
 		later.installs = tt.installs
 

@@ -9,11 +9,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
+	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -147,6 +149,81 @@ func TestResources_failureBlocksTheRest(t *testing.T) {
 	contract.Files("key", "k")(t, r.Env.Root)
 	r.apply(t, doc, "")
 	r.expect(t, "/bundle", "new")
+}
+
+// This is the example in the comment of Run.
+func TestRun_secondOfThreeResourcesFails(t *testing.T) {
+	doc := recipe(cert, `{name: fail, type: command, params: {command: exit 1, creates: /a}}`,
+		`{name: third, type: file, params: {path: /third, content: x}}`)
+
+	for rollout, wantFirst := range map[string]string{"": "new", "  rollout: {}\n": ""} {
+		w := newRecipeHost(t)
+		a := w.open(t)
+
+		change := transaction.New(w.Env, a.Tree, transaction.Options{})
+		res := change.Ensure(t.Context(), a.Recording(change).Target("one", w.resolve(doc+rollout, "")))
+
+		var skipped []string
+
+		for _, o := range res.Steps {
+			if o.Skipped {
+				skipped = append(skipped, o.Step.Text)
+			}
+		}
+
+		want := []string{"apply third", "verify resources", "record what must be restarted", "restart a.service"}
+		if !slices.Equal(skipped, want) || !strings.Contains(fmt.Sprint(res.Err), "apply fail: ") {
+			t.Errorf("%q: skipped %q, with the error %v", rollout, skipped, res.Err)
+		}
+
+		w.expect(t, "/cert", wantFirst)
+		w.expect(t, "/third", "")
+		w.Restarts(t)
+
+		if _, isPending := w.record(t); isPending != (rollout == "") {
+			t.Errorf("%q: a restart is pending: %t", rollout, isPending)
+		}
+	}
+}
+
+func TestRun_recordsOnlyAfterASuccess(t *testing.T) {
+	for name, tt := range map[string]struct {
+		options   drift.Options
+		cancelled bool
+		want      bool
+	}{
+		"a run":           {want: true},
+		"a dry run":       {options: drift.Options{DryRun: true}},
+		"a cancelled run": {cancelled: true},
+	} {
+		w := newRecipeHost(t)
+		contract.Files("cert", "new")(t, w.Env.Root)
+
+		run := w.open(t).Target("one", w.resolve(recipe(cert), ""))
+		ctx, cancel := context.WithCancel(t.Context())
+
+		if tt.cancelled {
+			cancel()
+		}
+
+		drift.Ensure(ctx, run, tt.options)
+		cancel()
+
+		if isRecorded := !run.HasOutdatedRecords(t.Context()); isRecorded != tt.want {
+			t.Errorf("after %s, the inventory is up to date: %t", name, isRecorded)
+		}
+	}
+}
+
+func TestRun_noticesThatALaterNodeConfigOfThePassUndoesAResource(t *testing.T) {
+	w := newRecipeHost(t)
+
+	run := drift.Begin(t.Context(), w.target(t, nodeConfig("one", "resources: ["+cert+"]")), drift.Options{})
+	contract.Files("cert", "other")(t, w.Env.Root)
+
+	if err := run.Finish(t.Context()).Err; !strings.Contains(fmt.Sprint(err), "cert.content still differs") {
+		t.Errorf("got %v", err)
+	}
 }
 
 func TestResources_failedTriggerIsRetried(t *testing.T) {

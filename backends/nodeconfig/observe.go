@@ -1,0 +1,192 @@
+package nodeconfig
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/tlspu/keel/core/change/forecast"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Observe implements drift.Target. It returns the fields of the resources, each below the resource's name, then those
+// of the orphaned objects, and then those of the services.
+func (r *Run) Observe(ctx context.Context) (declared, observed drift.State, err error) {
+	if r.unresolved != nil {
+		return nil, nil, r.unresolved
+	}
+
+	declared, observed, err = r.observeObjects(ctx)
+	if err != nil || r.restarts == nil {
+		return declared, observed, err
+	}
+
+	want, got, err := r.restarts.ObserveUnits(ctx)
+
+	return slices.Concat(declared, want), slices.Concat(observed, got), err
+}
+
+// observeObjects is Observe without the services.
+func (r *Run) observeObjects(ctx context.Context) (declared, observed drift.State, err error) {
+	if reason := r.config.Idle(); reason != "" {
+		declared = notCompared(reason)
+	} else {
+		declared, observed, err = r.observeResources(ctx)
+	}
+
+	if err != nil || r.config.Suspend {
+		return declared, observed, err
+	}
+
+	want, got, err := r.inventory.observeOrphaned(ctx)
+
+	return append(slices.Clip(declared), want...), append(slices.Clip(observed), got...), err
+}
+
+// observeResources checks the claims and observes each resource. What a resource finds is only provisional if a change
+// precedes its step: that of an earlier resource, a pruning, a restart or, in a dry run, an earlier NodeConfig.
+func (r *Run) observeResources(ctx context.Context) (declared, observed drift.State, err error) {
+	if err := r.applier.Claims.Recheck(r.id); err != nil {
+		return nil, nil, report.Invalid(err)
+	}
+
+	followsChange := !r.applier.forecast.IsEmpty() || r.inventory.prunesEarly()
+	earlier := r.applier.forecast.Clone()
+
+	if !r.isList {
+		return r.resources[0].observe(ctx, earlier, followsChange, false)
+	}
+
+	pending, err := r.triggers.pending()
+	if err != nil {
+		return nil, nil, err
+	}
+
+	for _, res := range r.resources {
+		followsChange = followsChange || res.described.Barrier
+
+		want, got, err := res.observe(ctx, earlier, followsChange, slices.Contains(pending, res.name))
+		if err != nil {
+			return nil, nil, fmt.Errorf("%s: %w", res.name, &ResourceError{res.name, err})
+		}
+
+		declared = append(declared, handler.Below(res.name, want)...)
+		observed = append(observed, handler.Below(res.name, got)...)
+
+		if drift.Compare(want, got).InSync() {
+			continue
+		}
+
+		followsChange = true
+		pending = append(pending, r.triggers.followers(res.name)...)
+
+		if r.applier.env.ReadOnly {
+			earlier.Add(ctx, res.forecastStep(ctx))
+		}
+	}
+
+	return declared, observed, nil
+}
+
+// observe observes one resource. If followsChange is set, neither an obstacle nor an error blocks the plan, because
+// the change may remove it. Otherwise the resource's own step fails later.
+func (r *resource) observe(
+	ctx context.Context,
+	earlier *forecast.Forecast,
+	followsChange bool,
+	triggered bool,
+) (declared, observed drift.State, err error) {
+	switch {
+	case r.isSkipped:
+		return notCompared("when is false"), nil, nil
+	case r.described.Barrier:
+		return nil, nil, nil
+	}
+
+	declared, observed, err = r.target(triggered).Observe(ctx)
+	if err == nil && !earlier.IsEmpty() {
+		err = r.foresee(ctx, earlier, declared, observed)
+	}
+
+	// A plain handler cannot observe, so its success is all that the run knows.
+	if r.succeeded && r.isPlain() {
+		observed = declared
+	}
+
+	switch {
+	case !followsChange:
+		return declared, observed, err
+	case err != nil: // the handler has named no fields, so one stands for the whole resource
+		whole := drift.Field{Value: drift.Unknown{Kind: drift.Unset, Reason: err.Error()}}
+		if r.name == "" {
+			whole.Path = drift.Path{"state"}
+		}
+
+		return drift.State{whole}, nil, nil
+	default:
+		return declared, provisional(observed), nil
+	}
+}
+
+// foresee revises an observation of the real host for a command that only shows the earlier steps. It omits the
+// obstacles that those resolve. A resource that is in sync gets their drift, or an error if they create an obstacle.
+func (r *resource) foresee(ctx context.Context, earlier *forecast.Forecast, declared, observed drift.State) error {
+	switch found := drift.Compare(declared, observed); {
+	case found.InSync():
+		return r.run.config.redact(earlier.Recheck(ctx, r.forecastStep(ctx), observed))
+	case found.Refusal() != nil:
+		earlier.Revise(ctx, r.forecastStep(ctx), observed)
+	}
+
+	return nil
+}
+
+// provisional turns the obstacles in an observation into hints.
+func provisional(observed drift.State) drift.State {
+	observed = slices.Clone(observed)
+
+	for i, f := range observed {
+		observed[i].Hint = cmp.Or(f.Note, f.Hint)
+		observed[i].Note = ""
+
+		if unknown, ok := f.Value.(drift.Unknown); ok && unknown.Kind != drift.Bug {
+			observed[i].Value = drift.Unknown{Kind: drift.Unset, Reason: unknown.Reason}
+		}
+	}
+
+	return observed
+}
+
+// notCompared returns the declared side of a NodeConfig or a resource that does not apply to the host.
+func notCompared(reason string) drift.State {
+	return drift.State{{Path: drift.Path{"spec"}, Value: drift.Skip{Reason: reason}}}
+}
+
+// Texts implements drift.Texter.
+func (r *Run) Texts(ctx context.Context) drift.Texts {
+	parts := map[string]drift.Texts{}
+
+	for _, res := range r.resources {
+		if !res.doesNothing() {
+			parts[res.name] = drift.TextsOf(ctx, res.target(false))
+		}
+	}
+
+	if !r.isList {
+		return parts[""]
+	}
+
+	return drift.Texts{Parts: parts}
+}
+
+// Forget implements drift.Forgetter.
+func (r *Run) Forget() {
+	r.applier.Handlers.ForgetQueries()
+
+	if r.unresolved == nil {
+		r.inventory.load()
+	}
+}

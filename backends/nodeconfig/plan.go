@@ -1,0 +1,234 @@
+package nodeconfig
+
+import (
+	"context"
+	"slices"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/service/restart"
+)
+
+// A plan has the steps of a Run, in the order of its fields. The run is planned as a whole, because the lockout guard
+// and a dry run must know every step before the first one acts.
+type plan struct {
+	journal       []drift.Step
+	beforeRestart stage
+	pruneLast     []drift.Step
+	restart       []drift.Step
+	afterRestart  stage // empty unless the list has a resource of type restart
+}
+
+// A stage has the resources on one side of the restart, from the first one with drift.
+type stage struct {
+	resources []plannedResource
+	verify    *drift.Step // nil for the short form, and if the stage has nothing to do
+}
+
+type plannedResource struct {
+	*resource
+
+	pruneFirst []drift.Step // the objects whose place the resource needs
+	apply      drift.Step
+	// hasDrift is false for a resource that is only observed again, in case an earlier one has affected it.
+	hasDrift bool
+}
+
+// expected returns the steps that are known to be needed, in order.
+func (p plan) expected() []drift.Step {
+	return slices.Concat(p.journal, p.beforeRestart.expected(), p.pruneLast, p.restart, p.afterRestart.expected())
+}
+
+func (s stage) expected() (steps []drift.Step) {
+	for _, res := range s.resources {
+		if res.hasDrift {
+			steps = append(append(steps, res.pruneFirst...), res.apply)
+		}
+	}
+
+	return steps
+}
+
+// Plan implements drift.Planner. It returns the steps that Reconcile is expected to take.
+func (r *Run) Plan(ctx context.Context, found drift.Report) ([]drift.Step, error) {
+	makePlan := r.planChanges
+	if r.config.IsReadOnly() {
+		makePlan = r.planAudit
+	}
+
+	p, err := makePlan(ctx, found)
+
+	return p.expected(), err
+}
+
+// planChanges returns the plan that corrects the drift in a report. It changes nothing.
+func (r *Run) planChanges(ctx context.Context, found drift.Report) (p plan, err error) {
+	// Another process may have made two paths refer to the same file, so the claims are resolved again.
+	r.applier.Claims.Set(r.id, r.config.Claimant())
+
+	if err := r.applier.Claims.Conflict(r.id); err != nil {
+		return plan{}, report.Invalid(err)
+	}
+
+	later, found := split(found, func(f drift.Finding) bool {
+		return slices.ContainsFunc(r.resources[r.restartAt:], func(res *resource) bool { return res.name == f.Path[0] })
+	})
+
+	journal := r.restarts.Plan(ctx, found)
+	_, own := split(journal.Findings, func(f drift.Finding) bool { return f.Path[0] == OrphanedField })
+
+	if !own.InSync() {
+		p.beforeRestart, err = r.planStage(ctx, own, 0, r.restartAt)
+	}
+	if err == nil && journal.MustApply {
+		err = r.planPruning(ctx, &p, journal)
+	}
+	if err != nil {
+		return plan{}, err
+	}
+
+	for i, res := range p.beforeRestart.resources {
+		p.beforeRestart.resources[i].apply = journal.Track(res.apply)
+	}
+
+	p.journal, p.restart = journal.Around(p.expected())
+
+	hasWork := journal.MustApply || drift.Acts(p.restart) || !later.InSync()
+	if r.restartAt == len(r.resources) || !hasWork {
+		return p, nil
+	}
+
+	// The later resources need the restart, so it cannot wait for the end of the pass, and its failure skips them.
+	for i := range p.restart {
+		p.restart[i].Field = restart.StepField
+		p.restart[i].Deferred = false
+	}
+
+	p.afterRestart, err = r.planStage(ctx, later, r.restartAt, len(r.resources))
+
+	return p, err
+}
+
+// planStage plans r.resources[first:end].
+func (r *Run) planStage(ctx context.Context, found drift.Report, first, end int) (s stage, _ error) {
+	hasPlain := slices.ContainsFunc(r.resources[first:end], (*resource).isPlain)
+
+	var fields []drift.Path
+
+	for _, res := range r.resources[first:end] {
+		fields = append(fields, drift.Path{res.name})
+		own := res.findings(found)
+
+		followsChange := len(s.resources) > 0 || first > 0
+		if res.doesNothing() || (own.InSync() && !followsChange) {
+			continue
+		}
+
+		steps, err := res.target(false).Plan(ctx, own)
+		if err != nil {
+			return stage{}, err
+		}
+
+		apply := r.resourceStep(res, steps[0]) // a handler always plans one step
+		apply.AllowUnknown = hasPlain
+		s.resources = append(s.resources, plannedResource{resource: res, apply: apply, hasDrift: !own.InSync()})
+	}
+
+	if r.isList {
+		s.verify = &drift.Step{
+			Field:        restart.StepField,
+			Text:         "verify resources",
+			Writes:       fields,
+			AllowUnknown: true,
+			Do:           func(ctx context.Context) (bool, error) { return false, verifyResources(ctx, r.resources[:end]) },
+		}
+	}
+
+	return s, nil
+}
+
+// resourceStep turns the step that a handler has planned into the step that applies its resource. In a list, that
+// step has the resource's name, and calls Run.ensure. The short form has nothing to name or to order.
+func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
+	ensure := step.Do
+
+	if r.isList {
+		step.Detail = step.Text
+		step.Title = step.Text
+		step.Text = "apply " + res.name
+		step.Writes = []drift.Path{{res.name}}
+		step.OwnErrors = false
+
+		ensure = func(ctx context.Context) (bool, error) { return r.ensure(ctx, res) }
+	}
+
+	if r.isList && !hasDefaultName(res.name, res.spec.Handler.Name()) {
+		step.Title = res.name + ": " + step.Title
+	}
+
+	if r.applier.env.ReadOnly {
+		step.DryRun = func(ctx context.Context) error {
+			return r.config.redact(r.applier.forecast.Try(ctx, res.forecastStep(ctx)))
+		}
+	}
+
+	step.Do = func(ctx context.Context) (changed bool, err error) {
+		changed, err = ensure(ctx)
+		res.succeeded = err == nil
+
+		return changed, err
+	}
+
+	return r.asChange(step)
+}
+
+// planPruning adds the pruning to a plan. It follows the resources, because a failed replacement should leave the old
+// object in place. Only an object that is in the way of a resource is pruned first.
+func (r *Run) planPruning(ctx context.Context, p *plan, journal *restart.Plan) error {
+	pruner := pruner{inv: r.inventory, triggers: r.triggers}
+	resources := p.beforeRestart.resources
+
+	for i, group := range pruner.groups(ctx) {
+		step, err := pruner.plan(ctx, group, i > 0)
+		if err != nil {
+			return err
+		}
+
+		step = journal.Track(r.asChange(step))
+		needsPlace := func(res plannedResource) bool { return res.hasDrift && pruner.mustPrecede(res.name, group[0]) }
+
+		if at := slices.IndexFunc(resources, needsPlace); at >= 0 {
+			resources[at].pruneFirst = append(resources[at].pruneFirst, step)
+		} else {
+			step.Deferred = pruner.mayBeSuperseded(group[0])
+			p.pruneLast = append(p.pruneLast, step)
+		}
+	}
+
+	return nil
+}
+
+// asChange makes a step part of the run's one field, in which a failure skips all that follows. The step also tells
+// the claims when it has changed the host.
+func (r *Run) asChange(step drift.Step) drift.Step {
+	do := step.Do
+
+	step.Field = restart.StepField
+	step.Do = func(ctx context.Context) (changed bool, err error) {
+		changed, err = do(ctx)
+		if changed {
+			r.applier.Claims.HostChanged(r.id, r.config.Claimant())
+		}
+
+		return changed, err
+	}
+
+	return step
+}
+
+// split returns the findings that match, and the others.
+func split(found drift.Report, matches func(drift.Finding) bool) (matching, others drift.Report) {
+	differs := func(f drift.Finding) bool { return !matches(f) }
+
+	return slices.DeleteFunc(slices.Clone(found), differs), slices.DeleteFunc(slices.Clone(found), matches)
+}

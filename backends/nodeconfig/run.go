@@ -1,0 +1,234 @@
+package nodeconfig
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/service/restart"
+)
+
+// A Run brings a host in line with one NodeConfig. Applier.Target resolves the NodeConfig into a Run, and drift.Ensure
+// or a drift.Loop then calls Reconcile, which has the whole run in order. keel diff only calls Observe and Plan.
+//
+// If the second of three resources fails, the run ends like this:
+//
+//   - The first resource stays changed, and the third is skipped.
+//   - Nothing more is pruned, and no service is restarted. The journal keeps the restart, and the triggers keep the
+//     onChange commands, until a later run has applied all resources.
+//   - The inventory has the changes that were made, but does not mark the NodeConfig's revision as applied.
+//
+// Without spec.rollout the host stays that way, and keel undo can revert the first resource. The exception is a change
+// to how administrators log in: the transaction rolls that back at once, because half of it could lock them out.
+//
+// With spec.rollout the run does exactly the same. But its caller has armed a watchdog beforehand, and answers the
+// error by rolling back all changes of the run, including the first resource and the journal. That caller is
+// transaction.Transaction.Ensure in keel apply, and package nodeagent/update in a cluster.
+type Run struct {
+	id      string
+	applier *Applier
+	config  *Config
+	// unresolved is set if the NodeConfig is invalid or in conflict. The fields below are then incomplete.
+	unresolved error
+
+	resources []*resource
+	// restartAt is the index of the resource of type restart, or len(resources) if the services restart at the end.
+	restartAt int
+	// isList is false for the short form of a NodeConfig, whose one resource has no name.
+	isList bool
+
+	inventory *inventorySync
+	restarts  *restart.Change // nil in Audit mode, and if the NodeConfig is idle
+	triggers  triggers
+}
+
+// ID implements drift.Target.
+func (r *Run) ID() string { return r.id }
+
+// Reconcile implements drift.Reconciler.
+func (r *Run) Reconcile(ctx context.Context, rec *drift.Reconciliation) error {
+	defer r.forgetOutcomes()
+
+	// Observing fails if the NodeConfig could not be resolved, or if an older one claims one of its objects.
+	found, err := rec.Observe(ctx)
+	if err != nil {
+		return err
+	}
+
+	if r.config.Suspend || found.InSync() {
+		return r.record(ctx, rec)
+	}
+
+	// A dry run takes no lock. It tries each step of the plan on a forecast of the host.
+	if rec.IsDryRun() {
+		return rec.Preview(ctx, found)
+	}
+
+	makePlan := r.planChanges
+	if r.config.IsReadOnly() {
+		makePlan = r.planAudit // which turns drift into an error
+	}
+
+	// Under the host lock, observe again, confirm the claims, apply the resources and prune.
+	err = rec.Change(ctx, func(found drift.Report) error {
+		p, err := makePlan(ctx, found)
+		if err != nil {
+			return err
+		}
+
+		return p.apply(ctx, rec)
+	})
+	if err != nil {
+		return err
+	}
+
+	// Restart the services once all NodeConfigs of the pass have made their changes, so that one restart serves all.
+	ctx = rec.AwaitPass(ctx)
+	if err := rec.RunDeferred(ctx); err != nil {
+		return err
+	}
+
+	// Verify that the services stay up and that no drift is left. This also returns the error of a failed resource.
+	ctx = rec.AwaitPass(ctx)
+	if err := rec.Verify(ctx); err != nil {
+		return err
+	}
+
+	// A required reboot is reported last, so that it blocks neither the other resources nor the restart.
+	for _, res := range r.resources {
+		if res.reboot != nil {
+			return fmt.Errorf("%s: %w", res.name, res.reboot)
+		}
+	}
+
+	return r.record(ctx, rec)
+}
+
+// apply carries out a plan. Once a step has failed, rec.Do only lists the remaining steps as skipped, and
+// rec.RunDeferred does the same with the restart.
+func (p plan) apply(ctx context.Context, rec *drift.Reconciliation) error {
+	// The transaction refuses the whole plan if it foresees a lockout.
+	if err := rec.Admit(ctx, p.expected()); err != nil {
+		return err
+	}
+
+	// The journal is written first, so that no crash can lose the restart.
+	rec.Do(ctx, p.journal...)
+	p.beforeRestart.apply(ctx, rec)
+	rec.Do(ctx, p.pruneLast...)
+
+	// This leaves the restart itself to rec.RunDeferred, unless the list has a resource of type restart.
+	rec.Do(ctx, p.restart...)
+	p.afterRestart.apply(ctx, rec)
+
+	return nil
+}
+
+// apply applies resources in the order of their list.
+func (s stage) apply(ctx context.Context, rec *drift.Reconciliation) {
+	for _, res := range s.resources {
+		rec.Do(ctx, res.pruneFirst...)
+		rec.Do(ctx, res.apply) // calls Run.ensure
+
+		if res.reboot != nil {
+			rec.Excuse(drift.Path{res.name})
+		}
+	}
+
+	// A resource may have undone an earlier one, and so may a later NodeConfig of the pass.
+	if s.verify != nil {
+		rec.Do(ctx, *s.verify) // calls verifyResources
+		rec.Watch(s.verify.Writes...)
+	}
+}
+
+// ensure has the engine reconcile one resource of a list. The engine observes the resource again before it acts,
+// because an earlier one may have changed what it finds: a package creates a user, a directory or a unit.
+func (r *Run) ensure(ctx context.Context, res *resource) (changed bool, err error) {
+	pending, err := r.triggers.pending()
+	if err != nil {
+		return false, &ResourceError{res.name, err}
+	}
+
+	// The commands that watch the resource are triggered before its change, so that no crash can lose them.
+	fire := func(ctx context.Context, _ int, _ drift.Step, done *drift.Outcome) error {
+		if done != nil {
+			return nil
+		}
+
+		return r.triggers.fire(ctx, res.name)
+	}
+
+	result := drift.Ensure(ctx, res.target(slices.Contains(pending, res.name)), drift.Options{Hook: fire})
+	err = errors.Join(result.Err, r.triggers.settle(ctx, res.name, pending, result))
+
+	res.reboot, _ = errors.AsType[*handler.RebootRequiredError](err)
+	if err != nil && res.reboot == nil {
+		return result.Changed, &ResourceError{res.name, err}
+	}
+
+	return result.Changed, nil
+}
+
+// verifyResources fails if one of the resources no longer holds after it has succeeded.
+func verifyResources(ctx context.Context, resources []*resource) error {
+	for _, res := range resources {
+		if res.doesNothing() || res.isPlain() || res.reboot != nil {
+			continue
+		}
+
+		checked := drift.Check(ctx, res.target(false))
+		if checked.Err != nil {
+			return fmt.Errorf("%s: %w", res.name, &ResourceError{res.name, checked.Err})
+		}
+
+		for _, f := range checked.Before {
+			if f.Verdict == drift.Drift {
+				return fmt.Errorf("%s was undone by a later resource or another program: %s: declared %s, observed %s",
+					res.name, f.Path, drift.Text(f.Declared), drift.Text(f.Observed))
+			}
+		}
+	}
+
+	return nil
+}
+
+// record brings the inventory up to date after a successful run. That is no change to the host, so an outdated
+// inventory is no drift either.
+func (r *Run) record(ctx context.Context, rec *drift.Reconciliation) error {
+	if rec.IsDryRun() || ctx.Err() != nil || !r.HasOutdatedRecords(ctx) {
+		return nil
+	}
+
+	var updateErr error
+
+	lockErr := rec.Locked(ctx, func() {
+		r.inventory.noteOrphaned(r.inventory.afterRun(ctx))
+		updateErr = r.inventory.tolerate(r.inventory.update(ctx))
+	})
+
+	return cmp.Or(lockErr, updateErr)
+}
+
+// forgetOutcomes lets the Run be reconciled again, as after a wait for the package manager's lock.
+func (r *Run) forgetOutcomes() {
+	for _, res := range r.resources {
+		res.succeeded = false
+		res.reboot = nil
+	}
+}
+
+// A ResourceError attributes an error to an entry of spec.resources. It does not change the
+// error's text.
+type ResourceError struct {
+	Name string
+	Err  error
+}
+
+func (e *ResourceError) Error() string { return e.Err.Error() }
+
+func (e *ResourceError) Unwrap() error { return e.Err }

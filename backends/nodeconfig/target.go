@@ -1,0 +1,215 @@
+package nodeconfig
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/nodeconfig/claims"
+	"github.com/tlspu/keel/core/change/forecast"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/service/restart"
+)
+
+// Target returns the Run for a NodeConfig with the rendered content c. If c is invalid or in conflict according to
+// a.Claims, the Run always fails.
+func (a *Applier) Target(id string, c *Config) *Run {
+	r := &Run{id: id, applier: a, config: c}
+	r.unresolved = r.resolve()
+
+	return r
+}
+
+// resolve finds the handler of each resource, loads the inventory, and works out which services depend on the run.
+func (r *Run) resolve() error {
+	a := r.applier
+	c := r.config
+
+	invalid := c.Err
+	if invalid != nil && r.id != c.Source {
+		invalid = c.SourceErr()
+	}
+
+	if err := errors.Join(invalid, a.Claims.Conflict(r.id)); err != nil {
+		return report.Invalid(err)
+	}
+
+	if c.Idle() != "" {
+		r.inventory = a.inventorySync(r.id, c, v1alpha1.NodeConfigSpec{})
+		return nil
+	}
+
+	spec, err := c.Unpack()
+	if err != nil {
+		return err
+	}
+
+	r.inventory = a.inventorySync(r.id, c, spec)
+	r.isList = spec.Type == ""
+
+	files, err := r.resolveResources(spec)
+	if err != nil {
+		return err
+	}
+
+	r.triggers = newTriggers(a.Tree, c.Name, r.resources)
+
+	if !c.Audit { // an audit does not even complete pending restarts
+		r.resolveRestarts(spec, files)
+	}
+
+	return nil
+}
+
+// resolveResources sets r.resources and r.restartAt. It returns the files that are written before the restart.
+func (r *Run) resolveResources(spec v1alpha1.NodeConfigSpec) (files []string, _ error) {
+	isUnitFile := func(name string) bool { return restart.IsUnitFile(&r.applier.Tree.View, name) }
+	afterRestart := false
+
+	for at, declared := range spec.AllResources() {
+		entry := describeResource(declared, r.applier.env.Handlers)
+		if entry.typeErr != nil {
+			return nil, fmt.Errorf("%s.type: %w", at, entry.typeErr)
+		}
+
+		res := r.newResource(entry)
+		r.resources = append(r.resources, res)
+
+		var written []string
+		if !res.isSkipped {
+			written = claims.Files(entry.described.Claims())
+		}
+
+		afterRestart = afterRestart || entry.described.Barrier
+		if !afterRestart {
+			r.restartAt++
+			files = append(files, written...)
+		} else if slices.ContainsFunc(written, isUnitFile) {
+			return nil, report.Invalid(fmt.Errorf("%s: systemd would not read this file again: move it above the restart", at))
+		}
+	}
+
+	return files, nil
+}
+
+// resolveRestarts sets r.restarts, which also has the units and the files of the objects to prune.
+func (r *Run) resolveRestarts(spec v1alpha1.NodeConfigSpec, files []string) {
+	pending := r.applier.pending(r.id, FileName(r.config.Name), r.config.sensitive)
+	pending.DeclaresReload = declaresReload(spec)
+
+	for _, e := range r.inventory.toPrune() {
+		files = append(files, e.Files...)
+		pending.Final = true // a unit may go with its file or its package
+
+		if wasActive := e.Claim.Kind == handler.KindUnit && e.PruneEarly; wasActive {
+			pending.Stops = append(pending.Stops, e.Claim.Name)
+		}
+	}
+
+	r.restarts = &restart.Change{Pending: pending, Observe: r.observeObjects}
+
+	if !settings(r.applier.env).NoRestart {
+		r.restarts.Units = r.inventory.withPruned(spec)
+		r.restarts.Files = files
+	}
+}
+
+// declaresReload reports whether a spec with units to reload also has a unit file or a drop-in that says how.
+func declaresReload(spec v1alpha1.NodeConfigSpec) bool {
+	for _, r := range spec.AllResources() {
+		if len(spec.Reload) > 0 && strings.Contains(r.Params["content"]+r.Params["line"], "ExecReload=") {
+			return true
+		}
+	}
+
+	return false
+}
+
+// A resource is one entry of spec.resources, or the only resource of the short form.
+type resource struct {
+	run       *Run
+	name      string // empty in the short form
+	spec      handler.Spec
+	described handler.Resource
+	isSkipped bool // its when is false
+
+	// The outcome in the current run.
+	succeeded bool
+	reboot    *handler.RebootRequiredError
+}
+
+// doesNothing reports whether the resource is skipped, or only marks the place where the services restart.
+func (r *resource) doesNothing() bool { return r.isSkipped || r.described.Barrier }
+
+// isPlain reports whether the handler cannot observe.
+func (r *resource) isPlain() bool { return handler.IsPlain(r.spec.Handler) }
+
+// findings returns the resource's part of a report, with its own paths.
+func (r *resource) findings(found drift.Report) (own drift.Report) {
+	if r.name == "" {
+		return found
+	}
+
+	for _, f := range found {
+		if f.Path[0] == r.name {
+			f.Path = f.Path[1:]
+			own = append(own, f)
+		}
+	}
+
+	return own
+}
+
+func (r *Run) newResource(entry describedResource) *resource {
+	a := r.applier
+	c := r.config
+
+	spec := handler.Spec{
+		ID:             r.id,
+		Handler:        entry.handler,
+		Params:         entry.Params,
+		Sensitive:      c.secretResources[entry.Name],
+		WithholdOutput: c.sensitive,
+		CompareLabels:  !c.isKataConfig(),
+		Verifier:       a.verifier(c.sensitive),
+		Unclaimed:      a.unclaimed,
+		Listed:         func(files []string) (file, by string) { return a.Claims.Listed(r.id, files) },
+		Note:           func(note string) { a.env.Note(r.id, redactor{values: c.Hidden}.text(note)) },
+		Tracker:        r.inventory.tracker(entry.Resource),
+		Settled:        func() error { return a.Claims.Settled(a.env.Now()) },
+	}
+
+	if len(entry.described.Claims()) == 0 || entry.described.Objects[0].Script != nil {
+		spec.Subject = entry.Type + " " + path.Join(c.Name, entry.Name)
+	}
+
+	return &resource{run: r, name: entry.Name, spec: spec, described: entry.described, isSkipped: skipped(entry.Resource)}
+}
+
+// target returns the resource as a target of the engine.
+func (r *resource) target(triggered bool) drift.Planner {
+	spec := r.spec
+	spec.Triggered = triggered
+
+	target := r.run.applier.Handlers.Target(spec)
+	if c := r.run.config; c.sensitive {
+		return sensitive{target, redactor{values: c.Hidden}}
+	}
+
+	return target
+}
+
+// forecastStep returns the resource as a step of a dry run.
+func (r *resource) forecastStep(ctx context.Context) forecast.Step {
+	return r.run.applier.forecastStep(ctx, r.spec, r.described)
+}
+
+func (a *Applier) forecastStep(ctx context.Context, spec handler.Spec, described handler.Resource) forecast.Step {
+	return forecast.Step{Handler: spec.Handler, Resource: described, Call: a.Handlers.WithUndo(nil).Call(ctx, spec)}
+}

@@ -1,0 +1,58 @@
+package drift
+
+import (
+	"context"
+	"iter"
+)
+
+// A PassRun is the run of one target in a pass. A pass calls Begin for all its targets, then RunDeferred for all, and
+// then Finish for all. So one restart serves the changes of several targets, and their verifications overlap.
+//
+// The run itself is a coroutine: it pauses in Reconciliation.AwaitPass, and never runs at the same time as its caller.
+type PassRun struct {
+	resume func(context.Context)
+	pauses int
+	result *Result // nil until the run has ended
+}
+
+// Begin starts a run as Ensure does, and returns when only the deferred steps are left.
+func Begin(ctx context.Context, t Planner, o Options) *PassRun {
+	p := new(PassRun)
+
+	next, _ := iter.Pull(func(yield func(struct{}) bool) { // Finish runs the coroutine to its end
+		p.result = new(reconcile(ctx, t, o, func() context.Context {
+			p.pauses++
+			yield(struct{}{})
+
+			return ctx
+		}))
+	})
+
+	p.resume = func(current context.Context) {
+		ctx = current
+		next()
+	}
+
+	p.resume(ctx)
+
+	return p
+}
+
+// HasDeferred reports whether the run waits for RunDeferred.
+func (p *PassRun) HasDeferred() bool { return p.result == nil && p.pauses == 1 }
+
+// RunDeferred runs the deferred steps, except those whose field has failed. Further calls do nothing.
+func (p *PassRun) RunDeferred(ctx context.Context) {
+	if p.HasDeferred() {
+		p.resume(ctx)
+	}
+}
+
+// Finish completes the run and returns its Result. Call it even if the run has no deferred steps.
+func (p *PassRun) Finish(ctx context.Context) Result {
+	for p.result == nil {
+		p.resume(ctx)
+	}
+
+	return *p.result
+}

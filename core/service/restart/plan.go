@@ -1,0 +1,323 @@
+package restart
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/drift"
+)
+
+// StepField is the drift.Step.Field of a change and of the steps around it. Because they share the field, nothing is
+// restarted after the change has failed.
+const StepField = "change and restarts"
+
+// A Change describes a change to a host that requires restarts, such as the resources of a NodeConfig. The caller
+// makes the change, and Plan provides the steps before and after it.
+//
+// A crash may happen between any two of those steps. The next run depends on the journal:
+//
+//	no record: nothing was changed, or all restarts are verified.
+//	"ensuring": the change may be complete, partial or missing. Apply it again, then
+//	  restart the units, even if nothing was left to change.
+//	"restarting": the change was made. Restart the units that have not been restarted
+//	  since. If there is new drift, the journal returns to "ensuring": all units are
+//	  restarted after the new change.
+type Change struct {
+	Pending Pending
+	// Units are restarted and reloaded after the change. Without units, the restarts that an earlier change
+	// required are dropped.
+	Units Units
+	// Files are the files that the change writes. If systemd reads one of them, a daemon-reload follows the change
+	// even without units.
+	Files []string
+	// Observe observes what the change is about, to find out whether the change had any effect.
+	Observe func(context.Context) (declared, observed drift.State, err error)
+}
+
+// ObserveUnits returns Field, which has the pending restarts, and a field below HealthField for each unhealthy unit.
+func (c *Change) ObserveUnits(ctx context.Context) (declared, observed drift.State, err error) {
+	if err := c.Pending.check(ctx, c.Units); err != nil {
+		return nil, nil, err
+	}
+
+	none, units := c.Pending.field(ctx)
+	if units.Value == nil { // a pending restart verifies the units itself
+		declared, observed = c.Pending.health(ctx, c.Units)
+	}
+
+	return append(drift.State{none}, declared...), append(drift.State{units}, observed...), nil
+}
+
+// A Plan says what the journal requires of one run.
+type Plan struct {
+	// MustApply is set if the caller must apply the change: it has drift, or an earlier attempt was interrupted.
+	MustApply bool
+	// Findings are what the change has to correct. After an interrupted attempt they include Field.
+	Findings drift.Report
+
+	change   *Change
+	found    drift.Report // without the unhealthy units
+	checks   []drift.Step // of the unhealthy units
+	before   Record       // the existing record, if isOpen
+	isOpen   bool
+	loadErr  error
+	restarts bool // there are units to restart, or systemd has files to reload
+	made     bool // a tracked step has changed something
+}
+
+// Plan reads the journal. The report found has the fields of both Observe and ObserveUnits.
+func (c *Change) Plan(ctx context.Context, found drift.Report) *Plan {
+	p := &Plan{change: c, found: found}
+
+	p.before, p.isOpen, p.loadErr = c.Pending.Journal.Load(ctx)
+	if p.loadErr != nil {
+		return p
+	}
+
+	p.checks = c.Pending.healthSteps(found)
+	p.found = slices.DeleteFunc(slices.Clone(found), isHealthField)
+	p.Findings = slices.DeleteFunc(slices.Clone(p.found), func(f drift.Finding) bool { return f.Path.String() == Field })
+	p.MustApply = !p.Findings.InSync()
+
+	if !p.isOpen && !p.MustApply {
+		return p
+	}
+
+	isUnitFile := func(file string) bool { return IsUnitFile(c.Pending.View, file) }
+	reloads := slices.ContainsFunc(c.Files, isUnitFile) || (p.isOpen && p.before.reloads())
+
+	p.restarts = len(c.Units.All()) > 0 || (reloads && booted(c.Pending.View))
+	if reloads && !p.restarts {
+		c.Pending.noteNotBooted()
+	}
+
+	if wasInterrupted := p.isOpen && p.before.Phase != Restarting; wasInterrupted && p.restarts && !p.MustApply {
+		p.MustApply = true
+		p.Findings = p.found
+	}
+
+	return p
+}
+
+// Around returns the steps that must run before and after the given steps of the change. The last of them restarts the
+// units, and is deferred.
+func (p *Plan) Around(steps []drift.Step) (before, after []drift.Step) {
+	switch {
+	case p.loadErr != nil:
+		return []drift.Step{p.change.Pending.refuse(p.found, p.loadErr)}, nil
+	case p.MustApply && p.restarts:
+		return p.journaled(steps)
+	case p.restarts:
+		return nil, []drift.Step{p.change.resume(p.before)}
+	case p.isOpen:
+		return nil, []drift.Step{p.change.drop()}
+	case p.MustApply:
+		return nil, nil
+	default:
+		return nil, p.checks
+	}
+}
+
+// journaled returns the step that writes the journal before a change, and the steps that update the journal and
+// restart the units after it.
+func (p *Plan) journaled(steps []drift.Step) (before, after []drift.Step) {
+	c := p.change
+	rec := c.newRecord(p.before)
+
+	needed := "systemd may need a daemon-reload"
+	if all := c.Units.All(); len(all) > 0 {
+		needed = strings.Join(all, ", ") + " may need a restart"
+	}
+
+	save := drift.Step{
+		Field:        StepField,
+		Text:         "record that " + needed,
+		Internal:     true,
+		Writes:       []drift.Path{{Field}},
+		AllowUnknown: true,
+		Do:           func(ctx context.Context) (bool, error) { return false, c.Pending.Journal.Save(ctx, rec) },
+	}
+
+	// If the change will be refused, so is the write of the journal: a change that is not attempted leaves no record.
+	for _, s := range steps {
+		save.Writes = append(save.Writes, s.Writes...)
+		save.AllowUnknown = save.AllowUnknown && s.AllowUnknown
+	}
+
+	settle := drift.Step{
+		Field:    StepField,
+		Text:     "record what must be restarted",
+		Internal: true,
+		Do: func(ctx context.Context) (bool, error) {
+			ineffective := p.made && !save.AllowUnknown && c.hadNoEffect(ctx, p.found)
+
+			if err := ctx.Err(); err != nil {
+				return false, err
+			}
+
+			interrupted := p.isOpen && p.before.Phase == Ensuring
+			follows := slices.ContainsFunc(steps, func(s drift.Step) bool { return s.Deferred })
+
+			if (p.made && !ineffective) || interrupted || follows {
+				return false, c.Pending.recordChange(ctx, &rec, rec.Names())
+			}
+
+			return false, p.restore(ctx) // the change had no effect
+		},
+	}
+	for _, check := range p.checks { // the recorded restart takes their place
+		settle.Writes = append(settle.Writes, check.Writes...)
+	}
+
+	first := c.Pending
+	first.ordered = true
+
+	restart := first.step(c.Units, c.syncRecord)
+	restart.Field = StepField
+
+	return []drift.Step{save}, []drift.Step{settle, restart}
+}
+
+// Track must wrap every step of the change, so that the plan learns whether anything has changed. If a step has to
+// wait before anything was changed, Track restores the journal, whose record would cause a needless restart.
+func (p *Plan) Track(step drift.Step) drift.Step {
+	do := step.Do
+	if do == nil || !p.restarts {
+		return step
+	}
+
+	step.Do = func(ctx context.Context) (bool, error) {
+		changed, err := do(ctx)
+		p.made = p.made || changed
+
+		wait, mustWait := errors.AsType[*drift.Wait](err)
+		if mustWait && !p.made {
+			if err := p.restore(ctx); err != nil {
+				return false, fmt.Errorf("restore the restart journal while waiting (%s): %w", wait.Reason, err)
+			}
+		}
+
+		return changed, err
+	}
+
+	return step
+}
+
+// restore returns the journal to the state in which the plan found it.
+func (p *Plan) restore(ctx context.Context) error {
+	if p.isOpen {
+		return p.change.Pending.Journal.Save(ctx, p.before)
+	}
+
+	return p.change.Pending.Journal.Clear(ctx)
+}
+
+func (c *Change) drop() drift.Step {
+	return drift.Step{
+		Text:   "drop the pending restarts",
+		Writes: []drift.Path{{Field}},
+		Do:     func(ctx context.Context) (bool, error) { return true, c.Pending.Journal.Clear(ctx) },
+	}
+}
+
+// resume returns the step for the restarts that an earlier run left pending.
+func (c *Change) resume(rec Record) drift.Step {
+	c.syncUnits(&rec)
+	if rec.empty() {
+		return c.drop()
+	}
+
+	return c.Pending.resuming(rec).step(rec.units(), c.syncRecord)
+}
+
+// newRecord returns the record that precedes a change. It takes over what the existing one,
+// before, knows about the units.
+func (c *Change) newRecord(before Record) Record {
+	rec := Record{
+		Phase:      Ensuring,
+		Units:      map[string]string{},
+		Order:      c.Units.All(),
+		Reload:     true,
+		Dependents: before.Dependents,
+	}
+
+	for _, unit := range rec.Order {
+		was, _ := before.name(unit)
+		rec.Units[unit] = before.Units[was] // a restart that began may have stopped it
+		rec.setDown(unit, before.IsDown(unit))
+	}
+
+	c.setReloads(&rec)
+	return rec
+}
+
+// syncRecord updates the record to the units that are declared now.
+func (c *Change) syncRecord(ctx context.Context, rec *Record) error {
+	if added := c.syncUnits(rec); len(added) > 0 && rec.Phase == Restarting {
+		return c.Pending.recordChange(ctx, rec, added)
+	}
+	return nil
+}
+
+// syncUnits drops units from the record that are no longer declared, and adds and returns
+// those that are new: they run with the configuration from before the change too. A unit
+// that has left the record stays out of it.
+func (c *Change) syncUnits(rec *Record) (added []string) {
+	units := map[string]string{}
+	for _, unit := range c.Units.All() {
+		was, known := rec.name(unit)
+		id, pending := rec.Units[was]
+		if pending || !known {
+			units[unit] = id
+		}
+		if !known {
+			added = append(added, unit)
+		}
+	}
+
+	rec.Units = units
+	rec.Order = c.Units.All()
+	c.setReloads(rec)
+
+	return added
+}
+
+// setReloads records which units must be reloaded instead of restarted.
+func (c *Change) setReloads(rec *Record) {
+	before := rec.ReloadUnits
+	rec.ReloadUnits = map[string]string{}
+	for _, unit := range c.Units.Reload {
+		if _, pending := rec.Units[unit]; pending {
+			rec.ReloadUnits[unit] = before[unit]
+		}
+	}
+}
+
+// hadNoEffect reports whether all drift is still there after the change, as with chmod on some
+// file systems. Such a change requires no restart.
+func (c *Change) hadNoEffect(ctx context.Context, before drift.Report) bool {
+	declared, observed, err := c.Observe(ctx)
+	if err != nil {
+		return false
+	}
+
+	after := drift.Compare(declared, observed)
+	drifts := 0
+	for _, f := range before {
+		if f.Verdict != drift.Drift || f.Path.String() == Field {
+			continue
+		}
+
+		drifts++
+
+		if !slices.ContainsFunc(after, func(g drift.Finding) bool { return reflect.DeepEqual(f, g) }) {
+			return false
+		}
+	}
+
+	return drifts > 0
+}
