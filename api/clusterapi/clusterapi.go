@@ -1,6 +1,6 @@
 // Package clusterapi defines the messages between a jail control plane, its nodes and the CLI. For example, a node
-// sends a [Heartbeat] every two seconds, and gets an [Update] with the jails that it has to run. The HTTP endpoints
-// that carry these messages are in package jailapi.
+// sends a [Heartbeat] every two seconds, and receives an [Update] with the jails that the node has to run. The CLI
+// reads status types such as [Node] and [Service]. The HTTP endpoints that carry these messages are in package jailapi.
 package clusterapi
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// Roles of certificates.
+// The roles that a certificate of the cluster can grant.
 const (
 	RoleControlPlane = "controlplane"
 	RoleNode         = "node"
@@ -42,11 +42,11 @@ func DNSAddress(services netip.Prefix) netip.Addr { return services.Addr().Next(
 type TokenRequest struct {
 	Role string        `json:"role"`
 	TTL  time.Duration `json:"ttl"`
-	// Node limits a node token to this name, and lets it replace the key of an existing node.
+	// Node restricts a node token to this node name. Such a token may also replace the key of an existing node.
 	Node string `json:"node,omitempty"`
 }
 
-// A Token is the status of a join token. Its ID is the start of the SHA-256 of its secret.
+// A Token is the status of a join token. ID is a prefix of the SHA-256 hash of the token's secret.
 type Token struct {
 	ID        string    `json:"id"`
 	Role      string    `json:"role"`
@@ -55,7 +55,7 @@ type Token struct {
 	UsedBy    string    `json:"usedBy"`
 }
 
-// A JoinRequest exchanges a token for a certificate. Only nodes set Host and TunnelKey.
+// A JoinRequest exchanges a join token for a certificate. Only nodes set NodeInfo and TunnelKey.
 type JoinRequest struct {
 	NodeInfo
 
@@ -63,11 +63,10 @@ type JoinRequest struct {
 	Name      string       `json:"name"`
 	PublicKey []byte       `json:"publicKey"`
 	TunnelKey TunnelKey    `json:"tunnelKey,omitempty"`
-	Subnet    netip.Prefix `json:"subnet"` // of a node that joins again
+	Subnet    netip.Prefix `json:"subnet"` // the previous subnet of a node that joins again
 }
 
-// An IssuedCertificate is the control plane's response when a node or user joins the cluster, or renews its
-// certificate.
+// An IssuedCertificate is the control plane's response when a node or user joins the cluster or renews a certificate.
 type IssuedCertificate struct {
 	Certificate []byte       `json:"certificate"`
 	Subnet      netip.Prefix `json:"subnet"`
@@ -78,7 +77,7 @@ type IssuedCertificate struct {
 type Identity struct {
 	Name    string `json:"name"`
 	Role    string `json:"role"`
-	Key     string `json:"key"` // fingerprint
+	Key     string `json:"key"` // the fingerprint of the public key
 	Revoked bool   `json:"revoked"`
 }
 
@@ -94,14 +93,15 @@ type Position struct {
 type Heartbeat struct {
 	Capability  int            `json:"capability"` // the agent's [jail.CapabilityVersion]
 	Address     netip.AddrPort `json:"address"`
-	Store       Position       `json:"store"` // from the last Update that had one
+	Store       Position       `json:"store"` // the most recent Update.Store
 	Assignments Position       `json:"assignments"`
 	Network     Position       `json:"network"`
 	NetworkHash string         `json:"networkHash"`
-	Subnets     uint64         `json:"subnets"`              // see Network.SubnetsHash
-	ReportBase  string         `json:"reportBase,omitempty"` // the hash of the report that a delta applies to
-	ReportHash  string         `json:"reportHash"`
-	Report      *Report        `json:"report,omitempty"` // nil if unchanged
+	Subnets     uint64         `json:"subnets"` // see Network.SubnetsHash
+	// ReportBase is the hash of the earlier report on which Report is based, if Report is a delta.
+	ReportBase string  `json:"reportBase,omitempty"`
+	ReportHash string  `json:"reportHash"`
+	Report     *Report `json:"report,omitempty"` // nil if the control plane already has the current report
 }
 
 // Resources are an amount of CPU, in percent of a core, and of memory, in bytes.
@@ -110,12 +110,12 @@ type Resources struct {
 	Memory int64 `json:"memory"`
 }
 
-// Plus returns the sum.
+// Plus returns the sum of r and other.
 func (r Resources) Plus(other Resources) Resources {
 	return Resources{CPU: r.CPU + other.CPU, Memory: r.Memory + other.Memory}
 }
 
-// Minus returns the difference, which may be negative.
+// Minus returns r minus other. The result may be negative.
 func (r Resources) Minus(other Resources) Resources {
 	return Resources{CPU: r.CPU - other.CPU, Memory: r.Memory - other.Memory}
 }
@@ -123,53 +123,60 @@ func (r Resources) Minus(other Resources) Resources {
 // A Report is the part of a [Heartbeat] in which a node describes itself: its capacity, images, volumes and jails.
 type Report struct {
 	Delta    *Delta               `json:"delta,omitempty"`
-	Synced   Position             `json:"synced"` // the assignments that the node last acted on
+	Synced   Position             `json:"synced"` // the last assignments that the node acted on
 	Platform string               `json:"platform"`
-	Hostname string               `json:"hostname,omitempty"` // as in its locks on backup repositories
+	Hostname string               `json:"hostname,omitempty"` // as written in the node's restic locks
 	Capacity Resources            `json:"capacity"`
-	Disk     jailapi.Disk         `json:"disk,omitzero"` // rounded, so that it rarely changes
+	Disk     jailapi.Disk         `json:"disk,omitzero"` // rounded, to avoid a new report per write
 	Images   []string             `json:"images"`        // names and digests
 	Volumes  []jailapi.Volume     `json:"volumes"`
 	Jails    map[string]JailState `json:"jails"`
-	Errors   map[string]string    `json:"errors"` // rejected assignments, by jail
-	Problem  string               `json:"problem"`
-	Pulls    map[string]Pull      `json:"pulls,omitempty"` // for the Images of the assignments
+	// Errors says why the node rejected an assignment, by jail name, and why it cannot serve a service, by
+	// service/NAME.
+	Errors  map[string]string `json:"errors"`
+	Problem string            `json:"problem"`
+	Pulls   map[string]Pull   `json:"pulls,omitempty"` // the progress of Assignments.Images
 
 	Ingress IngressReport `json:"ingress,omitzero"`
 
 	BrokenPaths []BrokenPath `json:"brokenPaths,omitempty"`
-	Encrypted   bool         `json:"encrypted,omitempty"` // as in the last Network that it has received
-	NoTunnel    string       `json:"noTunnel,omitempty"`  // see Host; from the start of the agent
+	Encrypted   bool         `json:"encrypted,omitempty"` // copied from the last Network received
+	NoTunnel    string       `json:"noTunnel,omitempty"`  // see NodeInfo; checked when the agent starts
 
-	Transfers map[string]TransferState `json:"transfers,omitempty"` // for those of the assignments
+	Transfers map[string]TransferState `json:"transfers,omitempty"` // the progress of Assignments.Transfers
 }
 
-// A Pull is the state of an image that a node fetches before an update.
+// A Pull is the progress of an image download, which a node starts ahead of an update or a move.
 type Pull struct {
 	Done  bool   `json:"done,omitempty"`
 	Bytes int64  `json:"bytes,omitempty"` // downloaded so far
 	Error string `json:"error,omitempty"`
 }
 
-// JailState describes one jail in a Report. Generation is 0 if the cluster does not own it.
+// JailState describes one jail in a [Report]. Generation is 0 if the cluster does not own the jail.
 type JailState struct {
 	Generation uint64             `json:"generation"`
 	Ports      []jail.Port        `json:"ports,omitempty"`
 	Status     jailapi.JailStatus `json:"status"`
-	Access     *jail.Access       `json:"access,omitempty"` // nil for the zero value
-	Image      string             `json:"image,omitempty"`  // its pinned reference; only if it has volumes
+	Access     *jail.Access       `json:"access,omitempty"` // nil if the jail's Access is the zero value
+	Image      string             `json:"image,omitempty"`  // the pinned reference; only set for jails with volumes
 }
 
-// An Update is the response to a Heartbeat. Sections that the node already has are nil.
+// An Update is the control plane's response to a [Heartbeat]. A section is nil if the node already has its current
+// version.
 type Update struct {
-	Interval    time.Duration `json:"interval"`
-	NeedReport  bool          `json:"needReport,omitempty"`
-	Store       Position      `json:"store,omitzero"` // with Assignments or Network: the state that they come from
-	Assignments *Assignments  `json:"assignments,omitempty"`
-	Servers     []string      `json:"servers,omitempty"` // with Assignments: all control planes, if there are several
-	Network     *Network      `json:"network,omitempty"`
+	Interval   time.Duration `json:"interval"`
+	NeedReport bool          `json:"needReport,omitempty"`
+	// Store is the position of the store from which Assignments and Network were taken. It is only set together with
+	// one of them.
+	Store       Position     `json:"store,omitzero"`
+	Assignments *Assignments `json:"assignments,omitempty"`
+	// Servers lists the addresses of all control planes, if there are several. It is only set together with
+	// Assignments.
+	Servers []string `json:"servers,omitempty"`
+	Network *Network `json:"network,omitempty"`
 
-	// PendingApproval takes the place of all other sections.
+	// If PendingApproval is set, the update contains no other section.
 	PendingApproval *PendingApproval `json:"pendingApproval,omitempty"`
 }
 
@@ -178,12 +185,12 @@ type Update struct {
 // only stops routing to the Fenced subnets.
 type PendingApproval struct {
 	Reason string `json:"reason"`
-	// Fenced are the subnets of the nodes that were revoked, removed or declared lost since the restore.
+	// Fenced lists the subnets of the nodes that were revoked, removed or declared lost since the restore.
 	Fenced []netip.Prefix `json:"fenced,omitempty"`
 }
 
-// Assignments lists the jails and Ingresses that a node must run, as of a Position of the store. If Delta is set,
-// Jails has only the changes since the node's last heartbeat.
+// Assignments lists the jails and Ingresses that a node must run, as of a Position of the store. If Delta is set, Jails
+// contains only the entries that differ from the version that the node already has.
 type Assignments struct {
 	Delta    *Delta                `json:"delta,omitempty"`
 	Position Position              `json:"position"`
@@ -199,33 +206,36 @@ type Assignments struct {
 	// Transfers tell the node which volumes to send or receive, by the ID of the move.
 	Transfers map[string]Transfer `json:"transfers,omitempty"`
 
-	// Volumes says where the primary is, for each volume that the node has a copy of or that its jails need.
+	// Volumes says which node has the primary copy of a volume. It covers each volume of which this node has a copy,
+	// and each volume that the node's jails need.
 	Volumes map[string]VolumeAssignment `json:"volumes,omitempty"`
-	// LostHosts are the host names that only lost nodes have.
+	// LostHosts lists the host names of the nodes that were declared lost, except for names that another node also
+	// uses. The agent may remove the exclusive locks that these hosts left in backup repositories.
 	LostHosts []string `json:"lostHosts,omitempty"`
 }
 
-// An Assignment tells a node to run one version of a jail. Each version has another Generation, but a higher number
-// does not mean a later version.
+// An Assignment tells a node to run one version of a jail. Generation identifies the version. Only compare generations
+// for equality, because a higher number does not mean a later version.
 type Assignment struct {
 	Generation uint64     `json:"generation"`
 	Recreate   bool       `json:"recreate"`
-	Jail       *jail.Jail `json:"jail,omitempty"` // nil if it is withheld
+	Jail       *jail.Jail `json:"jail,omitempty"` // nil if Withheld is set
 
-	// Secrets has only the keys that Jail refers to.
+	// Secrets contains only the keys that Jail refers to.
 	Secrets jail.BoundSecrets `json:"secrets,omitzero"`
 
-	// Volumes hold data. The agent must not create the jail while one of them is missing.
+	// Volumes names the jail's volumes that are known to contain data. The agent must not create the jail while one of
+	// these volumes is missing on the node.
 	Volumes []string `json:"volumes,omitempty"`
 
-	// Withheld says why the agent gets no document. It must leave the jail as it is.
+	// Withheld says why the control plane does not send the jail's document. The agent must leave the jail unchanged.
 	Withheld string `json:"withheld,omitempty"`
 }
 
-// Network has the routes and services that every node provides.
+// Network describes the routes and services that every node must set up.
 type Network struct {
 	Delta       *Delta                     `json:"delta,omitempty"`
-	Hash        string                     `json:"hash"` // of the complete Routes, Services and Groups
+	Hash        string                     `json:"hash"` // covers the complete Routes, Services and Groups
 	Position    Position                   `json:"position"`
 	ClusterCIDR netip.Prefix               `json:"clusterCIDR"`
 	ServiceCIDR netip.Prefix               `json:"serviceCIDR"`
@@ -233,28 +243,32 @@ type Network struct {
 	// Encrypted is true if the Routes lead through WireGuard.
 	Encrypted bool `json:"encrypted,omitempty"`
 
-	// Services also has the standalone jails with aliases, as jail/NAME, with only Addresses and Aliases.
+	// Services is keyed by service name. It also contains each standalone jail that has aliases, under the key
+	// jail/NAME. Such an entry only sets Addresses and Aliases.
 	Services map[string]Endpoints `json:"services"`
 
-	// Groups are keyed by GroupKey. None has the zero Access.
+	// Groups is keyed by [GroupKey]. There is no group for jails whose Access is the zero value.
 	Groups map[string]Group `json:"groups,omitempty"`
 }
 
-// Endpoints are the virtual address of a service and its replicas, in ascending order.
+// Endpoints holds the virtual IP of a service and the addresses of its replicas. Replicas and Standby are sorted in
+// ascending order.
 type Endpoints struct {
-	// VIP has the service's first TCP port, and so have Replicas and Standby. Without one, it is 0.
+	// VIP is the virtual IP with the service's first TCP port. The port is 0 if the service has no TCP port. The
+	// addresses in Replicas and Standby also carry the first TCP port.
 	VIP netip.AddrPort `json:"vip"`
-	// OtherPorts are the remaining ones of the VIP and of each replica.
+	// OtherPorts lists the service's remaining ports, which are the same on the VIP and on each replica.
 	OtherPorts []Port `json:"otherPorts,omitempty"`
-	// Replicas are the ready ones. While there is none, those that would be Standby take their place.
+	// Replicas lists the ready replicas. If no replica is ready, the standby replicas are listed here instead of in
+	// Standby.
 	Replicas []netip.AddrPort `json:"replicas"`
-	// Standby replicas may still work, such as those of an unreachable node. They keep their connections,
-	// and get new ones while none of the Replicas can be reached.
+	// Standby lists replicas that may still work, such as the replicas on an unreachable node. They keep their existing
+	// connections, but only receive new connections while none of the Replicas can be reached.
 	Standby []netip.AddrPort `json:"standby,omitempty"`
 	// Kernel is true if the service's dataPath is [jail.Kernel].
 	Kernel bool `json:"kernel,omitempty"`
-	// Addresses are the IP addresses of all replicas, ready or not, by their index. An unknown one is the zero
-	// value, and the last one never is.
+	// Addresses holds the IP address of every replica, ready or not, at the replica's index. An unknown address is the
+	// zero value. The slice ends with the last known address.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 	// Aliases are further names of the service in the DNS zone, such as db.shop.
 	Aliases []string `json:"aliases,omitempty"`
@@ -268,11 +282,11 @@ type Port struct {
 	UDP    bool   `json:"udp,omitempty"`
 }
 
-// Headless reports whether the service has no port. Its name then leads straight to its replicas, and
-// nodes do not serve its VIP.
+// Headless reports whether the service has no port. The name of a headless service resolves directly to its replicas,
+// and nodes do not serve its VIP.
 func (e Endpoints) Headless() bool { return e.VIP.Port() == 0 && len(e.OtherPorts) == 0 }
 
-// Ports returns all ports of the service. The first is the port in VIP.
+// Ports returns all ports of the service, beginning with the port in VIP unless that port is 0.
 func (e Endpoints) Ports() []Port {
 	if e.VIP.Port() == 0 {
 		return e.OtherPorts
@@ -281,7 +295,7 @@ func (e Endpoints) Ports() []Port {
 	return append([]Port{{Number: e.VIP.Port()}}, e.OtherPorts...)
 }
 
-// OnPort returns a copy of the addresses in which each has the given port.
+// OnPort returns a copy of addresses in which every port is replaced by the given port.
 func OnPort(addresses []netip.AddrPort, port uint16) (moved []netip.AddrPort) {
 	for _, address := range addresses {
 		moved = append(moved, netip.AddrPortFrom(address.Addr(), port))
@@ -293,15 +307,17 @@ func OnPort(addresses []netip.AddrPort, port uint16) (moved []netip.AddrPort) {
 // An Image is an image reference that is pinned to a digest, such as nginx@sha256:…, so that all replicas run the same
 // content.
 type Image struct {
-	Ref      string `json:"ref"`                // with a digest, unless it is a base image
-	Platform string `json:"platform,omitempty"` // empty: any
-	Local    string `json:"local,omitempty"`    // if set, nodes cannot pull it and must list this
+	Ref      string `json:"ref"`                // includes a digest, except for a base image
+	Platform string `json:"platform,omitempty"` // empty if the image runs on any platform
+	// Local is set for an image that nodes cannot pull. A node can only run the image if its Report.Images contains
+	// this value.
+	Local string `json:"local,omitempty"`
 }
 
-// A Preparation asks a node to check a jail and pull its image, before the jail is assigned to any node. It has only
-// the fields of the spec that this needs.
+// A Preparation asks a node to check that it could run a jail and to pull the jail's image, before the jail is assigned
+// to any node.
 type Preparation struct {
-	// Spec has only the pinned image, and what the jail needs of its host.
+	// Spec contains only the pinned image and the fields that state what the jail requires of its host.
 	Spec   jail.Spec   `json:"spec"`
 	Logins jail.Logins `json:"logins,omitempty"`
 }
@@ -311,15 +327,15 @@ type Preparation struct {
 type ResolvedImage struct {
 	Image
 
-	Volumes []string `json:"volumes,omitempty"` // the paths of VOLUME
+	Volumes []string `json:"volumes,omitempty"` // the paths that the image declares with VOLUME
 }
 
 // States of a node.
 const (
 	Alive            = "Alive"
-	Dead             = "Dead"             // it is unreachable or revoked; its jails may still run
-	Unknown          = "Unknown"          // the control plane is waiting for its first heartbeat
-	AwaitingApproval = "AwaitingApproval" // it has seen a newer store than the current one
+	Dead             = "Dead"             // the node is unreachable or revoked; its jails may still run
+	Unknown          = "Unknown"          // the control plane is waiting for the node's first heartbeat
+	AwaitingApproval = "AwaitingApproval" // the node has seen writes that the current store lacks
 )
 
 // A Node is the status of a host.
@@ -330,32 +346,33 @@ type Node struct {
 	Address    string    `json:"address"`
 	Subnet     string    `json:"subnet"`
 	Platform   string    `json:"platform"`
-	Capability int       `json:"capability"` // of its agent; 0 before the first heartbeat
+	Capability int       `json:"capability"` // the agent's capability version; 0 before the first heartbeat
 	Capacity   Resources `json:"capacity"`
 	Committed  Resources `json:"committed"`
 	Jails      []string  `json:"jails"`
 	Images     []string  `json:"images"`
 	Leaving    []string  `json:"leaving"`   // jails that have yet to be moved away or removed
 	Unmanaged  []string  `json:"unmanaged"` // jails that the cluster does not own
-	Ingresses  []string  `json:"ingresses"` // those that it serves, even if a restored store lacks them
+	Ingresses  []string  `json:"ingresses"` // includes served Ingresses that a restored store lacks
 	Message    string    `json:"message"`
 
 	Labels map[string]string `json:"labels,omitempty"`
 
-	// Disk is as the node has last reported it.
+	// Disk is the disk space from the node's last report.
 	Disk jailapi.Disk `json:"disk,omitzero"`
 
 	// ApprovalObstacle says why a node that is AwaitingApproval cannot be approved yet.
 	ApprovalObstacle string `json:"approvalObstacle,omitempty" yaml:"approvalObstacle,omitempty"`
 
-	// Lost is true from an operator's declaration until the node has returned and stopped its surplus jails.
+	// Lost is true if an operator has declared the node lost. It becomes false again once the node has returned and has
+	// stopped the jails that now run elsewhere.
 	Lost bool `json:"lost,omitempty"`
 
-	// BrokenPaths are the failed connectivity tests to other live nodes. Message sums them up.
+	// BrokenPaths lists the failed connectivity tests from this node to other live nodes. Message summarizes them.
 	BrokenPaths []BrokenPath `json:"brokenPaths,omitempty" yaml:"brokenPaths,omitempty"`
 }
 
-// A LabelRequest changes some labels of a node, and keeps the others.
+// A LabelRequest sets or removes some labels of a node. Labels that the request does not mention are kept.
 type LabelRequest struct {
 	Set    map[string]string `json:"set,omitempty"`
 	Remove []string          `json:"remove,omitempty"`
@@ -365,17 +382,17 @@ type LabelRequest struct {
 type Service struct {
 	Name      string            `json:"name"`
 	Labels    map[string]string `json:"labels,omitempty"`
-	Address   string            `json:"address"` // with the first TCP port; empty without any port
+	Address   string            `json:"address"` // VIP and first TCP port; empty for a headless service
 	Ports     []string          `json:"ports"`   // such as 53/UDP
 	Replicas  int               `json:"replicas"`
 	Updated   int               `json:"updated"`
 	Endpoints []string          `json:"endpoints"`
-	// Converged is true if exactly the declared replicas are ready, have proved themselves, and nodes
-	// route to them.
+	// Converged is true if the service has exactly the declared replicas, all of them are ready, their rollout is
+	// complete, and all live nodes route to them.
 	Converged bool   `json:"converged"`
 	Message   string `json:"message"`
 	Revision  int    `json:"revision"`
-	// Failure says why the last update has failed. It stays until the service is applied again.
+	// Failure says why the last update failed. It remains set until the service is applied again.
 	Failure  string `json:"failure,omitempty"`
 	Deleting bool   `json:"deleting,omitempty"`
 	// Volumes and DependsOn are copied from the service's template.

@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// Everything that a control plane tells an agent is decoded strictly. A control plane withholds what
-// an agent's capability version does not cover, but should that fail, no field is silently dropped.
+// An agent decodes every message from a control plane strictly. The control plane is supposed to withhold the fields
+// that the agent's capability version does not cover. If it fails to do so, strict decoding ensures that the agent does
+// not silently ignore a field.
 
 // UnmarshalJSON fails if the update has an unknown field, unless the field is part of an assignment.
 func (u *Update) UnmarshalJSON(data []byte) error {
@@ -48,14 +49,15 @@ func (a *IngressAssignment) UnmarshalJSON(data []byte) error {
 
 // An UnknownFieldError reports a message from a control plane that is newer than this agent.
 type UnknownFieldError struct {
-	Field string // its key, without the path
+	Field string // the JSON key of the field, without the path to it
 }
 
 func (e *UnknownFieldError) Error() string {
 	return fmt.Sprintf("the agent is too old for the field %s: upgrade Keel on its node", e.Field)
 }
 
-// decodeStrictly fills in the known fields even if it returns an *UnknownFieldError.
+// decodeStrictly decodes JSON, and returns an *UnknownFieldError if the data has an unknown field. The known fields are
+// filled in even then.
 func decodeStrictly(data []byte, into any) error {
 	decoder := json.NewDecoder(bytes.NewReader(data))
 	decoder.DisallowUnknownFields()

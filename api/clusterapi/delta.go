@@ -7,16 +7,20 @@ import (
 	"slices"
 )
 
-// A Delta marks a [Report], [Assignments] or [Network] whose Jails, Routes, Services and Groups only have
-// the entries that changed since the receiver's version. All other fields are complete.
+// A Delta marks a [Report], [Assignments] or [Network] as incremental. The Jails, Routes, Services and Groups of such a
+// message contain only the entries that changed since the receiver's version, and the Delta lists what was removed. All
+// other fields of the message are complete.
 type Delta struct {
-	Removed       []string       `json:"removed,omitempty"` // jails or services
+	Removed       []string       `json:"removed,omitempty"` // the names of removed jails or services
 	RemovedRoutes []netip.Prefix `json:"removedRoutes,omitempty"`
-	// RemovedReplicas is keyed by service. The Replicas of a changed service are only the new ones.
+	// RemovedReplicas lists the replicas that were removed from each service. In a delta, Endpoints.Replicas contains
+	// only the added replicas.
 	RemovedReplicas map[string][]netip.AddrPort `json:"removedReplicas,omitempty"`
-	// Addresses has the changed entries of a service's Addresses, which are left out, by service and index.
+	// Addresses holds the changed elements of Endpoints.Addresses, by service name and replica index. In a delta,
+	// Endpoints.Addresses itself is empty.
 	Addresses map[string]map[int]netip.Addr `json:"addresses,omitempty"`
-	// LeftGroups has an entry for each changed group, whose Addresses are only the new ones. An empty group is gone.
+	// LeftGroups has an entry for each changed group, which lists the addresses that left the group. In a delta,
+	// Group.Addresses contains only the added addresses. A group that ends up without addresses is deleted.
 	LeftGroups map[string][]netip.Addr `json:"leftGroups,omitempty"`
 }
 
@@ -27,7 +31,8 @@ func (r Report) Since(base *Report) *Report {
 	return &r
 }
 
-// Merge returns the complete report. It does not modify base, and ignores it unless r is a delta.
+// Merge applies the delta r to base, and returns the complete report. It does not modify base. If r is not a delta,
+// Merge ignores base.
 func (r Report) Merge(base *Report) *Report {
 	if r.Delta != nil {
 		r.Jails = merge(base.Jails, r.Jails, r.Delta.Removed)
@@ -44,7 +49,7 @@ func (a Assignments) Since(base *Assignments) *Assignments {
 	return &a
 }
 
-// Merge is like [Report.Merge].
+// Merge applies the delta a to base, and returns the complete assignments. See [Report.Merge].
 func (a Assignments) Merge(base *Assignments) *Assignments {
 	if a.Delta != nil {
 		a.Jails = merge(base.Jails, a.Jails, a.Delta.Removed)
@@ -77,7 +82,7 @@ func (n Network) Since(base *Network) *Network {
 	return &n
 }
 
-// Merge is like [Report.Merge].
+// Merge applies the delta n to base, and returns the complete network. See [Report.Merge].
 func (n Network) Merge(base *Network) *Network {
 	if n.Delta == nil {
 		return &n
@@ -100,7 +105,7 @@ func (n Network) Merge(base *Network) *Network {
 	return &n
 }
 
-// Equal reports whether both have the same addresses in the same order.
+// Equal reports whether e and other have the same settings, and the same addresses in the same order.
 func (e Endpoints) Equal(other Endpoints) bool {
 	sameService := e.VIP == other.VIP && e.Kernel == other.Kernel && e.Access.Equal(other.Access) &&
 		equal(e.OtherPorts, other.OtherPorts) && equal(e.Aliases, other.Aliases)
@@ -109,14 +114,15 @@ func (e Endpoints) Equal(other Endpoints) bool {
 		equal(e.Addresses, other.Addresses)
 }
 
-// equal is fast for lists that share their memory, as most do between two versions.
+// equal is slices.Equal with a shortcut for slices that share their backing array. Most slices are shared between two
+// consecutive versions of a Network.
 func equal[T comparable](a, b []T) bool {
 	shared := len(a) > 0 && len(a) == len(b) && &a[0] == &b[0]
 
 	return shared || slices.Equal(a, b)
 }
 
-// AddressOf returns the address of the replica with an index, or the zero value.
+// AddressOf returns the IP address of the replica with the given index, or the zero value if the address is unknown.
 func (e Endpoints) AddressOf(index int) netip.Addr {
 	return addressAt(e.Addresses, index)
 }
@@ -152,7 +158,7 @@ func mergeAddresses(base []netip.Addr, changed map[int]netip.Addr) []netip.Addr 
 	return AddressList(byIndex)
 }
 
-// AddressList returns addresses in the form of [Endpoints.Addresses].
+// AddressList converts a map from replica index to address into a slice for [Endpoints.Addresses].
 func AddressList(byIndex map[int]netip.Addr) (list []netip.Addr) {
 	for index, address := range byIndex {
 		if index < 0 || !address.IsValid() {
@@ -169,7 +175,8 @@ func AddressList(byIndex map[int]netip.Addr) (list []netip.Addr) {
 	return list
 }
 
-// subtract removes one element of a for each equal one in b. Both are sorted.
+// subtract returns the elements of a that are not in b. Each element of b cancels at most one element of a. Both slices
+// must be sorted.
 func subtract[T interface{ Compare(T) int }](a, b []T) (rest []T) {
 	for _, address := range a {
 		i, found := slices.BinarySearchFunc(b, address, T.Compare)
@@ -183,7 +190,8 @@ func subtract[T interface{ Compare(T) int }](a, b []T) (rest []T) {
 	return rest
 }
 
-// sameAssignment needs no reflection for the many that share their document between two versions.
+// sameAssignment reports whether two assignments are equal. Most assignments point to the same document in two
+// consecutive versions, and are then compared without the cost of reflection.
 func sameAssignment(a, b Assignment) bool {
 	sameVersion := a.Generation == b.Generation && a.Recreate == b.Recreate && a.Withheld == b.Withheld
 	if !sameVersion || !slices.Equal(a.Volumes, b.Volumes) {

@@ -14,18 +14,19 @@ import (
 // application on the same networks. Nodes build their firewall rules from the groups.
 type Group struct {
 	Access    jail.Access  `json:"access"`
-	Addresses []netip.Addr `json:"addresses"` // ascending
+	Addresses []netip.Addr `json:"addresses"` // in ascending order
 }
 
-// GroupKey returns the key of the Group with an Access.
+// GroupKey returns the key in [Network.Groups] of the group with the given Access.
 func GroupKey(access jail.Access) string {
-	data, _ := json.Marshal(access) // plain data
+	data, _ := json.Marshal(access) // cannot fail for plain data
 	sum := sha256.Sum256(data)
 
 	return hex.EncodeToString(sum[:16])
 }
 
-// groupsSince returns the groups with only their new addresses, and the addresses that have left each.
+// groupsSince computes the delta from base to groups. joined contains the changed groups with only their added
+// addresses, and left contains the addresses that were removed from each group.
 func groupsSince(base, groups map[string]Group) (joined map[string]Group, left map[string][]netip.Addr) {
 	joined, gone := diff(base, groups, func(a, b Group) bool { return equal(a.Addresses, b.Addresses) })
 	left = map[string][]netip.Addr{}

@@ -11,16 +11,17 @@ import (
 // An IngressAssignment tells a node to serve one version of an Ingress. It may contain a private key.
 type IngressAssignment struct {
 	Generation uint64        `json:"generation"`
-	Ingress    *jail.Ingress `json:"ingress,omitempty"` // nil if it is withheld
+	Ingress    *jail.Ingress `json:"ingress,omitempty"` // nil if Withheld is set
 
-	// Withheld says why the agent cannot have this version. It must keep serving the previous one.
+	// Withheld says why the control plane does not send this version. The agent must keep serving the previous version.
 	Withheld string `json:"withheld,omitempty"`
 
-	// Certificate is the key and the chain in PEM that a node has last ordered, if any.
+	// Certificate is the certificate that a node ordered most recently, if any: the private key and the chain, in PEM.
 	Certificate []byte `json:"certificate,omitempty"`
-	// Passive keeps this node from ordering one.
+	// Passive forbids this node to order a certificate.
 	Passive bool `json:"passive,omitempty"`
-	// Orderer is the other node that does, by its address among the jails. It answers HTTP-01 challenges.
+	// Orderer is the gateway address of the node that orders the certificate, if that is another node. The ordering
+	// node answers the HTTP-01 challenges.
 	Orderer netip.Addr `json:"orderer,omitzero"`
 }
 
@@ -28,7 +29,8 @@ type IngressAssignment struct {
 type IngressReport struct {
 	ACME   bool     `json:"acme,omitempty"`  // the node has a DNS provider
 	Synced Position `json:"synced,omitzero"` // the assignments that States refers to
-	// States includes Ingresses that are no longer assigned, for as long as they may be served.
+	// States is keyed by Ingress name. An Ingress that is no longer assigned remains listed for as long as nginx may
+	// still serve it.
 	States map[string]IngressState `json:"states,omitempty"`
 }
 
@@ -40,14 +42,16 @@ type IngressState struct {
 	Message    string    `json:"message,omitempty"`
 	LastError  string    `json:"lastError,omitempty"`
 
-	// Listening is true if nginx runs with this generation, and Failed if it cannot. It may be on its way.
+	// Listening is true if nginx runs with this generation of the Ingress, and Failed is true if nginx cannot do so.
+	// Both are false while the node is still applying the generation.
 	Listening bool `json:"listening,omitempty"`
 	Failed    bool `json:"failed,omitempty"`
-	// OrderFailed is true while the last attempt to get a certificate has.
+	// OrderFailed is true if the last attempt to order a certificate failed.
 	OrderFailed bool `json:"orderFailed,omitempty"`
-	// Certificate is a newly ordered certificate with its key. The node reports it until its assignment includes it.
+	// Certificate is a newly ordered certificate with its key. The node keeps reporting the certificate until the
+	// control plane sends it back in the [IngressAssignment].
 	Certificate []byte `json:"certificate,omitempty"`
-	// Local is true for an Ingress that was applied to the host itself.
+	// Local is true for an Ingress that was applied directly to the host, and not through the cluster.
 	Local bool `json:"local,omitempty"`
 }
 
@@ -58,18 +62,19 @@ type Ingress struct {
 	Hosts   []string          `json:"hosts"`
 	Backend jail.Backend      `json:"backend"`
 	Paths   []jail.Route      `json:"paths"`
-	Node    string            `json:"node"` // it orders the certificate
-	// Ready is true if nginx serves the stored document with a valid certificate, and every backend
-	// has a ready replica. It stays true while a renewal fails, and while only some of its nodes are dead.
+	Node    string            `json:"node"` // the node that orders the certificate
+	// Ready is true if nginx serves the stored document with a valid certificate, and every backend has a ready
+	// replica. Ready remains true if a renewal fails, or if some but not all of the Ingress's nodes are dead.
 	Ready     bool      `json:"ready"`
-	Expires   time.Time `json:"expires,omitzero" yaml:"expires,omitempty"` // of the certificate
-	Message   string    `json:"message"`                                   // what it is waiting for
+	Expires   time.Time `json:"expires,omitzero" yaml:"expires,omitempty"` // when the certificate expires
+	Message   string    `json:"message"`                                   // what the Ingress is waiting for
 	LastError string    `json:"lastError" yaml:"lastError"`
 
-	Others []string `json:"others,omitempty" yaml:"others,omitempty"` // the further nodes of a nodeSelector
+	Others []string `json:"others,omitempty" yaml:"others,omitempty"` // the other nodes that nodeSelector matches
 }
 
-// Nodes returns the names of the nodes that serve the Ingress, in order. If no node does, the list has one empty name.
+// Nodes returns the sorted names of the nodes that serve the Ingress. If the Ingress has no node, the result is a
+// single empty name.
 func (i Ingress) Nodes() []string {
 	return slices.Sorted(slices.Values(append([]string{i.Node}, i.Others...)))
 }

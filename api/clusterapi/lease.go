@@ -7,11 +7,11 @@ const LeaseDuration = 4 * time.Minute
 
 // A LeaseRequest asks the control plane for the [Lease] on a backup repository.
 type LeaseRequest struct {
-	Repository string `json:"repository"` // a hash of its location
+	Repository string `json:"repository"` // a hash of the repository's location
 }
 
 // A Lease lets one node at a time create a restic repository. Two nodes that ran restic init at once would corrupt the
 // repository.
 type Lease struct {
-	Holder string `json:"holder"` // a node, or empty
+	Holder string `json:"holder"` // the name of the node that holds the lease, or empty
 }

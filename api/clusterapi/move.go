@@ -19,7 +19,8 @@ const MoveCancelled = "it was cancelled"
 // A MoveRequest asks to move a volume to another node. If To is empty, the control plane chooses the node.
 type MoveRequest struct {
 	To string `json:"to,omitempty"`
-	// DiscardSnapshots allows the loss of the snapshots that no retention would remove.
+	// DiscardSnapshots allows the move even if a volume has snapshots that only an operator may delete. Snapshots are
+	// not transferred, so the move destroys them.
 	DiscardSnapshots bool `json:"discardSnapshots,omitempty"`
 }
 
@@ -28,8 +29,8 @@ type MovePhase string
 
 // The phases of a move that succeeds, in order.
 const (
-	MoveCopying   MovePhase = "Copying"   // the jails run on the source
-	MoveStopping  MovePhase = "Stopping"  // the source removes the jails, and sends the rest
+	MoveCopying   MovePhase = "Copying"   // data is copied while the jails still run on the source
+	MoveStopping  MovePhase = "Stopping"  // the source removes the jails, and sends the remaining changes
 	MoveSwitching MovePhase = "Switching" // the target takes over, but some records may still name the source
 	MoveStarting  MovePhase = "Starting"  // the source keeps its copy until the jails are ready on the target
 	MoveCleaning  MovePhase = "Cleaning"  // the source deletes its copy
@@ -38,12 +39,12 @@ const (
 
 // The phases of a move that fails, in order.
 const (
-	MoveReverting  MovePhase = "Reverting"  // the source confirms that it has the volumes, and may use them again
+	MoveReverting  MovePhase = "Reverting"  // the source confirms that it has the volumes, and unfences them
 	MoveDiscarding MovePhase = "Discarding" // the target deletes what it has received
 	MoveFailed     MovePhase = "Failed"
 )
 
-// A Move is the status of volumes that go to another node together, with their jails.
+// A Move is the status of an operation that moves volumes to another node, together with the jails that use them.
 type Move struct {
 	ID      string    `json:"id"` // empty if the volume was on the target already
 	Volumes []string  `json:"volumes"`
@@ -51,22 +52,22 @@ type Move struct {
 	From    string    `json:"from"`
 	To      string    `json:"to"`
 	Phase   MovePhase `json:"phase"`
-	Bytes   int64     `json:"bytes,omitempty"`   // received so far, while the transfer lasts
-	Failure string    `json:"failure,omitempty"` // why it was aborted
-	// Obstacle is why a node cannot do its part at present. The move continues once it can.
+	Bytes   int64     `json:"bytes,omitempty"`   // received so far; only set during the transfer
+	Failure string    `json:"failure,omitempty"` // why the move was aborted
+	// Obstacle says what currently blocks the move, such as a dead node. The move continues once the obstacle is gone.
 	Obstacle string `json:"obstacle,omitempty"`
 }
 
-// A TransferStep is the task of one node in the current phase of a [Move], such as sending or receiving the data. A
-// fenced copy of a volume is one that no jail may use.
+// A TransferStep is the task of one node in the current phase of a [Move], such as sending or receiving the data.
+// Several steps refer to fences: no jail may use a copy of a volume while the copy is fenced.
 type TransferStep string
 
 // The steps of a transfer.
 const (
 	Send    TransferStep = "send"    // let the peer read the volumes
-	Finish  TransferStep = "finish"  // fence the volumes once their jails are gone, and send the rest
+	Finish  TransferStep = "finish"  // fence the volumes once their jails are gone, and send the last changes
 	Receive TransferStep = "receive" // read the volumes from the peer into fenced copies
-	Keep    TransferStep = "keep"    // lift the fences of this move
+	Keep    TransferStep = "keep"    // unfence the copies that this move has fenced
 	Discard TransferStep = "discard" // delete the copies that this move has fenced
 )
 
@@ -76,10 +77,11 @@ type Transfer struct {
 	Volumes []string     `json:"volumes"`
 	Peer    Peer         `json:"peer,omitzero"` // for Send, Finish and Receive
 
-	Epoch            uint64 `json:"epoch,omitempty"`            // of the new copies
+	Epoch            uint64 `json:"epoch,omitempty"`            // the epoch of the new copies
 	DiscardSnapshots bool   `json:"discardSnapshots,omitempty"` // see MoveRequest
 
-	// Jails are the jails that will move with the volumes, for Receive. The node fails the step if it would not permit one.
+	// Jails lists the jails that will move with the volumes. It is only set for Receive. The target fails the step if
+	// it would not admit one of these jails.
 	Jails []*jail.Jail `json:"jails,omitempty"`
 }
 

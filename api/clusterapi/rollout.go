@@ -5,19 +5,21 @@ import (
 	"time"
 )
 
-// DiscardVolumes is a query parameter of DeleteNode. Unless it is "true", a node with volumes stays.
+// DiscardVolumes is a query parameter of DeleteNode. The control plane refuses to remove a node whose volumes contain
+// data unless the parameter is "true".
 const DiscardVolumes = "discardVolumes"
 
-// AllowImageChange is a query parameter of ApproveNode. Unless it is "true", no jail with volumes gets another image.
+// AllowImageChange is a query parameter of ApproveNode. Unless the parameter is "true", the control plane refuses an
+// approval that would change the image of a jail with volumes.
 const AllowImageChange = "allowImageChange"
 
 // The states of a revision.
 const (
-	Progressing = "Progressing" // its replicas have yet to prove themselves
-	Complete    = "Complete"    // all of them did
-	Halted      = "Halted"      // it has failed, and no further replica is replaced
-	RolledBack  = "RolledBack"  // it has failed, and the service returned to its last complete revision
-	Superseded  = "Superseded"  // another one was applied while it was progressing
+	Progressing = "Progressing" // not all replicas have stayed ready for long enough yet
+	Complete    = "Complete"    // all replicas have stayed ready for long enough
+	Halted      = "Halted"      // the revision failed, and no further replica is replaced
+	RolledBack  = "RolledBack"  // the revision failed, and the service returned to the last complete one
+	Superseded  = "Superseded"  // a newer revision was applied before this one was complete
 )
 
 // A Revision is one version of the template of a service, together with the digest of its image.
@@ -27,18 +29,18 @@ type Revision struct {
 	Created time.Time `json:"created,omitzero"`
 	Image   string    `json:"image"`
 	State   string    `json:"state"`           // such as Complete
-	Cause   string    `json:"cause,omitempty"` // of a failure
+	Cause   string    `json:"cause,omitempty"` // why the revision failed
 }
 
-// An UndoRequest names the revision to which keel rollout undo returns a service. 0 means the last complete one before
-// the current one.
+// An UndoRequest names the revision to which keel rollout undo returns a service. Revision 0 selects the last complete
+// revision before the current revision.
 type UndoRequest struct {
 	Revision int `json:"revision"`
 }
 
 // An Event records a decision of the control plane.
 type Event struct {
-	Sequence uint64    `json:"sequence"` // orders events, whatever the clocks of the leaders said
+	Sequence uint64    `json:"sequence"` // orders events even if the leaders' clocks disagree
 	Time     time.Time `json:"time"`
 	Object   string    `json:"object"` // such as "node/node-1", "jail/web-0", "service/web" or "cluster"
 	Reason   string    `json:"reason"` // one of the constants below
@@ -73,8 +75,8 @@ const (
 	StoreBackupResumed = "StoreBackupResumed"
 )
 
-// StoreBackupFailure returns the event with which the control plane's own backups began to fail, if they still do. It
-// takes events oldest first.
+// StoreBackupFailure reports whether the backups of the control plane's own store are currently failing. If they are,
+// it also returns the event that recorded the failure. events must be sorted oldest first.
 func StoreBackupFailure(events []Event) (_ Event, isFailing bool) {
 	for _, e := range slices.Backward(events) {
 		if e.Reason == StoreBackupFailed || e.Reason == StoreBackupResumed {
@@ -85,12 +87,14 @@ func StoreBackupFailure(events []Event) (_ Event, isFailing bool) {
 	return Event{}, false
 }
 
-// The labels by which a control plane has an agent monitor a new replica. See jailapi.JailStatus.Monitoring.
+// The labels with which a control plane tells an agent to monitor a new replica. See jailapi.JailStatus.Monitoring.
 const (
-	// MonitorLabel is how long its probes must succeed, such as "10s".
+	// MonitorLabel says for how long the replica's probes must succeed, such as "10s".
 	MonitorLabel = "keel.tlspu.io/monitor"
-	// UpdateLabel is "true" if it has no new data to initialize, so that its first check need not wait.
+	// UpdateLabel is "true" if the replica belongs to an update and has no empty volume to initialize. The agent then
+	// does not delay the first check.
 	UpdateLabel = "keel.tlspu.io/update"
-	// NewPortLabel is a TCP port that the previous version did not have. It must accept connections, whatever the probe.
+	// NewPortLabel names a TCP port that the previous version did not have. The replica must accept connections on this
+	// port, in addition to passing its probe.
 	NewPortLabel = "keel.tlspu.io/new-port"
 )

@@ -17,12 +17,12 @@ const (
 // A VolumeAssignment tells a node where the primary copy of a volume is. Jails may only start on the primary.
 type VolumeAssignment struct {
 	Node     string                 `json:"node"`
-	Identity jailapi.VolumeIdentity `json:"identity,omitzero"` // zero while it is unknown, and during a split brain
+	Identity jailapi.VolumeIdentity `json:"identity,omitzero"` // zero if unknown, and during a split brain
 
-	// StartsEmpty lets Node create the volume, because an operator has discarded its data.
+	// StartsEmpty allows Node to create an empty volume, because an operator has discarded the volume's data.
 	StartsEmpty bool `json:"startsEmpty,omitempty"`
 
-	// Repository is the Secret of its backups. Only Node gets that.
+	// Repository holds the values of the Secret for the volume's backup repository. It is only sent to Node.
 	Repository jail.SecretData `json:"repository,omitempty"`
 }
 

@@ -19,19 +19,20 @@ const (
 	maxReport      = 4 << 20
 )
 
-// A request is an API request during a term.
+// A request is an API request, together with its caller and the term in which it arrived.
 type request struct {
 	*http.Request
 	*term
 
 	w      http.ResponseWriter
 	peer   pki.Peer
-	name   string // of the object in the path
-	node   string // in the path, or empty
-	status int    // of the response
+	name   string // the name of the object in the path
+	node   string // the node in the path, or empty
+	status int    // the HTTP status of the response
 }
 
-// callers returns the roles of an authenticated request.
+// callers returns the kinds of caller that the authenticated peer belongs to. A node is also a NamedNode if the path
+// contains its own name.
 func (r *request) callers() jailapi.Callers {
 	switch r.peer.Role {
 	case clusterapi.RoleOperator:
@@ -112,7 +113,9 @@ func (s *server) authorize(r *request, endpoint jailapi.Endpoint) error {
 		return jailapi.Forbidden.Errorf("%s %s may not use %s", r.peer.Role, r.peer.Name, r.Pattern)
 	}
 
-	if r.peer.Role != clusterapi.RoleViewer { // who must not be able to displace nodes
+	// Protect the connection from being closed at the connection limit. Viewers are not protected, because their
+	// connections must not displace those of nodes.
+	if r.peer.Role != clusterapi.RoleViewer {
 		daemon.MarkAuthenticated(r.Request)
 	}
 
@@ -181,7 +184,7 @@ func (s *server) createToken(r *request) (any, error) {
 	return s.newToken(r.term, r.peer.Name, token)
 }
 
-// heartbeat waits for neither the scheduler nor the store.
+// heartbeat answers the heartbeat of a node. It waits for neither the scheduler nor the store.
 func (s *server) heartbeat(r *request) (any, error) {
 	var beat clusterapi.Heartbeat
 	if err := r.decode(&beat, maxReport); err != nil {
@@ -193,14 +196,15 @@ func (s *server) heartbeat(r *request) (any, error) {
 		return nil, err
 	}
 
-	if response.Assignments != nil && s.settings.Store == "etcd" { // every new leader sends assignments
+	// List the control planes only along with assignments. That is enough, because every new leader sends those.
+	if response.Assignments != nil && s.settings.Store == "etcd" {
 		response.Servers = s.settings.Advertise
 	}
 
 	r.w.Header().Set("Content-Type", jailapi.JSON)
 
 	for _, part := range response.JSON() {
-		_, _ = r.w.Write(part) // the node repeats its request
+		_, _ = r.w.Write(part) // if this fails, the node repeats its request
 	}
 
 	return nil, nil

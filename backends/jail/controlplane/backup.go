@@ -22,10 +22,10 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// archive returns all durable records, and their revision.
+// archive returns all committed records, and the revision of the last commit.
 func (t *term) archive() (backup.Archive, uint64, error) {
 	fence := t.peek(func(c *cluster.Cluster) { c.Journal().Fence() })
-	if err := t.flush(fence); err != nil { // a deposed leader has old records
+	if err := t.flush(fence); err != nil { // confirms the leadership; a deposed leader has outdated records
 		return backup.Archive{}, 0, err
 	}
 
@@ -40,7 +40,7 @@ func (t *term) archive() (backup.Archive, uint64, error) {
 	return archive, t.durable.Load(), nil
 }
 
-// backup returns the file of keel cluster export.
+// backup returns the content of the file that keel cluster export writes.
 func (t *term) backup() ([]byte, error) {
 	archive, _, err := t.archive()
 	if err != nil {
@@ -66,7 +66,8 @@ func (b backupSource) Version() (version backup.Version, support backup.Support)
 	return version, support
 }
 
-// supportOf takes the number of nodes by status.
+// supportOf returns how many nodes follow this control plane, given the number of nodes with each status. A cluster
+// that has no nodes and was never restored has a majority, so that it is backed up.
 func supportOf(nodes map[string]int, era int64) backup.Support {
 	alive := nodes[clusterapi.Alive]
 	isNew := len(nodes) == 0 && era == 0
@@ -102,7 +103,7 @@ func (b backupSource) Archive() (archive backup.Archive, version backup.Version,
 	return archive, version, err
 }
 
-// newSchedule returns nil if there is no repository.
+// newSchedule returns the backup schedule for a term, or nil if no repository is configured.
 func (s *server) newSchedule(t *term) *backup.Schedule {
 	if s.settings.BackupCredentials == "" {
 		return nil
@@ -116,7 +117,8 @@ func (s *server) newSchedule(t *term) *backup.Schedule {
 	}
 }
 
-// backUpRegularly ends the term if the cluster has been restored elsewhere.
+// backUpRegularly checks every interval whether a backup is due, until the term ends. If it finds that the cluster has
+// been restored elsewhere, it ends the term.
 func (t *term) backUpRegularly(interval time.Duration) {
 	if t.backups == nil {
 		t.recordBackupState(clusterapi.StoreBackupResumed, "no repository is configured any more")
@@ -138,8 +140,9 @@ func (t *term) backUpRegularly(interval time.Duration) {
 	}
 }
 
-// recordBackupState records an event unless the log says so already. keel status reads the log, so that must be right
-// also after another leader's failure, and after newer events have displaced one.
+// recordBackupState records an event that backups are failing or working again, unless the event log already says so.
+// keel status reads the state of the backups from that log. The comparison is therefore with the log itself, which also
+// handles a failure that an earlier leader recorded, and an event that newer events have displaced.
 func (t *term) recordBackupState(reason, message string) {
 	isFailing := reason == clusterapi.StoreBackupFailed
 
@@ -150,7 +153,8 @@ func (t *term) recordBackupState(reason, message string) {
 	})
 }
 
-// collectBackupMetrics has none unless this is a leader with a repository.
+// collectBackupMetrics emits the metrics about backups. There are none unless this control plane is the leader and has
+// a repository.
 func (s *server) collectBackupMetrics(out chan<- prometheus.Metric) {
 	t := s.term.Load()
 	if t == nil || t.backups == nil {

@@ -1,6 +1,9 @@
-// Package controlplane implements keel controlplane, which schedules jails across hosts. This package serves the HTTP
-// API, takes part in the leader election, and commits writes to the store. The decisions are made in its subpackages;
-// start with package cluster.
+// Package controlplane implements keel controlplane, which schedules jails across hosts. It serves the HTTP API, takes
+// part in the leader election, and commits writes to the store. Package plugins/all registers its [Commands].
+//
+// A server is the running process. A term is one period in which that process is the leader, and guards the cluster's
+// state. A forwarder passes requests on to the nodes. The decisions are made in the subpackages; start with package
+// cluster.
 package controlplane
 
 import (
@@ -26,7 +29,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// The defaults of settings.
+// The default values of the control plane's settings.
 const (
 	DefaultStateDir    = "/var/db/keel-controlplane"
 	DefaultPort        = "7620"
@@ -89,7 +92,7 @@ func defaultSettings() settings {
 	}
 }
 
-// Commands returns the subcommands that open the store.
+// Commands returns keel controlplane and keel cluster import, which both open the store directly.
 func Commands() []plugin.Command {
 	return []plugin.Command{{
 		Name:    "controlplane",
@@ -118,7 +121,7 @@ keel controlplane --backend kubernetes --help.`,
 	}}
 }
 
-// ParseRanges checks the settings cluster-cidr, service-cidr and network.
+// ParseRanges validates the settings cluster-cidr, service-cidr and network, and returns them as [state.Ranges].
 func ParseRanges(clusterCIDR, serviceCIDR, network string) (state.Ranges, error) {
 	jails, valid := parseRange(clusterCIDR, 24)
 	if !valid {
@@ -181,7 +184,7 @@ func parseRange(text string, maxBits int) (network netip.Prefix, valid bool) {
 	return network, routable && network.Bits() >= 8 && network.Bits() <= maxBits
 }
 
-// location returns the store's file, or describes its place in etcd.
+// location returns the path of the store's file, or a description of its prefix in etcd.
 func (s storeSettings) location() string {
 	if s.Store == "etcd" {
 		return "etcd prefix " + s.EtcdPrefix
@@ -210,7 +213,8 @@ func (s storeSettings) open() (store.Store, error) {
 	return store.OpenEtcd(s.EtcdEndpoints, s.EtcdPrefix, config)
 }
 
-// etcdTLS returns nil if all endpoints use plain HTTP, which only loopback addresses may.
+// etcdTLS returns the TLS configuration for etcd, or nil if all endpoints use plain HTTP. Plain HTTP is only allowed
+// for loopback addresses.
 func (s storeSettings) etcdTLS() (*tls.Config, error) {
 	var secure, plain bool
 	for _, endpoint := range s.EtcdEndpoints {
@@ -227,7 +231,7 @@ func (s storeSettings) etcdTLS() (*tls.Config, error) {
 		}
 	}
 
-	if secure && plain { // the client follows the first scheme
+	if secure && plain { // the etcd client would use the first endpoint's scheme for all
 		return nil, report.Invalid(errors.New("etcd-endpoints must not mix http and https"))
 	}
 

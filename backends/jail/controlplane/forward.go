@@ -24,9 +24,9 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A forwarder answers the requests that need a node.
+// A forwarder handles the API requests that the control plane can only answer by calling a node.
 type forwarder struct {
-	credentials func() pki.Credentials // of the control plane
+	credentials func() pki.Credentials // returns the control plane's own certificate
 	now         func() time.Time
 	log         *slog.Logger
 }
@@ -35,17 +35,19 @@ func (s *server) forwarder() forwarder {
 	return forwarder{credentials: s.credentials, now: s.env.Now, log: s.env.Log}
 }
 
-// callNode sends a request to a live node. The caller closes the response body.
+// callNode sends a request without a body to the named node. pattern selects the endpoint, and object is the name in
+// its path. The query is copied from r. callNode fails if the node is dead or answers with an error. The caller closes
+// the response body.
 func (f forwarder) callNode(r *request, name, pattern, object string) (*http.Response, error) {
 	return f.sendToNode(r, name, pattern, object, nil)
 }
 
-// sendToNode is callNode for a request that may have a body.
+// sendToNode is like callNode, but also sends body, which may be nil.
 func (f forwarder) sendToNode(r *request, name, pattern, object string, body []byte) (*http.Response, error) {
 	return f.streamToNode(r, name, pattern, object, bytes.NewReader(body))
 }
 
-// streamToNode is sendToNode for a body of any size.
+// streamToNode is like sendToNode, but streams the body, which may have any size.
 func (f forwarder) streamToNode(r *request, name, pattern, object string, body io.Reader) (*http.Response, error) {
 	var node clusterapi.Node
 	var err error
@@ -91,7 +93,8 @@ func (f forwarder) streamToNode(r *request, name, pattern, object string, body i
 		req.Header.Set("Upgrade", r.Header.Get("Upgrade"))
 	}
 
-	timeout := endpoint.HeaderTimeout(jailapi.ResponseTimeout) // without one, TCP keep-alives notice a lost node
+	// Some endpoints have no timeout. For those, TCP keep-alives detect a node that has disappeared.
+	timeout := endpoint.HeaderTimeout(jailapi.ResponseTimeout)
 
 	res, err := clusterclient.NewTransport(config, timeout).RoundTrip(req)
 	if err != nil {
@@ -105,11 +108,12 @@ func (f forwarder) streamToNode(r *request, name, pattern, object string, body i
 	return res, nil
 }
 
-// nodeError returns what a client is told about an unexpected response of a node.
+// nodeError converts the unexpected response of a node into the error that the client receives.
 func nodeError(node string, response error) error {
 	reason := jailapi.ReasonOf(response)
 
-	// Clients would take these for a success, or for a standby.
+	// Do not pass these statuses on. A client would take a status below 400 for a success, and Unavailable for the
+	// answer of a standby control plane.
 	if reason < http.StatusBadRequest || reason == jailapi.Unavailable {
 		reason = jailapi.UpstreamFailed
 	}
@@ -117,7 +121,7 @@ func nodeError(node string, response error) error {
 	return reason.Errorf("node %s: %v", node, response)
 }
 
-// forward streams a node's response.
+// forward sends the request to r.node, and streams the node's response to the client.
 func (f forwarder) forward(r *request, pattern string) error {
 	res, err := f.callNode(r, r.node, pattern, r.name)
 	if err != nil {
@@ -129,7 +133,8 @@ func (f forwarder) forward(r *request, pattern string) error {
 	return nil
 }
 
-// relayResponse copies a node's response to the client, and closes it.
+// relayResponse copies the body of a node's response to the client, and closes that body. It flushes after each read,
+// so that a stream arrives without delay.
 func relayResponse(r *request, res *http.Response) {
 	defer res.Body.Close() //nolint:errcheck // read-only
 
@@ -139,7 +144,7 @@ func relayResponse(r *request, res *http.Response) {
 	buffer := make([]byte, 32<<10)
 	for control.Flush() == nil {
 		n, err := res.Body.Read(buffer)
-		_, _ = r.w.Write(buffer[:n]) // the next Flush fails too
+		_, _ = r.w.Write(buffer[:n]) // if this fails, the next Flush fails too
 
 		if errors.Is(err, io.EOF) {
 			break
@@ -150,7 +155,7 @@ func relayResponse(r *request, res *http.Response) {
 	}
 }
 
-// locateJail sets the node of a request that names none.
+// locateJail sets r.node to the node of the requested jail, unless the request already names a node.
 func (r *request) locateJail() (err error) {
 	if r.node != "" {
 		return nil
@@ -168,7 +173,8 @@ func (r *request) locateJail() (err error) {
 	return err
 }
 
-// byRoute returns nil unless the object of a request determines its node.
+// byRoute returns a handler that forwards an endpoint to the node of the jail or volume in its path. It returns nil for
+// all other endpoints.
 func (f forwarder) byRoute(e jailapi.Endpoint) handler {
 	switch e.Route {
 	case jailapi.ToJail:
@@ -180,12 +186,12 @@ func (f forwarder) byRoute(e jailapi.Endpoint) handler {
 	}
 }
 
-// forwardToNode returns a handler that asks the node in the path.
+// forwardToNode returns a handler that forwards a request to the node named in its path.
 func (f forwarder) forwardToNode(pattern string) handler {
 	return func(r *request) (any, error) { return nil, f.forward(r, pattern) }
 }
 
-// forwardToJail returns a handler that asks the node of a jail.
+// forwardToJail returns a handler that forwards a request to the node that runs the jail.
 func (f forwarder) forwardToJail(pattern string) handler {
 	return func(r *request) (any, error) {
 		if err := r.locateJail(); err != nil {
@@ -196,7 +202,8 @@ func (f forwarder) forwardToJail(pattern string) handler {
 	}
 }
 
-// exec connects an operator with a command on a node.
+// exec starts a command in a jail, and relays the data between the operator's connection and the node's until either
+// side closes.
 func (f forwarder) exec(r *request) (any, error) {
 	if err := r.locateJail(); err != nil {
 		return nil, err
@@ -211,7 +218,7 @@ func (f forwarder) exec(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer res.Body.Close() //nolint:errcheck // it ends the command
+	defer res.Body.Close() //nolint:errcheck // closing the connection ends the command
 
 	node, upgraded := res.Body.(io.ReadWriter)
 	if !upgraded {
@@ -225,7 +232,7 @@ func (f forwarder) exec(r *request) (any, error) {
 	defer operator.Close() //nolint:errcheck // everything was sent
 
 	r.status = http.StatusSwitchingProtocols
-	f.log.Info("exec", "user", r.peer.Name, "jail", r.name, "node", r.node) // arguments may be secret
+	f.log.Info("exec", "user", r.peer.Name, "jail", r.name, "node", r.node) // omit the arguments, which may be secret
 
 	const switching = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + jailapi.Protocol +
 		"\r\n\r\n"
@@ -234,14 +241,14 @@ func (f forwarder) exec(r *request) (any, error) {
 	defer end()
 
 	relay := func(to io.Writer, from io.Reader) {
-		_, _ = io.Copy(to, from) // the other side sees that the connection ends
+		_, _ = io.Copy(to, from) // after an error, the other side sees the connection close
 		end()
 	}
 
 	go relay(node, buffered)
 	go relay(operator, io.MultiReader(strings.NewReader(switching), node))
 
-	// The session must not outlast the operator's certificate.
+	// Check every second, so that the session ends when the operator's certificate is revoked or replaced.
 	for r.cluster.Identities().Authenticate(r.peer) == nil {
 		if wait.Sleep(session, time.Second) != nil {
 			break
@@ -285,7 +292,7 @@ func (f forwarder) deleteVolume(r *request) (any, error) {
 
 	res, nodeErr := f.callNode(r, r.node, jailapi.DeleteVolume, r.name)
 	if nodeErr == nil {
-		_ = res.Body.Close() // the status says it all
+		_ = res.Body.Close() // only the status matters
 	} else if jailapi.ReasonOf(nodeErr) != jailapi.NotFound {
 		return nil, nodeErr
 	}
@@ -296,15 +303,15 @@ func (f forwarder) deleteVolume(r *request) (any, error) {
 
 	return query(r, func(c *cluster.Cluster) (any, error) {
 		if c.Volumes().Forget(r.name, r.node) {
-			return struct{}{}, nil // even if an interrupted request has deleted the data already
+			return struct{}{}, nil // succeed even if an interrupted request has already deleted the data
 		}
 
 		return struct{}{}, nodeErr
 	})
 }
 
-// awaitUnlisted waits until a node no longer reports a volume that it has deleted. A new volume of that name would
-// otherwise seem to have lost its data.
+// awaitUnlisted waits until a node's report no longer lists a volume that the node has deleted. Otherwise a new volume
+// with the same name would be recorded as existing, and would then seem to have lost its data.
 func awaitUnlisted(r *request) error {
 	poll := wait.Poll{Interval: 50 * time.Millisecond, Timeout: jailapi.ResponseTimeout / 2}
 
@@ -320,8 +327,9 @@ func awaitUnlisted(r *request) error {
 	return nil
 }
 
-// inspect has one node find the digest of a spec's image for the whole cluster. node may be empty. planned are
-// Secrets that are not stored yet.
+// inspect asks one node to resolve the image of a spec to a digest, which the whole cluster then uses. If node is
+// empty, inspect tries suitable nodes in turn. planned are Secrets that are not stored yet, but may hold the registry
+// login.
 func (f forwarder) inspect(
 	r *request, spec *apijail.Spec, node string, planned ...*apijail.Secret,
 ) (clusterapi.ResolvedImage, error) {
@@ -370,18 +378,21 @@ func (f forwarder) inspect(
 	return clusterapi.ResolvedImage{}, lastErr
 }
 
-// awaitImport waits until a node reports an image that it has. A deployment often follows its import at once.
+// awaitImport waits briefly until a node's report lists an image that was imported on the node. A deployment often
+// follows the import immediately, before a heartbeat has told the scheduler about the image.
 func awaitImport(r *request, node, image string) {
 	poll := wait.Poll{Interval: 100 * time.Millisecond, Timeout: 15 * time.Second}
 
-	_ = poll.Until(r.Context(), func() (isListed bool, _ error) { // otherwise the scheduler says why nothing fits
+	// Ignore a timeout. The scheduler will then explain why no node fits.
+	_ = poll.Until(r.Context(), func() (isListed bool, _ error) {
 		r.peek(func(c *cluster.Cluster) { isListed = c.Nodes().ListsImage(node, image) })
 
 		return isListed, nil
 	})
 }
 
-// readImage lets a node choose the digest, but not the repository.
+// readImage decodes a node's answer to ResolveImage. The node may add a digest to ref, but readImage rejects an answer
+// that names another image.
 func readImage(res *http.Response, node, ref string) (clusterapi.ResolvedImage, error) {
 	defer res.Body.Close() //nolint:errcheck // read-only
 

@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/application"
 )
 
-// tagScope returns the application whose tags a workload follows, or "". A selector may mean another platform.
+// tagScope returns the name of the application whose pinned tags a workload shares, or "" if it resolves its image on
+// its own. A workload with a nodeSelector shares no tags, because its nodes may have another platform.
 func tagScope(o application.Object) string {
 	if !o.Spec.RecreateOnChange || len(o.Spec.NodeSelector) > 0 {
 		return ""
@@ -18,9 +19,11 @@ func tagScope(o application.Object) string {
 	return o.Application()
 }
 
-// knownImage returns the image that a workload gets unless its reference is resolved again.
+// knownImage returns the digest that a workload can use without asking a node: the one that its application has pinned
+// for the tag, or else the one in the stored version of the workload. If isKnown is false, the reference must be
+// resolved.
 func knownImage(c *cluster.Cluster, o application.Object) (image clusterapi.ResolvedImage, isKnown bool) {
-	// An import on the nodes moves the tag of a local image.
+	// The tag of an imported image must be resolved again, because a new import on the nodes may have moved it.
 	if tagged, exists := c.Tags().Lookup(tagScope(o), o.Spec.Image); exists {
 		return tagged, tagged.Local == ""
 	}
@@ -30,7 +33,8 @@ func knownImage(c *cluster.Cluster, o application.Object) (image clusterapi.Reso
 	return clusterapi.ResolvedImage{Image: pinned}, stored.Spec.Image == o.Spec.Image
 }
 
-// storedWorkload returns the current version of a workload. Its document is empty if there is none.
+// storedWorkload returns the stored version of a Jail or Service, and its pinned image. The document is empty if the
+// workload does not exist.
 func storedWorkload(c *cluster.Cluster, o application.Object) (application.Object, clusterapi.Image) {
 	if o.Kind == apijail.ServiceKind {
 		doc, image := c.Services().Stored(o.Name)
@@ -43,7 +47,8 @@ func storedWorkload(c *cluster.Cluster, o application.Object) (application.Objec
 	return application.Of(&doc), image
 }
 
-// imageOf returns the image of a workload. With refresh, or if that is unknown, it asks a node.
+// imageOf returns the pinned image of a workload. It asks a node to resolve the reference if refresh is set, or if no
+// digest is known yet.
 func (f forwarder) imageOf(
 	r request, o application.Object, refresh bool, planned ...*apijail.Secret,
 ) (image clusterapi.ResolvedImage, err error) {
@@ -66,7 +71,8 @@ func (f forwarder) imageOf(
 	return f.inspect(&r, o.Spec, r.node, planned...)
 }
 
-// moveTag makes the other workloads of an application follow this one when they are next applied.
+// moveTag pins a workload's tag to image for its whole application. The other workloads with that tag get the same
+// image when they are next applied.
 func moveTag(c *cluster.Cluster, o application.Object, image clusterapi.ResolvedImage) {
 	c.Tags().Move(tagScope(o), o.Spec.Image, image)
 }

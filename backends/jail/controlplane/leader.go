@@ -24,10 +24,11 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// campaign leads whenever possible. It only returns errors that need an operator.
+// campaign takes part in the leader election until ctx ends, and runs a term whenever it wins. It retries after an
+// error, unless the error needs an operator.
 func (s *server) campaign(ctx context.Context, db store.Store) error {
 	for ctx.Err() == nil {
-		s.health.Heartbeat(s.env.Now(), math.MaxInt64) // a standby may wait forever
+		s.health.Heartbeat(s.env.Now(), math.MaxInt64) // a standby may wait forever, and is still healthy
 
 		err := db.Lead(ctx, s.lead)
 
@@ -41,7 +42,8 @@ func (s *server) campaign(ctx context.Context, db store.Store) error {
 		s.env.Log.Error("not leading", "err", err)
 		s.health.SetReady(false, fmt.Errorf("not the leader; last error: %w", err))
 
-		// If it exited, its service would start it again, and it would lead for a moment each time.
+		// Stay idle instead of exiting. The service manager would restart the process, and it would lead for a moment
+		// after each restart.
 		if errors.Is(err, backup.ErrSuperseded) {
 			s.health.Heartbeat(s.env.Now(), math.MaxInt64)
 			<-ctx.Done()
@@ -53,7 +55,7 @@ func (s *server) campaign(ctx context.Context, db store.Store) error {
 	return nil
 }
 
-// lead runs one term.
+// lead runs one term: it loads the cluster from the stored records, and schedules until the term ends.
 func (s *server) lead(ctx context.Context, stored map[string][]byte, commit store.Commit) error {
 	loaded, err := s.load(stored)
 	if err != nil {
@@ -96,8 +98,8 @@ func (s *server) lead(ctx context.Context, stored map[string][]byte, commit stor
 	return s.schedule(t)
 }
 
-// load checks the whole store again, because another control plane may have led it, or a newer one
-// upgraded it, since this process started.
+// load builds the cluster from the stored records. It validates the whole store at every term, because another control
+// plane may have changed the store since this process started, or a newer Keel may have upgraded it.
 func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 	records, err := state.Decode(stored)
 	if err != nil {
@@ -108,7 +110,7 @@ func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 		return nil, report.Invalid(errors.New("a restore was interrupted: repeat keel cluster restore or import"))
 	}
 
-	// etcd can lose its data, or get that of another cluster, while this process runs.
+	// etcd can lose its data, or be given the data of another cluster, while this process runs.
 	if !bytes.Equal(records.CA.CA, s.ca.CA) {
 		return nil, errors.New("the store no longer holds this cluster: check the store, or run keel cluster restore or import")
 	}
@@ -116,7 +118,7 @@ func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 	config := s.config
 	config.Clock = s.env.Now
 
-	// A settings file that was lost must not turn the encryption off.
+	// Without the network setting, keep the stored mode, so that losing the settings file does not turn encryption off.
 	if s.settings.Network == "" && records.Meta != nil {
 		config.Ranges.Encrypted = records.Meta.Encrypted
 	}
@@ -133,9 +135,10 @@ func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 	return loaded, nil
 }
 
-// schedule makes scheduling passes until the term ends.
+// schedule runs a scheduling pass at every tick and after every change, until the term ends.
 func (s *server) schedule(t *term) error {
-	// Counting ticks means that a pause of this process does not make nodes look dead.
+	// The cluster's time advances by one interval for each tick, and not by the clock. A pause of this process
+	// therefore does not make nodes look dead.
 	interval := min(s.config.Timing.Interval/4, time.Second)
 
 	ticker := time.NewTicker(interval)
@@ -160,8 +163,8 @@ func (s *server) schedule(t *term) error {
 	}
 }
 
-// resignIfIsolated ends the term if another control plane may reach more nodes. If the nodes are
-// really lost, none does, so each control plane resigns only once for an outage.
+// resignIfIsolated ends the term if many nodes are unreachable and another control plane might reach them. If the nodes
+// are really down, no control plane can, so each one resigns at most once for each outage-timeout.
 func (s *server) resignIfIsolated(t *term) error {
 	hasOthers := s.settings.Store == "etcd" && len(s.settings.Advertise) > 1
 
@@ -183,8 +186,8 @@ func (s *server) resignIfIsolated(t *term) error {
 	})
 }
 
-// bootstrap creates the operator context if it is missing. For an empty cluster it explains how a host
-// joins, with a token only on a terminal.
+// bootstrap creates the context file of the first operator, if that file is missing. If the cluster has no nodes, it
+// also prints the command with which a host joins. The command only includes a token if the output is a terminal.
 func (s *server) bootstrap(t *term) error {
 	path := s.contextFile()
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -225,7 +228,7 @@ func (s *server) bootstrap(t *term) error {
 
 	join := "keel jail-agent --join " + strings.Join(s.settings.Advertise, ",")
 
-	// The output of a service goes to a log that other users may read.
+	// Do not print a token when running as a service, because the output goes to a log that other users may read.
 	if !report.IsTerminal(s.env.Out) {
 		_, _ = fmt.Fprintf(s.env.Out, "To add a host, get a token from keel cluster token, and run there:\n"+
 			"  %s --token TOKEN\n", join)
@@ -243,7 +246,7 @@ func (s *server) bootstrap(t *term) error {
 	return nil
 }
 
-// newToken returns the fingerprint of the CA and a new secret, joined by a dot.
+// newToken creates and stores a join token. The token is the fingerprint of the CA and a new secret, joined by a dot.
 func (s *server) newToken(t *term, creator string, request clusterapi.TokenRequest) (string, error) {
 	secret := rand.Text()
 	err := t.do(func(c *cluster.Cluster) error {

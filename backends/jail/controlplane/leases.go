@@ -9,13 +9,14 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// These limit the memory that one node can take.
+// These limits bound the memory that one node's leases can use.
 const (
 	maxLeaseRequest  = 256 // bytes
 	maxLeasesPerNode = 64
 )
 
-// leases says which node may create each backup repository. They are held for seconds, and are not stored.
+// leases tracks which node may create each backup repository. A lease is usually held for seconds, so leases are only
+// kept in memory.
 type leases struct {
 	mu   sync.Mutex
 	held map[string]lease // by repository

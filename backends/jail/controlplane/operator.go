@@ -11,8 +11,9 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// keepOperatorValid renews operator.json until the term ends. The CLI only does so while it is in use, and this
-// context is how all other users get a new token.
+// keepOperatorValid renews the certificate in operator.json whenever it is due, until the term ends. The CLI only
+// renews a certificate while someone uses it. This one must never expire, because it is needed to create new tokens for
+// all other users.
 func (s *server) keepOperatorValid(t *term) {
 	for t.ctx.Err() == nil {
 		if err := s.renewOperator(t); err != nil {

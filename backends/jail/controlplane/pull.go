@@ -21,7 +21,7 @@ import (
 // Limits of one pull.
 const (
 	maxParallelPulls = 16
-	maxProgressSize  = 16 << 20 // of the response of a node, in bytes
+	maxProgressSize  = 16 << 20 // limits the response of a node, in bytes
 )
 
 func (s *server) pullSet(r *request) (any, error) {
@@ -33,7 +33,8 @@ func (s *server) pullSet(r *request) (any, error) {
 	r.w.Header().Set("Content-Type", jailapi.JSON)
 
 	p := &setPull{request: r, forwarder: s.forwarder(), set: set}
-	p.report(jailapi.Progress{}) // registries may take longer than the client waits for a header
+	// Send the header now, because the registries may take longer than the client waits for it.
+	p.report(jailapi.Progress{})
 
 	failed, err := p.run()
 	p.report(jailapi.Progress{For: failed, Done: err == nil, Error: report.OneLine(err), Reason: jailapi.ReasonOf(err)})
@@ -41,7 +42,8 @@ func (s *server) pullSet(r *request) (any, error) {
 	return nil, nil
 }
 
-// A setPull prepares the nodes that would run the changed workloads of a set.
+// A setPull is one PullSet request. It has the nodes that would run the changed workloads of a set check those
+// workloads and pull their images.
 type setPull struct {
 	request   *request
 	forwarder forwarder
@@ -56,19 +58,20 @@ type plannedWorkload struct {
 
 	image   clusterapi.ResolvedImage
 	logins  apijail.Logins
-	answers map[string]error // by node
+	answers map[string]error // the result of each node that was asked; nil if the node is prepared
 }
 
 func (p *setPull) report(progress jailapi.Progress) {
 	p.reporting.Lock()
 	defer p.reporting.Unlock()
 
-	// A disconnect cancels the request.
+	// Ignore write errors. If the client disconnects, the request is cancelled anyway.
 	_ = json.NewEncoder(p.request.w).Encode(progress)
 	_ = http.NewResponseController(p.request.w).Flush()
 }
 
-// run moves no tag unless all workloads have their nodes.
+// run resolves the images of the changed workloads, prepares their nodes, and then pins the tags. If any workload
+// fails, run returns its ID and pins no tag.
 func (p *setPull) run() (failedID string, err error) {
 	var objects application.Objects
 	for _, doc := range p.set.Jails {
@@ -125,7 +128,8 @@ func (p *setPull) addIfChanged(o application.Object) (err error) {
 	return err
 }
 
-// prepareNodes looks for another node whenever one refuses, as the scheduler would.
+// prepareNodes asks the nodes that the scheduler would choose to check each workload and pull its image. When a node
+// refuses, the forecast is repeated without that node, just as the scheduler would try another.
 func (p *setPull) prepareNodes() (failedID string, err error) {
 	for hasAsked := true; hasAsked; {
 		hasAsked = false
@@ -156,7 +160,8 @@ func (w *plannedWorkload) hasAnswerOf(node string) bool {
 	return exists
 }
 
-// evaluate lets a document wait for a node that fits, unless it is to be started now.
+// evaluate decides whether a workload that fits no node fails the pull. It does if a node has refused the workload, or
+// if the set is to be started now. Otherwise the workload may be stored, and wait for a node that fits.
 func (p *setPull) evaluate(w *plannedWorkload, placement scheduler.Placement) error {
 	if placement.Obstacle == "" {
 		return nil
@@ -204,7 +209,8 @@ func (w *plannedWorkload) proposal(requested string) scheduler.Proposal {
 	return proposal
 }
 
-// preparation has no variables, files or arguments: the node may never get the workload.
+// preparation returns the request that asks a node to check the workload and pull its image. It leaves out environment
+// variables, files and arguments, because the workload may never be assigned to that node.
 func (w *plannedWorkload) preparation(onlyImage bool) clusterapi.Preparation {
 	wanted := clusterapi.Preparation{Logins: w.logins}
 

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// isolationTimeout is how long a recovery waits for the nodes to drop their routes to a lost one.
+	// isolationTimeout is how long a recovery waits for the other nodes to drop their routes to a lost node.
 	isolationTimeout = 15 * time.Second
 
 	maxBackupList = 32 << 20 // in bytes
@@ -28,7 +28,7 @@ func recoveryRequest(r *request) (cluster.RecoveryRequest, error) {
 
 	var values apijail.SecretData
 
-	// The error of the decoder could quote a value.
+	// Do not return the decoder's error, because it could quote a secret value.
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxDocument)).Decode(&values); err != nil && !errors.Is(err, io.EOF) {
 		return cluster.RecoveryRequest{}, jailapi.Invalid.Errorf("the body is not the content of a Secret")
 	}
@@ -43,12 +43,13 @@ func recoveryRequest(r *request) (cluster.RecoveryRequest, error) {
 	}, nil
 }
 
-// listBackups asks the node of a volume, or another one if that cannot know them.
+// listBackups lists the backups of a volume. It normally asks the volume's node. If that node is dead or has lost the
+// volume, it has a node search the repository instead.
 func (f forwarder) listBackups(r *request) (any, error) {
 	var isGone bool
 
 	r.peek(func(c *cluster.Cluster) {
-		volume, _ := c.Volumes().Get(r.name) // the node of an unknown one is empty
+		volume, _ := c.Volumes().Get(r.name) // an unknown volume has an empty Node
 		home, _ := c.Nodes().Get(volume.Node)
 
 		isGone = home.Status == clusterapi.Dead || c.Volumes().Lost(r.name, home.Name)
@@ -107,7 +108,8 @@ func (f forwarder) restoreBackup(r *request) (any, error) {
 	return result, err
 }
 
-// chooseBackups returns one for each source of the plan.
+// chooseBackups returns the backup to restore for each source of the plan. ids are the backups that the operator has
+// named, if any.
 func (f forwarder) chooseBackups(r *request, plan *cluster.RecoveryPlan, ids []string) (chosen []jailapi.Backup, err error) {
 	available := map[string][]jailapi.Backup{}
 
@@ -115,7 +117,7 @@ func (f forwarder) chooseBackups(r *request, plan *cluster.RecoveryPlan, ids []s
 		listed := source
 		listed.Volume = source.From
 
-		// An ID is enough to name the backup of any volume.
+		// With one volume and one ID, search the backups of all volumes, because an ID alone identifies a backup.
 		if len(plan.Sources) == 1 && len(ids) == 1 && source.From == source.Volume {
 			listed.Volume = jailapi.AllVolumes
 		}
@@ -129,7 +131,8 @@ func (f forwarder) chooseBackups(r *request, plan *cluster.RecoveryPlan, ids []s
 	return plan.Choose(available, ids)
 }
 
-// recoverVolume changes the cluster only after the destination has all the data.
+// recoverVolume restores a lost volume, and the volumes that belong with it, from backups. It changes the cluster's
+// state only after the destination node has all the data.
 func (f forwarder) recoverVolume(r *request, wanted cluster.RecoveryRequest, ids []string) (any, error) {
 	plan, err := planRecovery(r, wanted)
 	if err != nil {
@@ -166,11 +169,12 @@ func (f forwarder) recoverVolume(r *request, wanted cluster.RecoveryRequest, ids
 	return result, err
 }
 
-// planRecovery waits a while for a node that was only just declared lost.
+// planRecovery plans the recovery of a volume. If its node was only just declared lost, planRecovery waits for up to
+// isolationTimeout until the other nodes have dropped their routes to that node.
 func planRecovery(r *request, wanted cluster.RecoveryRequest) (plan cluster.RecoveryPlan, err error) {
 	poll := wait.Poll{Interval: 100 * time.Millisecond, Timeout: isolationTimeout}
 
-	_ = poll.Until(r.Context(), func() (bool, error) { // err says what it has waited for
+	_ = poll.Until(r.Context(), func() (bool, error) { // after a timeout, err says what is still missing
 		err = r.do(func(c *cluster.Cluster) (err error) {
 			plan, err = c.Recoveries().Plan(wanted)
 			return err
@@ -182,7 +186,8 @@ func planRecovery(r *request, wanted cluster.RecoveryRequest) (plan cluster.Reco
 	return plan, err
 }
 
-// askAboutVolume sends a node a request with the repository of a volume, if any, and returns the response.
+// askAboutVolume sends a node a request about source.Volume, and decodes the JSON response. The request includes the
+// Secret of the volume's backup repository, if source has one.
 func askAboutVolume[T any](
 	f forwarder, r *request, node, pattern string, source cluster.BackupSource, query url.Values,
 ) (response T, err error) {

@@ -19,7 +19,8 @@ type route struct {
 	handle handler
 }
 
-// routes returns what a control plane serves of the endpoints, by pattern.
+// routes returns the route for each endpoint that a control plane serves, by pattern. An endpoint that is forwarded to
+// a node is also served below /nodes/{node}.
 func (s *server) routes(endpoints []jailapi.Endpoint) map[string]route {
 	forwarder := s.forwarder()
 	handlers := s.handlers()
@@ -50,7 +51,8 @@ func (s *server) routes(endpoints []jailapi.Endpoint) map[string]route {
 	return routes
 }
 
-// handlers has the endpoints for which a control plane does more than forward the request.
+// handlers returns the handlers of the endpoints for which a control plane does more than forward the request, by
+// pattern.
 func (s *server) handlers() map[string]handler {
 	var (
 		nodes      = (*cluster.Cluster).Nodes
@@ -187,7 +189,7 @@ func noSuchEndpoint(*request) (any, error) {
 		"the control plane has no such endpoint: use --node, or run the command on the node without --context-file")
 }
 
-// query returns the result of f once everything that it saw or changed is durable.
+// query calls f with the cluster, and returns the result once everything that f saw or changed is durable.
 func query(r *request, f func(*cluster.Cluster) (any, error)) (body any, err error) {
 	err = r.do(func(c *cluster.Cluster) (err error) {
 		body, err = f(c)
@@ -198,7 +200,8 @@ func query(r *request, f func(*cluster.Cluster) (any, error)) (body any, err err
 	return body, err
 }
 
-// modify is query for a write. It also confirms the leadership if nothing changes.
+// modify is like query, for a request that changes the cluster. It always commits a write, so that a deposed leader
+// cannot answer that nothing had to change.
 func modify(r *request, f func(*cluster.Cluster) (changed bool, err error)) (any, error) {
 	return query(r, func(c *cluster.Cluster) (any, error) {
 		c.Journal().Fence()
@@ -208,7 +211,7 @@ func modify(r *request, f func(*cluster.Cluster) (changed bool, err error)) (any
 	})
 }
 
-// list makes a handler of a method of one part of the cluster.
+// list returns a handler that calls a listing method on one part of the cluster, such as [cluster.Nodes.List].
 func list[Part, Status any](part func(*cluster.Cluster) Part, method func(Part) []Status) handler {
 	return func(r *request) (any, error) {
 		return query(r, func(c *cluster.Cluster) (any, error) { return method(part(c)), nil })

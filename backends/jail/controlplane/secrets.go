@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// loadSecretKey returns the key that encrypts Secrets, or nil. Only a control plane with its own store
-// creates one: those that share etcd would each have another.
+// loadSecretKey returns the key that encrypts Secrets, or nil if there is none. It creates a missing default key file,
+// except with etcd: control planes that share a store would each create a different key.
 func (s settings) loadSecretKey(ctx context.Context) (*secret.Key, error) {
 	path := cmp.Or(s.SecretKeyFile, filepath.Join(s.StateDir, SecretKeyFile))
 

@@ -34,7 +34,7 @@ type server struct {
 	health   daemon.Health
 	metrics  http.Handler
 	requests *prometheus.HistogramVec
-	resigned time.Time // when it last let another control plane try; only for the leading goroutine
+	resigned time.Time // when this process last resigned; only used by the goroutine that leads
 }
 
 func run(ctx context.Context, env plugin.Env, set settings) error {
@@ -100,7 +100,8 @@ func (s *server) serve(ctx context.Context, db store.Store) error {
 	return web.Run(ctx, func(ctx context.Context) error { return s.campaign(ctx, db) })
 }
 
-// reachableAddress uses the host's name for a listener on all addresses.
+// reachableAddress returns the address at which other hosts can reach a listener. If the listener is bound to all
+// addresses, it uses the host's name.
 func reachableAddress(listener net.Listener) string {
 	name, port, _ := net.SplitHostPort(listener.Addr().String())
 	if net.ParseIP(name).IsUnspecified() {
@@ -114,9 +115,11 @@ func (s *server) contextFile() string {
 	return filepath.Join(s.settings.StateDir, OperatorFile)
 }
 
-// loadCA creates the CA on the first start. An operator context shows that there was an earlier one.
+// loadCA loads the CA from the store, and creates the CA on the first start. If the operator's context file exists,
+// this is not the first start, so an empty store is an error.
 func (s *server) loadCA(ctx context.Context, db store.Store) error {
-	// A newer Keel may keep its CA elsewhere, and must not find ours in its store.
+	// First check that no newer Keel wrote the store. That version may keep its CA under another key, and we must not
+	// add a second CA to its store.
 	for _, key := range []string{state.MetaKey, state.RestoringKey} {
 		if _, err := initRecord(ctx, db, key, nil); err != nil {
 			return err
@@ -149,7 +152,7 @@ func (s *server) loadCA(ctx context.Context, db store.Store) error {
 	return nil
 }
 
-// initRecord decodes the result of [store.Store.Init], which is no record if the key is missing.
+// initRecord calls [store.Store.Init], and decodes the result. The returned Records are empty if the key is missing.
 func initRecord(ctx context.Context, db store.Store, key string, initial []byte) (*state.Records, error) {
 	data, err := db.Init(ctx, key, initial)
 	if err != nil || data == nil {

@@ -31,10 +31,11 @@ func (s *server) checkSet(r *request) (any, error) {
 		return nil, err
 	}
 
-	// The last report of a node may be older than the keel compose down with which an application begins its move.
+	// An application moves from a host into the cluster with keel compose down, followed by keel compose up. The node's
+	// last report may still list the local jails that were just removed, so wait for a newer report.
 	poll := wait.Poll{Interval: 50 * time.Millisecond, Timeout: 2 * s.settings.HeartbeatInterval}
 
-	_ = poll.Until(r.Context(), func() (isFree bool, _ error) { // otherwise the checks say why not
+	_ = poll.Until(r.Context(), func() (isFree bool, _ error) { // after a timeout, the checks report the conflict
 		r.peek(func(c *cluster.Cluster) { isFree = !slices.ContainsFunc(set.Services, c.Services().RunsLocally) })
 
 		return isFree, nil
@@ -53,7 +54,7 @@ func (s *server) checkSet(r *request) (any, error) {
 	return check.verdicts, nil
 }
 
-// A setCheck collects the verdicts of one set.
+// A setCheck is the dry run of a set of documents. It collects one verdict for each Jail and Service.
 type setCheck struct {
 	request   request
 	forwarder forwarder
@@ -84,10 +85,12 @@ func (s *setCheck) service(doc *apijail.Service) {
 	})
 }
 
-// A documentCheck makes the checks of one kind.
+// A documentCheck runs the checks that are specific to a Jail or a Service. It returns how the document differs from
+// the stored one, and why the document would be refused.
 type documentCheck func(*cluster.Cluster) (comparison jailapi.Comparison, refusal error)
 
-// add also checks the Secrets of a workload, and that a new image exists.
+// add runs check on a workload, and appends the verdict. It also checks the workload's Secrets, and that its image can
+// be resolved.
 func (s *setCheck) add(object application.Object, check documentCheck) {
 	verdict := jailapi.Verdict{ID: object.ID()}
 
@@ -130,7 +133,7 @@ func lockApplication(r *request) (any, error) {
 	held, release := context.WithCancel(r.ctx)
 	defer release()
 
-	// The lock must not outlast the operator's certificate.
+	// Check every second, so that the lock is released when the operator's certificate is revoked or replaced.
 	go func() {
 		for wait.Sleep(held, time.Second) == nil {
 			if r.cluster.Identities().Authenticate(r.peer) != nil {

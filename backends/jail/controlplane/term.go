@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A term is one period of leadership. It serialises access to the cluster and commits its writes
-// in groups. A failed commit ends the term, and the next one reloads the store.
+// A term is one period of leadership. It serialises access to the cluster, and commits the cluster's writes in batches.
+// A failed commit ends the term, and the next term reloads the store.
 type term struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -25,19 +25,20 @@ type term struct {
 
 	mu      sync.Mutex
 	cluster *cluster.Cluster
-	wake    wait.Signal // requests a pass before the next tick
+	wake    wait.Signal // requests a scheduling pass before the next tick
 
-	backups      *backup.Schedule // may be nil
+	backups      *backup.Schedule // nil if no repository is configured
 	leases       leases
 	applications application.Locks
 
-	commitMu sync.Mutex // acquired before mu
+	commitMu sync.Mutex // must be acquired before mu
 	commit   store.Commit
-	records  map[string][]byte // as stored
+	records  map[string][]byte // a copy of the committed records, for backups
 	durable  atomic.Uint64     // the last committed revision
 }
 
-// peek calls f, which may see state that is not durable yet, and returns the revision after it.
+// peek calls f with the cluster locked, and returns the revision after the call. It does not wait for a commit, so f
+// may see state that is not durable yet.
 func (t *term) peek(f func(*cluster.Cluster)) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -47,7 +48,7 @@ func (t *term) peek(f func(*cluster.Cluster)) uint64 {
 	return t.cluster.Journal().Revision()
 }
 
-// do calls f and waits until everything that it saw or changed is durable.
+// do calls f with the cluster locked, and waits until everything that f saw or changed is durable.
 func (t *term) do(f func(*cluster.Cluster) error) error {
 	var result error
 	revision := t.peek(func(c *cluster.Cluster) { result = f(c) })
@@ -75,7 +76,8 @@ func (t *term) reconcile(elapsed time.Duration) {
 	}
 }
 
-// flush returns once a revision is durable. Whoever commits takes the writes of all others along.
+// flush returns once the given revision is durable. It commits all queued writes, including those of other goroutines,
+// so concurrent requests share one commit. A failed commit ends the term.
 func (t *term) flush(revision uint64) error {
 	if t.durable.Load() >= revision {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 )
 
-// forwardToVolume returns a handler that asks the node of a volume.
+// forwardToVolume returns a handler that forwards a request to the node that has the volume.
 func (f forwarder) forwardToVolume(pattern string) handler {
 	return func(r *request) (any, error) {
 		var err error
@@ -24,7 +24,7 @@ func (f forwarder) forwardToVolume(pattern string) handler {
 	}
 }
 
-// importVolume passes an archive on to a node, without storing it.
+// importVolume streams an uploaded archive to a node, without storing it on the control plane.
 func (f forwarder) importVolume(r *request) (any, error) {
 	var err error
 	r.peek(func(c *cluster.Cluster) { r.node, err = c.Volumes().LocateImport(r.name, r.node) })
@@ -35,7 +35,8 @@ func (f forwarder) importVolume(r *request) (any, error) {
 	}
 
 	if err != nil {
-		// A client that is still sending would see a broken pipe instead of the response.
+		// Read the rest of the upload. Otherwise a client that is still sending would see a broken pipe instead of the
+		// error.
 		_, _ = io.CopyN(io.Discard, r.Body, 4<<30)
 
 		return nil, err
@@ -46,7 +47,8 @@ func (f forwarder) importVolume(r *request) (any, error) {
 	return nil, nil
 }
 
-// promoteVolume changes the cluster only after the node has given its copy the highest epoch.
+// promoteVolume makes one node's copy of a volume the primary. It changes the cluster's state only after that node has
+// given its copy the highest epoch.
 func (f forwarder) promoteVolume(r *request) (any, error) {
 	if r.URL.Query().Get("empty") == "true" {
 		return query(r, func(c *cluster.Cluster) (any, error) { return c.Volumes().PromoteEmpty(r.name) })

@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/docdiff"
 )
 
-// readDocument reads the body of a request, which must describe the object that its path names.
+// readDocument parses the document in the body of a request. The document's name must match the name in the path.
 func readDocument[T any](r *request, read func(*document.Value) (*T, error)) (*T, error) {
 	value, err := parseBody(r)
 	if err != nil {
@@ -31,7 +31,7 @@ func readDocument[T any](r *request, read func(*document.Value) (*T, error)) (*T
 		return nil, jailapi.Invalid.Errorf("metadata.name: must be %q, as in the request's path", r.name)
 	}
 
-	const maxExpanded = 2 * maxDocument // aliases and escapes could exceed etcd's limit
+	const maxExpanded = 2 * maxDocument // expanded YAML aliases and JSON escapes could exceed etcd's limit
 	if len(compact(doc)) > maxExpanded {
 		return nil, jailapi.TooLarge.Errorf("the expanded document is larger than %d KiB", maxExpanded>>10)
 	}
@@ -61,7 +61,7 @@ func (s *server) putJail(r *request) (any, error) {
 		return nil, err
 	}
 
-	// No node is troubled with a document that will be rejected.
+	// Check the document first, so that no node is asked to resolve the image of a document that will be rejected.
 	r.peek(func(c *cluster.Cluster) { err = c.Jails().Check(doc, r.node, r.recreate()) })
 
 	if err != nil {
@@ -127,7 +127,7 @@ func (s *server) putService(r *request) (any, error) {
 	}
 
 	return modify(r, func(c *cluster.Cluster) (bool, error) {
-		// A rollback or a restart may have changed the digest meanwhile.
+		// Look the digest up again, because a rollback or a restart may have changed it since the call to imageOf.
 		if current, isKnown := knownImage(c, object); isKnown && !r.recreate() {
 			image = current
 		}
@@ -191,7 +191,8 @@ func diffJail(r *request) (any, error) {
 	return query(r, func(c *cluster.Cluster) (any, error) {
 		comparison := compareJail(c, doc, c.Jails().DryRun(doc, r.node, r.recreate()))
 
-		// The document does not name the node, so a jail on another node than --node would look unchanged.
+		// Compare the node too. The document does not name it, so a jail that is not on the node given by --node would
+		// otherwise look unchanged.
 		if status, _ := c.Jails().Get(doc.Metadata.Name); r.node != "" && status.Node != "" {
 			path := []string{"node"}
 
@@ -210,7 +211,8 @@ func compareJail(c *cluster.Cluster, doc *apijail.Jail, conflict error) jailapi.
 	return docdiff.Compare(doc, stored, missing == nil, jailConverged(status), conflict)
 }
 
-// jailConverged is true for a jail that is ready, and for a job that has succeeded.
+// jailConverged returns whether a jail has converged: it is ready, or it is a job that has succeeded, and it reports no
+// failure. The result is unknown if the jail's phase is unknown.
 func jailConverged(status jailapi.JailStatus) jailapi.Field {
 	if status.Phase == jailapi.Unknown {
 		return jailapi.Field{

@@ -1,5 +1,8 @@
-// Package backup backs up and restores the control plane's own store, with a file or a restic repository. The backups
-// of volumes are in package volume.
+// Package backup backs up and restores the control plane's own store. The backups of volumes are in package volume.
+//
+// An [Archive] is the content of one backup, and is kept in a file or in a restic [Repository]. The leading control
+// plane runs a [Schedule], which saves an Archive soon after each change. The commands keel cluster restore and keel
+// cluster import load an Archive into an empty store.
 package backup
 
 import (
@@ -15,12 +18,12 @@ import (
 )
 
 // An Archive is the content of one backup of a control plane: its records, and optionally its settings and the key of
-// its Secrets. It has the key of the CA.
+// its Secrets. The records include the private key of the CA.
 type Archive struct {
-	Records map[string]json.RawMessage `json:"records"` // by key, each with its own version
+	Records map[string]json.RawMessage `json:"records"` // by key; each record has its own format version
 
-	// The key and the settings are only included in a restic repository, which is encrypted.
-	SecretKey string   `json:"secretKey,omitempty"` // the content of its file
+	// SecretKey and Settings are only set for a backup in a restic repository, because the repository is encrypted.
+	SecretKey string   `json:"secretKey,omitempty"` // the content of the secret key file
 	Settings  Settings `json:"settings,omitzero"`
 }
 

@@ -24,19 +24,19 @@ const (
 	eraTag      = "keel-era=%d"
 	revisionTag = "keel-revision=%d"
 
-	// timeout limits each operation on a Repository.
+	// timeout limits the duration of each operation on a Repository.
 	timeout = 5 * time.Minute
 )
 
 // A Version says which state of a cluster a backup holds. Backups are ordered by Version and not by time, because
 // clocks can be wrong.
 type Version struct {
-	Cluster  string // the fingerprint of its CA
+	Cluster  string // the fingerprint of the cluster's CA
 	Era      int64  // see state.Meta
 	Revision uint64
 }
 
-// series returns the tags of the cluster and the era, as restic takes them.
+// series returns the tags for the cluster and the era, as the comma-separated list that restic expects.
 func (v Version) series() string { return clusterTag + v.Cluster + "," + fmt.Sprintf(eraTag, v.Era) }
 
 // An Entry is one backup in a Repository.
@@ -45,7 +45,7 @@ type Entry struct {
 	Version
 }
 
-// A Repository holds the backups of control planes.
+// A Repository is a restic repository that holds the backups of control planes.
 type Repository struct {
 	// Credentials is the path of a private file with NAME=VALUE lines for restic. It is read for each operation, so
 	// a correction needs no restart.
@@ -74,7 +74,7 @@ func (r Repository) use(ctx context.Context, f func(context.Context, restic.Repo
 	return f(ctx, restic.Repository{Config: config})
 }
 
-// List returns the backups of all clusters, each cluster's latest last.
+// List returns the backups of all clusters, sorted by [Version]. The latest backup of each cluster comes last.
 func (r Repository) List(ctx context.Context) (entries []Entry, err error) {
 	err = r.use(ctx, func(ctx context.Context, repository restic.Repository) error {
 		all, err := repository.ListFiles(ctx, kindTag)
@@ -95,7 +95,7 @@ func (r Repository) List(ctx context.Context) (entries []Entry, err error) {
 func newEntry(listed restic.FileBackup) Entry {
 	entry := Entry{FileBackup: listed}
 
-	// Each format fits only one of the tags.
+	// Try every format on every tag. Each format matches only one tag, so the errors are expected.
 	for _, tag := range listed.Tags {
 		_, _ = fmt.Sscanf(tag, clusterTag+"%s", &entry.Cluster)
 		_, _ = fmt.Sscanf(tag, eraTag, &entry.Era)
@@ -105,7 +105,7 @@ func newEntry(listed restic.FileBackup) Entry {
 	return entry
 }
 
-// ListOrCreate is List, but creates a repository that is missing.
+// ListOrCreate is like [Repository.List], but creates the repository if it does not exist.
 func (r Repository) ListOrCreate(ctx context.Context) ([]Entry, error) {
 	entries, err := r.List(ctx)
 	if !errors.Is(err, restic.ErrMissing) {
@@ -117,10 +117,10 @@ func (r Repository) ListOrCreate(ctx context.Context) ([]Entry, error) {
 		return nil, err
 	}
 
-	return r.List(ctx) // another may have created it first
+	return r.List(ctx) // another control plane may have created it first
 }
 
-// Read returns the archive of an entry.
+// Read returns the archive in the backup with the given ID.
 func (r Repository) Read(ctx context.Context, id string) (archive Archive, err error) {
 	err = r.use(ctx, func(ctx context.Context, repository restic.Repository) error {
 		data, err := repository.ReadFile(ctx, id, fileName)
@@ -134,7 +134,8 @@ func (r Repository) Read(ctx context.Context, id string) (archive Archive, err e
 	return archive, err
 }
 
-// Save returns the ID of a new backup. It passes the archive to restic through a file below stateDir.
+// Save stores an archive as a new backup, and returns the backup's ID. It passes the archive to restic through a
+// temporary file below stateDir.
 func (r Repository) Save(ctx context.Context, stateDir string, archive Archive, version Version) (id string, err error) {
 	const outbox = "/backup"
 
@@ -147,8 +148,8 @@ func (r Repository) Save(ctx context.Context, stateDir string, archive Archive, 
 	if err != nil {
 		return "", err
 	}
-	defer files.Close()            //nolint:errcheck // its writes are complete
-	defer files.RemoveFlat(outbox) //nolint:errcheck // it is private, and the next backup replaces it
+	defer files.Close()            //nolint:errcheck // all writes are complete
+	defer files.RemoveFlat(outbox) //nolint:errcheck // the file is private, and the next backup replaces it
 
 	if _, err := files.Mkdir(outbox, 0o700); err != nil {
 		return "", err
@@ -168,7 +169,8 @@ func (r Repository) Save(ctx context.Context, stateDir string, archive Archive, 
 	return id, err
 }
 
-// Prune thins out the older backups of one cluster and era. Those of another may belong to the real control plane.
+// Prune thins out the older backups of the version's cluster and era. It leaves other eras alone: if this control plane
+// is only a restore drill, their backups belong to the real control plane.
 func (r Repository) Prune(ctx context.Context, version Version) error {
 	return r.keepOnly(ctx, version, "--keep-last=30", "--keep-hourly=24", "--keep-daily=30")
 }
@@ -179,7 +181,8 @@ func (r Repository) keepOnly(ctx context.Context, version Version, rules ...stri
 	})
 }
 
-// Choose returns the entry of a List whose ID begins with id, or without one the latest.
+// Choose picks the backup to restore from the result of [Repository.List]. It returns the entry whose ID begins with
+// id, or the latest entry if id is empty. It fails if the choice is ambiguous.
 func Choose(entries []Entry, id string) (Entry, error) {
 	matches := slices.DeleteFunc(slices.Clone(entries), func(entry Entry) bool { return !strings.HasPrefix(entry.ID, id) })
 	if len(matches) == 0 {
@@ -191,7 +194,8 @@ func Choose(entries []Entry, id string) (Entry, error) {
 		return Entry{}, errors.New("several clusters or backups match: name a backup from keel cluster backups")
 	}
 
-	// A control plane that has made backups after its successor did was never replaced.
+	// The highest era is not always the right one. If an earlier era has made backups after the highest era began, the
+	// original control plane was never replaced, and the highest era may be a restore drill.
 	successor := matches[slices.IndexFunc(matches, func(entry Entry) bool { return entry.Era == latest.Era })]
 
 	for _, entry := range matches {
@@ -204,7 +208,7 @@ func Choose(entries []Entry, id string) (Entry, error) {
 	return latest, nil
 }
 
-// Latest returns the last entry of a cluster in a List, or the zero value.
+// Latest returns the latest entry of a cluster in the result of [Repository.List], or the zero value.
 func Latest(entries []Entry, cluster string) (latest Entry) {
 	for _, entry := range entries {
 		if entry.Cluster == cluster {

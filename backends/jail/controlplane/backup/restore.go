@@ -9,11 +9,13 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 )
 
-// ErrNotEmpty refuses a restore over a cluster.
+// ErrNotEmpty means that a restore was refused because the store already holds a cluster.
 var ErrNotEmpty = errors.New("the store is not empty")
 
-// Restore fills an empty store, and can be repeated if it is interrupted. The store's era is at least that given: see
-// [state.Meta]. prepare may be nil. It runs once the store is known to be empty, and before anything is written.
+// Restore writes the archive's records into an empty store. If it is interrupted, it can be repeated. The restored
+// store gets an era of at least era: see [state.Meta].
+//
+// If prepare is not nil, Restore calls it once the store is known to be empty, and before anything is written.
 func (a Archive) Restore(ctx context.Context, db store.Store, era int64, prepare func() error) error {
 	const electionTimeout = 15 * time.Second
 
@@ -49,7 +51,8 @@ func (a Archive) Restore(ctx context.Context, db store.Store, era int64, prepare
 	})
 }
 
-// checkReplaceable accepts an empty store, and one in which a restore by no newer Keel was interrupted.
+// checkReplaceable returns an error unless the store is empty or holds an interrupted restore. It also refuses an
+// interrupted restore that a newer Keel began.
 func checkReplaceable(existing map[string][]byte) error {
 	if len(existing) == 0 {
 		return nil
@@ -65,8 +68,8 @@ func checkReplaceable(existing map[string][]byte) error {
 	return err
 }
 
-// replacement returns the writes that replace all records. After any but the last, the store is
-// marked as incomplete.
+// replacement returns the writes that replace the existing records with the new ones. The first write marks the store
+// as incomplete and the last removes that mark, so an interrupted restore is detected.
 func replacement(existing, records map[string][]byte) []store.Write {
 	writes := []store.Write{{Key: state.RestoringKey, Value: state.Encode(struct{}{})}}
 

@@ -9,22 +9,24 @@ import (
 )
 
 const (
-	// maxAge is the time after which an unchanged cluster is saved again, which shows that the repository works.
+	// maxAge is the time after which even an unchanged cluster is backed up again, to show that the repository works.
 	maxAge = 24 * time.Hour
-	// pruneAfter is the number of backups after which the older ones are thinned out. Listing them takes a request each.
+	// pruneAfter is the number of new backups after which the older ones are thinned out. Listing the repository takes
+	// one request for each backup, so they must not pile up.
 	pruneAfter = 30
 )
 
-// ErrSuperseded means that the cluster was restored elsewhere, and that its nodes have followed.
+// ErrSuperseded means that the cluster was restored on another control plane, and that most nodes no longer report to
+// this one.
 var ErrSuperseded = errors.New("this is a former control plane")
 
 // Support says how many of the cluster's nodes send their heartbeats to this control plane: none, a minority or a
-// majority. It tells the real control plane from a copy that was restored as a drill.
+// majority. It distinguishes the real control plane from a copy that was restored as a drill.
 type Support int
 
 // The levels of Support.
 const (
-	Undecided Support = iota // it has only just begun to lead
+	Undecided Support = iota // the control plane has just become the leader, and nodes have yet to report
 	NoNodes
 	Minority
 	Majority
@@ -33,11 +35,11 @@ const (
 // A Source is the running control plane from which a [Schedule] gets the data to back up.
 type Source interface {
 	Version() (Version, Support)
-	// Archive returns a state that is at least as new as its version.
+	// Archive returns the current records. They are at least as new as the returned Version.
 	Archive() (Archive, Version, error)
 }
 
-// storage is a Repository, or a fake.
+// storage is the part of Repository that a Schedule uses. Tests replace it with a fake.
 type storage interface {
 	ListOrCreate(context.Context) ([]Entry, error)
 	Save(ctx context.Context, stateDir string, archive Archive, version Version) (string, error)
@@ -45,8 +47,9 @@ type storage interface {
 	Prune(ctx context.Context, version Version) error
 }
 
-// A Schedule backs up a control plane for as long as that is the leader. It makes a backup soon after each change:
-// after a restore, every node that has seen a later change must be approved by an operator.
+// A Schedule backs up a control plane for as long as that control plane is the leader. It makes a backup soon after
+// each change, because after a restore, an operator must approve every node that has seen a change which the backup
+// lacks.
 type Schedule struct {
 	Repository storage
 	Source     Source
@@ -60,9 +63,9 @@ type Schedule struct {
 	status Status
 }
 
-// A Status describes the last backup of a Schedule that could be read back, and the last attempt.
+// A Status describes the last backup that a Schedule has saved and read back, and the error of its last attempt.
 type Status struct {
-	Saved   time.Time // zero before the first
+	Saved   time.Time // zero before the first backup
 	Version Version
 	Err     error
 }
@@ -75,7 +78,7 @@ func (s *Schedule) Status() Status {
 	return s.status
 }
 
-// Check makes a backup if one is due. The error may wrap ErrSuperseded.
+// Check makes a backup if one is due. If the cluster has been restored elsewhere, the error wraps [ErrSuperseded].
 func (s *Schedule) Check(ctx context.Context) error {
 	status := s.Status()
 	status.Err = s.check(ctx, &status)
@@ -111,7 +114,8 @@ func (s *Schedule) check(ctx context.Context, status *Status) error {
 			"or restart it if that was only a restore drill", ErrSuperseded, latest.Host)
 	}
 
-	// A restore drill must not hide the backups of the real control plane.
+	// A control plane without nodes may be a restore drill. It saves nothing, because its backups would have a later
+	// era, and would hide those of the real control plane.
 	if support == NoNodes {
 		return nil
 	}

@@ -8,8 +8,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// CheckAdoption protects the data of an application that a host ran before it became a node. A new service must
-// neither become its second writer, nor start without it. imageVolumes are the paths of VOLUME in its image.
+// CheckAdoption protects the data of an application that ran on a host before the host joined the cluster. It refuses a
+// new service that would write to that data while the host's own jail still does, or that would start without the data.
+// imageVolumes lists the paths that the service's image declares with VOLUME.
 func (s Services) CheckAdoption(document *apijail.Service, imageVolumes []string) error {
 	name := document.Metadata.Name
 	if document.Metadata.Application() == "" || s.state.Services[name] != nil {
@@ -46,7 +47,7 @@ func (s Services) CheckAdoption(document *apijail.Service, imageVolumes []string
 	return nil
 }
 
-// RunsLocally reports whether a node has a jail of its own with the name of a new service.
+// RunsLocally reports whether the service is new to the cluster, and a node has an unmanaged jail with the same name.
 func (s Services) RunsLocally(document *apijail.Service) bool {
 	name := document.Metadata.Name
 
@@ -69,7 +70,8 @@ func (s Services) isUnlocated(volume apijail.Volume) bool {
 	return volume.Shared && len(s.state.Volumes.Nodes(volume.Name)) == 0
 }
 
-// checkLocalName keeps a new Ingress from taking a site offline that a node has from before it joined.
+// checkLocalName refuses a new Ingress if a node already has a local Ingress with the same name, from before the node
+// joined. The new Ingress would take that site offline.
 func (i Ingresses) checkLocalName(name string) error {
 	for _, node := range i.state.Nodes {
 		if node.Report.Ingress.States[name].Local && node.Alive() && i.state.Ingresses[name] == nil {
@@ -81,12 +83,13 @@ func (i Ingresses) checkLocalName(name string) error {
 	return nil
 }
 
-// LocateDirectories ties the new shared directories of a spec to a node that has agreed to mount them. The scheduler
-// knows neither the files nor the permissions of nodes.
+// LocateDirectories records node as the location of the spec's shared hostPath volumes that have no node yet. The
+// caller passes a node that has agreed to mount these directories. The scheduler could not choose such a node, because
+// it knows neither the files nor the permissions of nodes.
 func (s Services) LocateDirectories(spec *apijail.Spec, node string) {
 	for _, other := range s.state.Nodes {
 		if other.Restored && !other.Fenced() {
-			return // it may be using them
+			return // a node that has not followed the restored store yet may be using the directories
 		}
 	}
 

@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Approve lets an unapproved node converge to this store. See also [Nodes.CheckImages].
+// Approve allows a node that is awaiting approval to converge to this store, although the node has seen writes that the
+// store lacks. Approve does not check for changed images; see [Nodes.CheckImages].
 func (n Nodes) Approve(name string) (changed bool, err error) {
 	node, err := n.find(name)
 	if err != nil || node.Alive() {
@@ -43,13 +44,16 @@ func (n Nodes) checkApproval(node *state.Node) error {
 		return jailapi.Conflict.Errorf("node %s would stop encrypting its traffic: "+
 			"first restart the control plane with network: wireguard", node.Name)
 	default:
-		// The node would stop the jail on the right copy, or send its clients to the wrong one.
+		// During a split brain, the approved node could stop the jail that has the right copy of a volume, or send its
+		// clients to the wrong copy.
 		return checkNoSplitBrain(n.state, state.SortedKeys(n.state.Volumes.Recorded)...)
 	}
 }
 
-// afterApproval returns the version of a jail that its unapproved node will get. A replica with data that already runs
-// the image of its service skips the stored version, which it would otherwise run until the update reaches it.
+// afterApproval returns the version of a jail that its node will receive once the node is approved. That is normally
+// the stored version. The exception is a replica with data that already runs the service's current image, while its
+// stored version has another image. Such a replica gets the current template at once. Otherwise it would go back to the
+// stored image until the update reaches it.
 func (n Nodes) afterApproval(jail *state.Jail) *state.Jail {
 	service := n.state.Services[jail.Service]
 	if service == nil || !jail.HasData() || jail.Deleting || jail.Image == service.Image {
@@ -66,8 +70,8 @@ func (n Nodes) afterApproval(jail *state.Jail) *state.Jail {
 	return next
 }
 
-// CheckImages fails if approving a node would start another image on existing data. The store may be from before an
-// upgrade, and an old version can damage what a new one has written.
+// CheckImages returns an error if approving a node would start a different image on existing data. The restored store
+// may predate an upgrade, and an old version of a program can damage the data that a newer version has written.
 func (n Nodes) CheckImages(name string) error {
 	node := n.state.Nodes[name]
 	if node == nil || node.Status != clusterapi.AwaitingApproval {

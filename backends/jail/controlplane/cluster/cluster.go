@@ -1,15 +1,15 @@
-// Package cluster is the control plane's state machine. It does no I/O, and is deterministic but for
-// the nonces of encrypted Secrets.
+// Package cluster is the control plane's state machine. Package controlplane calls it to handle API requests, and calls
+// [Cluster.Tick] regularly. The package does no I/O, and is deterministic except for the nonces of encrypted Secrets.
 //
-// A [Cluster] only connects its parts: package state holds the records, identity the tokens and
-// certificates, heartbeat talks to the nodes, and scheduler decides. The requests of operators are
-// methods of [Nodes], [Jails], [Services], [Ingresses], [Secrets] and [Volumes]. Their refusals
-// are errors of package jailapi.
+// A [Cluster] only connects its parts: package state holds the records, package identity manages tokens and
+// certificates, package heartbeat talks to the nodes, and package scheduler makes the decisions. The requests of
+// operators are methods of [Nodes], [Jails], [Services], [Ingresses], [Secrets] and [Volumes]. These methods refuse a
+// request with an error from package jailapi.
 //
-// Methods change the state in memory and queue writes. The caller serialises calls, commits the
-// writes of [Cluster.Journal] before it reveals any result, and discards the Cluster if that fails.
-// Only [Cluster.Heartbeats] and [identity.Registry.Authenticate] need no serialisation, so nodes
-// never wait for scheduling or for the store.
+// Methods change the state in memory, and queue the corresponding writes in [Cluster.Journal]. The caller must
+// serialise all calls, and must commit the queued writes before it reveals any result. If the commit fails, the caller
+// must discard the Cluster. Only [Cluster.Heartbeats] and [identity.Registry.Authenticate] may be called concurrently,
+// so that nodes never wait for scheduling or for the store.
 package cluster
 
 import (
@@ -27,7 +27,7 @@ type Config struct {
 	Ranges       state.Ranges
 	Timing       heartbeat.Timing
 	Requirements state.Requirements
-	SecretKey    *secret.Key      // without it, Secrets can be neither stored nor delivered
+	SecretKey    *secret.Key      // if nil, Secrets can be neither stored nor delivered
 	Clock        func() time.Time // for events, and for how long a node has been dead
 }
 
@@ -40,10 +40,10 @@ type Cluster struct {
 	identities *identity.Registry
 	monitor    *heartbeat.Monitor
 
-	nextPass time.Duration // even if nothing changes
+	nextPass time.Duration // when the next scheduling pass is due, even if nothing changes
 }
 
-// New begins a term, whose name must be unique, from stored records.
+// New loads the stored records, and returns the Cluster for a new term. The name of the term must be unique.
 func New(config Config, term string, records *state.Records) (*Cluster, error) {
 	journal, err := state.BeginTerm(term, config.Ranges, records)
 	if err != nil {
@@ -68,36 +68,36 @@ func New(config Config, term string, records *state.Records) (*Cluster, error) {
 	}, nil
 }
 
-// Journal has the writes that must be committed.
+// Journal returns the queue of writes that the caller must commit.
 func (c *Cluster) Journal() *state.Journal { return c.journal }
 
-// Identities manages tokens, and the identities of nodes and users.
+// Identities returns the registry of join tokens, and of the identities of nodes and users.
 func (c *Cluster) Identities() *identity.Registry { return c.identities }
 
 // Heartbeats returns the Hub that answers the heartbeats of nodes.
 func (c *Cluster) Heartbeats() *heartbeat.Hub { return c.monitor.Hub() }
 
-// Nodes handles the requests about nodes.
+// Nodes returns the handler for requests about nodes.
 func (c *Cluster) Nodes() Nodes {
 	return Nodes{state: c.state, identities: c.identities, monitor: c.monitor, timing: c.timing}
 }
 
-// Jails handles the requests about jails, including replicas.
+// Jails returns the handler for requests about jails, including replicas.
 func (c *Cluster) Jails() Jails { return Jails{state: c.state, monitor: c.monitor} }
 
-// Services handles the requests about services.
+// Services returns the handler for requests about services.
 func (c *Cluster) Services() Services { return Services{state: c.state} }
 
-// Ingresses handles the requests about Ingresses.
+// Ingresses returns the handler for requests about Ingresses.
 func (c *Cluster) Ingresses() Ingresses { return Ingresses{state: c.state} }
 
-// Secrets handles the requests about Secrets.
+// Secrets returns the handler for requests about Secrets.
 func (c *Cluster) Secrets() Secrets { return Secrets{state: c.state} }
 
-// Volumes handles the requests about volumes.
+// Volumes returns the handler for requests about volumes.
 func (c *Cluster) Volumes() Volumes { return Volumes{state: c.state} }
 
-// Recoveries handles the requests for volumes that are lost.
+// Recoveries returns the handler for requests to restore volumes from backups.
 func (c *Cluster) Recoveries() Recoveries {
 	return Recoveries{state: c.state, monitor: c.monitor}
 }
@@ -105,21 +105,23 @@ func (c *Cluster) Recoveries() Recoveries {
 // Tags returns the digests to which each application's image tags are pinned.
 func (c *Cluster) Tags() state.Tags { return c.state.Tags }
 
-// Forecast is [scheduler.Forecast] for the present state.
+// Forecast predicts the nodes of workloads that are not stored yet. See [scheduler.Forecast].
 func (c *Cluster) Forecast(proposals []scheduler.Proposal, leaving []string) []scheduler.Placement {
 	return scheduler.Forecast(c.state, proposals, leaving)
 }
 
-// Events is the log of decisions.
+// Events returns the log of the control plane's decisions.
 func (c *Cluster) Events() *state.Events { return c.state.Events }
 
 // Frozen reports whether rescheduling is suspended, because many nodes are unreachable.
 func (c *Cluster) Frozen() bool { return c.monitor.Frozen() }
 
-// Isolated reports whether another control plane should try to reach the nodes.
+// Isolated reports whether many nodes have been unreachable for so long that another control plane should try to reach
+// them.
 func (c *Cluster) Isolated() bool { return c.monitor.Isolated() }
 
-// Tick advances the time, reads heartbeats, and makes one scheduling pass if there is a reason.
+// Tick advances the cluster's time by elapsed, and processes the heartbeats that have arrived. It then runs one
+// scheduling pass if the state has changed or a timeout is due.
 func (c *Cluster) Tick(elapsed time.Duration) {
 	c.monitor.Observe(elapsed)
 	reviewVolumes(c.state, c.timing.NodeTimeout)
@@ -146,7 +148,7 @@ func (c *Cluster) Tick(elapsed time.Duration) {
 	advanceMoves(input)
 	carryOut(c.state, scheduler.Decide(input))
 
-	// The network comes first, because it skips the services that are settled.
+	// Update the network before services are marked as settled below, because UpdateNetwork skips settled services.
 	c.monitor.UpdateNetwork()
 
 	for _, service := range c.state.Services {
@@ -157,7 +159,7 @@ func (c *Cluster) Tick(elapsed time.Duration) {
 	}
 }
 
-// noteTimeouts requests a pass for whatever depends on the time.
+// noteTimeouts requests a scheduling pass if the periodic pass is due, or if a service has reached its Recheck time.
 func (c *Cluster) noteTimeouts(input scheduler.Input) {
 	if input.Now >= c.nextPass {
 		c.nextPass = input.Now + input.ErrorTimeout

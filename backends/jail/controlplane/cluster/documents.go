@@ -11,12 +11,13 @@ import (
 )
 
 func encode(document any) []byte {
-	data, _ := json.Marshal(document) // documents consist of plain data
+	data, _ := json.Marshal(document) // cannot fail, because documents consist of plain data
 
 	return data
 }
 
-// same compares documents as they are stored, so that an empty list equals a missing one.
+// same reports whether two documents have the same JSON encoding. It compares them as they are stored, so an empty list
+// equals an omitted list.
 func same(a, b any) bool { return bytes.Equal(encode(a), encode(b)) }
 
 // list returns the status of every object, ordered by name.
@@ -35,7 +36,7 @@ func owner(jail string) string {
 	return service
 }
 
-// checkCycle rejects a service or a jail that would wait for itself.
+// checkCycle rejects a service or a jail whose dependsOn would form a cycle.
 func checkCycle(cluster *state.State, name string, spec *apijail.Spec) error {
 	dependenciesOf := func(other string) []apijail.Dependency { return specOf(cluster, other).DependsOn }
 
@@ -48,7 +49,8 @@ func checkCycle(cluster *state.State, name string, spec *apijail.Spec) error {
 		strings.Join(cycle, " -> "))
 }
 
-// specOf returns the spec of the service or else the jail with a name, or an empty one.
+// specOf returns the template of the named service, or else the spec of the named jail. It returns an empty spec if
+// neither exists.
 func specOf(cluster *state.State, name string) *apijail.Spec {
 	if service := cluster.Services[name]; service != nil {
 		return &service.Document.Spec.Template

@@ -8,8 +8,9 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// NeededImages returns the digests of a node's images that it may need for a failover or a rollback. An imported
-// image could not be pulled again, so it counts for every revision.
+// NeededImages returns the digests of the images that a node must keep for a failover or a rollback. These are the
+// current images of all workloads, and the image of each service's last good revision. An imported image cannot be
+// pulled again, so it is kept as long as any revision uses it.
 func (n Nodes) NeededImages(name string) ([]string, error) {
 	node := n.state.Nodes[name]
 	if node == nil || !node.Alive() || !node.HasInventory() {
@@ -40,7 +41,7 @@ func (n Nodes) NeededImages(name string) ([]string, error) {
 	return slices.DeleteFunc(slices.Clone(node.Report.Images), func(digest string) bool { return !needed[digest] }), nil
 }
 
-// ListsImage reports whether the last report of a node has the name or digest of an image.
+// ListsImage reports whether the node's last report lists an image, given by name or digest.
 func (n Nodes) ListsImage(name, image string) bool {
 	node := n.state.Nodes[name]
 

@@ -16,8 +16,9 @@ type Ingresses struct {
 	state *state.State
 }
 
-// Check returns the reason why a valid document conflicts with the cluster. It ignores a missing
-// service, which a dry run may not have created, and the objects in replacing.
+// Check returns an error if a valid document conflicts with the cluster. A missing backend service is not an error
+// here, because a dry run does not create the services. Conflicts with the objects whose IDs are in replacing, such as
+// "ingress/web", are ignored too.
 func (i Ingresses) Check(document *apijail.Ingress, replacing ...string) error {
 	if err := i.checkNode(document.Metadata.Name, document.Spec.Node); err != nil {
 		return err
@@ -84,7 +85,8 @@ func (i Ingresses) checkSelector(document *apijail.Ingress) error {
 	}
 }
 
-// leavesDeadNode reports whether naming a node moves an Ingress. A dead node cannot confirm a deletion.
+// leavesDeadNode reports whether a new spec.node moves an Ingress off a dead node. Moving an Ingress normally requires
+// deleting it first, but a dead node cannot confirm the deletion.
 func (i Ingresses) leavesDeadNode(from, to string) bool {
 	node := i.state.Nodes[from]
 
@@ -105,7 +107,7 @@ func (i Ingresses) checkHosts(document *apijail.Ingress, replacing []string) err
 	return nil
 }
 
-// Apply stores an Ingress. The next Tick chooses its node, if it has none.
+// Apply stores an Ingress. If the Ingress has no node yet, the next Tick chooses one.
 func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
 	if err := i.Check(document); err != nil {
 		return false, err
@@ -128,7 +130,8 @@ func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
 		record.Node = cmp.Or(record.Node, old.Node)
 		record.Certificate = old.Certificate
 
-		// They serve on until the next pass, which may be a while after an election.
+		// Keep the other nodes, so that they continue to serve until the next scheduling pass. After an election, that
+		// pass may be delayed.
 		if document.Spec.NodeSelector != nil {
 			record.Others = old.Others
 			record.Waiting = old.Waiting || !slices.Equal(old.Document.Spec.Hosts(), document.Spec.Hosts())
@@ -138,7 +141,7 @@ func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
 	i.state.SaveIngress(record)
 	i.state.ProbeNewBackends(document)
 
-	// A restored store adopts the Ingress where it runs.
+	// After the store was restored, an unapproved node may already serve the Ingress. Assign the Ingress to that node.
 	unapproved := scheduler.UnapprovedNodeOfIngress(i.state, i.state.Ingresses[name])
 	if unapproved != "" && record.Node == "" && document.Spec.NodeSelector == nil {
 		record.Node = unapproved
@@ -162,7 +165,8 @@ func (i Ingresses) Delete(name string) (changed bool, err error) {
 	return true, nil
 }
 
-// Stored returns the document of an Ingress, including its key, or the zero value.
+// Stored returns the document of an Ingress, including its private key, or the zero value if the Ingress does not
+// exist.
 func (i Ingresses) Stored(name string) apijail.Ingress {
 	ingress := i.state.Ingresses[name]
 	if ingress == nil {
@@ -172,7 +176,7 @@ func (i Ingresses) Stored(name string) apijail.Ingress {
 	return ingress.Document
 }
 
-// List returns the status of all Ingresses by name.
+// List returns the status of all Ingresses, sorted by name.
 func (i Ingresses) List() []clusterapi.Ingress {
 	return list(i.state.Ingresses, i.status)
 }
@@ -212,7 +216,8 @@ func (i Ingresses) status(ingress *state.Ingress) clusterapi.Ingress {
 	}
 }
 
-// statusOnAll completes a status with the first problem, and the certificate that expires first.
+// statusOnAll fills in the status of an Ingress that has several nodes. The status shows the first problem that a node
+// reports, and the earliest expiry of their certificates. A dead node is only mentioned if there is no other message.
 func (i Ingresses) statusOnAll(nodes []*state.Node, ingress *state.Ingress, status clusterapi.Ingress) clusterapi.Ingress {
 	var absence string
 	status.Ready = slices.ContainsFunc(nodes, (*state.Node).Alive)
@@ -242,7 +247,7 @@ func (i Ingresses) statusOnAll(nodes []*state.Node, ingress *state.Ingress, stat
 	return status
 }
 
-// statusOn completes a status with what one node reports.
+// statusOn fills in the status of an Ingress from the report of one node.
 func (i Ingresses) statusOn(node *state.Node, ingress *state.Ingress, status clusterapi.Ingress) clusterapi.Ingress {
 
 	reported := node.Report.Ingress.States[ingress.Name()]
@@ -275,7 +280,8 @@ func (i Ingresses) backendProblem(node *state.Node, spec *apijail.IngressSpec) s
 			return "service " + route.Backend.Service + ": " + problem
 		}
 
-		// The node also tries replicas on unreachable nodes, of which nobody knows whether they work.
+		// The node's own report is not enough. The node also tries replicas on unreachable nodes, and nobody knows
+		// whether those replicas work.
 		service := i.state.Services[route.Backend.Service]
 		if service == nil {
 			continue

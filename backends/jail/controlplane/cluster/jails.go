@@ -12,14 +12,14 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Jails handles the API requests about jails, such as apply, get and delete. The node argument of its methods is
-// optional.
+// Jails handles the API requests about jails, such as apply, get and delete. The node argument of its methods is the
+// node that the operator named with --node, or empty.
 type Jails struct {
 	state   *state.State
 	monitor *heartbeat.Monitor
 }
 
-// Check returns the reason why a valid document cannot be applied.
+// Check returns an error if a valid document cannot be applied to the cluster.
 func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
 	name := document.Metadata.Name
 	if service := owner(name); j.state.Services[service] != nil {
@@ -39,7 +39,7 @@ func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
 	old := j.state.Jails[name]
 	switch {
 	case old == nil || old.Node == "":
-		// No node has seen it, so anything may change.
+		// No node has seen the jail, so any field may change.
 	case old.Deleting:
 		return jailapi.Conflict.Errorf("jail %s is being deleted: apply it again when it is gone", name)
 	case node != "" && node != old.Node:
@@ -57,7 +57,8 @@ func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
 	return checkBridge(document.Spec.Network.Bridge)
 }
 
-// Apply stores a jail. Once placed, it stays on its node.
+// Apply stores a standalone jail, and chooses a node if the jail has none. Applying a jail that is already placed never
+// moves it to another node.
 func (j Jails) Apply(
 	document *apijail.Jail, image clusterapi.Image, node string, recreate bool,
 ) (changed bool, err error) {
@@ -82,7 +83,8 @@ func (j Jails) Apply(
 	return true, nil
 }
 
-// RunAgain gives an application's jail a new generation if it is stopped or has exited, and reports whether it did.
+// RunAgain restarts a standalone jail that is stopped or has exited, such as the job of an application, by storing a
+// new generation. It reports whether it did so.
 func (j Jails) RunAgain(name string) bool {
 	jail := j.state.Standalone[name]
 	if jail == nil || j.state.IsMoving(jail) || jailStatus(j.state, jail).Phase != jailapi.Stopped {
@@ -96,7 +98,8 @@ func (j Jails) RunAgain(name string) bool {
 	return true
 }
 
-// DryRun returns the error of Apply, assuming that a new image and the Secrets are available.
+// DryRun returns the error that Apply would return, and changes nothing. It assumes that a new image and the Secrets
+// are available.
 func (j Jails) DryRun(document *apijail.Jail, node string, recreate bool) error {
 	old, image := j.Stored(document.Metadata.Name)
 	if old.Spec.Image != document.Spec.Image {
@@ -108,7 +111,8 @@ func (j Jails) DryRun(document *apijail.Jail, node string, recreate bool) error 
 	return err
 }
 
-// nextGeneration returns nil if the jail is unchanged.
+// nextGeneration checks the wanted record, and returns the jail to store, on a node if one is available. It returns nil
+// if the jail is unchanged.
 func (j Jails) nextGeneration(wanted state.JailRecord) (*state.Jail, error) {
 	if err := j.Check(&wanted.Document, wanted.Requested, wanted.Recreate); err != nil {
 		return nil, err
@@ -145,7 +149,8 @@ func (j Jails) nextGeneration(wanted state.JailRecord) (*state.Jail, error) {
 	return next, nil
 }
 
-// checkUpdateFits accepts an update that the agent is too old for. It is withheld until the upgrade.
+// checkUpdateFits returns an error if the jail's node is unreachable, or if the new version does not fit on that node.
+// An agent that is too old is not an error. The update is then withheld until the agent is upgraded.
 func (j Jails) checkUpdateFits(next *state.Jail) error {
 	node := j.state.Nodes[next.Node]
 	if node.Status == clusterapi.Dead || node.Status == clusterapi.Unknown {
@@ -160,7 +165,7 @@ func (j Jails) checkUpdateFits(next *state.Jail) error {
 	return nil
 }
 
-// Delete starts deleting a jail. If node is set, the jail must be there.
+// Delete starts deleting a standalone jail. If node is set, the jail must be on that node.
 func (j Jails) Delete(name, node string) error {
 	jail := j.state.Jails[name]
 
@@ -178,7 +183,8 @@ func (j Jails) Delete(name, node string) error {
 	return nil
 }
 
-// Stored returns a jail's document, including sensitive values, or the zero value.
+// Stored returns a jail's document, including sensitive values, and its pinned image. Both are zero if the jail does
+// not exist.
 func (j Jails) Stored(name string) (document apijail.Jail, image clusterapi.Image) {
 	jail := j.state.Jails[name]
 	if jail == nil {
@@ -188,7 +194,7 @@ func (j Jails) Stored(name string) (document apijail.Jail, image clusterapi.Imag
 	return jail.Document, jail.Image
 }
 
-// List returns the status of all jails by name.
+// List returns the status of all jails, sorted by name.
 func (j Jails) List() []jailapi.JailStatus {
 	return list(j.state.Jails, func(jail *state.Jail) jailapi.JailStatus { return jailStatus(j.state, jail) })
 }
@@ -203,7 +209,7 @@ func (j Jails) Get(name string) (jailapi.JailStatus, error) {
 	return jailStatus(j.state, jail), nil
 }
 
-// Count returns the number of jails that are ready, and of the others.
+// Count returns the number of jails that are ready, and the number that are not.
 func (j Jails) Count() (ready, notReady int) {
 	for _, jail := range j.state.Jails {
 		if j.state.Ready(jail) {
@@ -228,7 +234,8 @@ func jailStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	return status
 }
 
-// observedStatus returns what the node reports about this generation, or why it reports nothing.
+// observedStatus returns the status that the node reports for the jail's current generation. If there is no such
+// report, it returns a status that explains why.
 func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	node := cluster.Nodes[jail.Node]
 	if node == nil {
@@ -251,7 +258,8 @@ func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	blockReason := cluster.Volumes.BlockReasonOf(jail)
 
 	if reported.Generation == jail.Generation {
-		// A node can refuse new backup settings, which keep the generation.
+		// New backup settings do not change the generation, so a node may report an error for the generation that it
+		// runs. Show that error as a warning.
 		reported.Status.Warning = cmp.Or(blockReason, reported.Status.Warning, node.Report.Errors[jail.Name()])
 
 		return reported.Status
@@ -285,7 +293,8 @@ func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	return status
 }
 
-// dependenciesExist is false if a client would wait for something that it has yet to apply.
+// dependenciesExist reports whether every dependency of a spec exists as a service or a jail. If one is missing, a
+// client should not wait for the jail, because the client may have yet to apply that dependency.
 func dependenciesExist(cluster *state.State, spec *apijail.Spec) bool {
 	return !slices.ContainsFunc(spec.DependsOn, func(dependency apijail.Dependency) bool {
 		return cluster.Services[dependency.Name] == nil && cluster.Jails[dependency.Name] == nil

@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// maxFailure limits the bytes of an error that a node can have stored.
+// maxFailure is the maximum length in bytes of a move's stored failure. The text may come from a node.
 const maxFailure = 1000
 
 // Moves handles the requests to move volumes to other nodes.
@@ -25,11 +25,12 @@ type Moves struct {
 	identities *identity.Registry
 }
 
-// Moves handles the requests to move volumes.
+// Moves returns the handler for requests to move volumes.
 func (c *Cluster) Moves() Moves { return Moves{state: c.state, identities: c.identities} }
 
-// Begin starts to move a volume, with everything that has to stay with it. Without a target, it chooses the
-// node. It returns a move that is under way instead, if that move has the same target.
+// Begin starts moving a volume, together with the jails and other volumes that must be on the same node. If the request
+// names no target, Begin chooses one. If the volume is already being moved, and the request names the same target or
+// none, Begin returns the existing move.
 func (m Moves) Begin(volume string, request clusterapi.MoveRequest) (clusterapi.Move, error) {
 	to := request.To
 	source := m.state.Nodes[m.state.Volumes.Recorded[volume]]
@@ -64,7 +65,8 @@ func (m Moves) Begin(volume string, request clusterapi.MoveRequest) (clusterapi.
 	return m.status(m.add(source.Name, target, volumes, jails, request.DiscardSnapshots)), nil
 }
 
-// underWay returns a move that has yet to settle which copy of one of the volumes is the primary, or nil.
+// underWay returns an unfinished move of one of the volumes, or nil. A move that only has to delete leftover copies is
+// ignored, because it has already decided which copy is the primary.
 func (m Moves) underWay(volumes []string) *state.Move {
 	for _, volume := range volumes {
 		move := m.state.LastMove(volume)
@@ -72,7 +74,8 @@ func (m Moves) underWay(volumes []string) *state.Move {
 			continue
 		}
 
-		// The source may be lost, and never answer.
+		// A reverting move waits for its source, which may be lost and never answer. Ignore the move once the volume
+		// has been recovered on another node.
 		isRecovered := move.Phase == clusterapi.MoveReverting && m.state.Volumes.Recorded[volume] != move.From
 		if !isRecovered {
 			return move
@@ -114,7 +117,7 @@ func (m Moves) pickTarget(source *state.Node, volumes []string, jails []*state.J
 }
 
 func (m Moves) add(from, to string, volumes []string, jails []*state.Jail, discardSnapshots bool) *state.Move {
-	source, _ := m.identities.Get(from) // without a key, the nodes refuse each other
+	source, _ := m.identities.Get(from) // if a key is missing, the nodes refuse each other
 	target, _ := m.identities.Get(to)
 
 	record := state.MoveRecord{
@@ -139,7 +142,7 @@ func (m Moves) add(from, to string, volumes []string, jails []*state.Jail, disca
 	return move
 }
 
-// Cancel aborts the move of a volume, unless its target has taken over.
+// Cancel aborts the move of a volume. It fails if the target has already taken over.
 func (m Moves) Cancel(volume string) (clusterapi.Move, error) {
 	move := m.state.LastMove(volume)
 
@@ -237,7 +240,8 @@ func (m Moves) jailObstacle(move *state.Move) string {
 	return ""
 }
 
-// advanceMoves takes each move as far as the reports of its nodes allow.
+// advanceMoves advances each move through as many phases as the reports of its nodes allow. It deletes the record of an
+// ended move once all of the move's volumes have been deleted or moved again.
 func advanceMoves(input scheduler.Input) {
 	cluster := input.State
 
@@ -264,7 +268,8 @@ func advanceMoves(input scheduler.Input) {
 }
 
 func advanceMove(cluster *state.State, move *state.Move, phase clusterapi.MovePhase, failure string) {
-	// The record of the previous phase has committed this, so any prefix of these writes is completed later.
+	// The stored phase Switching has already committed the move to its target. If a crash interrupts these writes, the
+	// next leader completes them.
 	if phase == clusterapi.MoveStarting {
 		cluster.Reassign(move)
 		recordMoveEvent(cluster, move, clusterapi.VolumeMoved, "")

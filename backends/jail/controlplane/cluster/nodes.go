@@ -24,7 +24,7 @@ type Nodes struct {
 	timing     heartbeat.Timing
 }
 
-// Join redeems the token of a node or a user. It returns the role, and for a node its subnet.
+// Join redeems the join token of a node or a user. It returns the token's role and, for a node, the node's subnet.
 func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role string, subnet netip.Prefix, err error) {
 	node := c.state.Nodes[request.Name]
 
@@ -40,8 +40,8 @@ func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role stri
 		}
 	}
 
-	previous, _ := c.identities.Get(request.Name) // a new name has none
-	// A revoked node must not get its route back with its old key.
+	previous, _ := c.identities.Get(request.Name) // zero for a new name
+	// Store the new address and tunnel key first, so that a revoked node does not get its route back with its old key.
 	if node != nil {
 		c.monitor.Rejoin(node, request.Address, request.TunnelKey)
 	}
@@ -71,8 +71,8 @@ func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role stri
 	return joining.Role, subnet, nil
 }
 
-// Revoke invalidates the certificates of a user or a node. A node loses its route and its endpoints,
-// but keeps its volumes, so that it can join again with a new key.
+// Revoke invalidates the certificates of a user or a node. A node's route and endpoints are removed. Its volumes remain
+// recorded, so that the node can join again with a new key.
 func (c *Cluster) Revoke(name string) (changed bool, err error) {
 	node := c.state.Nodes[name]
 	if node != nil {
@@ -121,7 +121,7 @@ func (n Nodes) edit(name string, change func(*state.NodeRecord)) (changed bool, 
 	return n.state.UpdateNode(node, record), nil
 }
 
-// Cordon keeps new jails off a node.
+// Cordon prevents new jails from being placed on a node.
 func (n Nodes) Cordon(name string) (changed bool, err error) {
 	return n.edit(name, func(record *state.NodeRecord) {
 		record.Cordoned = true
@@ -144,10 +144,11 @@ func (n Nodes) Drain(name string) (changed bool, err error) {
 	})
 }
 
-// maxLabels limits the labels of a node.
+// maxLabels is the maximum number of labels on a node.
 const maxLabels = 64
 
-// Label changes the labels of a node. The jails that are there stay.
+// Label changes the labels of a node. Jails that are already on the node remain there, even if their nodeSelector no
+// longer matches.
 func (n Nodes) Label(name string, request clusterapi.LabelRequest) (changed bool, err error) {
 	node, err := n.find(name)
 	if err != nil {
@@ -182,7 +183,8 @@ func (n Nodes) Label(name string, request clusterapi.LabelRequest) (changed bool
 	return changed, nil
 }
 
-// DeclareLost fences a dead node until it has returned and stopped the jails that run elsewhere by then.
+// DeclareLost marks a dead node as lost, which removes its route and its endpoints. If the node returns, it remains
+// fenced until it has stopped the jails that run elsewhere by then.
 func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 	node, err := n.find(name)
 	if err != nil || node.Lost {
@@ -198,14 +200,15 @@ func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 	n.monitor.SetLost(node)
 	n.state.Events.Record("node/"+name, clusterapi.NodeLost, "it has lost its route and its endpoints")
 
-	// A recovery may follow before the next Tick.
+	// Review the volumes now, because a recovery may be requested before the next Tick.
 	reviewVolumes(n.state, n.timing.NodeTimeout)
 
 	return true, nil
 }
 
-// Remove revokes a dead node, forgets its jails and volumes, and makes its Ingresses pending. Its
-// stateful replicas then start empty unless there are backups, so a node with volumes is only removed with discardVolumes.
+// Remove deletes a dead node from the cluster. It revokes the node, forgets its jails and volumes, and unassigns its
+// Ingresses. The node's stateful replicas then start with empty volumes unless there are backups. Remove therefore
+// refuses a node whose volumes contain data, unless discardVolumes is set.
 func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error) {
 	node, err := n.find(name)
 	if err != nil {
@@ -271,7 +274,7 @@ func (n Nodes) volumesWithData(node string) (names []string) {
 	return names
 }
 
-// List returns the status of all nodes by name.
+// List returns the status of all nodes, sorted by name.
 func (n Nodes) List() []clusterapi.Node { return list(n.state.Nodes, n.status) }
 
 // Get returns the status of a node.
@@ -317,7 +320,7 @@ func (n Nodes) status(node *state.Node) clusterapi.Node {
 	for _, name := range state.SortedKeys(node.Report.Jails) {
 		switch {
 		case name == apijail.IngressJail:
-			// It belongs to the agent.
+			// The agent runs this jail for its Ingresses, so it is not listed.
 		case node.Report.Jails[name].Generation == 0:
 			status.Unmanaged = append(status.Unmanaged, name)
 		case node.Jails[name] == nil:
@@ -345,8 +348,9 @@ func (n Nodes) status(node *state.Node) clusterapi.Node {
 	return status
 }
 
-// Resolvers returns the nodes to ask for the image of a jail or service: up to two reachable ones of each
-// platform, the most common platform first. If the workload is tied to a node, only that one will do.
+// Resolvers returns the nodes that can be asked to resolve the image of a jail or service. It returns up to two
+// reachable nodes for each platform, beginning with the most common platform. If tiedTo names a node, only that node is
+// considered.
 func (n Nodes) Resolvers(workload string, spec *apijail.Spec, tiedTo string) (names []string) {
 	const perPlatform = 2
 
@@ -374,8 +378,10 @@ func (n Nodes) Resolvers(workload string, spec *apijail.Spec, tiedTo string) (na
 	return names
 }
 
-// possibleResolvers keeps registry logins to the nodes that run a workload, or else to those that may
-// get it. If none may, a spec without logins is still resolved, so that its status can say why.
+// possibleResolvers returns the reachable nodes that may resolve the image of a workload. A resolver receives the
+// workload's registry logins. A spec with logins is therefore limited to the nodes that already run the workload, or
+// else to the nodes on which it may be placed. If a spec has no logins and no node matches its nodeSelector, all
+// reachable nodes are returned, so that the workload can be stored and its status can say why it is pending.
 func (n Nodes) possibleResolvers(workload string, spec *apijail.Spec) []*state.Node {
 	var reachable, eligible, own []*state.Node
 
@@ -410,7 +416,7 @@ func (n Nodes) possibleResolvers(workload string, spec *apijail.Spec) []*state.N
 	}
 }
 
-// runs reports whether a jail, or a replica of a service, is assigned to a node.
+// runs reports whether the named jail, or a replica of the named service, is assigned to a node.
 func runs(node *state.Node, workload string) bool {
 	for name, jail := range node.Jails {
 		if cmp.Or(jail.Service, name) == workload {

@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// describePaths names all peers, and the cause for the first.
+// describePaths returns a message that names all unreachable peers, and gives the cause for the first peer. It returns
+// "" if there are no broken paths.
 func describePaths(paths []clusterapi.BrokenPath) string {
 	if len(paths) == 0 {
 		return ""
@@ -23,7 +24,8 @@ func describePaths(paths []clusterapi.BrokenPath) string {
 	return "cannot reach the jails of " + strings.Join(peers, ", ") + ": " + paths[0].Cause
 }
 
-// pathProblem returns why the jails or the Ingresses of a node do not reach a replica of a service, or "".
+// pathProblem returns why the jails or Ingresses on the node from cannot reach a replica of a service, or "". A path
+// that only loses large packets is ignored.
 func pathProblem(cluster *state.State, from *state.Node, service *state.Service) string {
 	if len(from.Jails)+len(from.Ingresses) == 0 {
 		return ""
@@ -34,7 +36,8 @@ func pathProblem(cluster *state.State, from *state.Node, service *state.Service)
 	}))
 }
 
-// CountBrokenPaths returns the number of failed connectivity tests between live nodes. Each direction counts.
+// CountBrokenPaths returns the number of failed connectivity tests between live nodes. The two directions between a
+// pair of nodes are counted separately.
 func (n Nodes) CountBrokenPaths() (count int) {
 	for _, node := range n.state.NodeSummary.Troubled {
 		count += len(n.state.BrokenPaths(node))
@@ -43,7 +46,8 @@ func (n Nodes) CountBrokenPaths() (count int) {
 	return count
 }
 
-// checkNetworkMode refuses a change of the setting that would partition a node. stored is nil for a new cluster.
+// checkNetworkMode returns an error if the configured network mode, routed or wireguard, would cut a node off from the
+// cluster. stored is nil for a new cluster.
 func checkNetworkMode(cluster *state.State, stored *state.Meta) error {
 	beginsToEncrypt := cluster.Encrypted && stored != nil && !stored.Encrypted
 
@@ -54,7 +58,7 @@ func checkNetworkMode(cluster *state.State, stored *state.Meta) error {
 			return fmt.Errorf("node %s has an IPv6 address: keep network: wireguard, or first give it an IPv4 one", name)
 		}
 
-		// A node from a backup may have made this change already.
+		// Skip nodes whose record comes from a backup, because they may have switched to WireGuard since the backup.
 		if beginsToEncrypt && node.NoTunnel != "" && !node.Fenced() && !node.Restored {
 			return fmt.Errorf("node %s would be partitioned, because %s; keep network: routed until you have restarted its agent",
 				name, node.NoTunnel)

@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// carryOut applies a plan to the state for which it was made, and records its decisions as events.
+// carryOut applies the steps of a plan to the state for which the plan was made, and records notable steps as events.
 func carryOut(cluster *state.State, plan scheduler.Plan) {
 	for _, step := range plan {
 		switch step.Action {
@@ -129,13 +129,15 @@ func recordMove(cluster *state.State, old, next *state.Jail) {
 	destination := cmp.Or(next.Node, "the next free node")
 	cluster.Events.Record(object, clusterapi.JailMoved, "from %s to %s: %s", from.Name, destination, why)
 
-	// The time until a dead node was noticed is not the fault of an update.
+	// Restart the deadline of an update, because the time that it took to notice the dead node is not the update's
+	// fault.
 	if service := cluster.Services[next.Service]; service != nil && !from.Alive() {
 		service.Progress = cluster.Now
 	}
 }
 
-// evict makes a jail pending, and frees it from the volumes that its node has never created.
+// evict unassigns a jail from its node, which makes the jail pending. It also forgets the jail's volumes, which the
+// node never created, so that they do not tie the jail to that node.
 func evict(cluster *state.State, jail *state.Jail) {
 	pending := jail.Next()
 	pending.Node = ""

@@ -12,7 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// reviewVolumes brings the records of volumes in line with what the nodes report.
+// reviewVolumes decides again which copy is the primary, for each volume that has changed or is blocked. It updates the
+// volume's record according to the copies that the nodes report.
 func reviewVolumes(cluster *state.State, nodeTimeout time.Duration) {
 	unsettled := cluster.Volumes.TakeUnsettled()
 	if len(unsettled) == 0 {
@@ -48,7 +49,8 @@ func takeover(volume, node string, identity jailapi.VolumeIdentity) state.Reloca
 	}
 }
 
-// checkNoSplitBrain fails unless it is known that no other copy than the recorded one may be the primary.
+// checkNoSplitBrain returns an error if, for one of the volumes, a copy other than the recorded one may be the primary.
+// That is the case during a split brain, and while the copies are still being compared.
 func checkNoSplitBrain(cluster *state.State, volumes ...string) error {
 	for _, volume := range volumes {
 		if record := cluster.Volumes.Record(volume); record.SplitBrain || (record.Unconfirmed && record.BlockReason == "") {
@@ -59,8 +61,8 @@ func checkNoSplitBrain(cluster *state.State, volumes ...string) error {
 	return nil
 }
 
-// CheckPromotion returns the node whose copy an operator chooses, and the lowest epoch for that. node may be empty if
-// there is only one copy.
+// CheckPromotion checks whether an operator may make the copy of a volume on a node the primary. It returns that node,
+// and the lowest epoch that the promoted copy may get. node may be empty if the volume has only one copy.
 func (v Volumes) CheckPromotion(name, node string) (chosen string, epoch uint64, err error) {
 	copies := v.state.Volumes.Copies(name)
 	if node == "" && len(copies) == 1 {
@@ -91,7 +93,8 @@ func errMayWrite(home *state.Node, volume string) error {
 		"if it is gone, run keel cluster declare-lost %[1]s", home.Name, home.Status, volume)
 }
 
-// Promote records the identity that the node of CheckPromotion has given its copy, and assigns it the volume's jails.
+// Promote makes the copy on a node the primary, and assigns the volume's jails to that node. Call it after
+// [Volumes.CheckPromotion], with the new identity that the node has given its copy.
 func (v Volumes) Promote(name, node string, identity jailapi.VolumeIdentity) error {
 	if _, _, err := v.CheckPromotion(name, node); err != nil {
 		return err
@@ -107,7 +110,8 @@ func (v Volumes) Promote(name, node string, identity jailapi.VolumeIdentity) err
 	return nil
 }
 
-// PromoteEmpty lets jails start with a new, empty volume in place of one that their node has lost.
+// PromoteEmpty allows jails to start with a new, empty volume in place of a volume that their node no longer has. It
+// returns the identity of the new volume.
 func (v Volumes) PromoteEmpty(name string) (jailapi.VolumeIdentity, error) {
 	record := v.state.Volumes.Record(name)
 	home := v.state.Nodes[record.Node]
@@ -140,7 +144,8 @@ func (v Volumes) PromoteEmpty(name string) (jailapi.VolumeIdentity, error) {
 	return record.VolumeIdentity, nil
 }
 
-// newIdentity is that of an empty successor. Its epoch tells the old copies that they have been replaced.
+// newIdentity returns the identity of the empty volume that replaces a discarded one. The identity has a higher epoch
+// than all old copies, which marks those copies as replaced.
 func newIdentity(cluster *state.State, volume string) jailapi.VolumeIdentity {
 	sum := sha256.Sum256(fmt.Append(nil, volume, cluster.Position()))
 

@@ -14,9 +14,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume/backup"
 )
 
-// Recoveries restores the volumes that a cluster lacks, because they are lost or new. The caller gets a plan from
+// Recoveries restores volumes from backups if they are lost or new to the cluster. The caller gets a plan from
 // [Recoveries.Plan], tells the plan's node to restore the backups, and then calls [Recoveries.Complete]. Nothing is
-// stored in between, so an interrupted recovery is simply repeated.
+// stored in between, so an interrupted recovery can simply be repeated.
 type Recoveries struct {
 	state   *state.State
 	monitor *heartbeat.Monitor
@@ -29,23 +29,23 @@ type RecoveryRequest struct {
 
 	Volume     string
 	Node       string             // the destination; empty to let the scheduler choose
-	Secret     string             // for the volumes whose jails declare no backup
-	Values     apijail.SecretData // if set, they are used instead of a stored Secret
-	StartEmpty []string           // volumes that are discarded
+	Secret     string             // names the repository's Secret; overrides the one that the jails declare
+	Values     apijail.SecretData // if set, these values are used instead of a stored Secret
+	StartEmpty []string           // the volumes that start empty instead of being restored
 }
 
 // A RecoveryPlan says which volumes a recovery restores, from which repositories, and on which node.
 type RecoveryPlan struct {
-	From    string // the node that had the volumes; empty if they are new to the cluster
+	From    string // the node that had the volumes; empty if the volumes are new to the cluster
 	Node    string
 	Sources []BackupSource // the requested volume comes first
-	Epoch   uint64         // the lowest for the new copies
+	Epoch   uint64         // the lowest epoch that the restored copies may get
 
-	// The caller adds the identities that the node has given them, by volume.
+	// Identities is filled in by the caller with the identity that the node has given each restored volume.
 	Identities map[string]jailapi.VolumeIdentity
 
 	request RecoveryRequest
-	empty   []string // the volumes that begin anew
+	empty   []string // the volumes that start empty
 	jails   []*state.Jail
 }
 
@@ -60,12 +60,13 @@ type BackupSource struct {
 	Schedule string
 
 	identity jailapi.VolumeIdentity // see backup.Volume
-	lostID   string                 // of the volume that the cluster had under this name
-	optional bool                   // it is new, and only recovered if it has backups
+	lostID   string                 // the ID of the volume that the cluster had under this name
+	optional bool                   // the volume was never created, and is only restored if it has backups
 }
 
-// Choose selects a backup for each of the Sources with [backup.Select]. It first drops the volumes that turn out to be
-// new, and so need no backup. available is keyed by From.
+// Choose selects a backup for each of the Sources with [backup.Select]. It first removes the sources of volumes that
+// were never created and have no backups. available lists the backups by [BackupSource.From], and ids names the backups
+// that the operator has asked for.
 func (p *RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
 	p.Sources = slices.DeleteFunc(p.Sources, func(s BackupSource) bool { return s.optional && len(available[s.From]) == 0 })
 
@@ -85,8 +86,9 @@ func (p *RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []strin
 	return chosen, err
 }
 
-// Options returns those for the node. A volume that the cluster has lost continues from its own backup. Any other
-// result is a new volume, unless the operator has declared a takeover.
+// Options returns the options with which the node must restore the chosen backup. If the backup comes from the very
+// volume that the cluster has lost, the restored copy continues that volume. Any other backup becomes a new,
+// independent volume, unless the operator has requested a takeover.
 func (p *RecoveryPlan) Options(source BackupSource, chosen jailapi.Backup) jailapi.RestoreOptions {
 	return jailapi.RestoreOptions{
 		TakeOver:         p.request.TakeOver || chosen.Series == source.lostID,
@@ -94,13 +96,14 @@ func (p *RecoveryPlan) Options(source BackupSource, chosen jailapi.Backup) jaila
 	}
 }
 
-// InPlace returns the node that has a volume, and can replace its content without any change to the cluster. The node
-// is empty if the request needs a [Recoveries.Plan].
+// InPlace checks whether a request only replaces the content of an existing volume on a live node, which requires no
+// change to the cluster's state. If so, InPlace returns that node. The node is empty if the request needs a
+// [Recoveries.Plan] instead.
 func (r Recoveries) InPlace(request RecoveryRequest) (node string, source BackupSource, err error) {
 	volumes := Volumes{r.state}
 	name := request.Volume
 
-	node, _ = volumes.Locate(name, "") // Plan explains a refusal
+	node, _ = volumes.Locate(name, "") // if this fails, Plan reports the reason
 	home := r.state.Nodes[node]
 
 	switch {
@@ -112,7 +115,7 @@ func (r Recoveries) InPlace(request RecoveryRequest) (node string, source Backup
 
 	source = BackupSource{Volume: name}
 
-	// Otherwise the node knows the repository.
+	// Unless the request names another source, the node already knows the repository.
 	if request.Secret != "" || request.From != "" {
 		source, err = r.sourceOf(name, r.state.UsersOf([]string{name}), request)
 	}
@@ -127,7 +130,8 @@ func (r Recoveries) isLeftover(volume string) bool {
 	return r.state.Volumes.Recorded[volume] == "" && !slices.ContainsFunc(r.state.Volumes.Copies(volume), isComplete)
 }
 
-// tiedTo returns the volumes that must be on the same node as one, beginning with itself, and their jails.
+// tiedTo returns the given volume, followed by all volumes that must be on the same node, and the jails that use these
+// volumes.
 func (r Recoveries) tiedTo(volume string) (volumes []string, jails []*state.Jail) {
 	others, _ := r.state.Colocated(volume)
 	others = slices.DeleteFunc(others, func(other string) bool { return other == volume })
@@ -137,7 +141,8 @@ func (r Recoveries) tiedTo(volume string) (volumes []string, jails []*state.Jail
 	return volumes, r.state.UsersOf(volumes)
 }
 
-// Locate returns a node that can list the backups of a volume whose own node cannot, and their repository.
+// Locate returns a node that can list the backups of a volume, and the repository that the node must read. It prefers
+// the volume's own node, but also works if that node is gone.
 func (r Recoveries) Locate(request RecoveryRequest) (node string, source BackupSource, err error) {
 	_, jails := r.tiedTo(request.Volume)
 
@@ -159,8 +164,8 @@ func (r Recoveries) Locate(request RecoveryRequest) (node string, source BackupS
 	return node, source, err
 }
 
-// nodeWithRepository returns a live node that has the Secret of a request already, preferably that of the original. It
-// may be empty.
+// nodeWithRepository returns a live node that already has the Secret of the request's repository, or "". It prefers the
+// node of the volume that request.From names.
 func (r Recoveries) nodeWithRepository(request RecoveryRequest) string {
 	for _, volume := range append([]string{request.From}, state.SortedKeys(r.state.Volumes.Recorded)...) {
 		record := r.state.Volumes.Record(volume)
@@ -174,8 +179,8 @@ func (r Recoveries) nodeWithRepository(request RecoveryRequest) string {
 	return ""
 }
 
-// Plan works out what a recovery has to restore, and changes nothing. It refuses a recovery that could lead to two
-// copies in use, or to an empty volume that nobody has asked for.
+// Plan works out which volumes a recovery has to restore, and on which node. It changes nothing. It refuses a recovery
+// that could result in two copies being used at once, or in an empty volume that nobody has asked for.
 func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 	volumes, jails := r.tiedTo(request.Volume)
 
@@ -226,14 +231,16 @@ func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 	return plan, err
 }
 
-// awaitsPromotion reports whether a live node may refuse to create a volume, because its repository has backups.
+// awaitsPromotion reports whether a volume with backup settings has not been created on its live node yet. The node may
+// be refusing to create the volume because the repository already contains backups of that name.
 func (r Recoveries) awaitsPromotion(volume string) bool {
 	record := r.state.Volumes.Record(volume)
 
 	return record.Empty && record.Backup.Secret != "" && r.state.Nodes[record.Node].Alive()
 }
 
-// findMissing returns the volumes that are gone. Those that are left decide on the destination.
+// findMissing returns the volumes that have to be restored, and sets plan.From. If one of the given volumes is recorded
+// on a live node, that node becomes the destination.
 func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing []string, err error) {
 	for _, volume := range volumes {
 		home := r.state.Nodes[r.state.Volumes.Recorded[volume]]
@@ -272,7 +279,8 @@ func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing [
 	return missing, nil
 }
 
-// checkStartEmpty rejects names that mean nothing. It requires those of the directories that stay on a lost host.
+// checkStartEmpty validates the request's StartEmpty list. Each name must be a volume that was lost. The list must
+// include every hostPath volume on a lost node, because that directory remains on the lost host.
 func (r Recoveries) checkStartEmpty(plan RecoveryPlan, missing []string) error {
 	known := slices.Clone(missing)
 
@@ -303,7 +311,8 @@ func (r Recoveries) checkStartEmpty(plan RecoveryPlan, missing []string) error {
 	return nil
 }
 
-// checkVersions refuses to start a version that has failed its trial, because it would get no other.
+// checkVersions refuses to recover a jail whose stored version has failed its update trial. The new node would start
+// that version directly, without another trial.
 func (r Recoveries) checkVersions(jails []*state.Jail) error {
 	for _, jail := range jails {
 		node := r.state.Nodes[jail.Node]
@@ -326,7 +335,8 @@ func (r Recoveries) checkVersions(jails []*state.Jail) error {
 	return nil
 }
 
-// confineTo makes the node of a volume the destination.
+// confineTo makes node, on which volume is recorded, the destination of the recovery. It fails if another destination
+// is already set.
 func (p *RecoveryPlan) confineTo(node, volume string) error {
 	if p.request.Node != "" && p.request.Node != node {
 		return jailapi.Conflict.Errorf("volume %s belongs on node %s, which is Alive: leave out --node", volume, node)
@@ -349,7 +359,7 @@ func (r Recoveries) requireIsolated(lost *state.Node) error {
 // They usually drop their routes within seconds, so the caller can retry.
 type NotIsolatedError struct{ error }
 
-// Unwrap returns the rejection.
+// Unwrap returns the underlying [jailapi.Conflict] error.
 func (e *NotIsolatedError) Unwrap() error { return e.error }
 
 // requireNoOtherCopy refuses a volume that is new to the cluster, but that another node already has.
@@ -359,7 +369,8 @@ func (r Recoveries) requireNoOtherCopy(request RecoveryRequest) error {
 	return err
 }
 
-// sourceOf returns the repository that a jail declares for a volume, or else that of the named Secret.
+// sourceOf returns the repository from which a volume is restored. Values or a Secret in the request take precedence.
+// Otherwise sourceOf uses the Secret that a jail declares for the volume, or else the Secret in the volume's record.
 func (r Recoveries) sourceOf(volume string, jails []*state.Jail, request RecoveryRequest) (BackupSource, error) {
 	record := r.state.Volumes.Record(volume)
 	record.Backup = state.BackupOf(r.state, volume)
@@ -414,7 +425,8 @@ func (r Recoveries) sourceOf(volume string, jails []*state.Jail, request Recover
 	return source, nil
 }
 
-// destination returns a node that fits all jails, because it gets the Secret of their backups.
+// destination returns the node that reads the repository. The node must fit all of the jails, because it receives the
+// Secret of their backups.
 func (r Recoveries) destination(request RecoveryRequest, jails []*state.Jail) (string, error) {
 	if request.Node != "" && r.state.Nodes[request.Node] == nil {
 		return "", clusterapi.Missing("node", request.Node)
@@ -444,8 +456,8 @@ func (r Recoveries) destination(request RecoveryRequest, jails []*state.Jail) (s
 	return node, nil
 }
 
-// Complete records that the volumes of a plan are on its node, and returns the jails that can now start there.
-// It fails if the cluster has changed meanwhile, as when the lost node has returned.
+// Complete records that the plan's node has restored the volumes, and returns the names of the jails that can now start
+// there. It fails if the cluster has changed since the plan was made, for example because the lost node has returned.
 func (r Recoveries) Complete(restored RecoveryPlan) (jails []string, err error) {
 	plan, err := r.confirm(restored)
 	if err != nil {
@@ -482,7 +494,8 @@ func (r Recoveries) Complete(restored RecoveryPlan) (jails []string, err error) 
 	return jails, nil
 }
 
-// confirm returns a plan as it would be made now, if that is still the same.
+// confirm makes the plan again from the current state, and returns the new plan. It fails if the new plan no longer
+// matches the volumes that were restored.
 func (r Recoveries) confirm(restored RecoveryPlan) (RecoveryPlan, error) {
 	request := restored.request
 	request.Node = restored.Node
@@ -490,7 +503,8 @@ func (r Recoveries) confirm(restored RecoveryPlan) (RecoveryPlan, error) {
 	changed := jailapi.Conflict.Errorf("volume %s or its jails have changed meanwhile: run the command again",
 		request.Volume)
 
-	// A node that gets back its own volumes may already report them.
+	// If the volumes were restored on their previous node, that node may already report them. A new plan would then
+	// find nothing missing, so keep the old plan.
 	if restored.From == restored.Node {
 		if r.state.Volumes.Recorded[request.Volume] != restored.Node {
 			return restored, changed

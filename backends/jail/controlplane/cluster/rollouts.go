@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// templateID depends only on content, so that a rollback keeps the replicas that were not updated.
+// templateID returns a hash that identifies a service's template with its image, port, restart mark and Secrets. The ID
+// depends only on that content, so after a rollback the replicas that were never updated match again, and keep running.
 func templateID(record *state.ServiceRecord) uint64 {
 	content := []any{new(record.Document.Spec.Template.WithoutBackups()), record.Image, record.Port}
 	if record.Restart != 0 {
@@ -30,17 +31,19 @@ func templateID(record *state.ServiceRecord) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// sameTemplate ignores the backups, which belong to the volumes and not to a revision.
+// sameTemplate reports whether two templates are equal. It ignores the backup settings, which belong to the volumes and
+// not to a revision.
 func sameTemplate(a, b apijail.Template) bool { return same(a.WithoutBackups(), b.WithoutBackups()) }
 
-// beginUpdate stores a record with another template as the next revision of a service.
+// beginUpdate archives the current revision of a service, and stores next as a new revision. why is the text for the
+// event.
 func beginUpdate(cluster *state.State, service *state.Service, next state.ServiceRecord, why string) {
 	previous := service.Current()
 	switch previous.Rollout.State {
 	case clusterapi.Progressing:
 		previous.Rollout.State = clusterapi.Superseded
 	case clusterapi.Complete:
-		previous.Rollout.Failure = "" // it is that of another revision
+		previous.Rollout.Failure = "" // the failure describes a later revision that was rolled back
 	}
 
 	next.PassedProbe = service.PassedProbeOf(next.Template)
@@ -70,7 +73,9 @@ func completeUpdate(cluster *state.State, service *state.Service) {
 	record.PassedProbe = service.NewPassedProbe()
 	cluster.SaveService(record)
 
-	// An operator who has returned to a revision that was complete does not want the one after it.
+	// Start the soak period, in which the update can still be rolled back. Skip it for a template that was complete
+	// before: an operator who has returned to that template does not want a rollback to the revision that was just
+	// left.
 	if _, isSafe := rollbackTarget(service); isSafe && isNew {
 		service.SoakEnd = cluster.Now + apijail.SoakPeriod
 	}
@@ -81,8 +86,9 @@ func completeUpdate(cluster *state.State, service *state.Service) {
 	}
 }
 
-// rollbackTarget returns the last good revision. A return to it is not safe if the new version may have changed its
-// data in a way that it cannot read.
+// rollbackTarget returns the last good revision, and whether an automatic rollback to it is safe. A rollback is not
+// safe if there is no such revision, or if the new version may have changed the data in a way that the old version
+// cannot read.
 func rollbackTarget(service *state.Service) (good state.RevisionRecord, isSafe bool) {
 	good, exists := service.Earlier(service.Rollout.Good)
 	sharesData := good.Template.IsStateful() && service.Document.Spec.Template.IsStateful()
@@ -90,7 +96,7 @@ func rollbackTarget(service *state.Service) (good state.RevisionRecord, isSafe b
 	return good, exists && (!sharesData || service.MayOverlap(&good.Template))
 }
 
-// failUpdate returns a service to its last good revision if that is safe, and otherwise halts it.
+// failUpdate rolls a service back to its last good revision if that is safe, and otherwise halts the update.
 func failUpdate(cluster *state.State, service *state.Service, step scheduler.Step) {
 	object := "service/" + service.Name()
 	failed := service.Current()
@@ -157,8 +163,9 @@ func (s Services) findChangeable(name string) (*state.Service, error) {
 	}
 }
 
-// Restart replaces all replicas, with the image that the reference has now been resolved to, and
-// the current values of the Secrets.
+// Restart begins an update that replaces all replicas. The new replicas use the current values of the Secrets, and
+// image, to which the caller has just resolved reference. Restart fails if the service's image reference has changed
+// meanwhile.
 func (s Services) Restart(name, reference string, image clusterapi.Image) (changed bool, err error) {
 	service, err := s.findChangeable(name)
 	if err != nil {
@@ -184,14 +191,15 @@ func (s Services) Restart(name, reference string, image clusterapi.Image) (chang
 	return true, nil
 }
 
-// Undo makes an earlier revision the next one. 0 selects the last complete one.
+// Undo begins an update to the template of an earlier revision. The number 0 selects the last complete revision.
 func (s Services) Undo(name string, number int) (changed bool, err error) {
 	service, err := s.findChangeable(name)
 	if err != nil {
 		return false, err
 	}
 
-	// The revision before the good one is not what an operator wants who was a moment too late.
+	// The service has just been rolled back automatically. An operator who asks for an undo a moment too late wants the
+	// current revision, and not the revision before it.
 	if number == 0 && service.Rollout.State == clusterapi.Complete && service.Rollout.Failure != "" {
 		number = service.Rollout.Revision
 	}
@@ -212,8 +220,8 @@ func (s Services) Undo(name string, number int) (changed bool, err error) {
 	return true, nil
 }
 
-// tryAgain stores a record with the current template. It resumes an update that has halted, and
-// clears the failure of one that was rolled back.
+// tryAgain stores next, whose template must be the service's current template, without creating a revision. It resumes
+// a halted update, and clears the failure of an update that was rolled back.
 func (s Services) tryAgain(service *state.Service, next state.ServiceRecord) (changed bool) {
 	resumes := service.Rollout.State == clusterapi.Halted
 	if resumes {
@@ -229,7 +237,7 @@ func (s Services) tryAgain(service *state.Service, next state.ServiceRecord) (ch
 		s.state.SaveService(next)
 	}
 
-	state.UpdateBackups(s.state, service) // an earlier leader may have stored only the service
+	state.UpdateBackups(s.state, service) // an earlier leader may have stored the service, but not its replicas
 
 	return changed
 }
@@ -271,8 +279,8 @@ func revisionStatus(record state.RevisionRecord) clusterapi.Revision {
 	return status
 }
 
-// CountFailed returns the number of services whose last update has failed, and of those that have
-// fewer ready replicas than they declare.
+// CountFailed returns the number of services whose last update failed, and the number of services that have fewer ready
+// replicas than they declare.
 func (s Services) CountFailed() (failed, degraded int) {
 	for _, service := range s.state.Services {
 		if service.Rollout.Failure != "" {

@@ -14,10 +14,10 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Secrets handles the requests about Secrets.
+// Secrets handles the API requests about Secrets.
 //
-// A revision of a service has its own copy of the values, as it has the digest of its image. A changed
-// Secret therefore reaches one replica at a time, and an update that fails has something to return to.
+// Each revision of a service stores its own copy of the Secrets' values, just as it pins the digest of its image. A
+// changed Secret therefore reaches one replica at a time, and a failed update can be rolled back to the old values.
 type Secrets struct {
 	state *state.State
 }
@@ -26,9 +26,10 @@ type Secrets struct {
 type secretUser struct {
 	id     string // such as service/web
 	spec   *apijail.Spec
-	sealed secret.Sealed // the values that it has
+	sealed secret.Sealed // the values that the workload currently uses
 
-	// update gives it other values. It is nil if its node must not get them.
+	// update stores new values for the workload. It is nil for a jail whose node no longer matches the nodeSelector,
+	// because that node must not receive new values.
 	update func(secret.Sealed)
 }
 
@@ -60,7 +61,7 @@ func (s Secrets) jailUser(jail *state.Jail) secretUser {
 	user.update = func(sealed secret.Sealed) {
 		next := jail.Next()
 		next.Secrets = sealed
-		next.Waiting = len(user.spec.DependsOn) > 0 // they may be getting the new values too
+		next.Waiting = len(user.spec.DependsOn) > 0 // the dependencies may be getting the new values too
 		s.state.SaveJail(next)
 	}
 
@@ -81,7 +82,8 @@ func (s Secrets) serviceUser(service *state.Service, secretName string) secretUs
 	}
 }
 
-// affectedBy returns the users that would get other values from a document, each with those values.
+// affectedBy returns the workloads whose values would change if the document were stored. The sealed field of each
+// result holds the new values.
 func (s Secrets) affectedBy(document *apijail.Secret, replacing []string) (affected []secretUser, err error) {
 	if !s.state.Secrets.HasKey() {
 		return nil, jailapi.Conflict.Errorf("%v: give each one the same --secret-key-file, with the output of "+
@@ -107,8 +109,8 @@ func (s Secrets) affectedBy(document *apijail.Secret, replacing []string) (affec
 	return affected, nil
 }
 
-// Apply stores a Secret, and begins to update the workloads that run with other values. Applying it again therefore
-// repeats an update that was rolled back. For replacing, see [jailapi.Replacing].
+// Apply stores a Secret, and begins to update every workload that runs with different values. Applying the same Secret
+// again therefore repeats an update that was rolled back. For replacing, see [jailapi.Replacing].
 func (s Secrets) Apply(document *apijail.Secret, replacing ...string) (change jailapi.SecretChange, err error) {
 	affected, err := s.affectedBy(document, replacing)
 	if err != nil {
@@ -124,7 +126,8 @@ func (s Secrets) Apply(document *apijail.Secret, replacing ...string) (change ja
 	}
 
 	for _, user := range affected {
-		// Its current template may not work with these values, or may allow nodes that must not get them.
+		// Skip a workload whose new document is about to be applied. Its current template may not work with these
+		// values, or may allow nodes that must not receive them.
 		if slices.Contains(replacing, user.id) {
 			continue
 		}
@@ -151,10 +154,10 @@ func (s Secrets) isStored(document *apijail.Secret) bool {
 	return sameLabels && secret.Equal(values, document.Values())
 }
 
-// Compare returns what Apply would do.
+// Compare returns the changes that Apply would make, and changes nothing.
 func (s Secrets) Compare(document *apijail.Secret, replacing ...string) jailapi.Comparison {
 	affected, conflict := s.affectedBy(document, replacing)
-	status, _ := s.Get(document.Metadata.Name) // a new one has none
+	status, _ := s.Get(document.Metadata.Name) // zero for a new Secret
 	stored, _ := s.state.Secrets.Lookup(document.Metadata.Name)
 
 	var ids []string
@@ -168,7 +171,7 @@ func (s Secrets) Compare(document *apijail.Secret, replacing ...string) jailapi.
 	return comparison
 }
 
-// Delete deletes a Secret that nothing refers to.
+// Delete deletes a Secret. It fails if a workload still refers to the Secret.
 func (s Secrets) Delete(name string) (changed bool, err error) {
 	status, err := s.Get(name)
 	if err != nil {
@@ -185,11 +188,11 @@ func (s Secrets) Delete(name string) (changed bool, err error) {
 	return true, nil
 }
 
-// List returns the status of all Secrets by name.
+// List returns the status of all Secrets, sorted by name.
 func (s Secrets) List() []jailapi.SecretStatus {
 	all := make([]jailapi.SecretStatus, len(s.state.Secrets.ByName))
 	for i, name := range state.SortedKeys(s.state.Secrets.ByName) {
-		all[i], _ = s.Get(name) // it exists
+		all[i], _ = s.Get(name) // cannot fail, because the Secret exists
 	}
 
 	return all
@@ -237,7 +240,8 @@ func (s Secrets) CheckReadable() error {
 	return nil
 }
 
-// Check returns why a spec could not get its values once the planned Secrets are stored.
+// Check returns an error if a spec refers to Secret values that would not be available, assuming that the planned
+// Secrets are stored first.
 func (s Secrets) Check(spec *apijail.Spec, planned []*apijail.Secret) error {
 	if _, err := secret.Bind(spec, secret.Lookup(s.state.Secrets.Lookup).WithAll(planned)); err != nil {
 		return jailapi.Invalid.Errorf("%v", err)
@@ -246,7 +250,7 @@ func (s Secrets) Check(spec *apijail.Spec, planned []*apijail.Secret) error {
 	return nil
 }
 
-// Logins returns the registry logins of a spec, as they are once the planned Secrets are stored.
+// Logins returns the registry logins of a spec, assuming that the planned Secrets are stored first.
 func (s Secrets) Logins(spec *apijail.Spec, planned ...*apijail.Secret) (apijail.Logins, error) {
 	logins, err := secret.Logins(spec, secret.Lookup(s.state.Secrets.Lookup).WithAll(planned))
 	if err != nil {

@@ -20,8 +20,8 @@ type Services struct {
 	state *state.State
 }
 
-// Check returns the reason why a valid document cannot be applied, once the objects with the IDs in leaving
-// are gone.
+// Check returns an error if a valid document cannot be applied to the cluster. It assumes that the objects whose IDs
+// are in leaving, such as "service/web", are deleted first.
 func (s Services) Check(document *apijail.Service, leaving ...string) error {
 	old := s.state.Services[document.Metadata.Name]
 	if old == nil || slices.Contains(leaving, "service/"+old.Name()) {
@@ -43,7 +43,8 @@ func (s Services) Check(document *apijail.Service, leaving ...string) error {
 	return checkBridge(document.Spec.Template.Network.Bridge)
 }
 
-// Warning returns what an operator should know before a document is applied, or "".
+// Warning returns a message that an operator should see before a document is applied, or "". For example, it warns if
+// the update of a single replica will cause downtime.
 func (s Services) Warning(document *apijail.Service, image clusterapi.Image) string {
 	name := document.Metadata.Name
 	stored, storedImage := s.Stored(name)
@@ -82,7 +83,7 @@ func firstShared(document *apijail.Service) string {
 	return ""
 }
 
-// checkIngresses keeps a port that an Ingress uses from being removed.
+// checkIngresses refuses an update that removes a port which an Ingress uses.
 func (s Services) checkIngresses(document *apijail.Service, leaving []string) error {
 	old := s.state.Services[document.Metadata.Name]
 	if old == nil {
@@ -94,7 +95,7 @@ func (s Services) checkIngresses(document *apijail.Service, leaving []string) er
 	})
 
 	for _, name := range state.SortedKeys(s.state.Ingresses) {
-		// The Ingress of an application is stored right after its Services.
+		// Skip an Ingress of the same application, because its new version is stored right after the Services.
 		application := s.state.Ingresses[name].Document.Metadata.Application()
 		follows := application != "" && application == document.Metadata.Application()
 
@@ -142,11 +143,12 @@ func checkServiceUpdate(old *state.Service, spec *apijail.ServiceSpec) error {
 	}
 }
 
-// movesPort is false for a service that gets its first port, or loses its last.
+// movesPort reports whether a service's first TCP port changes from one number to another. Adding the first port or
+// removing the last port is not such a change.
 func movesPort(old, next int) bool { return old != next && min(old, next) != 0 }
 
-// Apply stores a service. The next Tick places its replicas. Another template, image or
-// Secret begins an update.
+// Apply stores a service, and the next Tick places its replicas. If the template, the image, the first TCP port or the
+// values of the Secrets have changed, Apply begins an update.
 func (s Services) Apply(document *apijail.Service, image clusterapi.Image) (changed bool, err error) {
 	if err := s.Check(document); err != nil {
 		return false, err
@@ -202,7 +204,8 @@ func (s Services) create(document *apijail.Service, image clusterapi.Image, secr
 	return nil
 }
 
-// Scale changes the number of replicas. The service keeps its template, image and Secrets.
+// Scale changes the number of replicas. The service keeps its template, image and Secrets. Like applying the service
+// again, scaling resumes a halted update and clears a recorded failure.
 func (s Services) Scale(name string, replicas int) (changed bool, err error) {
 	service := s.state.Services[name]
 	if service == nil {
@@ -223,7 +226,7 @@ func (s Services) Scale(name string, replicas int) (changed bool, err error) {
 	return s.tryAgain(service, next), nil
 }
 
-// Delete starts deleting a service and its replicas. Volumes stay.
+// Delete starts deleting a service and its replicas. The volumes are not deleted.
 func (s Services) Delete(name string) (changed bool, err error) {
 	service := s.state.Services[name]
 	if service == nil {
@@ -232,7 +235,7 @@ func (s Services) Delete(name string) (changed bool, err error) {
 
 	record := service.ServiceRecord
 	record.Deleting = true
-	record.Rollout.State = clusterapi.Complete // nothing is left to prove, or to return to
+	record.Rollout.State = clusterapi.Complete // end any update, so that it can neither fail nor roll back
 	record.Rollout.Failure = ""
 	record.Document.Spec.Replicas = 0
 	s.state.SaveService(record)
@@ -240,7 +243,8 @@ func (s Services) Delete(name string) (changed bool, err error) {
 	return true, nil
 }
 
-// Stored returns a service's document, including sensitive values, or the zero value.
+// Stored returns a service's document, including sensitive values, and its pinned image. Both are zero if the service
+// does not exist.
 func (s Services) Stored(name string) (document apijail.Service, image clusterapi.Image) {
 	service := s.state.Services[name]
 	if service == nil {
@@ -250,7 +254,7 @@ func (s Services) Stored(name string) (document apijail.Service, image clusterap
 	return service.Document, service.Image
 }
 
-// List returns the status of all services by name.
+// List returns the status of all services, sorted by name.
 func (s Services) List() []clusterapi.Service { return list(s.state.Services, s.status) }
 
 // Get returns the status of a service.
@@ -315,7 +319,7 @@ func (s Services) status(service *state.Service) clusterapi.Service {
 	return status
 }
 
-// addressText leaves out the port 0.
+// addressText formats an address, and omits the port if it is 0.
 func addressText(address netip.AddrPort) string {
 	if address.Port() == 0 {
 		return address.Addr().String()
@@ -324,8 +328,8 @@ func addressText(address netip.AddrPort) string {
 	return address.String()
 }
 
-// serviceObstacle returns what a service is waiting for, or "". New replicas come first, because
-// they decide about an update.
+// serviceObstacle returns what a service is waiting for, or "". A problem of a replica with the current template takes
+// precedence, because those replicas decide whether an update succeeds.
 func serviceObstacle(cluster *state.State, service *state.Service) string {
 	var ofOutdated, proving string
 

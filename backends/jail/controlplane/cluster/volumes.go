@@ -17,11 +17,11 @@ type Volumes struct {
 	state *state.State
 }
 
-// List returns all volumes by name.
+// List returns all recorded volumes, sorted by name.
 func (v Volumes) List() []jailapi.Volume {
 	all := make([]jailapi.Volume, len(v.state.Volumes.Recorded))
 	for i, name := range state.SortedKeys(v.state.Volumes.Recorded) {
-		all[i], _ = v.Get(name) // it exists
+		all[i], _ = v.Get(name) // cannot fail, because the volume exists
 	}
 
 	return all
@@ -42,13 +42,13 @@ func (v Volumes) Get(name string) (jailapi.Volume, error) {
 		}
 	}
 
-	// The node may have yet to hear of new settings.
+	// The node has not acted on its latest assignments yet, and they may contain new backup settings.
 	if volume.Backup != nil && node.Alive() && !v.state.Reached(node.Report.Synced, node.Changed) {
 		volume.Backup = new(*volume.Backup)
 		volume.Backup.Untried = true
 	}
 
-	// A node decides none of these.
+	// The control plane decides these fields, whatever the node has reported.
 	volume.Node = node.Name
 	volume.Missing = v.Lost(name, node.Name)
 	volume.VolumeIdentity = v.state.Volumes.Record(name).VolumeIdentity
@@ -58,7 +58,8 @@ func (v Volumes) Get(name string) (jailapi.Volume, error) {
 	return volume, nil
 }
 
-// Locate returns the node that a request for a volume goes to. node is the node that the request names, or empty.
+// Locate returns the node to which a request for a volume must be forwarded. node is the node that the request names,
+// or empty. If no node is named, Locate fails unless it is clear which node has the volume.
 func (v Volumes) Locate(name, node string) (string, error) {
 	nodes := v.state.Volumes.Nodes(name)
 
@@ -75,8 +76,8 @@ func (v Volumes) Locate(name, node string) (string, error) {
 	return nodes[0], checkNoSplitBrain(v.state, name)
 }
 
-// LocateImport is Locate for a request that may create the volume. It refuses a second copy, which no jail
-// would use.
+// LocateImport is like Locate, for a request that may create the volume. It refuses to create a second copy on another
+// node, because no jail would use that copy.
 func (v Volumes) LocateImport(name, node string) (string, error) {
 	nodes := v.state.Volumes.Nodes(name)
 	if len(nodes) == 0 {
@@ -94,7 +95,7 @@ func (v Volumes) LocateImport(name, node string) (string, error) {
 	return v.Locate(name, node)
 }
 
-// onlyNode returns the name of a single server, or "" if there is a choice.
+// onlyNode returns the name of the cluster's only node, or "" unless there is exactly one node.
 func onlyNode(cluster *state.State) string {
 	if len(cluster.Nodes) != 1 {
 		return ""
@@ -120,14 +121,15 @@ func (v Volumes) CheckUnused(name, nodeName string) error {
 	return nil
 }
 
-// IsListed reports whether the last report of a live node has a volume.
+// IsListed reports whether a node is alive and its last report lists the volume.
 func (v Volumes) IsListed(name, nodeName string) bool {
 	node := v.state.Nodes[nodeName]
 
 	return node != nil && node.Alive() && node.Lists(name)
 }
 
-// Forget records that a node no longer has a volume, and reports whether that is new.
+// Forget deletes the record of a volume that was deleted on a node, and reports whether it did so. It does nothing if
+// the volume is not recorded on that node, or if a jail there still declares the volume.
 func (v Volumes) Forget(name, node string) bool {
 	if v.state.Volumes.Recorded[name] != node || v.CheckUnused(name, node) != nil {
 		return false
@@ -138,7 +140,8 @@ func (v Volumes) Forget(name, node string) bool {
 	return true
 }
 
-// Lost reports whether a live node lacks a volume that had data. A copy on which no jail may start counts as none.
+// Lost reports whether a volume that contained data is missing from its recorded node, although the node is alive. A
+// copy on which no jail may start is treated as missing, except during a split brain.
 func (v Volumes) Lost(name, nodeName string) bool {
 	node := v.state.Nodes[nodeName]
 	hadData := v.state.Volumes.Recorded[name] == nodeName && v.state.Volumes.HasData(name)
@@ -146,7 +149,8 @@ func (v Volumes) Lost(name, nodeName string) bool {
 		return false
 	}
 
-	// A jail that the node has created has its volumes, even if the list is older.
+	// If the node has created a jail, the jail's volumes exist, even if the node's list of volumes is too old to show
+	// them.
 	for jailName, jail := range node.Jails {
 		reported := node.Report.Jails[jailName]
 		isRefused := reported.Status.LastError != "" && !reported.Status.Running

@@ -1,4 +1,6 @@
-// Package clusterclient connects nodes and the CLI to the leading control plane.
+// Package clusterclient connects the jail agents and the CLI to the leading control plane of a cluster. [Join] redeems
+// a token for a [Context], which holds the addresses of the control planes and the caller's credentials. A [Client]
+// uses a Context to send requests, and fails over to whichever control plane is the leader.
 package clusterclient
 
 import (
@@ -32,7 +34,8 @@ type Client struct {
 	leader    atomic.Int64 // index of the server that responded last
 }
 
-// New returns a client that waits at most timeout for each server. Renewals are saved at path.
+// New returns a client that waits at most timeout for the response header of each server. [Client.Renew] saves the
+// renewed context in the file at path.
 func New(c Context, path string, timeout time.Duration) *Client {
 	client := &Client{path: path}
 	c.Servers = split(c.Servers)
@@ -73,10 +76,10 @@ func NewTransport(config *tls.Config, timeout time.Duration) *http.Transport {
 // Close closes idle connections.
 func (c *Client) Close() { c.transport.Load().CloseIdleConnections() }
 
-// Credentials returns the current certificate.
+// Credentials returns the client's current certificate and key.
 func (c *Client) Credentials() pki.Credentials { return c.context.Load().Credentials }
 
-// Renew replaces the certificate if it is due.
+// Renew gets a new certificate from the control plane and saves it, if the current certificate is due for renewal.
 func (c *Client) Renew(ctx context.Context, now time.Time) error {
 	next := *c.context.Load()
 	if !next.Due(now) {
@@ -98,8 +101,8 @@ func (c *Client) Renew(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// Do sends a request with a JSON body to each server in turn, until one is available. The caller
-// closes the response body. headers alternate between names and values.
+// Do sends a request with a JSON body to each server in turn, until one is available. It starts with the server that
+// answered last. headers alternate between names and values. The caller closes the response body.
 func (c *Client) Do(ctx context.Context, method, path string, body any, headers ...string) (*http.Response, error) {
 	var data []byte
 	if body != nil {
@@ -138,7 +141,8 @@ func (c *Client) Do(ctx context.Context, method, path string, body any, headers 
 		failures = append(failures, servers[at]+": "+err.Error())
 	}
 
-	// A server that is unavailable may no longer have its name, which only a new connection looks up.
+	// The DNS name of an unavailable server may now point to another host. Close the idle connections, because only a
+	// new connection looks the name up again.
 	c.Close()
 
 	if err := c.context.Load().checkExpiry(c.path); err != nil {
@@ -151,10 +155,11 @@ func (c *Client) Do(ctx context.Context, method, path string, body any, headers 
 	}
 }
 
-// Stream sends a request that may take long, and must not be repeated, to the leading control plane. body may
-// be nil. The caller closes the response body.
+// Stream sends a request to the leading control plane exactly once, and does not time out. Use it for requests that may
+// take long and must not be repeated. body may be nil. The caller closes the response body.
 func (c *Client) Stream(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
-	// Only the leader knows whether it has an endpoint.
+	// Find the leader first, with a harmless request. A standby answers every request with 503, whereas the leader
+	// answers that it has no such endpoint.
 	res, err := c.Do(ctx, http.MethodGet, "/", nil)
 	if err != nil {
 		return nil, err
@@ -183,7 +188,8 @@ func (c *Client) Stream(ctx context.Context, method, path string, body io.Reader
 	return res, nil
 }
 
-// Call sends a request and decodes the response.
+// Call sends a request to the endpoint with the given pattern, for the object called name, and decodes the JSON
+// response into the value that into points to. It gives up after a minute.
 func (c *Client) Call(ctx context.Context, pattern, name string, body, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -207,16 +213,17 @@ func (c *Client) Call(ctx context.Context, pattern, name string, body, into any)
 	return json.Unmarshal(data, into)
 }
 
-// ReadError returns the *[jailapi.Error] in a response, and closes it.
+// ReadError returns the *[jailapi.Error] that a failed response contains, and closes the response body.
 func ReadError(res *http.Response) error {
 	var body jailapi.Error
-	_ = json.NewDecoder(io.LimitReader(res.Body, 64<<10)).Decode(&body) // the status is enough
+	_ = json.NewDecoder(io.LimitReader(res.Body, 64<<10)).Decode(&body) // without a message, the status is enough
 	_ = res.Body.Close()
 
 	return jailapi.NewError(jailapi.Reason(res.StatusCode), cmp.Or(body.Message, res.Status))
 }
 
-// NeededImages calls [jailapi.GetNeededImages]. The client must be that of a node.
+// NeededImages returns the digests of the images that the cluster needs on this node, from [jailapi.GetNeededImages].
+// The client must have the credentials of a node.
 func (c *Client) NeededImages(ctx context.Context) (digests []string, err error) {
 	err = c.Call(ctx, jailapi.GetNeededImages, c.context.Load().Name, nil, &digests)
 

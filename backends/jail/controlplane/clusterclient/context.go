@@ -24,18 +24,19 @@ import (
 type Context struct {
 	Name      string         `json:"name"`
 	Servers   []string       `json:"servers"`
-	Subnet    netip.Prefix   `json:"subnet,omitzero"`     // of a node
-	Address   netip.AddrPort `json:"address,omitzero"`    // with which a node joined
+	Subnet    netip.Prefix   `json:"subnet,omitzero"`     // only for a node
+	Address   netip.AddrPort `json:"address,omitzero"`    // the address with which a node joined
 	Token     string         `json:"token,omitempty"`     // fingerprint of the token that was redeemed
-	TunnelKey TunnelKey      `json:"tunnelKey,omitempty"` // of a node
+	TunnelKey TunnelKey      `json:"tunnelKey,omitempty"` // only for a node
 	pki.Credentials
 }
 
 func contextFormat() statefile.Format { return statefile.Format{Version: 1} }
 
-// Save replaces the file atomically, unless a newer Keel wrote it. Only its owner can read it.
+// Save writes the context to the file at path atomically, and makes the file readable only by its owner. It refuses to
+// replace a file that a newer Keel wrote.
 func (c Context) Save(ctx context.Context, path string) error {
-	// An operator chooses the path, so symbolic links may lead anywhere.
+	// An operator chooses the path, so follow symbolic links wherever they lead.
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return err
@@ -51,7 +52,7 @@ func (c Context) Save(ctx context.Context, path string) error {
 	return errors.Join(err, root.Close())
 }
 
-// Load reads a credentials file, which may also be a pipe.
+// Load reads a context from the file at path, which may also be a pipe.
 func Load(path string) (Context, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -71,8 +72,8 @@ func Load(path string) (Context, error) {
 	return loaded, nil
 }
 
-// Join redeems a token and saves the credentials at path. Repeating it has no effect. Only nodes
-// describe their host.
+// Join redeems a token, and saves the resulting context at path. Repeating it with the same token has no effect. node
+// describes the host of a joining node, and is the zero value for a user.
 func Join(
 	ctx context.Context, path string, servers []string, token, name string, node clusterapi.NodeInfo,
 ) (Context, error) {
@@ -110,7 +111,7 @@ func Join(
 		return Context{}, err
 	}
 
-	// With the same key, a request whose response was lost can be repeated.
+	// Save the key before redeeming the token. If the response is lost, only the same key may repeat the request.
 	if err := joining.Save(ctx, path); err != nil {
 		return Context{}, err
 	}
@@ -127,7 +128,8 @@ func Join(
 	return joining, joining.Save(ctx, path)
 }
 
-// fetchCA tries the servers in turn, and returns the last error if all fail.
+// fetchCA downloads the CA certificate with the given fingerprint. It tries the servers in turn, and returns the last
+// error if all fail.
 func fetchCA(ctx context.Context, servers []string, fingerprint string) (ca []byte, err error) {
 	for _, server := range servers {
 		ca, err = pki.FetchCA(ctx, server, fingerprint)
@@ -140,7 +142,7 @@ func fetchCA(ctx context.Context, servers []string, fingerprint string) (ca []by
 }
 
 func redeem(ctx context.Context, joining Context, node clusterapi.NodeInfo, secret string) (grant clusterapi.IssuedCertificate, err error) {
-	joining.Certificate = nil // it may have expired
+	joining.Certificate = nil // do not present an old certificate, which may have expired
 
 	client := New(joining, "", jailapi.ResponseTimeout)
 	defer client.Close()
@@ -157,7 +159,7 @@ func redeem(ctx context.Context, joining Context, node clusterapi.NodeInfo, secr
 	return grant, err
 }
 
-// split also separates the addresses within one element, which commas divide.
+// split returns the individual addresses in servers, whose elements may be comma-separated lists.
 func split(servers []string) []string {
 	return strings.Split(strings.Join(servers, ","), ",")
 }

@@ -9,9 +9,10 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// checkExpiry explains what TLS only reports as a failed handshake. The context is stored at path.
+// checkExpiry returns an error with instructions if the context's certificate has expired. TLS only reports that as a
+// failed handshake. path is the file in which the context is stored.
 func (c Context) checkExpiry(path string) error {
-	certificate, _ := x509.ParseCertificate(c.Certificate) // there is none before joining
+	certificate, _ := x509.ParseCertificate(c.Certificate) // there is no certificate before joining
 	if certificate == nil || time.Until(certificate.NotAfter) > 0 {
 		return nil
 	}

@@ -14,8 +14,9 @@ import (
 // leaseInterval is the time between two requests for a lease that another node holds.
 const leaseInterval = 500 * time.Millisecond
 
-// WithLease calls create while no other node may create the same backup repository. It waits for another
-// holder as long as a lease can last. The client must be that of a node.
+// WithLease calls create while this node holds the lease for a backup repository, so that no other node creates the
+// same repository at once. If another node holds the lease, WithLease waits for up to [clusterapi.LeaseDuration]. The
+// client must have the credentials of a node.
 func (c *Client) WithLease(ctx context.Context, repository string, create func(context.Context) error) error {
 	node := c.context.Load().Name
 	request := clusterapi.LeaseRequest{Repository: repository}
@@ -33,16 +34,16 @@ func (c *Client) WithLease(ctx context.Context, repository string, create func(c
 	case errors.Is(err, wait.ErrTimeout):
 		return fmt.Errorf("node %s is still creating the repository: see the backups of its volumes", lease.Holder)
 	case err != nil:
-		// Its reason is about this node, not about the request that needs the lease.
+		// Do not pass on the status of err. It describes this node's request, and not the request that needs the lease.
 		return jailapi.Internal.Errorf("the control plane has not permitted creating the repository: %w", err)
 	}
 
-	// The response may have taken a minute.
+	// Use only half of the lease, because up to a minute of it may have passed before the response arrived.
 	limited, cancel := context.WithTimeout(ctx, clusterapi.LeaseDuration/2)
 	defer cancel()
 
 	err = create(limited)
-	_ = c.Call(ctx, jailapi.ReleaseLease, node, request, &lease) // otherwise it expires
+	_ = c.Call(ctx, jailapi.ReleaseLease, node, request, &lease) // if this fails, the lease expires by itself
 
 	return err
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// A TunnelKey is the private WireGuard key of a node. It is stored with the key of its certificate, so that
-// both are replaced after a leak.
+// A TunnelKey is the private WireGuard key of a node. It is stored in the same file as the key of the node's
+// certificate, so that both keys are replaced after a leak.
 type TunnelKey []byte
 
 func newTunnelKey() TunnelKey {

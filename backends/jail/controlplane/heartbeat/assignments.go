@@ -11,8 +11,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Stage prepares the assignments and the network that nodes get with their next heartbeats. Call publish once all
-// queued writes are durable, and before the next Stage. publish needs no serialisation.
+// Stage prepares the assignments and the network that nodes get with their next heartbeats. Nothing is sent until the
+// caller calls publish, which it must do after all queued writes are durable and before the next Stage. publish may run
+// concurrently with other access to the state.
 func (m *Monitor) Stage() (publish func()) {
 	shared := &view{position: m.state.Position(), fenced: m.state.FencedSubnets.Subnets()}
 	if !m.Waiting() {
@@ -41,7 +42,8 @@ func (m *Monitor) Stage() (publish func()) {
 	}
 
 	return func() {
-		m.hub.view.Store(shared) // first, so that the position of the new assignments is known
+		// Store the view first, so that the Hub knows the position of the new assignments before any node gets them.
+		m.hub.view.Store(shared)
 
 		for box, outgoing := range deliveries {
 			box.mu.Lock()
@@ -51,8 +53,8 @@ func (m *Monitor) Stage() (publish func()) {
 	}
 }
 
-// assignments withholds the documents that the node's agent would not understand. Their names stay
-// in the list, because an agent deletes what is missing from it.
+// assignments returns everything that is assigned to a node. It withholds the documents that the node's agent would not
+// understand, but still lists their names, because an agent deletes whatever is missing from the list.
 func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 	all := &clusterapi.Assignments{
 		Position:  m.state.Position(),
@@ -113,7 +115,8 @@ func (m *Monitor) ingressAssignment(node *state.Node, ingress *state.Ingress) cl
 	return assignment
 }
 
-// assignment also withholds a jail whose Secrets cannot be decrypted, so that it runs on as it is.
+// assignment returns the assignment of one jail. It withholds the document if the agent is too old, a volume is
+// blocked, a dependency is not met, or the Secrets cannot be decrypted. The node leaves a withheld jail as it is.
 func (m *Monitor) assignment(node *state.Node, jail *state.Jail) clusterapi.Assignment {
 	assignment := clusterapi.Assignment{Generation: jail.Generation, Recreate: jail.Recreate}
 	values, err := m.state.Secrets.Values(jail)
@@ -139,7 +142,7 @@ func (m *Monitor) assignment(node *state.Node, jail *state.Jail) clusterapi.Assi
 	return assignment
 }
 
-// addPull tells a node to fetch an image that it is going to need for a spec.
+// addPull tells a node to pull the image ref ahead of time, with the registry logins of spec.
 func (m *Monitor) addPull(all *clusterapi.Assignments, node *state.Node, ref string, spec *apijail.Spec) {
 	all.Images = append(all.Images, ref)
 
@@ -152,7 +155,7 @@ func (m *Monitor) addPull(all *clusterapi.Assignments, node *state.Node, ref str
 		all.Logins = map[string]apijail.Logins{}
 	}
 
-	// Services may share an image, and which one comes first must not depend on the order of a map.
+	// Several services may use the same image. Sort their logins, so that the result does not depend on map order.
 	merged := append(all.Logins[ref], logins...)
 	slices.SortFunc(merged, bytes.Compare)
 	all.Logins[ref] = slices.CompactFunc(merged, bytes.Equal)
@@ -168,7 +171,8 @@ func (m *Monitor) volumesWithData(jail *state.Jail) (names []string) {
 	return names
 }
 
-// documentForNode pins the image, and makes the node the jail's resolver unless it names another.
+// documentForNode returns a jail's document in the form that its node receives. The image is pinned to its digest, and
+// the jail uses the cluster's DNS resolver unless it has its own dnsConfig or uses the host's network.
 func (m *Monitor) documentForNode(jail *state.Jail) *apijail.Jail {
 	if jail.Assigned != nil {
 		return jail.Assigned

@@ -8,21 +8,24 @@ import (
 )
 
 const (
-	// minClaims gives a node that was only partitioned from the control plane time to speak first. An agent that is
-	// refused tries every second.
+	// minClaims is how many heartbeats in a row a new address must send before it replaces the address of a dead node.
+	// If the original host was only partitioned from the control plane, this gives it time to report first. An agent
+	// that is refused retries every second.
 	minClaims = 10
-	// maxOverlaps allows for heartbeats that were still under way from the old address.
+	// maxOverlaps is how often the old address may send a heartbeat after the new one has, before the new one is
+	// treated as a clone. It allows for heartbeats that were still in flight from the old address.
 	maxOverlaps = 2
 )
 
-// A duplicate sends the heartbeats of a node from another IP address. It is either that node after a move, or a clone.
+// A duplicate tracks a host that sends a node's heartbeats from another IP address than the known one. That host is
+// either the same node with a new address, or a clone of the node.
 type duplicate struct {
 	address  netip.Addr
-	claims   int // its heartbeats since the last one from the known address
-	overlaps int // how often the known address has spoken after it
+	claims   int // the duplicate's heartbeats since the last one from the known address
+	overlaps int // how often a heartbeat from the known address followed one from the duplicate
 }
 
-// checkSender refuses a heartbeat that may come from a copy of the node. The caller holds mu.
+// checkSender returns an error if a heartbeat may come from a clone of the node. The caller must hold m.mu.
 func (m *mailbox) checkSender(node string, sender netip.AddrPort) error {
 	const remedy = "each host needs its own --node-id and state directory"
 
@@ -45,7 +48,7 @@ func (m *mailbox) checkSender(node string, sender netip.AddrPort) error {
 	case m.dead && (!hasMoved || m.duplicate.claims >= minClaims):
 		return nil
 	case state.SameHost(sender, m.address):
-		// A Conflict would make it leave the mesh.
+		// Only the port differs. Do not answer with Conflict, which would make the agent leave the WireGuard mesh.
 		return jailapi.Unavailable.Errorf("node %s is already active at %s: a new port is accepted after node-timeout", node, m.address)
 	default:
 		return jailapi.Conflict.Errorf("node %s is already active at %s: %s; "+

@@ -9,12 +9,12 @@ import (
 
 const maxNetworkVersions = 128
 
-// A networkFeed serves one version of the network, as a delta for nodes that have a recent one.
-// Versions are identified by content, so a new leader need not resend an unchanged network.
+// A networkFeed serves the latest version of the network. A node that has a recent version only gets a delta. Versions
+// are identified by a hash of their content, so a new leader need not resend an unchanged network.
 type networkFeed struct {
 	position clusterapi.Position
 	versions []version // oldest first
-	sections sync.Map  // of func() section, by the hash of its base; "" for the whole network
+	sections sync.Map  // caches a func() section by the hash of the delta's base; "" for the whole network
 }
 
 type version struct {
@@ -22,7 +22,7 @@ type version struct {
 	routes  digest
 }
 
-// since skips the comparison of routes that are known to be equal.
+// since returns the delta from base to v. If the digests of the routes match, it skips comparing the routes.
 func (v version) since(base version) *clusterapi.Network {
 	from := *base.network
 	to := *v.network
@@ -34,7 +34,7 @@ func (v version) since(base version) *clusterapi.Network {
 	return to.Since(&from)
 }
 
-// A section is a network or a delta, which is encoded on first use.
+// A section is the network part of a response: either the whole network or a delta. It is encoded on first use.
 type section struct {
 	network *clusterapi.Network
 	json    func() []byte
@@ -47,7 +47,7 @@ func newSection(network *clusterapi.Network) section {
 	}
 }
 
-// next returns the feed for a new version. f may be nil.
+// next returns a new feed that serves latest, and keeps f's recent versions as bases for deltas. f may be nil.
 func (f *networkFeed) next(latest version) *networkFeed {
 	var recent []version
 	if f != nil {
@@ -60,7 +60,8 @@ func (f *networkFeed) next(latest version) *networkFeed {
 	}
 }
 
-// since returns what a node with the given version lacks. It is safe for concurrent use.
+// since returns the delta for a node whose network has the given hash, or the whole network if that hash is unknown. It
+// is safe for concurrent use.
 func (f *networkFeed) since(hash string) section {
 	if cached, exists := f.sections.Load(hash); exists {
 		return cached.(func() section)()

@@ -1,9 +1,12 @@
 // Package heartbeat receives the heartbeats of nodes, answers them, and detects dead nodes.
 //
-// The [Hub] answers heartbeats concurrently, from what was last published, so that nodes never wait
-// for scheduling or for the store. The [Monitor] runs between scheduling passes. It moves what
-// nodes have reported into the state, decides which of them are alive, and publishes assignments,
-// routes and endpoints. Both directions carry deltas.
+// The [Hub] answers heartbeats concurrently, from what was last published, so that nodes never wait for scheduling or
+// for the store. The control plane's API server calls it.
+//
+// The [Monitor] is called by package cluster before and after each scheduling pass. It copies the nodes' reports into
+// the state, decides which nodes are alive, and publishes assignments, routes and endpoints to the Hub.
+//
+// Both heartbeats and responses carry only the changes, where possible.
 package heartbeat
 
 import (
@@ -20,17 +23,19 @@ import (
 
 // Timing says how often nodes send heartbeats, and after how long without one a node counts as dead.
 type Timing struct {
-	Interval    time.Duration // between the heartbeats of a node in a small cluster
-	NodeTimeout time.Duration // without a heartbeat, after which a node is dead
+	Interval    time.Duration // the time between the heartbeats of a node, in a small cluster
+	NodeTimeout time.Duration // a node is dead after this long without a heartbeat
 
-	// OutageTimeout is how long nodes must be dead before their jails move, if many are at once.
+	// OutageTimeout is how long the jails of dead nodes stay in place when many nodes are unreachable at once.
 	OutageTimeout time.Duration
 }
 
-// maxRate, in heartbeats per second, bounds the CPU time that short intervals need in a large cluster.
+// maxRate is the highest number of heartbeats per second that the whole cluster should send. It bounds the CPU time
+// that a short interval would need in a large cluster.
 const maxRate = 2500
 
-// intervalFor returns the time between heartbeats. At least three fit into the node timeout.
+// intervalFor returns the time between heartbeats in a cluster with the given number of nodes. It lengthens Interval to
+// stay below maxRate, but only so far that three heartbeats still fit into NodeTimeout.
 func (t Timing) intervalFor(nodes int) time.Duration {
 	throttled := time.Duration(nodes) * time.Second / maxRate
 
@@ -56,7 +61,9 @@ type view struct {
 	fenced   []netip.Prefix
 }
 
-// pendingApproval answers a node that has seen a position which the store lacks. A former control plane fences nobody.
+// pendingApproval returns the answer for a node that has seen a position which this store lacks. If the node follows a
+// later era, this is a former control plane. It then returns an error, because it must not tell the node to fence
+// anyone.
 func (v *view) pendingApproval(node string, seen clusterapi.Position) (*clusterapi.PendingApproval, error) {
 	reason := ApprovalMessage(node, seen, v.position)
 
@@ -67,8 +74,9 @@ func (v *view) pendingApproval(node string, seen clusterapi.Position) (*clustera
 	return &clusterapi.PendingApproval{Reason: reason, Fenced: v.fenced}, nil
 }
 
-// Pause returns the minimum time between extra scheduling passes. With more of them, a node would
-// miss too many versions of the network between two heartbeats to get a delta.
+// Pause returns the minimum time between the extra scheduling passes that requests trigger. Each pass may create a
+// version of the network. With more passes, a node's version could be forgotten before its next heartbeat, and the node
+// would need the whole network instead of a delta.
 func (h *Hub) Pause() time.Duration {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
@@ -76,7 +84,7 @@ func (h *Hub) Pause() time.Duration {
 	return 2 * h.timing.intervalFor(len(h.mailboxes)) / maxNetworkVersions
 }
 
-// Receive records the heartbeat of a node, and returns what the node lacks.
+// Receive records the heartbeat of a node, and returns the assignments and the network changes that the node lacks.
 func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) {
 	var response Response
 
@@ -136,7 +144,7 @@ func (h *Hub) Receive(node string, beat clusterapi.Heartbeat) (Response, error) 
 	return response, nil
 }
 
-// checkNewAddress keeps a node from moving to the address of another that may be alive.
+// checkNewAddress returns an error if a node changes its address to the address of another node that may be alive.
 func (h *Hub) checkNewAddress(own *mailbox, address netip.AddrPort) error {
 	if known, _ := own.presence(); known == address {
 		return nil
@@ -154,8 +162,8 @@ func (h *Hub) checkNewAddress(own *mailbox, address netip.AddrPort) error {
 	return nil
 }
 
-// ApprovalMessage tells an operator why a node awaits approval, and what to do. seen is the node's position, and own
-// the store's.
+// ApprovalMessage returns a message that tells an operator why a node awaits approval, and what to do. seen is the
+// position that the node has seen, and own is the position of this store.
 func ApprovalMessage(node string, seen, own clusterapi.Position) string {
 	if state.EraOf(seen) > state.EraOf(own) {
 		return "this is a former control plane, and the node follows the restored one: stop this one, and check its DNS name"
@@ -172,7 +180,7 @@ type Response struct {
 	encodedNetwork func() []byte
 }
 
-// JSON returns the encoded update in parts, which the caller must not modify.
+// JSON returns the encoded update as parts, which the caller writes in order and must not modify.
 func (r Response) JSON() [][]byte {
 	r.Network = nil
 	head := encode(r.Update)

@@ -8,8 +8,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// SetLost takes away the route and the endpoints of a dead node. Its heartbeats are still answered, so that it
-// stops the jails that run elsewhere by then. It gets its route back once it has done so.
+// SetLost marks a dead node as lost, which removes its route and its endpoints. If the node returns, its heartbeats are
+// still answered, so that it stops the jails that now run elsewhere. It gets its route back once it has done so.
 func (m *Monitor) SetLost(node *state.Node) {
 	record := node.NodeRecord
 	record.Lost = true
@@ -20,7 +20,7 @@ func (m *Monitor) SetLost(node *state.Node) {
 	m.announceLostHosts()
 }
 
-// CheckIsolated fails while another node may still send traffic to a lost one.
+// CheckIsolated returns an error as long as any other node may still send traffic to the lost node.
 func (m *Monitor) CheckIsolated(lost *state.Node) error {
 	term := m.state.Position().Term
 
@@ -40,8 +40,8 @@ func (m *Monitor) CheckIsolated(lost *state.Node) error {
 	return nil
 }
 
-// readmit ends the isolation of a lost node that has returned, once none of its jails has a second copy.
-// It must also have dropped its own routes to other lost nodes.
+// readmit makes a lost node that has returned Alive again, but only if that is safe. The node must have applied its
+// latest assignments, stopped the jails that now run elsewhere, and dropped its own routes to other lost nodes.
 func (m *Monitor) readmit(member *member) {
 	node := member.node
 

@@ -7,23 +7,24 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// MaxDeltaBytes limits the deltas that are merged before a node must send its whole report again.
-// It keeps a node from growing its report without limit.
+// MaxDeltaBytes limits the total size of the deltas that are merged into a node's report. After that, the node must
+// send its whole report again. This keeps a node from growing its report without limit.
 const MaxDeltaBytes = 1 << 20
 
-// A mailbox decouples one node's heartbeats from scheduling.
+// A mailbox passes one node's heartbeats from the Hub to the Monitor, and its assignments back, so that heartbeats
+// never wait for scheduling.
 type mailbox struct {
 	mu sync.Mutex
 
 	// Written by the Hub.
 	address        netip.AddrPort
-	last           clusterapi.Heartbeat // with the complete report
-	deltaBytes     int                  // merged since the last complete report
+	last           clusterapi.Heartbeat // the last heartbeat, with its report made complete
+	deltaBytes     int                  // the size of the deltas merged since the last complete report
 	unread         bool
 	awaitsApproval bool
 	sent           *clusterapi.Assignments
 
-	// Written by the Monitor.
+	// Written by the Monitor. The Hub also clears dead, and counts the heartbeats of a duplicate.
 	dead      bool
 	duplicate duplicate
 	outgoing  delivery
@@ -33,10 +34,10 @@ type mailbox struct {
 type delivery struct {
 	approved    clusterapi.Position // see state.NodeRecord
 	assignments *clusterapi.Assignments
-	capability  int // of the agent for which the assignments were prepared
+	capability  int // the agent's capability version when the assignments were prepared
 }
 
-// presence takes the lock itself.
+// presence returns the node's known address, and whether the node is dead. The caller must not hold m.mu.
 func (m *mailbox) presence() (address netip.AddrPort, dead bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -51,7 +52,8 @@ func (m *mailbox) deposit(beat clusterapi.Heartbeat) {
 	m.dead = false
 }
 
-// completeReport returns nil if the node must send its whole report.
+// completeReport returns the node's complete report. A heartbeat may carry the whole report, a delta, or nothing if the
+// report is unchanged. completeReport returns nil if the node must send its whole report again.
 func (m *mailbox) completeReport(beat clusterapi.Heartbeat) *clusterapi.Report {
 	if beat.Report == nil {
 		if beat.ReportHash != m.last.ReportHash {
@@ -76,10 +78,11 @@ func (m *mailbox) completeReport(beat clusterapi.Heartbeat) *clusterapi.Report {
 	return beat.Report.Merge(m.last.Report)
 }
 
-// assignmentsFor returns nil if there is nothing to send, and a delta if the node has received the
-// previous response.
+// assignmentsFor returns the assignments to send in response to a heartbeat. It returns nil if there is nothing to
+// send, a delta if the node has received the previous response, and otherwise all assignments.
 func (m *mailbox) assignmentsFor(beat clusterapi.Heartbeat) *clusterapi.Assignments {
-	// The agent was downgraded. The Monitor prepares other assignments once it sees this heartbeat.
+	// The agent was downgraded, and may not understand these assignments. The Monitor prepares new ones once it sees
+	// this heartbeat.
 	if beat.Capability < m.outgoing.capability {
 		return nil
 	}

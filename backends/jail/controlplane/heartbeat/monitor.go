@@ -28,12 +28,12 @@ type Monitor struct {
 type member struct {
 	node     *state.Node
 	mailbox  *mailbox
-	reported bool                // in this term
-	network  clusterapi.Position // that it uses
-	staged   uint64              // the revision of its last assignments
+	reported bool                // the node has sent a heartbeat in this term
+	network  clusterapi.Position // the version of the network that the node uses
+	staged   uint64              // the revision at which its assignments were last staged
 }
 
-// NewMonitor watches all nodes of the state. It starts with a grace period.
+// NewMonitor returns a Monitor for all nodes in the state. It starts with a grace period: see [Monitor.Waiting].
 func NewMonitor(timing Timing, cluster *state.State, history state.History) *Monitor {
 	hub := &Hub{
 		timing:    timing,
@@ -57,10 +57,11 @@ func NewMonitor(timing Timing, cluster *state.State, history state.History) *Mon
 	return monitor
 }
 
-// Hub returns the Hub. It may be called concurrently with any method.
+// Hub returns the Hub that answers the heartbeats. It may be called concurrently with any other method.
 func (m *Monitor) Hub() *Hub { return m.hub }
 
-// Waiting reports whether scheduling is suspended until nodes have had time to report.
+// Waiting reports whether the Monitor is in a grace period, in which scheduling is suspended so that the nodes have
+// time to report.
 func (m *Monitor) Waiting() bool { return m.state.Now < m.graceUntil }
 
 // Add starts to accept the heartbeats of a node.
@@ -76,7 +77,7 @@ func (m *Monitor) Add(node *state.Node) {
 	m.hub.mailboxes[node.Name] = box
 }
 
-// Rejoin gives a node the address and the key with which it has redeemed a token.
+// Rejoin updates the address and the WireGuard key of an existing node that has joined again with a token.
 func (m *Monitor) Rejoin(node *state.Node, address netip.AddrPort, key clusterapi.TunnelKey) {
 	record := node.NodeRecord
 	record.Address = address
@@ -94,7 +95,8 @@ func (m *Monitor) Rejoin(node *state.Node, address netip.AddrPort, key clusterap
 	box.duplicate = duplicate{}
 }
 
-// SetRevoked takes away the route and the endpoints of a node at once, or gives them back.
+// SetRevoked marks a node as revoked, which removes its route and its endpoints at once. If revoked is false, it clears
+// the mark and restores the route.
 func (m *Monitor) SetRevoked(node *state.Node, revoked bool) {
 	if node.Revoked == revoked {
 		return
@@ -114,7 +116,7 @@ func (m *Monitor) noteUnreachable(node *state.Node) {
 	}
 }
 
-// Remove undoes Add for a dead node.
+// Remove stops accepting the heartbeats of a dead node. It undoes [Monitor.Add].
 func (m *Monitor) Remove(node *state.Node) {
 	m.members = slices.DeleteFunc(m.members, func(other *member) bool { return other.node == node })
 
@@ -164,7 +166,7 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 	m.watchForOutage()
 }
 
-// networkRevision returns 0 if the node still uses the network of another term.
+// networkRevision returns the version of the network that the node uses, or 0 if that version is from another term.
 func (m *member) networkRevision(term string) uint64 {
 	if m.network.Term != term {
 		return 0
@@ -173,11 +175,11 @@ func (m *member) networkRevision(term string) uint64 {
 	return m.network.Revision
 }
 
-// nodeCounts counts nodes.
+// nodeCounts holds the numbers from which adjustGracePeriod decides whether to keep waiting for nodes.
 type nodeCounts struct {
 	alive   int
 	missing int // dead, or not heard from yet
-	arrived int // have just reported for the first time in this term
+	arrived int // reported just now, for the first time in this term
 }
 
 func (m *Monitor) adjustGracePeriod(count nodeCounts) {
@@ -187,19 +189,21 @@ func (m *Monitor) adjustGracePeriod(count nodeCounts) {
 	case count.missing == 0:
 		m.graceUntil = 0
 	case count.alive == 0:
-		// The control plane may be isolated: the first node back must not get everything.
+		// The control plane may be cut off from all nodes. Keep waiting, or the first node to return would be assigned
+		// every jail.
 		m.graceUntil = m.state.Now + timeout
 	case count.arrived == 0 || !m.Waiting():
-		// Only a new arrival extends a grace period.
+		// Leave the grace period as it is. Only a new arrival extends it, and only while it is still running.
 	case count.alive > count.missing:
-		// The control plane is reachable, and the election has already used part of the timeout.
+		// Most nodes can reach the control plane, and the election has already used part of the timeout, so a shorter
+		// wait is enough.
 		m.graceUntil = m.state.Now + timeout*3/5
 	default:
 		m.graceUntil = m.state.Now + timeout
 	}
 }
 
-// collect updates a node from its mailbox, or declares it dead.
+// collect updates a node from the heartbeat in its mailbox, or marks the node as dead if its heartbeat is overdue.
 func (m *Monitor) collect(member *member) {
 	node := member.node
 	beat, unread, status := m.readMailbox(member)
@@ -233,7 +237,8 @@ func (m *Monitor) collect(member *member) {
 		m.state.SetReport(node, beat.Report)
 	}
 
-	// Storing the capability gives the assignments for it a position of their own.
+	// The capability is part of the record, so a change causes a write. The assignments for the upgraded or downgraded
+	// agent then have a new position, without which they would not be sent.
 	record := node.NodeRecord
 	record.Address = beat.Address
 	record.Hostname = document.Cut(beat.Report.Hostname, 255)
@@ -254,7 +259,8 @@ func (m *Monitor) collect(member *member) {
 // failureMemory is how long a node is avoided after it could not start a jail.
 const failureMemory = 5 * time.Minute
 
-// changeStatus records an event unless a node merely has the status that it had in the last term.
+// changeStatus sets a node's status and records an event. There is no event if a new leader merely finds the node in
+// the status that it had in the previous term.
 func (m *Monitor) changeStatus(node *state.Node, status string) {
 	object := "node/" + node.Name
 	wasUnreachable := !node.UnreachableSince.IsZero()

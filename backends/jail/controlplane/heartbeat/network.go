@@ -15,7 +15,7 @@ import (
 // A digest identifies a set of routes and services, regardless of their order.
 type digest [sha256.Size]byte
 
-// toggle adds an entry to the set, or removes one that is in it.
+// toggle adds an entry to the set, or removes the entry if it is already there.
 func (d *digest) toggle(entry digest) { subtle.XORBytes(d[:], d[:], entry[:]) }
 
 func digestService(name string, endpoints clusterapi.Endpoints) digest {
@@ -54,8 +54,8 @@ func digestRoute(subnet netip.Prefix, route clusterapi.NodeRoute) digest {
 	return sha256.Sum256(append(route.Address.AppendTo(entry), route.Key...))
 }
 
-// A routeTable is the current set of routes. Versions of the network share its map, which is
-// copied before it changes.
+// A routeTable holds the current route to each node's subnet. Published versions of the network share its map, so
+// update copies a shared map before changing it.
 type routeTable struct {
 	encrypted bool
 	gateways  map[netip.Prefix]clusterapi.NodeRoute
@@ -63,7 +63,8 @@ type routeTable struct {
 	shared    bool
 }
 
-// routeTo returns none for a fenced node. An unreachable node keeps its route, as its jails may work.
+// routeTo returns the route to a node's subnet, or the zero value if the node is fenced. An unreachable node keeps its
+// route, because its jails may still work.
 func (t *routeTable) routeTo(node *state.Node) clusterapi.NodeRoute {
 	switch {
 	case node.Fenced():
@@ -105,12 +106,12 @@ type publisher struct {
 	current *clusterapi.Network // nil before the first version
 	feed    *networkFeed
 
-	// The routes of the current version, and the first version that had them.
+	// The digest of the routes in the current version, and the first version that had those routes.
 	publishedRoutes digest
 	routesRevision  uint64
 }
 
-// hasRoutesAt reports whether a version of the network has the current routes.
+// hasRoutesAt reports whether the version of the network with the given revision contains the current routes.
 func (p *publisher) hasRoutesAt(revision uint64) bool {
 	return p.current != nil && p.publishedRoutes == p.routes.digest && revision >= p.routesRevision
 }
@@ -151,7 +152,8 @@ func (p *publisher) update(cluster *state.State) {
 
 	hash := hex.EncodeToString(total[:16])
 	if p.current != nil && hash == p.current.Hash {
-		// A service may have been recreated between two passes, which needs no new version.
+		// Nothing has changed, so there is no new version. But a service that was deleted and recreated between two
+		// passes now refers to the next version, so point it at the current one.
 		for _, service := range cluster.Services {
 			service.Published.Revision = min(service.Published.Revision, revision)
 		}

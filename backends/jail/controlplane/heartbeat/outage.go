@@ -7,13 +7,13 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// An outage is a time in which many nodes are unreachable. The likely cause is then the control plane or
-// its network, and moving their jails would crowd the few nodes that it still hears.
+// An outage is a period in which many nodes are unreachable. The likely cause is then the control plane or its network,
+// and not the nodes. Moving their jails would overload the few nodes that the control plane still hears.
 type outage struct {
 	ongoing bool
 	began   time.Duration
 
-	// until is when jails may move again. Nodes return one by one, so it outlasts the outage.
+	// until is when jails may move again. It is later than the end of the outage, because the nodes return one by one.
 	until     time.Duration
 	announced bool
 }
@@ -27,7 +27,8 @@ func (m *Monitor) Isolated() bool {
 	return m.outage.ongoing && m.state.Now-m.outage.began >= m.hub.timing.NodeTimeout
 }
 
-// watchForOutage looks for at least two unreachable nodes that are more than a third of the cluster.
+// watchForOutage detects when an outage begins and ends. There is an outage while at least two nodes, and more than a
+// third of all nodes, are unreachable.
 func (m *Monitor) watchForOutage() {
 	timing := m.hub.timing
 	now := m.state.Now
@@ -43,7 +44,8 @@ func (m *Monitor) watchForOutage() {
 		total++
 		m.state.NodeSummary.Unreachable = m.state.NodeSummary.Unreachable || node.Status == clusterapi.Dead
 
-		// Nodes that became unreachable together time out seconds apart, so the first must see the others coming.
+		// Count a node after half the timeout already. Nodes that became unreachable together time out seconds apart,
+		// and the outage must be detected before the jails of the first one are moved.
 		if node.Status == clusterapi.Dead || now-node.Heard > timing.NodeTimeout/2 {
 			unreachable++
 		}
@@ -81,8 +83,9 @@ func (m *Monitor) announceOutage(unreachable, total int) {
 	}
 }
 
-// isGone reports whether a node no longer counts as part of the cluster. A time far in the future
-// was stored with a wrong clock, and must not suspend moves until then.
+// isGone reports whether the outage detection ignores a node, because it is fenced or has been unreachable for
+// OutageTimeout. An UnreachableSince far in the future has the same effect: it was stored with a wrong clock, and must
+// not suspend moves until then.
 func (m *Monitor) isGone(node *state.Node, clock time.Time) bool {
 	if node.Fenced() {
 		return true

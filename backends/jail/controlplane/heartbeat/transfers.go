@@ -5,7 +5,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// addTransfers gives a node its part in each move, and takes away the jails that have to stop for one.
+// addTransfers adds a node's step in each volume move to its assignments, and removes the jails that must stop for a
+// move.
 func (m *Monitor) addTransfers(all *clusterapi.Assignments, node *state.Node) {
 	for _, move := range m.state.Moves {
 		if move.From != node.Name && move.To != node.Name {
@@ -50,7 +51,8 @@ func (m *Monitor) peer(name, key string) clusterapi.Peer {
 	return peer
 }
 
-// announceJails lets the target of a move check the jails and pull their images, before they stop.
+// announceJails tells the target of a move which jails it will get, so that it can check them and pull their images
+// before they stop on the source.
 func (m *Monitor) announceJails(
 	all *clusterapi.Assignments, transfer *clusterapi.Transfer, target *state.Node, move *state.Move,
 ) {

@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// addVolumes tells a node which copies are the primaries, of the volumes that it has or needs.
+// addVolumes tells a node which copy is the primary, for each volume that the node has or that its jails need.
 func (m *Monitor) addVolumes(all *clusterapi.Assignments, node *state.Node) {
 	add := func(volume string) {
 		if m.state.Volumes.Recorded[volume] == "" {
@@ -42,13 +42,15 @@ func (m *Monitor) volumeAssignment(volume string, node *state.Node) clusterapi.V
 	}
 
 	if backup := state.BackupOf(m.state, volume); record.Node == node.Name && backup.Secret != "" {
-		assignment.Repository, _ = m.state.Secrets.Lookup(backup.Secret) // its backups say that it is missing
+		// Ignore the error, because the volume's backups will report the missing Secret.
+		assignment.Repository, _ = m.state.Secrets.Lookup(backup.Secret)
 	}
 
 	return assignment
 }
 
-// lostHosts returns the host names that only lost nodes have, in order.
+// lostHosts returns the sorted host names of the lost nodes. It omits a name that is also used by a node that is not
+// lost.
 func (m *Monitor) lostHosts() (names []string) {
 	for _, member := range m.members {
 		if member.node.Lost && member.node.Hostname != "" {
@@ -63,7 +65,8 @@ func (m *Monitor) lostHosts() (names []string) {
 	})
 }
 
-// announceLostHosts is called after the record of a node has changed in that respect.
+// announceLostHosts sends every node new assignments, which include the list of lost hosts. Call it after storing that
+// a node is lost or has returned.
 func (m *Monitor) announceLostHosts() {
 	for _, member := range m.members {
 		member.node.Changed = m.state.Position().Revision

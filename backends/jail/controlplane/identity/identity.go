@@ -1,5 +1,6 @@
-// Package identity decides who belongs to a cluster. It manages join tokens, the nodes and users
-// that have redeemed one, and their revocation.
+// Package identity decides who belongs to a cluster. Its [Registry] manages the join tokens, the nodes and users that
+// have redeemed a token, and their revocation. Package cluster calls it when someone joins or is revoked, and the
+// control plane's API server calls it to authenticate each request.
 package identity
 
 import (
@@ -15,18 +16,18 @@ import (
 	"github.com/tlspu/keel/core/pki"
 )
 
-// A Registry holds the cluster's join tokens, and the nodes and users that have joined. The caller serialises all calls
-// but those of [Registry.Authenticate].
+// A Registry holds the cluster's join tokens, and the nodes and users that have joined. The caller must serialise all
+// calls, except that [Registry.Authenticate] may be called concurrently.
 type Registry struct {
 	journal  *state.Journal
 	tokens   map[string]state.TokenRecord // by the fingerprint of the secret
 	prunedAt time.Time
 
-	mu         sync.RWMutex // for changes to identities, and for Authenticate
+	mu         sync.RWMutex // held while changing identities, and while Authenticate reads it
 	identities map[string]clusterapi.Identity
 }
 
-// NewRegistry starts from stored records, and writes its changes to the journal.
+// NewRegistry returns a Registry with the stored tokens and identities. It writes its changes to the journal.
 func NewRegistry(journal *state.Journal, records *state.Records) *Registry {
 	registry := &Registry{
 		journal:    journal,
@@ -40,7 +41,7 @@ func NewRegistry(journal *state.Journal, records *state.Records) *Registry {
 	return registry
 }
 
-// List returns all nodes and users by name.
+// List returns all nodes and users, sorted by name.
 func (r *Registry) List() []clusterapi.Identity {
 	all := make([]clusterapi.Identity, 0, len(r.identities))
 	for _, name := range state.SortedKeys(r.identities) {
@@ -83,7 +84,8 @@ func (r *Registry) Authenticate(peer pki.Peer) error {
 	return nil
 }
 
-// Revoke invalidates all certificates of an identity, and the tokens that it created.
+// Revoke invalidates all certificates of an identity. It also deletes the tokens that the identity created, and those
+// that were created for a node of that name.
 func (r *Registry) Revoke(name string) (changed bool, err error) {
 	identity, err := r.Get(name)
 	if err != nil || identity.Revoked {
@@ -100,21 +102,21 @@ func (r *Registry) Revoke(name string) (changed bool, err error) {
 	return true, nil
 }
 
-// CheckJoin returns the identity that a request is entitled to, and changes nothing. nodeExists
-// says whether the cluster has a node with the requested name.
+// CheckJoin validates a join request, and returns the identity that the request is entitled to. It changes nothing.
+// nodeExists says whether the cluster has a node with the requested name.
 func (r *Registry) CheckJoin(
 	request clusterapi.JoinRequest, nodeExists bool, now time.Time,
 ) (clusterapi.Identity, error) {
-	token := r.tokens[fingerprint(request.Secret)] // an unknown one has expired
+	token := r.tokens[fingerprint(request.Secret)] // an unknown token is the zero value, which has expired
 	joining := clusterapi.Identity{Name: request.Name, Role: token.Role, Key: pki.Fingerprint(request.PublicKey)}
 	previous, exists := r.identities[request.Name]
 
-	// Whoever has used a token may do so again, unless its name has passed to another key.
+	// The identity that redeemed a token may redeem it again, unless its name now belongs to another key.
 	keyReplaced := exists && previous.Key != joining.Key
 	usedUp := token.UsedBy.Name != "" && (token.UsedBy != joining || keyReplaced)
 
-	// Revoking a user frees the name. That of a node is only free once the node has been removed,
-	// or for a token that an operator has created for it.
+	// Revoking a user frees the user's name. A node's name is only free once the node has also been removed, or if an
+	// operator has created the token for that node.
 	newKeyForNode := token.Node == request.Name && previous.Role == clusterapi.RoleNode
 	nameFreed := newKeyForNode || (previous.Revoked && !nodeExists)
 	nameTaken := exists && previous != joining && !nameFreed
@@ -157,7 +159,7 @@ func (r *Registry) CheckJoin(
 	return joining, nil
 }
 
-// Redeem uses up a token, and stores the identity that CheckJoin has returned for it.
+// Redeem marks a token as used, and stores the identity that [Registry.CheckJoin] has returned for it.
 func (r *Registry) Redeem(secret string, identity clusterapi.Identity) {
 	hash := fingerprint(secret)
 	token := r.tokens[hash]

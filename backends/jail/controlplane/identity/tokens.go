@@ -13,14 +13,15 @@ import (
 // MaxTokenTTL limits how long a forgotten token can admit someone.
 const MaxTokenTTL = 7 * 24 * time.Hour
 
-// pruneInterval spares a search for expired tokens for each of thousands of hosts that join.
+// pruneInterval is the minimum time between two searches for expired tokens. Without it, adding thousands of hosts
+// would scan all tokens once for each host.
 const pruneInterval = time.Minute
 
 func fingerprint(secret string) string { return pki.Fingerprint([]byte(secret)) }
 
 func tokenID(hash string) string { return hash[:12] }
 
-// AddToken stores the hash of a join secret, and removes expired ones.
+// AddToken stores a new join token under the hash of its secret. From time to time it also deletes the expired tokens.
 func (r *Registry) AddToken(secret, creator string, request clusterapi.TokenRequest, now time.Time) error {
 	roles := []string{clusterapi.RoleNode, clusterapi.RoleOperator, clusterapi.RoleViewer}
 	if request.TTL <= 0 || request.TTL > MaxTokenTTL || !slices.Contains(roles, request.Role) {
@@ -37,7 +38,7 @@ func (r *Registry) AddToken(secret, creator string, request clusterapi.TokenRequ
 		r.deleteTokens(func(_ string, token state.TokenRecord) bool { return now.After(token.Expires) })
 	}
 
-	if r.identities[creator].Revoked { // since its request was authenticated
+	if r.identities[creator].Revoked { // it may have been revoked since its request was authenticated
 		return jailapi.Unauthenticated.Errorf("%s is revoked", creator)
 	}
 
@@ -51,7 +52,7 @@ func (r *Registry) AddToken(secret, creator string, request clusterapi.TokenRequ
 	return nil
 }
 
-// Tokens lists the stored tokens by ID.
+// Tokens returns the stored tokens, sorted by ID.
 func (r *Registry) Tokens() []clusterapi.Token {
 	all := make([]clusterapi.Token, 0, len(r.tokens))
 	for _, hash := range state.SortedKeys(r.tokens) {
@@ -79,7 +80,7 @@ func (r *Registry) Token(id string) (clusterapi.Token, error) {
 	return clusterapi.Token{}, clusterapi.Missing("token", id)
 }
 
-// DeleteToken revokes the token with the given ID. It does not affect an identity that has used it.
+// DeleteToken deletes the token with the given ID. An identity that has already redeemed the token remains valid.
 func (r *Registry) DeleteToken(id string) (changed bool, err error) {
 	found := r.deleteTokens(func(hash string, _ state.TokenRecord) bool { return tokenID(hash) == id })
 	if !found {

@@ -1,11 +1,16 @@
-// Package primary elects the primary copy of a volume, the only one on which jails may start. Several nodes can have a
-// copy, for example after a move or after a lost node has returned. Its functions are pure.
+// Package primary elects the primary copy of a volume, which is the only copy on which jails may start. Several nodes
+// can have a copy, for example after a move or after a lost node has returned.
 //
-// The table in rules.go makes that decision. A node only reports facts about its copy, which [jailapi.VolumeCopy]
-// describes, and remembers the result. A backup repository has no say. No result stops a jail, and an operator ends a
-// split brain with keel volume promote.
+// Package cluster calls [Gather] to collect the [Evidence], and then [Evidence.Elect] for each volume that has changed
+// or is blocked. The functions here change nothing; the caller stores the result.
 //
-// Besides IDs and epochs, an election reads four independent facts. SplitBrain and BlockReason are its result.
+// The table in rules.go makes the decision. A node only reports facts about its copy, which [jailapi.VolumeCopy]
+// describes, and remembers the result. The content of a backup repository plays no part. An election never stops a
+// running jail. If the primary is unclear, which is called a split brain, an operator chooses a copy with keel volume
+// promote.
+//
+// Besides IDs and epochs, an election reads the four independent facts below. It writes its result to the SplitBrain
+// and BlockReason fields of the volume's record.
 //
 //	fact         of      set by                                cleared by
 //	Pending      copy    the move or restore that creates it   an assignment with its identity, or a promotion
@@ -28,12 +33,12 @@ import (
 type Evidence struct {
 	state *state.State
 
-	unreachable string // a node that may have anything, and is expected to say so
-	lost        string // one that may have had anything, but is lost
+	unreachable string // a node that has not listed its volumes yet, but is expected to; or ""
+	lost        string // a lost or revoked node that has not listed its volumes; or ""
 }
 
-// Gather collects the Evidence from all nodes. During the first nodeTimeout of a term it also waits for lost nodes,
-// because a restored store may not know that they have returned.
+// Gather collects the Evidence from all nodes. During the first nodeTimeout of a term, lost nodes are expected to
+// report too, because a restored store may not know that they have returned.
 func Gather(cluster *state.State, nodeTimeout time.Duration) Evidence {
 	e := Evidence{state: cluster}
 
@@ -58,7 +63,8 @@ func (e Evidence) Elect(volume string) state.VolumeRecord {
 	c := election{Evidence: e, volume: volume, record: e.state.Volumes.Record(volume)}
 
 	for _, reported := range e.state.Volumes.Copies(volume) {
-		// A move or a recovery that has not got into the record has given no jail its copy.
+		// Ignore a pending copy unless the record names it. It comes from an unfinished move or recovery, so no jail
+		// has used it.
 		isRecorded := reported.Node == c.record.Node && reported.Epoch == c.record.Epoch
 		if !e.state.Nodes[reported.Node].Revoked && (!reported.Pending || isRecorded) {
 			c.copies = append(c.copies, reported)
@@ -90,7 +96,7 @@ func (e election) decide() state.VolumeRecord {
 // home returns the recorded node, or nil.
 func (e election) home() *state.Node { return e.state.Nodes[e.record.Node] }
 
-// homeCopy returns the copy on the recorded node, or the zero value.
+// homeCopy returns the copy on the recorded node, or the zero value if that node reports none.
 func (e election) homeCopy() jailapi.NodeCopy {
 	for _, c := range e.copies {
 		if c.Node == e.record.Node {
@@ -101,7 +107,7 @@ func (e election) homeCopy() jailapi.NodeCopy {
 	return jailapi.NodeCopy{}
 }
 
-// candidates returns the copies that are at the highest known epoch of their ID.
+// candidates returns the copies that may be the newest: those that have the highest epoch known for their volume ID.
 func (e election) candidates() []jailapi.NodeCopy {
 	highest := map[string]uint64{}
 
@@ -116,17 +122,19 @@ func (e election) candidates() []jailapi.NodeCopy {
 	return slices.DeleteFunc(slices.Clone(e.copies), func(c jailapi.NodeCopy) bool { return c.Epoch < highest[c.ID] })
 }
 
-// candidate returns the only one, and its node.
+// candidate returns the only candidate and its node. Earlier rows of the table must have ensured that there is exactly
+// one.
 func (e election) candidate() (jailapi.NodeCopy, *state.Node) {
 	only := e.candidates()[0]
 
 	return only, e.state.Nodes[only.Node]
 }
 
-// NextEpoch returns an epoch above all that copies of the volumes may have.
+// NextEpoch returns an epoch that is higher than the epoch of any copy of the volumes.
 //
-// A node that a restored store has not heard may have got any number. The clock then keeps the next one above that,
-// as etcd bumps its revision at a restore.
+// After a restore, a node that has not reported yet may have an epoch that the store does not know. The result is then
+// at least the current Unix time, which puts it above any such epoch. etcd bumps its revision at a restore for the same
+// reason.
 func NextEpoch(cluster *state.State, volumes ...string) uint64 {
 	highest := uint64(1)
 

@@ -12,16 +12,18 @@ import (
 )
 
 type rule struct {
-	unconfirmed bool // the records that it is for
+	unconfirmed bool // whether the rule is for unconfirmed or for trusted records
 	applies     func(election) bool
 	result      func(election) state.VolumeRecord
 }
 
-// rules returns the decision table. The first row that applies decides, so each may assume that those above it do not.
+// rules returns the decision table. The first row that applies decides, so each row may assume that the rows above it
+// do not apply.
 //
-// A record is unconfirmed while it may be older than the copies, as after a restore of the control plane. Only
-// recordCandidate moves the primary to another node. Any node can claim an epoch, and would then get the Secrets of the
-// volume's jails, so the rows above it leave every doubt to an operator.
+// A record is unconfirmed while it may be older than the copies, for example after a restore of the control plane. Only
+// recordCandidate moves the primary to another node. That is dangerous, because any node can claim a high epoch, and
+// would then get the Secrets of the volume's jails. The rows above recordCandidate therefore leave every doubtful case
+// to an operator.
 func rules() []rule {
 	const (
 		unconfirmed = true
@@ -46,7 +48,7 @@ func rules() []rule {
 		{trusted, homeReportsFirstIdentity, recordIdentity},
 		{trusted, aCopyConflicts, splitBrain("a copy conflicts with the recorded primary")},
 		{trusted, homeHasNotReported, unchanged},
-		{trusted, homeIsLostOrLacksIt, usable}, // the node itself refuses to start without it
+		{trusted, homeIsLostOrLacksIt, usable}, // the node itself refuses to start a jail without the volume
 		{trusted, homeReportsAProblem, blocked},
 		{trusted, homeHasAnotherCopy, missing},
 		{trusted, anUnknownMoveHasFencedIt, splitBrain("the primary is part of a move that this store does not know")},
@@ -77,7 +79,9 @@ func candidateIsAnotherVolume(e election) bool {
 	return e.record.ID != "" && newest.ID != e.record.ID && !isNewStart
 }
 
-// The candidate's node may have been declared lost before the restore, without hearing of it.
+// aLostNodeMayHaveTakenOver reports whether a node that is now lost may have had a newer copy than the candidate. The
+// candidate's node may itself have been declared lost before the restore, without learning of it. The sign of that is
+// that its routes differ from those of a node that is ahead of the store.
 func aLostNodeMayHaveTakenOver(e election) bool {
 	_, node := e.candidate()
 
@@ -113,7 +117,7 @@ func otherwise(election) bool { return true }
 
 func hasNoHome(e election) bool { return e.home() == nil }
 
-// A new leader must not forget a split brain before it has heard the reason again.
+// splitBrainAwaitsAReport keeps a new leader from clearing a split brain before all nodes have reported their copies.
 func splitBrainAwaitsAReport(e election) bool { return e.record.SplitBrain && aNodeHasNotReported(e) }
 
 func homeReportsFirstIdentity(e election) bool {
@@ -129,7 +133,8 @@ func aCopyConflicts(e election) bool {
 		case e.record.ID == "", node.Lost && !awaitsApproval:
 			return false
 		case other.ID != e.record.ID:
-			// It may be a local volume, but an unapproved node may also know of a new start.
+			// A copy with another ID may be an unrelated local volume. But a node that awaits approval is ahead of the
+			// store, so its copy may be a new volume that has replaced the recorded one.
 			return awaitsApproval && other.Cluster && other.Newer == 0 && other.Epoch >= e.record.Epoch
 		case other.Node == e.record.Node:
 			return other.Epoch > e.record.Epoch
@@ -157,7 +162,8 @@ func anUnknownMoveHasFencedIt(e election) bool {
 	return e.homeCopy().Fenced && (move == nil || move.Ended())
 }
 
-// The results. The first two go through the table again, with a record to which their rows no longer apply.
+// The results. recordCandidate and recordIdentity update the record and then run the table again. The recursion ends
+// because their rows do not apply to the updated record.
 
 func recordCandidate(e election) state.VolumeRecord {
 	newest, _ := e.candidate()

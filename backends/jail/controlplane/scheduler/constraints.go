@@ -15,7 +15,7 @@ const MaxJailsPerNode = 253
 
 const nameTaken = "an unmanaged jail has this name"
 
-// unschedulable returns why a node takes no new work, or "".
+// unschedulable returns why no new jail or Ingress may be placed on a node, or "".
 func unschedulable(node *state.Node) string {
 	switch {
 	case !node.Alive():
@@ -27,7 +27,8 @@ func unschedulable(node *state.Node) string {
 	}
 }
 
-// misfit is [Misfit] for a jail whose volumes are on the nodes in homes.
+// misfit implements [Misfit]. Each element of homes lists the nodes that have one of the jail's volumes, and the target
+// must be in every list.
 func misfit(target host, jail *state.Jail, homes [][]string) string {
 	node := target.node
 
@@ -67,7 +68,8 @@ func misfit(target host, jail *state.Jail, homes [][]string) string {
 	}
 }
 
-// AddressFits reports whether a jail declares no address, or one in the subnet of the node.
+// AddressFits reports whether the jail's fixed address lies in the node's subnet. A jail without a fixed address fits
+// every node.
 func AddressFits(node *state.Node, jail *apijail.Jail) bool {
 	declared := jail.Spec.Network.Address
 	if declared == "" {
@@ -96,7 +98,8 @@ func platformFits(node *state.Node, jail *state.Jail) bool {
 	return !needsFreeBSD || !strings.HasPrefix(platform, "linux/")
 }
 
-// hasImage lets a jail keep the image of its older version, even if that has lost its tag.
+// hasImage reports whether the node can pull the jail's image or already has it. A jail may keep the image that its
+// older version uses on the node, even if the image has lost its tag and is no longer reported.
 func hasImage(node *state.Node, jail, older *state.Jail) bool {
 	canBePulled := jail.Image.Local == ""
 	inUse := older != nil && older.Image == jail.Image
@@ -104,7 +107,8 @@ func hasImage(node *state.Node, jail, older *state.Jail) bool {
 	return canBePulled || inUse || slices.Contains(node.Report.Images, jail.Image.Local)
 }
 
-// anyPortTaken reports whether a jail with another name than owner needs one of the host ports.
+// anyPortTaken reports whether one of the host ports is in use by an Ingress or a jail, not counting the jail named
+// owner.
 func (h *host) anyPortTaken(ports []apijail.Port, owner string) bool {
 	return slices.ContainsFunc(ports, func(port apijail.Port) bool { return h.portTaken(port, owner) })
 }
@@ -130,15 +134,15 @@ func (h *host) portTaken(port apijail.Port, owner string) bool {
 	return false
 }
 
-// rejections collects why nodes cannot take a jail or an Ingress.
+// rejections collects the reasons why nodes cannot run a jail or an Ingress, for the "no node fits" message.
 type rejections struct {
 	needs  state.Requirement
-	counts map[string]int // nodes by reason
+	counts map[string]int // the number of rejected nodes for each reason
 	tooOld []string       // the nodes that would fit if their agent were upgraded
 }
 
-// admit reports whether a node can be chosen, and otherwise records why not. reason is what else
-// speaks against the node, or "".
+// admit reports whether a node can be chosen, and otherwise records why not. reason is the result of the caller's own
+// checks, or "" if the node passed them. admit adds the check that the node's agent is new enough.
 func (r *rejections) admit(node *state.Node, reason string) bool {
 	switch {
 	case reason != "":
@@ -158,7 +162,8 @@ func (r *rejections) admit(node *state.Node, reason string) bool {
 	}
 }
 
-// String gives the number of nodes for each reason, and names the first agents that are too old.
+// String lists each reason with the number of nodes that it applies to, and names up to three nodes whose agents are
+// too old.
 func (r rejections) String() string {
 	const maxNames = 3
 

@@ -7,17 +7,17 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// A draft is a plan in the making, together with the cluster as it will be after that plan. It
-// keeps the changes to itself, so the state stays as it is.
+// A draft is a plan under construction, together with a view of the cluster as it will be after the steps planned so
+// far. The draft tracks those changes in its own fields, and never modifies the cluster's state.
 type draft struct {
 	cluster *state.State
 	plan    Plan
 
 	hosts   map[*state.Node]*host // the nodes that the plan changes
 	ranking state.Ranking
-	volumes map[string]string // the nodes of the volumes that the plan creates
-	groups  map[string]string // and of their groups
-	unfit   map[string]bool   // in a Forecast: see Wish
+	volumes map[string]string // the node of each volume that the plan creates
+	groups  map[string]string // the node of each volume group that the plan places
+	unfit   map[string]bool   // only set by Forecast; see Proposal.Unfit
 }
 
 func newDraft(cluster *state.State) *draft {
@@ -43,7 +43,8 @@ func (d *draft) host(node *state.Node) host {
 	return newHost(node)
 }
 
-// editHost plans a change of the node with a name. It does nothing for the empty name.
+// editHost applies edit to the planned state of the named node, and updates the ranking. It does nothing if there is no
+// such node, as for the empty node name of a pending jail.
 func (d *draft) editHost(name string, edit func(*host)) {
 	node := d.cluster.Nodes[name]
 	if node == nil {
@@ -65,7 +66,8 @@ func (d *draft) editHost(name string, edit func(*host)) {
 	d.ranking.Move(node, freeBefore, changed.free)
 }
 
-// save plans the next generation of a jail. previous is nil for a new one.
+// save adds a step that stores next as the new generation of a jail, and accounts for its resources and volumes.
+// previous is nil for a new jail.
 func (d *draft) save(action Action, previous, next *state.Jail) {
 	d.add(Step{
 		Action: action,
@@ -94,14 +96,15 @@ func (d *draft) save(action Action, previous, next *state.Jail) {
 	}
 }
 
-// explain records why a jail cannot be placed or moved, unless that is known already.
+// explain adds a step that records why a jail cannot be placed or moved, unless the same reason is already recorded.
 func (d *draft) explain(jail *state.Jail, reason string) {
 	if reason != jail.Reason {
 		d.add(Step{Action: Explain, Name: jail.Name(), Reason: reason})
 	}
 }
 
-// homes returns, for each existing volume of a jail and each of their groups, the nodes that have it.
+// homes returns the nodes to which a jail's volumes tie the jail. The result has one list of nodes for each volume that
+// already exists, and one for each volume group that already has a node.
 func (d *draft) homes(jail *state.Jail) (homes [][]string) {
 	for volume := range jail.BoundVolumes {
 		node := d.volumes[volume]
@@ -126,13 +129,15 @@ func (d *draft) homes(jail *state.Jail) (homes [][]string) {
 	return homes
 }
 
-// pick returns the best node for a jail, or "" and the reasons why none fits. It prefers nodes with
-// fewer siblings, which are the replicas of the same service, then those that rank higher.
+// pick returns the best node for a jail, or "" and the reasons why no node fits. siblings holds the number of replicas
+// of the same service on each node. pick prefers the node with the fewest siblings, and among those the node with the
+// most free capacity.
 func (d *draft) pick(jail *state.Jail, siblings map[string]int) (best string, rejected rejections) {
 	return d.pickAmong(d.homes(jail), jail, siblings)
 }
 
-// pickAmong is pick for a jail whose volumes are on the nodes in homes.
+// pickAmong is like pick, but the caller passes the nodes of the jail's volumes. With nil homes, the location of the
+// volumes is ignored.
 func (d *draft) pickAmong(
 	homes [][]string, jail *state.Jail, siblings map[string]int,
 ) (best string, rejected rejections) {
@@ -164,8 +169,9 @@ func (d *draft) pickAmong(
 	return best, rejected
 }
 
-// costOf grows with the siblings on a node. A node that could not start some jail comes after its
-// equals, and one that could not start this one after all others.
+// costOf rates a node for a jail; lower is better. The cost grows with the number of siblings on the node. A node that
+// recently failed to start another workload loses a tie. A node that recently failed to start this workload ranks
+// behind all other nodes.
 func costOf(node *state.Node, jail *state.Jail, siblings int) int {
 	cost := 2 * siblings
 

@@ -7,11 +7,12 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// maxEvictions keeps a jail that no node can start from touring the cluster.
+// maxEvictions limits how often a jail is moved because its node cannot start it. Without the limit, a jail that no
+// node can start would be tried on every node of the cluster.
 const maxEvictions = 3
 
-// startFailure returns why the live node of a jail cannot start it, or "". A command that exits is
-// no such failure, because it would do so anywhere.
+// startFailure returns why a live node cannot start a jail that is assigned to it, or "". A command that starts and
+// then exits is not a start failure, because the command would exit on any node.
 func startFailure(input Input, jail *state.Jail) string {
 	age := input.Now - jail.Observed.Since
 	node := input.State.Nodes[jail.Node]
@@ -21,7 +22,7 @@ func startFailure(input Input, jail *state.Jail) string {
 		return ""
 	}
 
-	// What a node says right after its return may be left over from its outage.
+	// Right after a node has returned, it may still report errors that its outage caused.
 	attended := min(age, input.Now-node.Since)
 	if !node.Alive() || attended < input.ErrorTimeout || !node.Understands(jail.Needs) {
 		return ""
@@ -45,8 +46,8 @@ func startFailure(input Input, jail *state.Jail) string {
 	}
 }
 
-// relocate takes the next step for a jail that its node cannot start. It reports false if the jail
-// has nowhere else to go.
+// relocate plans the next step for a jail that its node cannot start. The first call records the failure, and a call in
+// a later pass evicts the jail. relocate returns false if the jail cannot be moved or no other node is suitable.
 func (d *draft) relocate(jail *state.Jail, cause string, siblings map[string]int) (hasAlternative bool) {
 	if !d.cluster.Nodes[jail.Node].Failed(jail) {
 		d.add(Step{
@@ -74,7 +75,8 @@ func (d *draft) relocate(jail *state.Jail, cause string, siblings map[string]int
 	return true
 }
 
-// losesNothing reports whether a jail can leave its node: it is a stateless replica, or has never run.
+// losesNothing reports whether a jail can leave its node without losing data. That is true for a replica whose volumes,
+// if any, have not been created yet, and for a movable standalone jail that has never run.
 func (d *draft) losesNothing(jail *state.Jail) bool {
 	report := d.cluster.Nodes[jail.Node].Report
 
@@ -85,12 +87,13 @@ func (d *draft) losesNothing(jail *state.Jail) bool {
 		return jail.Movable() && neverPulled && !jail.Observed.Ran
 	}
 
-	// It would wait for the same choice anywhere, and a recovery may be under way here.
+	// A replica with a blocked volume would wait for the same decision by an operator on any node. Also, a recovery may
+	// be under way on this node.
 	if report.Jails[jail.Name()].Status.Blocked || d.cluster.Volumes.BlockReasonOf(jail) != "" {
 		return false
 	}
 
-	// A node that is only slow may be creating the volumes right now.
+	// If the node has not responded to the assignment, it may just be slow, and be creating the volumes right now.
 	answered := d.cluster.Reached(report.Synced, jail.Revision) || report.Problem != ""
 
 	for _, volume := range jail.Document.Spec.Volumes {

@@ -11,19 +11,19 @@ import (
 type Proposal struct {
 	ID    string // such as service/web
 	Jails []state.JailRecord
-	// Unfit has the nodes that have refused it.
+	// Unfit is true for the nodes that were asked to check the proposal and refused it.
 	Unfit map[string]bool
 }
 
 // A Placement lists the nodes on which the jails of a [Proposal] would run, or says why one of the jails fits nowhere.
 type Placement struct {
 	Nodes []string
-	// Obstacle is why one of them fits nowhere, or "".
+	// Obstacle says why one of the jails fits on no node. It is empty if all jails fit.
 	Obstacle string
 }
 
-// Forecast predicts the Placement of each proposal, as if the workloads with the IDs in leaving were gone. It leaves
-// out a jail that is tied to an unreachable node, which must not hold up the others.
+// Forecast predicts the Placement of each proposal, as if the workloads whose IDs are in leaving had been deleted. A
+// jail that is tied to an unreachable node is skipped, so that the node does not block the other jails.
 func Forecast(cluster *state.State, proposals []Proposal, leaving []string) []Placement {
 	d := newDraft(cluster)
 
@@ -79,7 +79,8 @@ func (d *draft) forecast(proposal Proposal, isNew bool) (placement Placement) {
 	return placement
 }
 
-// destination prefers the node of a jail's current version, which may be nil.
+// destination predicts the node of one jail. It prefers home, the node of the jail's current version, which may be nil.
+// If isTied is set, no other node is considered, and both results are empty if home is not alive.
 func (d *draft) destination(jail *state.Jail, home *state.Node, isTied bool, siblings map[string]int) (node, obstacle string) {
 	if home != nil && home.Alive() {
 		obstacle = cmp.Or(d.refusal(home), misfit(d.host(home), jail, d.homes(jail)))
@@ -110,8 +111,9 @@ func (d *draft) refusal(node *state.Node) string {
 	return ""
 }
 
-// Downtime returns why the update of a service with one replica has to stop that replica before the new one starts, or
-// "" if both can run at once.
+// Downtime checks whether the update of a service with one replica has room to start the new replica before the old one
+// stops. It returns why no node fits the new replica, or "" if a node does. It also returns "" if the service's updates
+// never start an extra replica, as with updateOrder: StopFirst.
 func Downtime(cluster *state.State, next state.JailRecord) string {
 	service := cluster.Services[next.Service]
 	if service == nil || len(service.Replicas) != 1 || !service.Surges(&service.Document.Spec.Template) {

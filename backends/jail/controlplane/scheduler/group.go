@@ -11,13 +11,14 @@ import (
 // together.
 type Group struct {
 	Jails     []*state.Jail
-	Requested string // if it is set, only this node is considered
+	Requested string // if set, only this node is considered
 
-	source   *state.Node              // is not considered; may be nil
-	obstacle func(*state.Node) string // returns what else speaks against a node, or ""; may be nil
+	source   *state.Node              // the node that the jails are leaving; may be nil
+	obstacle func(*state.Node) string // an additional check: why a node is unsuitable, or ""; may be nil
 }
 
-// Pick returns the best node, wherever the volumes are now, or the reason why none fits.
+// Pick returns the best node for all jails of the group, or the reason why no node fits. It ignores where the volumes
+// currently are.
 func (g Group) Pick(cluster *state.State) (best, reason string) {
 	var rejected rejections
 
@@ -60,7 +61,7 @@ func (g Group) misfit(node *state.Node) string {
 	return cmp.Or(reason, jailsMisfit(node, g.Jails))
 }
 
-// jailsMisfit returns why a node cannot take all of the jails, or "".
+// jailsMisfit returns why a node cannot run all of the jails at once, or "".
 func jailsMisfit(node *state.Node, jails []*state.Jail) string {
 	target := newHost(node)
 
@@ -83,7 +84,7 @@ func jailsMisfit(node *state.Node, jails []*state.Jail) string {
 	return ""
 }
 
-// countSiblings returns the number of a node's replicas that belong to the services of the jails.
+// countSiblings returns how many replicas on a node belong to the same services as the given jails.
 func countSiblings(node *state.Node, jails []*state.Jail) (count int) {
 	for _, jail := range jails {
 		for _, other := range node.Jails {

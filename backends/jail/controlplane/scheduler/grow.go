@@ -6,8 +6,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// grow gives a further replica the last good template while the current one has yet to prove itself. The update
-// replaces that replica later.
+// grow creates a missing replica. While the current template is not proven yet, the replica gets the last good template
+// if possible, and the update replaces the replica later.
 func (d *serviceDraft) grow(index int) {
 	good := d.cluster.GoodReplica(&d.service, index)
 	if good != nil && d.mayStartGood(good) {
@@ -23,7 +23,9 @@ func (d *serviceDraft) grow(index int) {
 	d.setReplica(index, good)
 }
 
-// mayStartGood requires that the last good template still serves, and gets no data that a later one may have changed.
+// mayStartGood reports whether a new replica may start with the last good template. Another replica with that template
+// must still be ready. The new replica must not find existing volumes, because a later template may have changed their
+// data.
 func (d *serviceDraft) mayStartGood(good *state.Jail) bool {
 	isExtra := !d.service.Declares(good.Index)
 	hasData := slices.ContainsFunc(slices.Collect(good.BoundVolumes), func(volume string) bool {

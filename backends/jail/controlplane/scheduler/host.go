@@ -8,8 +8,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// A host is a node as it will be after the plan. It only holds the differences, because copying
-// the jails of a node would cost more than placing one.
+// A host is a node as it will be after the plan. It stores only the differences from the node, because copying all of a
+// node's jails would cost more than placing a jail.
 type host struct {
 	node *state.Node
 
@@ -18,14 +18,14 @@ type host struct {
 	ingressCount int
 
 	added   []*state.Jail
-	removed []string // hides these of node.Jails
+	removed []string // the names in node.Jails that the plan removes
 }
 
 func newHost(node *state.Node) host {
 	return host{node: node, free: node.Free(), jailCount: len(node.Jails), ingressCount: len(node.Ingresses)}
 }
 
-// jail returns the assigned jail with a name, or nil.
+// jail returns the assigned jail with the given name, or nil.
 func (h *host) jail(name string) *state.Jail {
 	for _, jail := range h.added {
 		if jail.Name() == name {
@@ -64,7 +64,7 @@ func (h *host) unassign(jail *state.Jail) {
 	h.jailCount--
 }
 
-// without returns a host as it would be once a jail is gone.
+// without returns a copy of h in which the jail is neither assigned nor reported by the node.
 func without(h host, jail *state.Jail) host {
 	h.added = slices.Clone(h.added)
 	h.removed = slices.Clone(h.removed)

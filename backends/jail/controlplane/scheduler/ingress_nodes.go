@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// spreadIngress keeps an Ingress on all nodes that its selector names. Those that are cordoned or unreachable count too,
-// because DNS points at them.
+// spreadIngress assigns an Ingress to all nodes that match its nodeSelector, and chooses the node that orders the
+// certificate. Cordoned and unreachable nodes are included, because DNS points at them.
 func (d *draft) spreadIngress(ingress *state.Ingress) {
 	selected := SelectedNodes(d.cluster, &ingress.Document.Spec)
 	step := Step{Action: PlaceIngress, Name: ingress.Name()}
@@ -41,10 +41,11 @@ func (d *draft) spreadIngress(ingress *state.Ingress) {
 	}
 }
 
-// NoSelectedNode is the reason why an Ingress with a selector has no node.
+// NoSelectedNode is the reason that an Ingress shows if no node matches its nodeSelector.
 const NoSelectedNode = "no node has the labels of nodeSelector: set them with keel cluster label"
 
-// SelectedNodes returns the nodes that match the nodeSelector of an Ingress, in order.
+// SelectedNodes returns the nodes that match the nodeSelector of an Ingress, sorted by name. Revoked and lost nodes are
+// left out.
 func SelectedNodes(cluster *state.State, spec *apijail.IngressSpec) (selected []*state.Node) {
 	for _, node := range cluster.Nodes {
 		if !node.Fenced() && node.Labels.Match(spec.NodeSelector) {
@@ -57,10 +58,12 @@ func SelectedNodes(cluster *state.State, spec *apijail.IngressSpec) (selected []
 	return selected
 }
 
-// orderTimeout is how long a node keeps its role although its orders fail. The cause may affect all nodes.
+// orderTimeout is how long a node remains responsible for ordering a certificate although its orders fail. Another node
+// does not take over at once, because the cause may affect all nodes.
 const orderTimeout = time.Hour
 
-// fitnessToOrder ranks the nodes that could order the certificate. Each quality outweighs all later ones.
+// fitnessToOrder rates how well a node is suited to order the certificate of an Ingress; higher is better. Each
+// criterion in the list below outweighs all later criteria together.
 func fitnessToOrder(node *state.Node, ingress *state.Ingress, now time.Duration) (fitness int) {
 	reported := node.Report.Ingress.States[ingress.Name()]
 	orderTimedOut := reported.OrderFailed && now-ingress.Since > orderTimeout
@@ -77,7 +80,8 @@ func fitnessToOrder(node *state.Node, ingress *state.Ingress, now time.Duration)
 	return fitness
 }
 
-// allListen reports whether the CA may ask any node. One that has failed is not waited for.
+// allListen reports whether nginx serves the current generation of the Ingress on all nodes, so that the CA may send
+// its challenge to any of them. Nodes that are not alive, or on which nginx has failed, are not waited for.
 func allListen(nodes []*state.Node, ingress *state.Ingress) bool {
 	return !slices.ContainsFunc(nodes, func(node *state.Node) bool {
 		reported := node.Report.Ingress.States[ingress.Name()]

@@ -23,8 +23,8 @@ func (d *draft) decideIngresses() {
 	}
 }
 
-// removeIngress waits until the nodes confirm that they no longer serve the Ingress. Of several, a dead one
-// drops it when it returns.
+// removeIngress deletes the record of an Ingress once its nodes have confirmed that they no longer serve it. If the
+// Ingress has several nodes, a dead node is not waited for. That node removes the Ingress when it returns.
 func (d *draft) removeIngress(ingress *state.Ingress) {
 	nodes := d.cluster.NodesOf(ingress)
 
@@ -48,8 +48,9 @@ func (d *draft) removeIngress(ingress *state.Ingress) {
 	}
 }
 
-// placeIngress prefers the node with the most Ingresses, so that a cluster needs few public
-// addresses, and then the one that ranks higher.
+// placeIngress chooses the node for an Ingress without a nodeSelector. It prefers the node that already has the most
+// Ingresses, so that a cluster needs few public addresses. Among equal nodes, it chooses the node with the most free
+// capacity.
 func (d *draft) placeIngress(ingress *state.Ingress) {
 	rejected := rejections{needs: ingress.Needs}
 
@@ -77,7 +78,8 @@ func (d *draft) placeIngress(ingress *state.Ingress) {
 	d.editHost(best.node.Name, func(h *host) { h.ingressCount++ })
 }
 
-// suitsBetter puts a node with a DNS provider first, because that works before DNS points at it.
+// suitsBetter reports whether candidate is a better node for an Ingress than best. If a certificate has to be ordered,
+// a node with a DNS provider wins, because such a node can get the certificate before DNS points at it.
 func suitsBetter(candidate, best host, spec *apijail.IngressSpec) bool {
 	hasProvider := candidate.node.Report.Ingress.ACME
 	if spec.TLS.Email != "" && hasProvider != best.node.Report.Ingress.ACME {
@@ -87,7 +89,8 @@ func suitsBetter(candidate, best host, spec *apijail.IngressSpec) bool {
 	return candidate.ingressCount > best.ingressCount
 }
 
-// UnapprovedNodeOfIngress is like [UnapprovedNodeOf], for an Ingress.
+// UnapprovedNodeOfIngress returns the node that awaits approval and already serves the Ingress, or "". See
+// [UnapprovedNodeOf].
 func UnapprovedNodeOfIngress(cluster *state.State, ingress *state.Ingress) (name string) {
 	for _, node := range cluster.NodeSummary.AwaitingApproval {
 		_, served := node.Report.Ingress.States[ingress.Name()]
@@ -115,7 +118,8 @@ func ingressMisfit(target host, ingress *state.Ingress) string {
 	return ingressObstacle(target, spec)
 }
 
-// ingressObstacle returns why a node lacks the means to serve an Ingress, or "".
+// ingressObstacle returns what a node lacks to serve an Ingress, or "". Unlike ingressMisfit, it ignores spec.node and
+// the node's status.
 func ingressObstacle(target host, spec *apijail.IngressSpec) string {
 	node := target.node
 	lacksProvider := spec.TLS.Email != "" && !node.Report.Ingress.ACME

@@ -48,27 +48,28 @@ func (d *draft) decideStandaloneJails(input Input) {
 	}
 }
 
-// canRelease reports whether the dependencies that a jail has waited for are met.
+// canRelease reports whether a jail is waiting for dependencies that are now met.
 func (d *draft) canRelease(jail *state.Jail) bool {
 	return jail.Waiting && d.cluster.Awaited(&jail.Document.Spec) == ""
 }
 
-// evicting reports whether a jail should leave a node that is being drained.
+// evicting reports whether a jail should be moved because its node is being drained.
 func evicting(cluster *state.State, jail *state.Jail) bool {
 	node := cluster.Nodes[jail.Node]
 
-	// The previous version of a waiting jail may be running, and nothing would take its place.
+	// A jail that waits for its dependencies is not moved. Its previous version may still be running, and the new node
+	// could not start a replacement yet.
 	return node != nil && node.Draining && node.Alive() && jail.Movable() && !jail.Waiting
 }
 
-// stranded reports whether a standalone jail should leave a lost node.
+// stranded reports whether a standalone jail should be moved because its node was declared lost.
 func stranded(cluster *state.State, jail *state.Jail) bool {
 	node := cluster.Nodes[jail.Node]
 
 	return node != nil && node.Lost && jail.Movable()
 }
 
-// move places a jail on another node, and returns it as it will then be.
+// move adds a step that places a jail on another node, and returns the jail's next generation.
 func (d *draft) move(jail *state.Jail, node string) *state.Jail {
 	next := jail.Next()
 	next.Node = node
@@ -78,8 +79,8 @@ func (d *draft) move(jail *state.Jail, node string) *state.Jail {
 	return next
 }
 
-// remove starts or completes the deletion of a jail. It returns the jail as it will then be, or nil
-// if it will be gone.
+// remove adds the step that starts or completes the deletion of a jail. It returns the jail as it will be after the
+// plan, or nil if the jail's record will be deleted.
 func (d *draft) remove(jail *state.Jail) *state.Jail {
 	if d.canForget(jail) {
 		d.add(Step{Action: Forget, Name: jail.Name()})
@@ -92,7 +93,7 @@ func (d *draft) remove(jail *state.Jail) *state.Jail {
 		return jail
 	}
 
-	// It keeps its resources until it is gone.
+	// The jail's resources remain reserved until the node has deleted the jail.
 	d.add(Step{Action: Stop, Name: jail.Name()})
 	stopping := jail.Next()
 	stopping.Deleting = true
@@ -100,14 +101,15 @@ func (d *draft) remove(jail *state.Jail) *state.Jail {
 	return stopping
 }
 
-// canForget reports whether no node needs to be told any longer to delete a jail.
+// canForget reports whether the record of a jail can be deleted. That is the case once the node has confirmed the
+// deletion, or if there is no node whose confirmation is needed.
 func (d *draft) canForget(jail *state.Jail) bool {
 	node := d.cluster.Nodes[jail.Node]
 	if node == nil || node.Lost {
 		return true
 	}
 
-	// A dead node does not hold up a service, because it deletes unassigned replicas when it returns.
+	// A service does not wait for a dead node, because the node deletes unassigned replicas when it returns.
 	if jail.Service != "" && node.Status == clusterapi.Dead {
 		return true
 	}
@@ -119,8 +121,8 @@ func (d *draft) canForget(jail *state.Jail) bool {
 	return toldToDelete && reported.Generation == 0 && !unreadable
 }
 
-// UnapprovedNodeOf returns the node that awaits approval and already runs a jail, or "". That happens when an operator
-// applies a jail again which the restored store lacked.
+// UnapprovedNodeOf returns the node that awaits approval and already runs the jail, or "". There is such a node if the
+// store was restored from a backup that lacks the jail, and an operator applies the jail again.
 func UnapprovedNodeOf(cluster *state.State, jail *state.Jail) string {
 	return newDraft(cluster).unapprovedNodeOf(jail)
 }
@@ -140,8 +142,9 @@ func (d *draft) unapprovedNodeOf(jail *state.Jail) (name string) {
 	return name
 }
 
-// mayAdopt reports whether an unapproved node is believed. Any node can claim to have seen another store,
-// and would get the secrets of whatever it says it runs.
+// mayAdopt reports whether a workload may be assigned to an unapproved node because the node reports that it already
+// runs the workload. Only a node that was marked by the restore is trusted. Otherwise any node could claim to have seen
+// another store, and would receive the secrets of whatever it claims to run.
 func mayAdopt(node *state.Node, needs state.Requirement) bool {
 	return node.Restored && !node.Cordoned && node.Understands(needs)
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// NextPhase returns the phase that a move should be in, and the cause if it has to be aborted.
+// NextPhase returns the phase that a move should enter, or the current phase if the move has to wait. If the move has
+// to be aborted, failure says why.
 func NextPhase(input Input, move *state.Move) (phase clusterapi.MovePhase, failure string) {
 	cluster := input.State
 	source := cluster.Nodes[move.From]
@@ -33,7 +34,8 @@ func NextPhase(input Input, move *state.Move) (phase clusterapi.MovePhase, failu
 			return clusterapi.MoveDiscarding, ""
 		}
 
-		// What the target has received may be the last copy, so it stays.
+		// The source or some of its volumes are gone. The target may have the last copy of the data, so skip the phase
+		// that would delete that copy.
 		if source == nil || hasDone(source) {
 			return clusterapi.MoveFailed, ""
 		}
@@ -66,7 +68,7 @@ func nextTransferPhase(input Input, move *state.Move) (phase clusterapi.MovePhas
 	received := move.ProgressOf(target)
 	canStop := received.CaughtUp && !slices.ContainsFunc(jails, lacksImage)
 
-	// The word of the target alone would not do: only the source knows that its jails are gone.
+	// The target's report alone is not enough, because only the source knows that its jails are gone.
 	canSwitch := received.Done && move.ProgressOf(source).Done
 
 	switch {
@@ -79,7 +81,7 @@ func nextTransferPhase(input Input, move *state.Move) (phase clusterapi.MovePhas
 	}
 }
 
-// transferFailure returns why a move cannot get to the point where its target takes over, or "".
+// transferFailure returns why a move has to be aborted before the target takes over, or "".
 func transferFailure(input Input, move *state.Move) string {
 	cluster := input.State
 
@@ -111,7 +113,7 @@ func transferFailure(input Input, move *state.Move) string {
 
 	target := cluster.Nodes[move.To]
 	if !target.Alive() {
-		return "" // a new leader has yet to hear from it
+		return "" // a new leader has not received the target's first heartbeat yet
 	}
 
 	if reason := jailsMisfit(target, jails); reason != "" {
@@ -151,8 +153,9 @@ func nodeFailure(input Input, move *state.Move, name string) string {
 	}
 }
 
-// nextTakeoverPhase never goes back by itself, because the target may have acknowledged writes. It only does
-// once an operator has discarded the target's volumes.
+// nextTakeoverPhase is NextPhase for a move whose target has taken over. Such a move is never reverted automatically,
+// because the jails on the target may have acknowledged writes. It is only reverted after an operator has removed the
+// target or discarded the target's volumes.
 func nextTakeoverPhase(cluster *state.State, move *state.Move) (phase clusterapi.MovePhase, failure string) {
 	target := cluster.Nodes[move.To]
 	if target == nil {
@@ -205,7 +208,8 @@ func Unready(cluster *state.State, move *state.Move) *state.Jail {
 	return nil
 }
 
-// keepsCopy is false once an operator has deleted all that the source has kept. source may be nil.
+// keepsCopy reports whether the source may still have its old copy of one of the volumes. It returns false once an
+// operator has deleted all of these copies. source is nil if the node was removed.
 func keepsCopy(source *state.Node, move *state.Move) bool {
 	if source == nil {
 		return false
@@ -222,7 +226,7 @@ func hasAll(node *state.Node, volumes []string) bool {
 	})
 }
 
-// listedVolume returns one of the volumes that a node has, or "".
+// listedVolume returns the name of one of the given volumes that the node reports, or "" if it reports none of them.
 func listedVolume(node *state.Node, volumes []string) string {
 	for _, volume := range node.Report.Volumes {
 		if slices.Contains(volumes, volume.Name) {
@@ -251,7 +255,8 @@ func Immovable(cluster *state.State, source *state.Node, volumes []string, jails
 	}
 
 	for _, name := range volumes {
-		// The list of a node's volumes may be older than the states of its jails.
+		// The node's list of volumes may be older than the states of its jails, so a running jail also proves that the
+		// volume exists.
 		runsOnIt := func(jail *state.Jail) bool {
 			isRunning := source.Report.Jails[jail.Name()].Status.Running
 
@@ -280,7 +285,8 @@ func immovableJail(cluster *state.State, jail *state.Jail) string {
 	spec := &jail.Document.Spec
 	service := cluster.Services[jail.Service]
 
-	// The target would start the current generation, without the trial that an update gets.
+	// Refuse a move during an update. The target would start the current generation directly, without the trial that an
+	// update normally gets.
 	isUpdating := service != nil && service.Rollout.State == clusterapi.Progressing
 	running := cluster.Nodes[jail.Node].Report.Jails[jail.Name()].Generation
 

@@ -12,14 +12,15 @@ func (d *serviceDraft) updating() bool {
 	return d.service.Rollout.State == clusterapi.Progressing
 }
 
-// fail keeps the first reason why the update cannot succeed.
+// fail marks the running update as failed. Only the first reason is kept.
 func (d *serviceDraft) fail(format string, args ...any) {
 	if d.updating() && d.failure == "" {
 		d.failure = fmt.Sprintf(format, args...)
 	}
 }
 
-// checkNewReplicas fails the update if the command of a new replica has ended, or at the deadline.
+// checkNewReplicas fails the update if a new replica has crashed, or if the deadline has passed without progress. If no
+// update is running, it checks whether the last update has to be rolled back after all.
 func (d *serviceDraft) checkNewReplicas() {
 	if !d.updating() {
 		d.failure = d.lateFailure()
@@ -40,8 +41,8 @@ func (d *serviceDraft) checkNewReplicas() {
 	}
 }
 
-// lateFailure returns why a finished update is rolled back in its soak period, or "". While one replica works, or a
-// dependency does not, the cause may lie elsewhere.
+// lateFailure returns why a completed update has to be rolled back during its soak period, or "". All declared replicas
+// must be failing. If one replica still works, or if a dependency is down, the new version may not be the cause.
 func (d *serviceDraft) lateFailure() (failure string) {
 	if d.input.Now >= d.service.SoakEnd || d.input.Frozen || d.cluster.LacksData(&d.service) {
 		return ""
@@ -59,7 +60,8 @@ func (d *serviceDraft) lateFailure() (failure string) {
 	return failure
 }
 
-// lastProgress includes the end of a proof, which an interruption may have put off until after the deadline.
+// lastProgress returns the time at which the update last made progress. The moment at which a replica became proven is
+// progress too, because an interruption may have delayed that moment until after the deadline.
 func (d *serviceDraft) lastProgress() time.Duration {
 	last := d.service.Progress
 
@@ -72,7 +74,7 @@ func (d *serviceDraft) lastProgress() time.Duration {
 	return last
 }
 
-// crash returns how the command of a new replica has ended, or "".
+// crash returns how a replica with the current template has failed, such as the exit status of its command, or "".
 func (d *serviceDraft) crash(replica *state.Jail) string {
 	node := d.cluster.Nodes[replica.Node]
 	leaving := replica.Deleting || replica.Withdrawn != 0
@@ -88,13 +90,14 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 		return replica.Observed.Crash
 	}
 
-	// A command may exit too fast to be seen running. At first, though, the exit may be that of
-	// the previous generation.
+	// A command may exit so quickly that it is never seen running, so check the reported exit too. Wait for
+	// ErrorTimeout first, because an earlier report may describe the exit of the previous generation.
 	reported := node.Report.Jails[replica.Name()]
 	hadTime := d.input.Now-max(replica.Observed.Since, d.service.Progress) >= d.input.ErrorTimeout
 	current := node.Alive() && reported.Generation == replica.Generation
 
-	// A first version has nothing to return to, and may still get its database.
+	// An unhealthy replica does not fail the first version of a service. There is no revision to roll back to, and the
+	// replica may only be waiting for its database.
 	if current && reported.Status.Unhealthy && d.service.Rollout.Good != 0 && !d.cluster.LacksData(&d.service) {
 		return d.cluster.LastingFailure(replica)
 	}
@@ -106,7 +109,8 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 	return ""
 }
 
-// deadline adds to the declared one the time that a good replica needs in any case.
+// deadline returns how long the update may go without progress. That is the declared progress deadline, plus the time
+// that even a working replica needs.
 func (d *serviceDraft) deadline() time.Duration {
 	spec := &d.service.Document.Spec
 
@@ -125,7 +129,7 @@ func (d *serviceDraft) deadline() time.Duration {
 		deadline += trial.Timeout()
 	}
 
-	// Withdrawing may take until its limit, which is no fault of the new template.
+	// Withdrawing a replica may take up to MaxWithdrawal, which is not the fault of the new template.
 	for _, replica := range d.service.Replicas {
 		if replica.Withdrawn != 0 {
 			return deadline + d.input.MaxWithdrawal
@@ -139,17 +143,18 @@ func (d *serviceDraft) proven(replica *state.Jail) bool {
 	return d.cluster.Available(&d.service, replica)
 }
 
-// anyProving reports whether a new replica is ready, and only has to stay so. It gets the time for that,
-// even if it had to wait for room.
+// anyProving reports whether a new replica is ready, and only has to stay ready to become proven. The update does not
+// time out meanwhile, even if the replica started late because it had to wait for capacity.
 func (d *serviceDraft) anyProving() bool {
-	// Replicas that keep beginning anew must not cover for each other for ever.
+	// Ignore replicas that became ready after the deadline. Otherwise flapping replicas could take turns, and extend
+	// the update forever.
 	latestStart := d.lastProgress() + d.deadline()
 
 	for _, replica := range d.service.Replicas {
 		isNew := replica.Template == d.service.Template && replica.Withdrawn == 0 && !replica.Deleting
 		isProving := d.cluster.Ready(replica) && !d.proven(replica)
 
-		// Its agent keeps monitoring one that fails now and then.
+		// A replica whose probes fail now and then never becomes proven, because its agent keeps monitoring it.
 		isOverdue := d.input.Now-replica.Observed.ReadySince > d.deadline()
 
 		if isNew && isProving && !isOverdue && replica.Observed.ReadySince <= latestStart {
@@ -160,7 +165,7 @@ func (d *serviceDraft) anyProving() bool {
 	return false
 }
 
-// allProven reports whether all declared replicas have the current template, and have proved it.
+// allProven reports whether all declared replicas have the current template and are proven.
 func (d *serviceDraft) allProven() bool {
 	for index := range d.service.Indexes(false) {
 		replica := d.service.Replicas[index]
@@ -172,9 +177,10 @@ func (d *serviceDraft) allProven() bool {
 	return true
 }
 
-// conclude ends the update if its result is known. One that has halted completes too if nothing is
-// left to replace, as when the database of a new service has come up late. Without replicas, a template
-// proves nothing, so its update waits for some.
+// conclude adds the step that fails or completes the update, once the result is known. A halted update also completes
+// if all replicas have the current template and become proven after all, for example because the database of a new
+// service came up late. An update of a service with zero replicas has tested nothing, so it remains open until the
+// service is scaled up.
 func (d *serviceDraft) conclude() {
 	hasReplicas := d.service.Document.Spec.Replicas > 0
 
@@ -186,7 +192,7 @@ func (d *serviceDraft) conclude() {
 	}
 }
 
-// dropCopies stops the earlier copies of replicas once all nodes use their successors.
+// dropCopies stops the earlier copies of moved replicas, once all nodes send their traffic to the successors.
 func (d *serviceDraft) dropCopies() {
 	for index := range d.wanted() {
 		replica := d.service.Replicas[index]
@@ -200,7 +206,8 @@ func (d *serviceDraft) dropCopies() {
 }
 
 func (d *serviceDraft) isRedundant(node *state.Node, successor *state.Jail) bool {
-	// An unreachable node may know of no other address than that of the copy.
+	// Keep the copy while any node is unreachable, because the copy's address may be the only one that such a node
+	// knows.
 	if !d.proven(successor) || d.input.Frozen || d.cluster.NodeSummary.Unreachable {
 		return false
 	}
@@ -214,8 +221,8 @@ func (d *serviceDraft) isRedundant(node *state.Node, successor *state.Jail) bool
 	return waited >= d.input.MinWithdrawal && d.cluster.Propagated(&d.service)
 }
 
-// Recheck returns when the scheduler must look at a service again even if nothing changes, for example at a deadline.
-// It returns 0 if there is no such time.
+// Recheck returns the time at which the scheduler must examine a service again even if nothing changes, for example
+// because a deadline passes. It returns 0 if there is no such time.
 func Recheck(input Input, service *state.Service) time.Duration {
 	soon := input.Now + input.MinWithdrawal/8
 	if !service.Settled {

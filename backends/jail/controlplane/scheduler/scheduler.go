@@ -1,7 +1,13 @@
-// Package scheduler decides what a jail cluster should place, replace and stop.
+// Package scheduler decides which jails and Ingresses a jail cluster should place, replace and stop.
 //
-// Its functions are pure: they read an input, change nothing, and return the same result for the
-// same input. The caller carries out the [Plan].
+// Package cluster calls [Decide] with an [Input] in each scheduling pass, and carries out the [Step] values of the
+// resulting [Plan]. The scheduler's functions are pure: they change nothing, and return the same result for the same
+// input.
+//
+// The comments in this package use these terms for replicas. A replica is proven once it is ready and, during an
+// update, has stayed ready for minReadySeconds. A withdrawn replica has been taken out of rotation, so that it can
+// finish its requests before it stops. The extra replica is the one that an update or a drain starts in addition to the
+// declared replicas. A copy is an earlier instance of a replica that may still run on the replica's previous node.
 package scheduler
 
 import (
@@ -16,14 +22,16 @@ type Input struct {
 	State *state.State
 	Now   time.Duration // on the clock of state.State.Now
 
-	// Frozen keeps replicas on their nodes and suspends updates, because many nodes are unreachable.
+	// Frozen is true while many nodes are unreachable. Replicas then remain on their nodes, and updates are suspended.
 	Frozen bool
 
-	// ErrorTimeout is how long a node may report an error about a jail before that counts as a failure.
+	// ErrorTimeout is how long a node may report an error about a jail before the scheduler treats the error as a
+	// failure.
 	ErrorTimeout time.Duration
 
-	// A ready replica is out of rotation for at least MinWithdrawal before it stops. It then stops
-	// as soon as all nodes have its service's endpoints, and at the latest after MaxWithdrawal.
+	// MinWithdrawal and MaxWithdrawal limit how long a ready replica is out of rotation before it is stopped. After
+	// MinWithdrawal, the replica is stopped as soon as all live nodes have received the service's new endpoints. After
+	// MaxWithdrawal, it is stopped in any case.
 	MinWithdrawal time.Duration
 	MaxWithdrawal time.Duration
 }
@@ -33,28 +41,30 @@ type Action string
 
 // The actions on jails.
 const (
-	Place    Action = "place"     // save Step.Jail, which is new, pending, or must leave its node
+	Place    Action = "place"     // save Step.Jail, which is new, pending, or moving to another node
 	Replace  Action = "replace"   // save Step.Jail in place of a replica that is outdated or being evicted
 	Stop     Action = "stop"      // tell the node to delete the jail
 	Forget   Action = "forget"    // delete the record of a jail that is gone
-	Withdraw Action = "withdraw"  // give a replica no new connections
+	Withdraw Action = "withdraw"  // take a replica out of rotation
 	Restore  Action = "restore"   // undo Withdraw
-	Explain  Action = "explain"   // record Step.Reason
-	Shun     Action = "shun"      // record that Step.Node cannot start the jail, for Step.Reason
-	Evict    Action = "evict"     // take the jail from the node that cannot start it
-	Release  Action = "release"   // send its node a jail that has waited for its dependencies
+	Explain  Action = "explain"   // record Step.Reason as the reason why the jail is waiting
+	Shun     Action = "shun"      // record that Step.Node cannot start the jail; Step.Reason says why
+	Evict    Action = "evict"     // unassign the jail from the node that cannot start it
+	Release  Action = "release"   // send a jail to its node, now that its dependencies are met
 	DropCopy Action = "drop copy" // let Step.Node delete its earlier copy of a replica
 )
 
 // The actions on services and Ingresses.
 const (
-	ForgetService  Action = "forget service"
-	Await          Action = "await"  // restart the deadline of an update that waits for a dependency
-	Retire         Action = "retire" // make Step.Jail the extra replica, and the extra one a declared one
+	ForgetService Action = "forget service"
+	Await         Action = "await" // restart the deadline of an update that waits for a dependency
+	// Retire swaps two roles: the extra replica becomes a declared replica, and the old replica Step.Jail becomes the
+	// extra replica.
+	Retire         Action = "retire"
 	CompleteUpdate Action = "complete update"
-	FailUpdate     Action = "fail update"     // for Step.Reason
-	PlaceIngress   Action = "place ingress"   // on Step.Node and Step.Others
-	ReleaseIngress Action = "release ingress" // its first certificate may be ordered
+	FailUpdate     Action = "fail update"     // Step.Reason says why
+	PlaceIngress   Action = "place ingress"   // assign the Ingress to Step.Node and Step.Others
+	ReleaseIngress Action = "release ingress" // allow the Ingress's node to order the certificate
 	ForgetIngress  Action = "forget ingress"
 	ExplainIngress Action = "explain ingress"
 )
@@ -64,17 +74,17 @@ const (
 type Step struct {
 	Action Action
 	Name   string
-	Node   string      // the destination; empty if a placed jail has to wait for one
-	Reason string      // why it has to wait, or what has failed
-	Jail   *state.Jail // the next generation, for Place and Replace; for Shun, the one that has failed
+	Node   string      // the destination; empty if Place or Replace leaves the jail pending
+	Reason string      // why the object has to wait, or what has failed
+	Jail   *state.Jail // for Place and Replace, the next generation; for Shun, the jail that failed
 
 	Others []string // see state.IngressRecord
 
-	TimedOut bool // a failed update has reached its deadline, so Reason is not the cause
+	TimedOut bool // for FailUpdate: the deadline passed, so Reason does not name the underlying cause
 }
 
-// A Plan lists steps in the order in which they must be carried out. Every prefix of it leads to a
-// valid state, and later steps may use the room that earlier ones make.
+// A Plan lists steps in the order in which they must be carried out, because a later step may use capacity that an
+// earlier step frees. The state is valid after every step, so a plan may be interrupted at any point.
 type Plan []Step
 
 // Decide returns the next steps towards the declared state. It skips settled services, so its cost
@@ -119,8 +129,9 @@ func Pick(cluster *state.State, jail *state.Jail) (node, reason string) {
 	return node, ""
 }
 
-// Misfit returns why a node lacks the room or the means to run a jail, or "". The jail may replace
-// its own older version there. Whether the agent understands the jail is not considered.
+// Misfit returns why a node cannot run a jail, such as "insufficient memory", or "" if the jail fits. If an older
+// version of the jail is on the node, the resources of that version are treated as free. Misfit does not check the
+// node's status, or whether the agent is new enough for the jail.
 func Misfit(cluster *state.State, node *state.Node, jail *state.Jail) string {
 	return misfit(newHost(node), jail, newDraft(cluster).homes(jail))
 }

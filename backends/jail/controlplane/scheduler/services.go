@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Settled reports whether exactly the declared replicas of a service are up to date and on live
-// nodes. [Decide] has then nothing to do for it until a report changes, or until [Recheck].
+// Settled reports whether a service has exactly the declared replicas, and all of them are up to date and on live
+// nodes. [Decide] can skip a settled service until a node's report changes, or until the time that [Recheck] returns.
 func Settled(cluster *state.State, service *state.Service) bool {
 	declared := service.Document.Spec.Replicas
 
@@ -38,20 +38,20 @@ func outdated(cluster *state.State, service *state.Service, replica *state.Jail)
 	return !updated || evicting(cluster, replica)
 }
 
-// A serviceDraft extends a draft by one service as it will be after the plan.
+// A serviceDraft plans the steps for one service. It extends a draft with the service as it will be after the plan.
 type serviceDraft struct {
 	*draft
 
 	input    Input
-	service  state.Service  // a copy with its own Replicas
+	service  state.Service  // a copy with its own Replicas map, which the draft modifies
 	siblings map[string]int // the number of replicas on each node
-	noFit    string         // why no further replica fits
-	awaited  string         // the dependency that keeps the current template from being started
+	noFit    string         // why the last search for a node failed; see pickReplica
+	awaited  string         // the dependency or move that the current template is waiting for
 
 	failure    string // why the update has failed
-	surging    bool   // it needs an extra replica
+	surging    bool   // the service currently needs an extra replica
 	timedOut   bool
-	relocating bool // a replica is on its way from a node that cannot start it
+	relocating bool // a replica is being moved off a node that cannot start it
 }
 
 func newServiceDraft(cluster *draft, input Input, service *state.Service) *serviceDraft {
@@ -91,8 +91,9 @@ func (d *serviceDraft) decide() {
 	}
 }
 
-// checkDependencies holds up a template that has yet to prove itself. One that has is started in any
-// case: a missing dependency must keep no replica from moving, and no service from being rolled back.
+// checkDependencies delays an update while a dependency is not met, or while the volumes of a replica are being moved.
+// A template whose rollout is complete is never delayed, because a missing dependency must not prevent a replica from
+// being rescheduled, or a service from being rolled back.
 func (d *serviceDraft) checkDependencies() {
 	if d.service.Rollout.State == clusterapi.Complete {
 		return
@@ -105,7 +106,7 @@ func (d *serviceDraft) checkDependencies() {
 	}
 }
 
-// setReplica records what a replica will be after the plan. nil means that it will be gone.
+// setReplica records what the replica at an index will be after the plan. next is nil if the replica will be deleted.
 func (d *serviceDraft) setReplica(index int, next *state.Jail) {
 	if previous := d.service.Replicas[index]; previous != nil {
 		d.siblings[previous.Node]--
@@ -122,7 +123,7 @@ func (d *serviceDraft) outdated(replica *state.Jail) bool {
 	return outdated(d.cluster, &d.service, replica)
 }
 
-// extra returns the replica beyond the declared ones, or nil.
+// extra returns the replica that runs in addition to the declared replicas during an update or a drain, or nil.
 func (d *serviceDraft) extra() *state.Jail {
 	return d.service.Replicas[d.service.SurgeIndex()]
 }
@@ -130,10 +131,11 @@ func (d *serviceDraft) extra() *state.Jail {
 // wanted yields the indexes of the replicas that the service needs now.
 func (d *serviceDraft) wanted() iter.Seq[int] { return d.service.Indexes(d.surging) }
 
-// needsExtra is true while replicas are being replaced that may overlap with their successors, and until the last of
-// those is ready.
+// needsExtra reports whether the service needs an extra replica. It does while there are outdated replicas that may run
+// at the same time as their successors. An extra replica that may be serving is also kept until all declared replicas
+// are proven.
 func (d *serviceDraft) needsExtra() bool {
-	// Also on an unreachable node, it may be the only one that works.
+	// Even if the extra replica is on an unreachable node, it may be the only replica that works.
 	extraCovers := d.extra() != nil && d.canCover(d.extra())
 
 	for index := range d.service.Indexes(false) {
@@ -153,8 +155,8 @@ func (d *serviceDraft) needsExtra() bool {
 	return false
 }
 
-// canCover reports whether a surplus replica can stand in for the declared ones. It cannot if one of
-// those waits for its room.
+// canCover reports whether a surplus replica can serve in place of the declared replicas. It returns false if a
+// declared replica is pending and needs the capacity that the surplus replica occupies.
 func (d *serviceDraft) canCover(surplus *state.Jail) bool {
 	if !d.service.MayOverlap(&surplus.Document.Spec) || !d.cluster.MayServe(surplus) {
 		return false
@@ -172,7 +174,7 @@ func (d *serviceDraft) canCover(surplus *state.Jail) bool {
 	return true
 }
 
-// fitsInPlaceOf reports whether stopping another replica would make room for a pending one.
+// fitsInPlaceOf reports whether the pending replica would fit on the node of other, once other is stopped.
 func (d *serviceDraft) fitsInPlaceOf(pending, other *state.Jail) bool {
 	node := d.cluster.Nodes[other.Node]
 	if node == nil || unschedulable(node) != "" || !node.Understands(pending.Needs) {
@@ -184,7 +186,8 @@ func (d *serviceDraft) fitsInPlaceOf(pending, other *state.Jail) bool {
 	return misfit(vacated, pending, nil) == ""
 }
 
-// removeSurplus keeps what may be serving until one of the wanted replicas can be relied on.
+// removeSurplus withdraws and deletes the replicas that the service no longer needs. A surplus replica that may be
+// serving is kept until one of the wanted replicas is known to work.
 func (d *serviceDraft) removeSurplus() {
 	needsCover := d.service.Document.Spec.Replicas > 0 && !d.anyReliable()
 
@@ -203,8 +206,8 @@ func (d *serviceDraft) removeSurplus() {
 	}
 }
 
-// anyReliable reports whether one of the wanted replicas is known to work. In a service that has never had
-// a good revision, being ready has to do.
+// anyReliable reports whether one of the wanted replicas is known to work. If the service has never had a good
+// revision, any ready replica is accepted.
 func (d *serviceDraft) anyReliable() bool {
 	neverGood := d.service.LastGood() == 0
 
@@ -222,7 +225,7 @@ func (d *serviceDraft) anyReliable() bool {
 	return false
 }
 
-// placeMissing creates replicas, and finds nodes for those that are pending or on a dead node.
+// placeMissing creates the missing replicas, and finds nodes for replicas that are pending or on a dead node.
 func (d *serviceDraft) placeMissing() {
 	for index := range d.wanted() {
 		replica := d.service.Replicas[index]
@@ -233,7 +236,7 @@ func (d *serviceDraft) placeMissing() {
 		case replica.Node == "" && replica.Template != d.service.Template:
 			d.placeOutdated(replica)
 		case replica.Deleting:
-			// Its successor has to wait for the name.
+			// The successor has the same name, so it must wait until the deletion is complete.
 		case replica.Node == "", d.mustLeaveDeadNode(replica):
 			node, reason := d.pickReplica(replica)
 			if node != "" {
@@ -247,9 +250,10 @@ func (d *serviceDraft) placeMissing() {
 	}
 }
 
-// placeOutdated gives a pending replica the current template, unless a copy of it may still be serving, or
-// it has data from the last good revision. It then waits for the update to reach it, as if it had
-// never moved.
+// placeOutdated places a pending replica that has an old template. Normally the replica is recreated with the current
+// template. But if a copy of the replica may still be serving, or if its volumes contain data from the last good
+// revision, the replica keeps the old template, provided that a node fits. The update then replaces the replica in its
+// turn, as if the replica had never moved.
 func (d *serviceDraft) placeOutdated(replica *state.Jail) {
 	hasData := slices.ContainsFunc(slices.Collect(replica.BoundVolumes), d.cluster.Volumes.HasData)
 	hasGoodData := hasData && d.service.AbandonedRevision(replica) == 0
@@ -273,7 +277,8 @@ func (d *serviceDraft) mustLeaveDeadNode(replica *state.Jail) bool {
 	return node.Fenced() || !d.input.Frozen
 }
 
-// checkStart moves a replica that its node cannot start. If no other node can, its update fails.
+// checkStart moves a replica that its node cannot start. If the replica has the current template and cannot be moved,
+// the update fails.
 func (d *serviceDraft) checkStart(replica *state.Jail) {
 	cause := startFailure(d.input, replica)
 	if cause == "" {
@@ -289,7 +294,8 @@ func (d *serviceDraft) checkStart(replica *state.Jail) {
 	}
 }
 
-// create saves a replica even if no node fits, so that its status can say why.
+// create adds a step that stores a replica with the current template. The replica is stored even if no node fits, so
+// that its status can show the reason.
 func (d *serviceDraft) create(index int) {
 	replica := d.cluster.MonitoredReplica(&d.service, index)
 
@@ -306,13 +312,15 @@ func (d *serviceDraft) create(index int) {
 	d.setReplica(index, replica)
 }
 
-// pickReplica searches only once for interchangeable replicas that do not fit anywhere.
+// pickReplica returns the best node for a replica, or the reason why the replica has to wait. Pending replicas without
+// volumes are interchangeable. Once one of them fits nowhere, the others reuse that result instead of searching again.
 func (d *serviceDraft) pickReplica(replica *state.Jail) (node, reason string) {
 	if d.awaited != "" && replica.Node == "" {
 		return "", d.awaited
 	}
 
-	// A replica gets another index when the service gets its first volume for each.
+	// When an update adds the service's first per-replica volume, the new replica may get another index than the old
+	// replica. The old replica then occupies the extra index, and may have to stop first.
 	if extra := d.extra(); extra != nil && extra.Index != replica.Index && replica.Node == "" && d.mustStopFirst(extra) {
 		return "", "waiting for " + extra.Name() + " to stop"
 	}
@@ -339,7 +347,8 @@ func (d *serviceDraft) mustStopFirst(old *state.Jail) bool {
 	return old.Template != d.service.Template && !d.service.MayOverlap(&old.Document.Spec)
 }
 
-// withdraw stops new connections to a replica, and reports whether it can be stopped now.
+// withdraw takes a replica out of rotation, and reports whether the replica can be stopped now. See [Input] for how
+// long that takes.
 func (d *serviceDraft) withdraw(replica *state.Jail) (canStop bool) {
 	d.add(Step{Action: Withdraw, Name: replica.Name()})
 
@@ -358,7 +367,7 @@ func (d *serviceDraft) withdraw(replica *state.Jail) (canStop bool) {
 	return waited >= d.input.MinWithdrawal && d.cluster.Propagated(&d.service)
 }
 
-// restoreExcept puts the wanted replicas back into rotation, but for one, which may be nil.
+// restoreExcept puts all wanted replicas back into rotation, apart from except, which may be nil.
 func (d *serviceDraft) restoreExcept(except *state.Jail) {
 	for index := range d.wanted() {
 		if replica := d.service.Replicas[index]; replica != except {

@@ -10,10 +10,10 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// progress describes a rolling update or a drain.
+// progress describes how far a rolling update or a drain has come.
 type progress struct {
 	next    *state.Jail // the outdated replica to replace next, or nil
-	halted  bool        // another replica is unavailable or unproven, so a bad version goes no further
+	halted  bool        // another replica is unavailable or unproven; waiting stops a bad version from spreading
 	pending bool        // a replica has no node
 }
 
@@ -58,8 +58,9 @@ func (d *serviceDraft) replaceNext() {
 	}
 }
 
-// replace ends a withdrawn replica. A successor with the same name and image would keep its root, and with it whatever
-// broke an abandoned version. So that version's extra replica is deleted, and a later plan creates another.
+// replace replaces a withdrawn replica with its successor. The extra replica of an abandoned update is deleted instead,
+// and a later plan creates a new one. A successor with the same name and image would keep the root file system,
+// including whatever broke the abandoned version.
 func (d *serviceDraft) replace(old, successor *state.Jail) {
 	if old.Index == d.service.SurgeIndex() && d.service.AbandonedRevision(old) != 0 {
 		d.setReplica(old.Index, d.remove(old))
@@ -70,7 +71,7 @@ func (d *serviceDraft) replace(old, successor *state.Jail) {
 	d.setReplica(old.Index, successor)
 }
 
-// progress starts with the replica that can be relied on least.
+// progress examines the wanted replicas, and chooses the least reliable outdated replica as the next one to replace.
 func (d *serviceDraft) progress() (update progress) {
 	for index := range d.wanted() {
 		replica := d.service.Replicas[index]
@@ -83,7 +84,7 @@ func (d *serviceDraft) progress() (update progress) {
 		case !d.outdated(replica):
 			update.halted = update.halted || !d.proven(replica)
 		case replica == d.extra() && !d.mayReplaceExtra():
-			// It only covers for the others.
+			// The extra replica only serves in place of the others, and is not replaced.
 		case replica == d.extra() && d.mustStopFirst(replica):
 			update.next = replica
 		case update.next == nil, d.unreliability(replica) > d.unreliability(update.next):
@@ -96,7 +97,8 @@ func (d *serviceDraft) progress() (update progress) {
 	return update
 }
 
-// mayReplaceExtra reports whether the current template may start beside all declared replicas.
+// mayReplaceExtra reports whether an extra replica with the current template may run at the same time as all declared
+// replicas.
 func (d *serviceDraft) mayReplaceExtra() bool {
 	for index := range d.service.Indexes(false) {
 		if replica := d.service.Replicas[index]; replica != nil && !d.service.Surges(&replica.Document.Spec) {
@@ -107,8 +109,9 @@ func (d *serviceDraft) mayReplaceExtra() bool {
 	return true
 }
 
-// toRetire returns the replica of an earlier template whose place the extra one takes, or nil. The next new replica
-// then starts on its node, so it prefers one on a node with few of them.
+// toRetire returns the outdated replica whose place the extra replica will take, or nil. It chooses the least reliable
+// replica. Among equals it prefers a node with few updated replicas, because the next new replica will start on the
+// retired replica's node.
 func (d *serviceDraft) toRetire() *state.Jail {
 	extra := d.extra()
 	if !d.surging || d.outdated(extra) || extra.Template != d.service.Template {
@@ -136,8 +139,9 @@ func (d *serviceDraft) toRetire() *state.Jail {
 	})
 }
 
-// toWithdrawEarly returns the replica that retires once the extra one has proved itself, if that is imminent. It can
-// finish its requests meanwhile. It keeps running, and the proxies fall back on it if no other replica answers.
+// toWithdrawEarly returns the replica to retire next if the extra replica is about to become proven, and otherwise nil.
+// Withdrawing the old replica early lets it finish its requests during the rest of the wait. The old replica keeps
+// running, and the proxies fall back on it if no other replica answers.
 func (d *serviceDraft) toWithdrawEarly() *state.Jail {
 	spec := &d.service.Document.Spec
 	extra := d.extra()
@@ -162,8 +166,9 @@ func (d *serviceDraft) toWithdrawEarly() *state.Jail {
 	return d.toRetire()
 }
 
-// unreliability is 0 for a replica that is known to work, and highest for one that is not ready. Between them are
-// those that are ready but may not stay so: the later their revision, the less it has been tried.
+// unreliability rates how likely a replica is to fail. The result is 0 for a replica that is known to work, and highest
+// for a replica that is not ready. An unproven replica comes just below that. A ready replica from an abandoned update
+// gets that update's revision number, because a later revision has been tested less.
 func (d *serviceDraft) unreliability(replica *state.Jail) int {
 	switch {
 	case !d.cluster.Ready(replica):
@@ -175,7 +180,8 @@ func (d *serviceDraft) unreliability(replica *state.Jail) int {
 	}
 }
 
-// successor returns the replacement of the replica to replace next, or nil if that has to stay.
+// successor returns the replacement for update.next, with its node chosen. It returns nil if the old replica cannot be
+// replaced yet.
 func (d *serviceDraft) successor(update progress) *state.Jail {
 	old := update.next
 	next := d.cluster.MonitoredReplica(&d.service, old.Index)
@@ -222,12 +228,13 @@ func (d *serviceDraft) successor(update progress) *state.Jail {
 		return next
 	}
 
-	// An old agent is no reason to stop a replica that has nowhere else to go.
+	// If only the agent's version prevents the update and no other node fits, keep the old replica running.
 	if agentTooOld && !mustLeave {
 		return nil
 	}
 
-	// If the extra replica took the last slot, the old one becomes pending and inherits that slot.
+	// The extra replica may have used the last free capacity. Replace the old replica with a pending one, which gets
+	// that capacity once the extra replica is removed.
 	extra := d.extra()
 	extraTakesOver := extra != nil && d.proven(extra) && !d.outdated(extra)
 	if extraTakesOver && !update.pending {
@@ -237,7 +244,8 @@ func (d *serviceDraft) successor(update progress) *state.Jail {
 	return nil
 }
 
-// pulled reports whether a node has the image of the update, and otherwise why it cannot get it.
+// pulled reports whether a node has pulled the image of the update. If the pull has failed, failure says why. Both
+// results are zero while the pull is still running.
 func (d *serviceDraft) pulled(node *state.Node, old *state.Jail) (done bool, failure string) {
 	if !d.service.MustPull(old) {
 		return true, ""
@@ -249,13 +257,15 @@ func (d *serviceDraft) pulled(node *state.Node, old *state.Jail) (done bool, fai
 	}
 
 	if !d.cluster.Reached(node.Report.Synced, d.service.Saved) {
-		return false, "" // an error would be that of an earlier attempt
+		return false, "" // the node has not seen this update yet, so any error is from an earlier pull
 	}
 
 	return false, pull.Error
 }
 
-// successorElsewhere is successor for a replica whose node cannot pull the image.
+// successorElsewhere handles a replica whose node cannot pull the new image. The first call records the failure, and a
+// call in a later pass returns the successor on another node. The update fails if the replica cannot be moved or no
+// other node is suitable.
 func (d *serviceDraft) successorElsewhere(old, next *state.Jail, failure string) *state.Jail {
 	if !d.cluster.Nodes[old.Node].Failed(next) && old.Movable() {
 		d.add(Step{
@@ -281,13 +291,14 @@ func (d *serviceDraft) successorElsewhere(old, next *state.Jail, failure string)
 	return next
 }
 
-// lessCrowded returns a node to which an update should move a replica to spread the service, or "".
+// lessCrowded returns a node with fewer replicas of the service than the node of old, or "". The update starts the
+// successor there, to spread the service more evenly.
 func (d *serviceDraft) lessCrowded(old, next *state.Jail) string {
 	if !old.Movable() || d.siblings[old.Node] < 2 {
 		return ""
 	}
 
-	// Only those count that will stay.
+	// Count only the replicas that will remain after the update.
 	siblings := maps.Clone(d.siblings)
 	siblings[old.Node]--
 

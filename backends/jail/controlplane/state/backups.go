@@ -7,8 +7,9 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// WithRepositories adds the current values of the Secrets of a spec's backups to those that a jail runs with. They are
-// not part of a revision: a new key restarts nothing, and an undo does not return to a former repository.
+// WithRepositories returns values, the Secret values that a jail runs with, plus the current values of the Secrets that
+// the spec's backups use. Backup Secrets are not part of a revision, so changing one restarts nothing, and undoing an
+// update does not bring back an old repository.
 func (s Secrets) WithRepositories(spec *apijail.Spec, values apijail.SecretValues) apijail.SecretValues {
 	for _, volume := range spec.Volumes {
 		if !volume.Backup.IsSet() {
@@ -19,10 +20,10 @@ func (s Secrets) WithRepositories(spec *apijail.Spec, values apijail.SecretValue
 
 		current, err := s.Lookup(name)
 		if err != nil {
-			continue // the backups report it
+			continue // the volume's backups will report the missing Secret
 		}
 
-		// The command may get some keys of the same Secret, and those only change with a revision.
+		// The jail's command may use some keys of the same Secret. Those keys keep the values of the revision.
 		merged := maps.Clone(current)
 		maps.Copy(merged, values[name])
 
@@ -33,8 +34,8 @@ func (s Secrets) WithRepositories(spec *apijail.Spec, values apijail.SecretValue
 	return values
 }
 
-// UpdateBackups gives the replicas of a service's current template its backup settings. They keep their generation, and
-// so stay ready.
+// UpdateBackups copies a service's backup settings to the replicas that run its current template. The replicas keep
+// their generation, so they remain ready.
 func UpdateBackups(s *State, service *Service) {
 	if len(service.Document.Spec.Template.Volumes) == 0 {
 		return

@@ -9,7 +9,7 @@ import (
 // A Requirement is the capability version that an agent needs to understand a document.
 type Requirement struct {
 	Version int
-	Field   string // one that needs this version
+	Field   string // an example of a field that needs this version
 }
 
 // Requirements holds the functions that compute the [Requirement] of a Jail and of an Ingress. Tests replace the
@@ -39,7 +39,8 @@ func (r Requirements) ofIngress(spec apijail.IngressSpec) Requirement {
 	return Requirement{Version: version, Field: field}
 }
 
-// Unmet returns the message that the agents of some nodes are too old for a document. The nodes are given as text.
+// Unmet returns a message saying that the agents on some nodes are too old for the document. nodes is the text that
+// names those nodes in the message.
 func (r Requirement) Unmet(nodes string) string {
 	return fmt.Sprintf("the agent on %s is too old for the field %s: upgrade Keel there", nodes, r.Field)
 }

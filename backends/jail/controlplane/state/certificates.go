@@ -6,10 +6,12 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// maxCertificate is the size in bytes of a key and a chain, with ample room for 100 long names.
+// maxCertificate limits the size of a private key plus its certificate chain, in bytes. It leaves ample room for 100
+// long host names.
 const maxCertificate = 64 << 10
 
-// noteCertificates stores those that a node has ordered. It is only believed for the Ingresses that it orders for.
+// noteCertificates stores the new certificates in a node's report, and passes them on to the other nodes of each
+// Ingress. A certificate is only accepted from the node that is responsible for ordering it.
 func (s *State) noteCertificates(node *Node) {
 	for _, name := range SortedKeys(node.Ingresses) {
 		ingress := node.Ingresses[name]
@@ -21,7 +23,7 @@ func (s *State) noteCertificates(node *Node) {
 
 		sealed, err := s.Secrets.key.Seal(offered)
 		if err != nil || sealed.Digest == ingress.Certificate.Digest {
-			continue // without a key, an Ingress has only one node
+			continue // without a secret key, an Ingress has only one node and nothing needs sharing
 		}
 
 		ingress.Certificate = sealed
@@ -43,8 +45,9 @@ func isCertificateOf(spec *apijail.IngressSpec, pair []byte) bool {
 	return err == nil && !slices.ContainsFunc(spec.Hosts(), func(host string) bool { return !apijail.Covers(leaf, host) })
 }
 
-// Certificate returns the key and the chain that were ordered for an Ingress, or nil. If they cannot be decrypted,
-// the nodes keep their copies, and offer one again.
+// Certificate returns the private key and the certificate chain that were ordered for an Ingress, in PEM. It returns
+// nil if there are none or they cannot be decrypted. The nodes then keep their own copies, and the ordering node
+// reports its copy again.
 func (s Secrets) Certificate(ingress *Ingress) (pair []byte) {
 	if ingress.Document.Spec.TLS.Email != "" {
 		_ = s.key.Open(ingress.Certificate, &pair)

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Colocated returns what has to move together with a volume: the jails that use it, their other volumes, the
-// volumes of the same groups, and so on. Both lists are sorted.
+// Colocated returns everything that must move together with a volume: the jails that use the volume, the other volumes
+// of those jails, the volumes in the same groups, and so on transitively. Both lists are sorted by name.
 func (s *State) Colocated(volume string) (volumes []string, jails []*Jail) {
 	node := s.Nodes[s.Volumes.Recorded[volume]]
 	if node == nil {
@@ -18,7 +18,7 @@ func (s *State) Colocated(volume string) (volumes []string, jails []*Jail) {
 	isWanted := func(volume string) bool { return wanted[volume] }
 	isUnrecorded := func(volume string) bool { return s.Volumes.Recorded[volume] != node.Name }
 
-	var sets [][]string // of volumes that one jail needs
+	var sets [][]string // each set holds the volumes that one jail needs
 	for _, jail := range node.Jails {
 		sets = append(sets, slices.Collect(jail.BoundVolumes))
 	}
@@ -52,8 +52,9 @@ func (s *State) Colocated(volume string) (volumes []string, jails []*Jail) {
 	return SortedKeys(wanted), jails
 }
 
-// absentUsers returns the jails that may need volumes of a node later: pending ones, and the replicas that a
-// service has had. They could never start again if their volumes were on different nodes.
+// absentUsers returns the jails that may need a node's volumes later, although they may not be on the node now: pending
+// jails, and replicas that a service once had. Such a jail could never start again if a move split its volumes across
+// nodes.
 func (s *State) absentUsers(node *Node) (jails []*Jail) {
 	for _, jail := range s.Standalone {
 		if jail.Node == "" {
@@ -70,7 +71,8 @@ func (s *State) absentUsers(node *Node) (jails []*Jail) {
 	return jails
 }
 
-// possibleReplicas returns those that may have a volume. It is named SERVICE-INDEX-NAME, and both names may have hyphens.
+// possibleReplicas returns the replicas that may own a volume, judging by its name. A replica's volume is named
+// SERVICE-INDEX-NAME. SERVICE and NAME may both contain hyphens, so several replicas can match.
 func possibleReplicas(services map[string]*Service, volume string) (jails []*Jail) {
 	parts := strings.Split(volume, "-")
 
@@ -85,7 +87,8 @@ func possibleReplicas(services map[string]*Service, volume string) (jails []*Jai
 	return jails
 }
 
-// BackupOf returns the recorded backup of a volume. A restored store may only have it in the template of a service.
+// BackupOf returns the backup settings of a volume, or the zero value. If the volume's record has none, BackupOf looks
+// in the templates of the services, because a restored store may have the settings only there.
 func BackupOf(s *State, volume string) VolumeBackup {
 	record := s.Volumes.Record(volume)
 
@@ -118,7 +121,8 @@ func (v Volumes) addGroupMembers(volumes map[string]bool) {
 	}
 }
 
-// UsersOf returns the jails that need one of the volumes, by name. Unlike Colocated, it includes pending ones.
+// UsersOf returns the jails that need any of the volumes, sorted by name. Unlike [State.Colocated], it includes pending
+// jails.
 func (s *State) UsersOf(volumes []string) (jails []*Jail) {
 	isWanted := func(volume string) bool { return slices.Contains(volumes, volume) }
 

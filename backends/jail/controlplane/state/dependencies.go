@@ -7,8 +7,9 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// Awaited returns the first dependency of a spec that is not met, as a message, or "". A dependency names a service,
-// or else a jail. Only its latest version counts, so that an update waits for a migration.
+// Awaited returns a message that describes the first unmet dependency of a spec, or "" if all are met. A dependency
+// refers to the service with that name or, if there is none, to the jail. Only the latest version of a dependency can
+// meet it. For example, an updated application waits until the new version of its migration job has completed.
 func (s *State) Awaited(spec *apijail.Spec) string {
 	for _, dependency := range spec.DependsOn {
 		service := s.Services[dependency.Name]
@@ -65,8 +66,9 @@ func (s *State) hasReached(jail *Jail, condition apijail.Condition) bool {
 	}
 }
 
-// LacksData reports whether a dependency of a service is not met, or a stateful service of its application is down.
-// Its own failure then says nothing about its version.
+// LacksData reports whether a service has an unmet dependency, or another stateful service of its application has no
+// ready replica. If the service fails at such a time, for example while its database is down, the failure does not show
+// that its version is bad.
 func (s *State) LacksData(service *Service) bool {
 	application := service.Document.Metadata.Application()
 

@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// Endpoints returns what nodes are told about a service.
+// Endpoints returns the description of a service that is sent to the nodes: its virtual IP, its ports and the addresses
+// of its replicas. If no replica is ready, the standby replicas take their place.
 func (s *State) Endpoints(service *Service) clusterapi.Endpoints {
 	endpoints := clusterapi.Endpoints{
 		VIP:      netip.AddrPortFrom(service.VIP, uint16(service.Document.Spec.MainPort())),
@@ -35,7 +36,8 @@ func (s *State) Endpoints(service *Service) clusterapi.Endpoints {
 	return endpoints
 }
 
-// endpoint returns where a replica gets the connections to the first TCP port of its service.
+// endpoint returns the address at which a replica receives the connections to its service's first TCP port. A replica
+// of an earlier revision uses the port of that revision.
 func (s *Service) endpoint(replica *Jail, ip netip.Addr) netip.AddrPort {
 	port := s.Port
 
@@ -48,7 +50,8 @@ func (s *Service) endpoint(replica *Jail, ip netip.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(ip, uint16(s.targetPort(port)))
 }
 
-// targetPort takes the Port of a revision. A service may get its first port or lose its last without a new one.
+// targetPort returns the port on which the replicas of a revision listen, given the revision's Port field. A service
+// can gain its first port or lose its last one without a new revision, so the document's port is used if either is 0.
 func (r *ServiceRecord) targetPort(ofRevision int) int {
 	declared := r.Document.Spec.MainPort()
 	if declared == 0 || ofRevision == 0 {
@@ -78,7 +81,8 @@ func aliasesOf(network apijail.Network) (names []string) {
 	return names
 }
 
-// replicaAddresses includes replicas that are not ready, because they may need each other to become so.
+// replicaAddresses returns the addresses of a service's replicas, by index. It includes replicas that are not ready,
+// because replicas may have to reach each other before they can become ready.
 func (s *State) replicaAddresses(service *Service) []netip.Addr {
 	byIndex := make(map[int]netip.Addr, len(service.Replicas))
 	for index, replica := range service.Replicas {
@@ -103,7 +107,8 @@ func (s *State) addressOfJail(jail *Jail) netip.Addr {
 	return node.Serving[jail.Name()]
 }
 
-// NamedJails returns what nodes are told about the standalone jails that have aliases, by jail/NAME.
+// NamedJails returns the endpoints of the standalone jails that have network aliases, so that nodes can resolve those
+// aliases. The keys have the form jail/NAME.
 func (s *State) NamedJails() map[string]clusterapi.Endpoints {
 	named := map[string]clusterapi.Endpoints{}
 
@@ -119,7 +124,7 @@ func (s *State) NamedJails() map[string]clusterapi.Endpoints {
 	return named
 }
 
-// ReadyEndpoints returns the replicas in rotation that are known to be ready, in ascending order.
+// ReadyEndpoints returns the sorted addresses of the replicas that are in rotation and known to be ready.
 func (s *State) ReadyEndpoints(service *Service) (addresses []netip.AddrPort) {
 	for _, replica := range service.Replicas {
 		node := s.Nodes[replica.Node]
@@ -143,7 +148,7 @@ func (s *State) ReadyEndpoints(service *Service) (addresses []netip.AddrPort) {
 }
 
 func isReadyEndpoint(node *Node, replica *Jail, reported *clusterapi.JailState) bool {
-	// An unapproved node gets no assignments, so any generation that it runs has to do.
+	// A node that awaits approval gets no assignments and cannot update its jails, so accept any generation.
 	if node.Status == clusterapi.AwaitingApproval {
 		return reported.Generation != 0 && reported.Status.Ready
 	}
@@ -151,8 +156,8 @@ func isReadyEndpoint(node *Node, replica *Jail, reported *clusterapi.JailState) 
 	return node.Alive() && !replica.Deleting && reported.Generation == replica.Generation && reported.Status.Ready
 }
 
-// standbyEndpoints returns what has been ready and is not known to have failed: replicas on unreachable
-// nodes, those that are about to be replaced, and copies that wait for a successor.
+// standbyEndpoints returns the addresses of replicas that were ready once and are not known to have failed. These are
+// replicas on unreachable nodes, replicas that are about to be replaced, and old copies that wait for their successor.
 func (s *State) standbyEndpoints(service *Service) (addresses []netip.AddrPort) {
 	add := func(node *Node, replica *Jail) {
 		if address := node.Serving[replica.Name()]; address.IsValid() && node.mayServe(replica.Name()) {
@@ -199,8 +204,9 @@ func (s *State) MayServe(replica *Jail) bool {
 	return s.Ready(replica) || serves(s.Nodes[replica.Node]) || slices.ContainsFunc(s.Copies(replica), serves)
 }
 
-// mayServe is false if the last word on a jail is that it does not work. The jails of an unreachable node
-// may have recovered since its last report, so the proxies get to try them.
+// mayServe reports whether proxies should still try the named jail. It is false if the node is fenced, or if the node
+// reports that the jail does not work. The last report of an unreachable node is ignored, because its jails may have
+// recovered since.
 func (n *Node) mayServe(name string) bool {
 	switch {
 	case n.Fenced():

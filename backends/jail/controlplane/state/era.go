@@ -8,7 +8,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// BeginEra gives the records of a backup a later [Meta.Era] than their own, and at least the given one.
+// BeginEra raises the [Meta.Era] in the records of a backup that is about to be restored. The new era is the given one,
+// or the backup's era plus one if that is higher.
 func BeginEra(stored map[string][]byte, era int64) error {
 	var meta Meta
 	if err := currentSchema().decode(MetaKey, stored[MetaKey], &meta); err != nil {
@@ -21,7 +22,8 @@ func BeginEra(stored map[string][]byte, era int64) error {
 	return nil
 }
 
-// NameTerm puts the store's era into the name of a term, so that each node's position tells which one it follows.
+// NameTerm returns the name of a new term: unique, followed by "@ERA" if the store has ever been restored. Nodes report
+// the term in their position, so [EraOf] can tell which era a node follows.
 func NameTerm(records *Records, unique string) string {
 	if records.Meta == nil || records.Meta.Era == 0 {
 		return unique

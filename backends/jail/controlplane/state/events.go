@@ -12,10 +12,10 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// MaxEvents is the number of events that are kept. A new one overwrites the record of the oldest.
+// MaxEvents is the number of events that are kept. Once there are that many, a new event overwrites the oldest.
 const MaxEvents = 1000
 
-// maxMessage limits text that may come from a node, in bytes.
+// maxMessage limits the length in bytes of any text that may come from a node.
 const maxMessage = 1000
 
 // Events is the log of the control plane's decisions.

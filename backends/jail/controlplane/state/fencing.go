@@ -15,15 +15,16 @@ type FencedRecord struct {
 	Subnets []netip.Prefix `json:"subnets"`
 }
 
-// FencedSubnets tracks the nodes that were revoked, removed or declared lost since the store was restored. Even nodes
-// that await approval stop routing to their subnets. Nodes that were fenced before the backup are left out, because
-// they may have returned since.
+// FencedSubnets tracks the subnets of the nodes that were revoked, removed or declared lost since the store was
+// restored. A node that awaits approval gets no new routes, but it does get this list, and stops routing to these
+// subnets. Nodes that were fenced before the backup was made are left out, because they may have returned since.
 type FencedSubnets struct {
 	state  *State
 	record FencedRecord
 }
 
-// Add records the subnet of a node. Call it before the node is revoked, removed or declared lost.
+// Add records the subnet of a node, if any node awaits approval or still might after a restore. Call it before the node
+// is revoked, removed or declared lost.
 func (s *FencedSubnets) Add(node *Node) {
 	for _, other := range s.state.Nodes {
 		mayBeHeld := other.Restored || other.Status == clusterapi.AwaitingApproval

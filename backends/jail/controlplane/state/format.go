@@ -28,18 +28,18 @@ func currentSchema() schema { return schema{} }
 
 func (s schema) version() int { return len(s) + 1 }
 
-// Encode returns a record in the current format. It must be a struct of plain data.
+// Encode returns the stored form of a record, in the current format. The record must be a struct of plain data.
 func Encode(record any) []byte {
 	data, err := statefile.Format{Version: currentSchema().version()}.Encode(record)
 	if err != nil {
-		panic(err) // the types of all records are fixed
+		panic(err) // the record types are fixed, so this is a programming error
 	}
 
 	return data
 }
 
-// Decode reads stored records by key. If one is damaged, the error wraps [store.ErrCorrupt].
-// Any other error means that a newer Keel wrote the store, which must then be left untouched.
+// Decode parses the content of a store, given by key. If a record is damaged, the error wraps [store.ErrCorrupt]. Any
+// other error means that a newer Keel wrote the store, which must then be left untouched.
 func Decode(stored map[string][]byte) (*Records, error) {
 	return currentSchema().decodeAll(stored)
 }
@@ -47,7 +47,8 @@ func Decode(stored map[string][]byte) (*Records, error) {
 func (s schema) decodeAll(stored map[string][]byte) (*Records, error) {
 	records := new(Records)
 
-	// The meta record comes first, because its version explains whatever else is wrong.
+	// Decode the meta record first. If a newer Keel wrote the store, that is the error to report, because it explains
+	// any problem with the other records.
 	if data, exists := stored[MetaKey]; exists {
 		records.Meta = new(Meta)
 		if err := s.decode(MetaKey, data, records.Meta); err != nil {
@@ -133,8 +134,9 @@ func addTo[T any](s schema, byName *map[string]T, key string, data []byte) error
 	return nil
 }
 
-// decode refuses unknown keys. Documents gain fields without a new version of the format, and a
-// build that lacks such a field would drop it from the store and from the nodes.
+// decode migrates one record and parses it into the given value. It refuses unknown fields. Documents gain fields
+// without a new version of the format, and a build that ignored such a field would drop it from the store and from the
+// nodes.
 func (s schema) decode(key string, data []byte, into any) error {
 	name := "record " + key
 
@@ -158,7 +160,8 @@ func (s schema) decode(key string, data []byte, into any) error {
 	return fmt.Errorf("%w: %w", err, store.ErrCorrupt)
 }
 
-// migrate converts a record of an older version, and returns any other as it is.
+// migrate converts a record from an older version of the format to the current one. It returns any other record
+// unchanged.
 func (s schema) migrate(key string, data []byte) ([]byte, error) {
 	if len(s) == 0 {
 		return data, nil
@@ -167,7 +170,7 @@ func (s schema) migrate(key string, data []byte) ([]byte, error) {
 	var members map[string]json.RawMessage
 	older := statefile.Format{Version: s.version() - 1}
 	if older.Decode(key, data, &members) != nil {
-		return data, nil //nolint:nilerr // it is current, or decoding it says what is wrong
+		return data, nil //nolint:nilerr // the record is current, or decode will report the problem
 	}
 
 	var version int
@@ -186,8 +189,8 @@ func (s schema) migrate(key string, data []byte) ([]byte, error) {
 	return statefile.Format{Version: s.version()}.Encode(members)
 }
 
-// MarkRestored changes the records of a backup for its restore: see [NodeRecord.Restored] and
-// [VolumeRecord.Unconfirmed].
+// MarkRestored prepares the records of a backup for being restored. The nodes may be ahead of the backup, so it sets
+// [NodeRecord.Restored] and [VolumeRecord.Unconfirmed], and deletes the records that may no longer be true.
 func MarkRestored(stored map[string][]byte) error {
 	records, err := Decode(stored)
 	if err != nil {
@@ -203,7 +206,7 @@ func MarkRestored(stored map[string][]byte) error {
 		volume.Unconfirmed = true
 		volume.BlockReason = ""
 
-		// The permission to start empty has probably been used.
+		// The node has probably created the empty volume since the backup, so withdraw the permission to start empty.
 		if volume.Empty {
 			volume.ID = ""
 		}
@@ -211,10 +214,10 @@ func MarkRestored(stored map[string][]byte) error {
 		stored[VolumePrefix+name] = Encode(volume)
 	}
 
-	delete(stored, RelocationKey) // it would confirm its volumes
-	delete(stored, FencedKey)     // those nodes may have returned
+	delete(stored, RelocationKey) // finishing it would mark its volumes as confirmed
+	delete(stored, FencedKey)     // the fenced nodes may have returned since the backup
 
-	// The nodes may have got further with a move, so its steps could delete the wrong copy.
+	// A move may have advanced since the backup. Resuming it from the recorded phase could delete the wrong copy.
 	for id := range records.Moves {
 		delete(stored, MovePrefix+id)
 	}

@@ -27,7 +27,8 @@ type Groups struct {
 	groups map[string]clusterapi.Group
 	digest [sha256.Size]byte
 
-	// private has the groups that have changed since Publish, and so share no memory with its result.
+	// private holds the keys of the groups that have changed since the last Publish. Those groups share no memory with
+	// the published ones, so they can be modified in place.
 	private map[string]bool
 }
 
@@ -40,14 +41,14 @@ func newGroups(journal *Journal, records map[string]AccessRecord) *Groups {
 	return g
 }
 
-// Publish returns the groups, which never change afterwards, and a digest of them.
+// Publish returns the current groups and their digest. The returned map is never modified afterwards.
 func (g *Groups) Publish() (map[string]clusterapi.Group, [sha256.Size]byte) {
 	clear(g.private)
 
 	return g.groups, g.digest
 }
 
-// observe takes in a node's report. A node can only speak for the addresses of its subnet.
+// observe updates the groups from a node's report. It ignores addresses outside the node's own subnet.
 func (g *Groups) observe(node *Node) {
 	record := AccessRecord{Jails: map[netip.Addr]apijail.Access{}}
 
@@ -95,7 +96,7 @@ func (g *Groups) index(node string, record AccessRecord) {
 	}
 }
 
-// toggle adds an address to its group, or removes one that is in it.
+// toggle adds an address to the group for access, or removes the address if it is already there.
 func (g *Groups) toggle(address netip.Addr, access apijail.Access) {
 	key := clusterapi.GroupKey(access)
 

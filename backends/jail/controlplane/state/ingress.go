@@ -2,20 +2,21 @@ package state
 
 import "time"
 
-// An Ingress is a stored Ingress with its scheduling state. It stays on its nodes, because public DNS points there.
+// An Ingress is an [IngressRecord] together with its scheduling state. The scheduler does not move an Ingress to other
+// nodes, because public DNS records point to the current ones.
 type Ingress struct {
 	IngressRecord
 
 	Needs    Requirement
-	Revision uint64        // of this generation; 0 if it is from an earlier term
-	Reason   string        // why it is pending
+	Revision uint64        // the store's revision when this generation was saved; 0 if in an earlier term
+	Reason   string        // why the Ingress is pending
 	Since    time.Duration // when this generation was saved
 }
 
 // Name returns the name of the Ingress.
 func (i *Ingress) Name() string { return i.Document.Metadata.Name }
 
-// NodesOf returns the nodes of an Ingress, first the one that orders its certificate.
+// NodesOf returns the nodes that serve an Ingress. The node that orders the certificate comes first.
 func (s *State) NodesOf(ingress *Ingress) (nodes []*Node) {
 	for _, name := range append([]string{ingress.Node}, ingress.Others...) {
 		if node := s.Nodes[name]; node != nil {
@@ -41,7 +42,7 @@ func (s *State) SaveIngress(record IngressRecord) {
 	s.refreshBackends(saved)
 
 	if old != nil && record.Node == "" {
-		saved.Reason = old.Reason // until the next scheduling pass
+		saved.Reason = old.Reason // keep showing it until the next scheduling pass
 	}
 }
 

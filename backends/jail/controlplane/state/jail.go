@@ -7,7 +7,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A Jail is a standalone jail or a replica. Until it is saved, its Generation is 0.
+// A Jail is a standalone jail or a replica of a service, together with its scheduling state. Its Generation is 0 until
+// it is saved.
 type Jail struct {
 	JailRecord
 
@@ -15,13 +16,14 @@ type Jail struct {
 	Resources clusterapi.Resources
 	Needs     Requirement
 
-	Revision  uint64        // of this generation; 0 if it is from an earlier term
-	Reason    string        // why it cannot be placed or moved
-	Withdrawn time.Duration // the time at which it stopped getting new connections; 0 if it gets them
+	Revision  uint64        // the store's revision when this generation was saved; 0 if in an earlier term
+	Reason    string        // why the jail cannot be placed or moved
+	Withdrawn time.Duration // when the jail was taken out of rotation; 0 while it gets new connections
 	Observed  Observation
-	Evictions int // how often it has left a node that could not start it
+	Evictions int // how often the jail was taken off a node that could not start it
 
-	// Assigned caches the document as it is sent to the node, so that deltas only compare pointers.
+	// Assigned caches the document in the form that is sent to the node. Computing a delta of the assignments then only
+	// needs to compare pointers.
 	Assigned *apijail.Jail
 	values   apijail.SecretValues // caches the decrypted Secrets
 }
@@ -37,7 +39,8 @@ func (s *State) NewJail(record JailRecord) *Jail {
 	}
 }
 
-// loadJail is NewJail, but spares up-to-date replicas the costly examination of their spec.
+// loadJail is like NewJail, but a replica of the current template reuses the resources and the requirement of its
+// service, because computing them from the spec is costly.
 func (s *State) loadJail(record JailRecord) *Jail {
 	service := s.Services[record.Service]
 	if service == nil || service.Template != record.Template {
@@ -70,7 +73,7 @@ func (j *Jail) Movable() bool {
 	return !pinned && !job
 }
 
-// BoundVolumes yields the names of the volumes that tie the jail to their node.
+// BoundVolumes yields the names of the volumes that tie the jail to the node on which they are stored.
 func (j *Jail) BoundVolumes(yield func(string) bool) {
 	for _, volume := range j.Document.Spec.Volumes {
 		if j.isBoundBy(volume) && !yield(volume.Name) {
@@ -95,8 +98,8 @@ func (s *State) Ready(jail *Jail) bool {
 	return reported.Generation == jail.Generation && reported.Status.Ready
 }
 
-// SaveJail stores a new generation of a jail, after the location of its volumes. The argument is
-// the result of NewJail, [Jail.Next] or [Service.Replica], and belongs to the state afterwards.
+// SaveJail stores a new generation of a jail. It first records on which node the jail's volumes are. The argument must
+// come from [State.NewJail], [Jail.Next] or [Service.Replica], and the state takes ownership of it.
 func (s *State) SaveJail(jail *Jail) {
 	s.locateVolumes(jail)
 
@@ -120,8 +123,8 @@ func (s *State) ForgetJail(jail *Jail) {
 	s.unindexJail(jail)
 }
 
-// Withdraw takes a replica out of rotation, unless it already is. It also requests another
-// scheduling pass, because what follows depends on the time.
+// Withdraw takes a replica out of rotation, if that has not happened yet. It always requests another scheduling pass,
+// because the next step depends on how much time has passed.
 func (s *State) Withdraw(replica *Jail, now time.Duration) {
 	if replica.Withdrawn == 0 {
 		replica.Withdrawn = now

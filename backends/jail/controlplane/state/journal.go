@@ -16,8 +16,9 @@ type History []clusterapi.Position
 
 const maxHistory = 1000
 
-// Includes reports whether the store, which is now at current, has been at a position. It has not
-// if it was restored from an older copy, or if another control plane has taken over.
+// Includes reports whether the store has ever been at position. current is the store's position now. The result is
+// false if the store was restored from a backup that predates position, or if position comes from another control plane
+// that has taken over.
 func (h History) Includes(current, position clusterapi.Position) bool {
 	if position == (clusterapi.Position{}) {
 		return true
@@ -30,19 +31,21 @@ func (h History) Includes(current, position clusterapi.Position) bool {
 	return within(current) || slices.ContainsFunc(h, within)
 }
 
-// A Journal queues the writes to the store until they are committed, and gives each a revision. A crash may commit only
-// the first few, so callers order their writes such that the state is valid after each.
+// A Journal queues the writes to the store until they are committed, and numbers each write with a revision. After a
+// crash, only the first few of the queued writes may be stored. Callers must therefore order their writes so that the
+// state is valid after each one.
 type Journal struct {
 	position clusterapi.Position
 	history  History
 	queue    []store.Write
 
-	// firstGeneration depends on the term, because revisions repeat after a restore.
+	// firstGeneration is the offset of this term's generation numbers. It is derived from the name of the term, because
+	// revisions repeat after a restore and generations must not.
 	firstGeneration uint64
 }
 
-// BeginTerm returns the journal of a new term, whose name must be unique. It fails if the store
-// was created with other ranges.
+// BeginTerm returns the journal for a new term, which is one period of leadership. The name of the term must be unique.
+// BeginTerm fails if the store was created with other address ranges.
 func BeginTerm(term string, ranges Ranges, records *Records) (*Journal, error) {
 	meta := Meta{Ranges: ranges}
 	if records.Meta != nil {
@@ -62,7 +65,7 @@ func BeginTerm(term string, ranges Ranges, records *Records) (*Journal, error) {
 	journal := &Journal{
 		position:        clusterapi.Position{Term: term, Revision: records.Position.Revision},
 		history:         meta.History,
-		firstGeneration: binary.BigEndian.Uint64(sum[:]) >> 12, // exact as a JSON number
+		firstGeneration: binary.BigEndian.Uint64(sum[:]) >> 12, // 52 bits, which a JSON number holds exactly
 	}
 
 	journal.Put(MetaKey, meta)
@@ -70,7 +73,7 @@ func BeginTerm(term string, ranges Ranges, records *Records) (*Journal, error) {
 	return journal, nil
 }
 
-// Put queues a record.
+// Put queues a write that stores record under key.
 func (j *Journal) Put(key string, record any) {
 	j.add(store.Write{Key: key, Value: Encode(record)})
 }
@@ -80,7 +83,8 @@ func (j *Journal) Delete(key string) {
 	j.add(store.Write{Key: key})
 }
 
-// Fence queues a write without effect, so that a deposed leader cannot report "unchanged".
+// Fence queues a write that changes nothing. Only the leader can commit a write, so this confirms the leadership.
+// Without it, a deposed leader could answer "unchanged" from its outdated state.
 func (j *Journal) Fence() {
 	j.Delete("fence")
 }
@@ -90,7 +94,7 @@ func (j *Journal) add(write store.Write) {
 	j.queue = append(j.queue, write)
 }
 
-// TakeWrites returns the queued writes, and empties the queue.
+// TakeWrites empties the queue, and returns the queued writes together with a write of the new position.
 func (j *Journal) TakeWrites() []store.Write {
 	writes := j.queue
 	j.queue = nil
@@ -99,8 +103,8 @@ func (j *Journal) TakeWrites() []store.Write {
 		return nil
 	}
 
-	// The position precedes the records, so that no revision is used twice. It follows the
-	// history, which preserves its previous value.
+	// Write the position before the records, so that no revision is used twice after a crash. But write it after the
+	// meta record, whose history preserves the previous position.
 	at := 0
 	if writes[0].Key == MetaKey {
 		at = 1
@@ -112,13 +116,13 @@ func (j *Journal) TakeWrites() []store.Write {
 // Position returns the position of the last write, even if that write is still queued.
 func (j *Journal) Position() clusterapi.Position { return j.position }
 
-// Revision counts all writes, including queued ones.
+// Revision returns the number of writes so far, including those that are still queued.
 func (j *Journal) Revision() uint64 { return j.position.Revision }
 
 // History returns the earlier terms. It does not change during a term.
 func (j *Journal) History() History { return j.history }
 
-// nextGeneration returns a generation for the next write. It is unique, and not 0.
+// nextGeneration returns the generation number for the object in the next write. The number is unique and never 0.
 func (j *Journal) nextGeneration() uint64 {
 	return j.firstGeneration + j.Revision() + 1
 }

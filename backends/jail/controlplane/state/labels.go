@@ -7,8 +7,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// Labels are the labels of a node as one string, sorted by key, such as "disk=ssd,zone=a". Unlike a map, they keep a
-// NodeRecord cheap to compare, which every heartbeat does.
+// Labels holds the labels of a node as one string, sorted by key, such as "disk=ssd,zone=a". Every heartbeat compares
+// two NodeRecords, and a string keeps that cheaper than a map would.
 type Labels string
 
 // NewLabels encodes a map of labels. They must be valid, and so contain neither a comma nor an equals sign.
@@ -29,7 +29,7 @@ func (l Labels) Map() map[string]string {
 	return byKey
 }
 
-// Match reports whether the labels include all those of a nodeSelector.
+// Match reports whether the labels include every key and value of a nodeSelector.
 func (l Labels) Match(selector map[string]string) bool {
 	for key, value := range selector {
 		if !slices.Contains(strings.Split(string(l), ","), key+"="+value) {

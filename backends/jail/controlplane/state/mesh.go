@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// CheckHost returns why a host cannot be the node that it asks to be.
+// CheckHost returns an error if a host may not join as the requested node, because of its address, its networks or its
+// WireGuard key.
 func (s *State) CheckHost(request clusterapi.JoinRequest) error {
 	if err := s.CheckNodeAddress(request.Address); err != nil {
 		return err
@@ -27,7 +28,7 @@ func (s *State) CheckHost(request clusterapi.JoinRequest) error {
 	for _, node := range s.Nodes {
 		isOther := node.Name != request.Name
 
-		// The key of a revoked node may have leaked.
+		// A revoked node may not reuse its own key either, because that key may have leaked.
 		if hasKey && node.TunnelKey == request.TunnelKey && (isOther || node.Revoked) {
 			return jailapi.Conflict.Errorf("node %s has used this WireGuard key: %s", node.Name, newKeyRemedy)
 		}
@@ -48,7 +49,8 @@ func (s *State) CheckHost(request clusterapi.JoinRequest) error {
 
 const newKeyRemedy = "delete cluster-credentials.json in the state directory, and join again"
 
-// CheckNetwork returns why a host cannot be part of the cluster's network.
+// CheckNetwork returns an error if a host cannot be part of the cluster's network: the cluster needs WireGuard and the
+// host cannot run it, or one of the host's routes overlaps the cluster's ranges.
 func (r Ranges) CheckNetwork(host clusterapi.NodeInfo) error {
 	if r.Encrypted && host.NoTunnel != "" {
 		return jailapi.Invalid.Errorf("the cluster's network is encrypted, but %s", host.NoTunnel)
@@ -64,17 +66,18 @@ func (r Ranges) CheckNetwork(host clusterapi.NodeInfo) error {
 	return nil
 }
 
-// SameHost reports whether two nodes would get each other's traffic. Simulated nodes may share loopback.
+// SameHost reports whether two node addresses have the same IP address, so that the nodes would get each other's
+// traffic. Loopback addresses are exempt, because simulated nodes may share one.
 func SameHost(a, b netip.AddrPort) bool { return a.Addr() == b.Addr() && !a.Addr().IsLoopback() }
 
-// AddressTaken is the refusal of a node that claims the address of another.
+// AddressTaken returns the error for a node that claims an address which belongs to the node named holder.
 func AddressTaken(address netip.AddrPort, holder string) error {
 	return jailapi.Conflict.Errorf("the address %s belongs to node %s: correct advertise-addr, or wait until that node is Dead",
 		address.Addr(), holder)
 }
 
-// BrokenPaths returns the failed connectivity tests from a live node to other live nodes. A simulated node does not
-// answer the test.
+// BrokenPaths returns the failed connectivity tests from a live node to other live nodes. Tests to simulated nodes are
+// left out, because those nodes never answer.
 func (s *State) BrokenPaths(node *Node) (paths []clusterapi.BrokenPath) {
 	if !node.Alive() {
 		return nil

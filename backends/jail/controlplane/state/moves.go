@@ -9,15 +9,16 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// MovePrefix is followed by the ID of a move.
+// MovePrefix is the prefix of the keys of moves. The ID of the move follows it.
 const MovePrefix = "move/"
 
-// A MoveRecord describes volumes that go to another node. It is kept until they are moved again or deleted.
+// A MoveRecord is the stored record of a move, which transfers volumes to another node. The record is kept until the
+// volumes are moved again or deleted.
 type MoveRecord struct {
 	ID       string            `json:"id"`
-	Sequence uint64            `json:"sequence"` // orders moves
+	Sequence uint64            `json:"sequence"` // higher for a later move
 	Volumes  []string          `json:"volumes"`
-	Jails    map[string]uint64 `json:"jails,omitempty"` // their generations when it began
+	Jails    map[string]uint64 `json:"jails,omitempty"` // the generation of each jail when the move began
 
 	// See clusterapi.Transfer.
 	Epoch            uint64 `json:"epoch"`
@@ -36,7 +37,7 @@ type MoveRecord struct {
 type Move struct {
 	MoveRecord
 
-	Since time.Duration // when it entered its phase
+	Since time.Duration // when the move entered its current phase
 }
 
 func loadMoves(records map[string]MoveRecord) map[string]*Move {
@@ -48,20 +49,20 @@ func loadMoves(records map[string]MoveRecord) map[string]*Move {
 	return moves
 }
 
-// In reports whether the move is in one of the phases.
+// In reports whether the move is in one of the given phases.
 func (m *Move) In(phases ...clusterapi.MovePhase) bool {
 	return slices.Contains(phases, m.Phase)
 }
 
-// Transfers reports whether data is still on its way.
+// Transfers reports whether the move is still copying data to the target node.
 func (m *Move) Transfers() bool {
 	return m.In(clusterapi.MoveCopying, clusterapi.MoveStopping)
 }
 
-// Ended reports whether both nodes have done their part.
+// Ended reports whether the move is done or has failed, so that neither node has any step left.
 func (m *Move) Ended() bool { return m.In(clusterapi.MoveDone, clusterapi.MoveFailed) }
 
-// Carries reports whether a jail uses one of the volumes.
+// Carries reports whether the move includes a volume that the jail uses.
 func (m *Move) Carries(jail *Jail) bool {
 	for volume := range jail.BoundVolumes {
 		if slices.Contains(m.Volumes, volume) {
@@ -72,12 +73,12 @@ func (m *Move) Carries(jail *Jail) bool {
 	return false
 }
 
-// Suspends reports whether a jail must exist on neither node.
+// Suspends reports whether the move currently requires the jail to be absent from both the source and the target.
 func (m *Move) Suspends(jail *Jail) bool {
 	return m.In(clusterapi.MoveStopping, clusterapi.MoveSwitching) && m.Carries(jail)
 }
 
-// StepOf returns what a node has to do in the current phase, or "".
+// StepOf returns the step that the named node must carry out in the current phase, or "" if it has none.
 func (m *Move) StepOf(node string) clusterapi.TransferStep {
 	var source, target clusterapi.TransferStep
 
@@ -129,8 +130,8 @@ func (s *State) LastMove(volume string) (last *Move) {
 	return last
 }
 
-// IsMoving reports whether the volumes of a jail are being transferred. It must not be updated meanwhile,
-// because a node that has removed it could not roll the update back.
+// IsMoving reports whether the volumes of a jail are being transferred. The jail must not be updated during that time,
+// because a node that has removed the jail for the move could not roll the update back.
 func (s *State) IsMoving(jail *Jail) bool {
 	for _, move := range s.Moves {
 		if move.Transfers() && move.Carries(jail) {
@@ -153,7 +154,7 @@ func (s *State) AddMove(record MoveRecord) *Move {
 	return move
 }
 
-// AdvanceMove stores the next phase of a move. It keeps the first failure.
+// AdvanceMove stores the next phase of a move. failure is only recorded if the move has no earlier failure.
 func (s *State) AdvanceMove(move *Move, phase clusterapi.MovePhase, failure string) {
 	move.Phase = phase
 	move.Since = s.Now
@@ -172,8 +173,8 @@ func (s *State) AdvanceMove(move *Move, phase clusterapi.MovePhase, failure stri
 	}
 }
 
-// Reassign assigns the volumes of a move and their jails to its target. It continues where an earlier term
-// was interrupted.
+// Reassign assigns the volumes of a move, and the jails that use them, to the target node. If an earlier term was
+// interrupted while doing so, Reassign completes the remaining work.
 func (s *State) Reassign(move *Move) {
 	for _, volume := range move.Volumes {
 		if record := s.Volumes.Record(volume); record.Node == move.From {

@@ -12,38 +12,39 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// A Node is a host, with what it has reported and what is assigned to it.
+// A Node is a host in the cluster: its stored record, its last report, and the workloads that are assigned to it.
 type Node struct {
 	NodeRecord
 
 	Status string // such as clusterapi.Alive
 	Report *clusterapi.Report
-	Seen   clusterapi.Position // the newest state of the store that it has received
+	Seen   clusterapi.Position // the newest position of the store that the node has received
 
-	// FirstSubnets is from its first heartbeat of this term.
+	// FirstSubnets is the hash of the subnets to which the node had routes at its first heartbeat of this term. See
+	// [clusterapi.Network.SubnetsHash].
 	FirstSubnets uint64
 
-	Revoked bool          // its key has been revoked
-	Since   time.Duration // when it got its Status
-	Heard   time.Duration // when its last heartbeat arrived
+	Revoked bool          // the node's key has been revoked
+	Since   time.Duration // when Status was last set
+	Heard   time.Duration // when the last heartbeat arrived
 
 	Serving  map[string]netip.Addr      // see ServingRecord
-	Failures map[Workload]time.Duration // when it could not start something
+	Failures map[Workload]time.Duration // when the node failed to start each workload
 
 	Jails     map[string]*Jail
 	Ingresses map[string]*Ingress
 	Changed   uint64 // the revision at which its assignments last changed
 
-	placed    clusterapi.Resources // of Jails
-	unmanaged clusterapi.Resources // of the jails that the cluster does not own
-	rank      rank                 // its entry in the Ranking
+	placed    clusterapi.Resources // the sum of the requests of Jails
+	unmanaged clusterapi.Resources // the sum for the node's local jails, which the cluster does not own
+	rank      rank                 // the node's entry in the Ranking
 
-	// LostInTerm is set if this leader has seen it Dead, and an operator has then declared it lost.
+	// LostInTerm is true if an operator declared the node lost during this term, after this leader saw it Dead.
 	LostInTerm bool
 }
 
-// A Workload is a key for jails that run the same spec: a service's name with its template, such as "web@3fa2", or the
-// name of a standalone jail.
+// A Workload identifies the jails that run the same spec. For replicas it is the name of the service and the ID of the
+// template, such as "web@3fa2". For a standalone jail it is the jail's name.
 type Workload string
 
 // WorkloadOf returns the workload to which a jail belongs.
@@ -55,14 +56,14 @@ func WorkloadOf(jail *Jail) Workload {
 	return Workload(jail.Name())
 }
 
-// Failed reports whether the node has recently been unable to start a jail like this one.
+// Failed reports whether the node has recently been unable to start a jail of the same [Workload].
 func (n *Node) Failed(jail *Jail) bool {
 	_, failed := n.Failures[WorkloadOf(jail)]
 
 	return failed
 }
 
-// Alive reports whether the node sends heartbeats and follows this store.
+// Alive reports whether the node sends heartbeats and accepts assignments from this store.
 func (n *Node) Alive() bool { return n.Status == clusterapi.Alive }
 
 // HasInventory reports whether the node has listed its volumes in this term.
@@ -73,7 +74,7 @@ func (n *Node) Lists(volume string) bool {
 	return slices.ContainsFunc(n.Report.Volumes, func(v jailapi.Volume) bool { return v.Name == volume })
 }
 
-// Committed returns the sum of the requests of all its jails.
+// Committed returns the sum of the resource requests of all jails on the node, including its local jails.
 func (n *Node) Committed() clusterapi.Resources { return n.placed.Plus(n.unmanaged) }
 
 // Free returns the capacity that is not committed. It is negative if the node is overcommitted.
@@ -81,11 +82,12 @@ func (n *Node) Free() clusterapi.Resources {
 	return n.Report.Capacity.Minus(n.Committed())
 }
 
-// resourcesOf returns what a jail counts for on its node.
+// resourcesOf returns the CPU and memory that a jail reserves on its node. Each is the jail's request, or else its
+// limit, or else a default.
 func resourcesOf(declared apijail.Resources) clusterapi.Resources {
 	requests := declared.Requests
 
-	percent, _ := cmp.Or(requests.CPU, declared.CPU, apijail.DefaultCPURequest).Percent() // documents are validated
+	percent, _ := cmp.Or(requests.CPU, declared.CPU, apijail.DefaultCPURequest).Percent() // already validated
 	bytes, _ := cmp.Or(requests.Memory, declared.Memory, apijail.DefaultMemoryRequest).Bytes()
 
 	return clusterapi.Resources{CPU: percent, Memory: bytes}
@@ -130,7 +132,7 @@ func (s *State) UpdateNode(node *Node, record NodeRecord) (changed bool) {
 	return true
 }
 
-// RemoveNode deletes a node, to which nothing may be assigned.
+// RemoveNode deletes a node. The caller must first remove every jail and Ingress that is assigned to it.
 func (s *State) RemoveNode(node *Node) {
 	for _, name := range SortedKeys(node.Serving) {
 		s.DropCopy(name, node)
@@ -145,7 +147,7 @@ func (s *State) RemoveNode(node *Node) {
 	s.journal.Delete(NodePrefix + node.Name)
 }
 
-// SetStatus records that a node has, for example, become alive or dead.
+// SetStatus sets the status of a node, such as [clusterapi.Alive], and has its services and volumes examined again.
 func (s *State) SetStatus(node *Node, status string) {
 	node.Status = status
 	node.Since = s.Now
@@ -179,10 +181,13 @@ func (s *State) unsettleServiceOf(replica string) {
 	}
 }
 
-// SetReport records a node's complete report, which must not be modified afterwards.
+// SetReport records a node's complete report, and updates the jails, volumes, groups and certificates from it. The
+// report must not be modified afterwards.
 func (s *State) SetReport(node *Node, report *clusterapi.Report) {
 	if s.Volumes.replaceReported(node.Name, node.Report.Volumes, report.Volumes) {
-		s.journal.Fence() // its next assignments say whether that copy is the primary, and need a position of their own
+		// The node's next assignments say whether its new copy is the primary. They are only sent if they have a new
+		// position, so queue a write.
+		s.journal.Fence()
 		node.Changed = s.journal.Revision()
 	}
 
@@ -207,7 +212,8 @@ func (s *State) SetReport(node *Node, report *clusterapi.Report) {
 	s.touched = true
 }
 
-// observeJails draws the conclusions from a node's new report about its assigned jails and copies.
+// observeJails updates the state of a node's jails, and of the old copies of replicas that it still runs, from the
+// node's new report.
 func (s *State) observeJails(node *Node, previous *clusterapi.Report) {
 	newAddresses := false
 
@@ -238,7 +244,8 @@ func (s *State) observeJails(node *Node, previous *clusterapi.Report) {
 			jail.Evictions = 0
 		}
 
-		// An earlier generation counts too: the node may never manage to start the current one.
+		// Record the address even if an earlier generation is the one that is ready, because the node may never manage
+		// to start the current generation.
 		if after.Status.Ready && !jail.Deleting {
 			newAddresses = node.noteServing(name, &after) || newAddresses
 		}
@@ -278,7 +285,7 @@ func isDownloading(service *Service, replica *Jail, before, after *clusterapi.Re
 		return true
 	}
 
-	// The message of a jail that waits for its image has the number of bytes.
+	// While a jail waits for its image, its message includes the number of bytes, so a new message means progress.
 	was := before.Jails[replica.Name()].Status
 	is := after.Jails[replica.Name()].Status
 

@@ -8,28 +8,29 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// maxUnready is how long a replica may fail its readiness probe in the soak period.
+// maxUnready is how long a replica may fail its readiness probe during the soak period, which is the time after an
+// update in which the update can still be rolled back.
 const maxUnready = 30 * time.Second
 
-// An Observation records how one version of a jail has behaved, such as since when it is ready and whether it has
-// crashed. A rolling update decides by it whether to go on. It is not stored, so a new leader watches the jail again
-// from the start. Times are on the clock of [State.Now].
+// An Observation records how one generation of a jail has behaved, such as since when it has been ready and whether it
+// has crashed. A rolling update uses it to decide whether to continue. It is not stored, so a new leader starts
+// observing the jail from scratch. Times are on the clock of [State.Now].
 type Observation struct {
 	Since      time.Duration // when the generation was saved
 	ReadySince time.Duration // only valid while the jail is ready
-	Ran        bool          // its command has been seen running
-	Crash      string        // how its command has ended, if it has
+	Ran        bool          // the jail's command has been seen running
+	Crash      string        // how the command ended; empty if it has not
 
 	ready    bool
-	counting bool  // restarts is valid
-	agent    int64 // identifies the run of the agent that counts them
+	counting bool  // true if the restarts field is valid
+	agent    int64 // identifies the run of the agent that counted the restarts
 	restarts int
-	crashes  int // the restarts since the last change of the rollout
+	crashes  int // the restarts since the service's Rollout last changed
 
-	unreadySince time.Duration // when its probe last began to fail, or 0
+	unreadySince time.Duration // when the readiness probe last began to fail, or 0
 }
 
-// observe takes in a report about this generation.
+// observe updates the Observation from a status that the node has reported for this generation.
 func (o *Observation) observe(status *jailapi.JailStatus, now time.Duration) {
 	if status.Progressing {
 		o.ready = false
@@ -65,7 +66,8 @@ func (o *Observation) observe(status *jailapi.JailStatus, now time.Duration) {
 	o.restarts = status.Restarts
 }
 
-// interrupt forgets what an unreachable node can no longer vouch for.
+// interrupt forgets the readiness and the restart count when the node's status changes. Neither can be trusted across a
+// time in which the node was unreachable.
 func (o *Observation) interrupt() {
 	o.ready = false
 	o.counting = false
@@ -78,7 +80,7 @@ func HasExited(status *jailapi.JailStatus) bool {
 	return idle && !status.Progressing && status.LastExit != nil && status.LastError == ""
 }
 
-// DescribeExit says how a jail's command has ended.
+// DescribeExit returns a message that says how a jail's command ended.
 func DescribeExit(status *jailapi.JailStatus) string {
 	if status.LastExit == nil {
 		return "its command was restarted"
@@ -87,14 +89,14 @@ func DescribeExit(status *jailapi.JailStatus) string {
 	return document.Cut(status.LastExit.String(), maxMessage)
 }
 
-// Available reports whether a replica is ready and, during an update, has been for long enough. Only
-// time that a heartbeat has confirmed counts.
+// Available reports whether a replica is ready. During an update, a new replica must also have been ready for
+// minReadySeconds. That time is measured up to the node's last heartbeat, because nothing later is confirmed.
 func (s *State) Available(service *Service, replica *Jail) bool {
 	if !s.Ready(replica) {
 		return false
 	}
 
-	// The previous version serves, under the name of the new one.
+	// The node has rolled the update back, so the jail that is ready is really the previous version.
 	if replica.Template == service.Template && replica.FailedUpdate != "" {
 		return false
 	}
@@ -109,7 +111,8 @@ func (s *State) Available(service *Service, replica *Jail) bool {
 	return readyFor >= service.Document.Spec.MinReady() && !node.Report.Jails[replica.Name()].Status.Monitoring
 }
 
-// LastingFailure returns why a replica does not work, unless that may be an accident, such as a single crash.
+// LastingFailure returns why a replica does not work. It returns "" if the replica works, or if the failure may be
+// transient, such as a single crash after which the command runs again.
 func (s *State) LastingFailure(replica *Jail) string {
 	node := s.Nodes[replica.Node]
 	if node == nil || !node.Alive() || node.Report.Jails[replica.Name()].Generation != replica.Generation {
@@ -130,7 +133,7 @@ func (s *State) LastingFailure(replica *Jail) string {
 	}
 }
 
-// noteFailedUpdate stores what a node reports about the trial of this generation of a jail.
+// noteFailedUpdate stores the reason for which a node has rolled back the update trial of a jail, if it has changed.
 func (s *State) noteFailedUpdate(jail *Jail, reported string) {
 	reason := document.Cut(reported, maxMessage)
 	if reason == jail.FailedUpdate {

@@ -12,9 +12,9 @@ import (
 // Ranges holds the cluster's IPv4 ranges for jails and for virtual IPs, which never change, and whether the traffic
 // between nodes is encrypted.
 type Ranges struct {
-	ClusterCIDR netip.Prefix `json:"clusterCIDR"`        // each node gets a subnet of it
-	ServiceCIDR netip.Prefix `json:"serviceCIDR"`        // each service gets an address of it
-	Encrypted   bool         `json:"encrypted,omitzero"` // by WireGuard
+	ClusterCIDR netip.Prefix `json:"clusterCIDR"`        // each node gets a subnet from this range
+	ServiceCIDR netip.Prefix `json:"serviceCIDR"`        // each service gets a virtual IP from this range
+	Encrypted   bool         `json:"encrypted,omitzero"` // with WireGuard
 }
 
 // CheckNodeAddress rejects an address to which other nodes could not route.
@@ -37,7 +37,7 @@ func (r Ranges) CheckNodeAddress(address netip.AddrPort) error {
 	return nil
 }
 
-// FreeSubnet returns a subnet for a new node. If wanted is valid, no other one will do.
+// FreeSubnet returns an unused subnet for a new node. If wanted is valid, it returns that subnet or an error.
 func (s *State) FreeSubnet(node string, wanted netip.Prefix) (netip.Prefix, error) {
 	if holder := s.subnets[wanted]; holder != nil {
 		return netip.Prefix{}, jailapi.Conflict.Errorf("the subnet %s belongs to node %s: %s", wanted, holder.Name, newKeyRemedy)
@@ -82,8 +82,8 @@ func (s *State) FreeVIP(service string) (netip.Addr, error) {
 	return vip, nil
 }
 
-// probe divides the pool into blocks with a prefix length of bits. It hashes a name to one of them,
-// and returns the first free block from there.
+// probe finds a free block of addresses in pool, and returns the block's first address. Blocks have the prefix length
+// bits. The search starts at the block to which name hashes, and wraps around.
 func probe(pool netip.Prefix, bits int, name string, free func(netip.Addr) bool) (netip.Addr, bool) {
 	hash := fnv.New32a()
 	_, _ = hash.Write([]byte(name)) // a hash never fails

@@ -6,14 +6,14 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// A Ranking orders the nodes by their free share of CPU or memory, whichever is scarcer, and then by name. The
-// scheduler then usually examines only the first few.
+// A Ranking orders the nodes by headroom, highest first, and then by name. A node's headroom is its free fraction of
+// CPU or of memory, whichever is smaller. With this order, the scheduler usually examines only the first few nodes.
 type Ranking struct {
 	tree *btree.BTreeG[rank]
 }
 
 type rank struct {
-	headroom float64 // the free share
+	headroom float64 // the free fraction of the scarcer resource
 	node     *Node
 }
 
@@ -42,7 +42,8 @@ func (r rank) before(other rank) bool {
 	return r.node.Name < other.node.Name
 }
 
-// All yields the best node first. The ranking must not change meanwhile.
+// All yields the nodes, starting with the one that has the most headroom. The ranking must not change during the
+// iteration.
 func (r Ranking) All(yield func(*Node) bool) {
 	r.tree.Ascend(func(next rank) bool { return yield(next.node) })
 }
@@ -50,12 +51,12 @@ func (r Ranking) All(yield func(*Node) bool) {
 // Clone returns an independent ranking of the same nodes, in constant time.
 func (r Ranking) Clone() Ranking { return Ranking{tree: r.tree.Clone()} }
 
-// Move ranks a node as if its free resources had changed. Use it on a clone.
+// Move ranks a node as if its free resources had changed from before to after. Only call it on a clone.
 func (r Ranking) Move(node *Node, before, after clusterapi.Resources) {
 	r.replace(rankOf(node, before), rankOf(node, after))
 }
 
-// update moves a node after its capacity or its free resources have changed.
+// update ranks a node again after its capacity or its free resources have changed.
 func (r Ranking) update(node *Node) {
 	before := node.rank
 	node.rank = rankOf(node, node.Free())

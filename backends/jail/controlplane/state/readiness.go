@@ -7,15 +7,16 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// defaultProbe returns the readiness probe for a template without one, or nil. The agent adds the image's
-// HEALTHCHECK in both cases.
+// defaultProbe returns the readiness probe for a template that declares none: an HTTP request if an Ingress leads to
+// the service, and otherwise a connection to its first TCP port. It returns nil if there is no such port. The agent
+// runs the image's HEALTHCHECK whether or not there is a default probe.
 func (s *State) defaultProbe(record *ServiceRecord) *apijail.Probe {
 	request := s.visitorsRequest(&record.Document)
 	if request != nil && record.PassedProbe != nil {
 		request = record.PassedProbe.Request
 	}
 
-	// A page may take longer than a connection.
+	// Serving a page may take longer than accepting a connection, so the HTTP probe gets more time.
 	if request != nil {
 		return &apijail.Probe{HTTPGet: request, PeriodSeconds: 3, TimeoutSeconds: 5, WithImageHealthcheck: true}
 	}
@@ -27,7 +28,7 @@ func (s *State) defaultProbe(record *ServiceRecord) *apijail.Probe {
 	return nil
 }
 
-// PassedProbeOf returns the PassedProbe of the current template or an earlier one, or nil.
+// PassedProbeOf returns the [PassedProbe] of the current or an earlier revision with the given template ID, or nil.
 func (s *Service) PassedProbeOf(template uint64) *PassedProbe {
 	for _, revision := range append(slices.Clip(s.Revisions), s.Current()) {
 		if revision.ID == template && revision.PassedProbe != nil {
@@ -51,7 +52,8 @@ func (s *Service) NewPassedProbe() *PassedProbe {
 	return s.PassedProbe
 }
 
-// visitorsRequest returns one that an Ingress would send to a service, or nil.
+// visitorsRequest returns an HTTP request like those that an Ingress sends to the service, or nil if no Ingress leads
+// to the service.
 func (s *State) visitorsRequest(service *apijail.Service) *apijail.HTTPGetAction {
 	for _, name := range SortedKeys(s.Ingresses) {
 		spec := &s.Ingresses[name].Document.Spec
@@ -69,8 +71,8 @@ func (s *State) visitorsRequest(service *apijail.Service) *apijail.HTTPGetAction
 	return nil
 }
 
-// refreshBackends gives the future replicas behind an Ingress their probe. A new probe would make all the running
-// ones unready at once.
+// refreshBackends recomputes the default probe of the services behind an Ingress. Only future replicas get the new
+// probe, because changing the probe of the running replicas would make them all unready at once.
 func (s *State) refreshBackends(ingress *Ingress) {
 	for _, route := range ingress.Document.Spec.Routes() {
 		if service := s.Services[route.Backend.Service]; service != nil {
@@ -79,8 +81,9 @@ func (s *State) refreshBackends(ingress *Ingress) {
 	}
 }
 
-// ProbeNewBackends gives the default HTTP probe of an Ingress to the replicas of new services, which were stored just
-// before that Ingress.
+// ProbeNewBackends gives the default HTTP probe to the existing replicas of the new services behind an Ingress. A
+// service is stored just before its Ingress, so its first replicas may have been created without that probe. A service
+// is new until it has completed a rollout.
 func (s *State) ProbeNewBackends(ingress *apijail.Ingress) {
 	for _, route := range ingress.Spec.Routes() {
 		service := s.Services[route.Backend.Service]

@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/pki"
 )
 
-// The keys of the records that exist once.
+// The keys of the records of which there is only one.
 const (
 	// MetaKey holds a [Meta]. A leader writes it first, so its version is that of the whole store.
 	MetaKey = "meta"
@@ -23,7 +23,8 @@ const (
 	RestoringKey = "restoring"
 )
 
-// The prefixes of the other keys. A name follows, or for a token the fingerprint of its secret.
+// The key prefixes of all other records. The object's name follows the prefix, unless noted otherwise. For a token, the
+// fingerprint of its secret follows.
 const (
 	NodePrefix     = "node/"
 	JailPrefix     = "jail/"
@@ -33,11 +34,11 @@ const (
 	SecretPrefix   = "secret/"
 	IdentityPrefix = "identity/"
 	TokenPrefix    = "token/"
-	ServingPrefix  = "serving/"  // and the name of a node
-	AccessPrefix   = "access/"   // and the name of a node
-	RevisionPrefix = "revision/" // and SERVICE/NUMBER
-	TagsPrefix     = "tags/"     // and the name of an application
-	EventPrefix    = "event/"    // and its place in a ring of MaxEvents
+	ServingPrefix  = "serving/"  // followed by the name of a node
+	AccessPrefix   = "access/"   // followed by the name of a node
+	RevisionPrefix = "revision/" // followed by SERVICE/NUMBER
+	TagsPrefix     = "tags/"     // followed by the name of an application
+	EventPrefix    = "event/"    // followed by the event's sequence number modulo MaxEvents
 )
 
 // Records is the decoded content of a store. Each map is keyed by the store's key without its prefix, which is usually
@@ -47,7 +48,7 @@ type Records struct {
 	Position      clusterapi.Position
 	CA            pki.Credentials
 	Restoring     bool
-	Relocation    *Relocation // nil unless one was interrupted
+	Relocation    *Relocation // nil unless a relocation was interrupted
 	FencedSubnets FencedRecord
 	Nodes         map[string]NodeRecord
 	Jails         map[string]JailRecord
@@ -69,8 +70,8 @@ type Records struct {
 type Meta struct {
 	Ranges
 	History History `json:"history"`
-	// Era grows with each restore, and tells a control plane from its successor. It is 0 before the first, and then
-	// usually the Unix time of the last.
+	// Era increases with each restore, which distinguishes a former control plane from its restored successor. It is 0
+	// before the first restore. After that, it is usually the Unix time of the last restore.
 	Era int64 `json:"era,omitzero"`
 }
 
@@ -82,39 +83,44 @@ type NodeRecord struct {
 	Cordoned bool           `json:"cordoned,omitzero"`
 	Draining bool           `json:"draining,omitzero"`
 
-	// TunnelKey only changes with a token, so a node cannot take that of another later.
+	// TunnelKey is the node's public WireGuard key. Changing it requires a join token, so a node that has joined cannot
+	// take over another node's key.
 	TunnelKey clusterapi.TunnelKey `json:"tunnelKey,omitzero"`
 
-	// NoTunnel is why the node has last said that it cannot run WireGuard, if so.
+	// NoTunnel is the reason why the node cannot run WireGuard, as it last reported. It is empty if the node can.
 	NoTunnel string `json:"noTunnel,omitzero"`
 
-	// Hostname is what the node has last reported.
+	// Hostname is the host name that the node last reported.
 	Hostname string `json:"hostname,omitzero"`
 
-	// Labels come from operators only. A node that chose its own would choose the Secrets that it gets.
+	// Labels are only set by operators. A node that could choose its own labels could attract jails, and so choose
+	// which Secrets it receives.
 	Labels Labels `json:"labels,omitzero"`
 
-	// Approved is a position that the store lacks, and that an operator let the node leave.
+	// Approved is the position that the node had when an operator approved it. The store lacks that position, but the
+	// node gets assignments anyway.
 	Approved clusterapi.Position `json:"approved,omitzero"`
 
 	// Capability is the capability version of the agent's last heartbeat, or 0 before the first.
 	Capability int `json:"capability,omitzero"`
 
-	// UnreachableSince is when it was declared dead. It is stored so that a new leader does not wait anew.
+	// UnreachableSince is when the node was marked as dead. It is stored so that a new leader does not restart the
+	// timeouts.
 	UnreachableSince time.Time `json:"silentSince,omitzero"`
 
-	// Lost is set by an operator, and ends when the node has returned and stopped its surplus jails.
+	// Lost is set when an operator declares the node lost. It is cleared once the node has returned, and has stopped
+	// the jails that now run elsewhere.
 	Lost bool `json:"lost,omitzero"`
 
-	// Restored is set by the restore of a backup, until the node follows this store. Only such a
-	// node is believed if it claims jails that the store lacks.
+	// Restored is set when a backup is restored, and cleared once the node is Alive under this store. If a node claims
+	// jails that the store lacks, the claim is only trusted while Restored is set.
 	Restored bool `json:"restored,omitzero"`
 }
 
-// A ServingRecord lists the replicas that have been ready on a node, and may still run there. It
-// tells a new leader the addresses on an unreachable node.
+// A ServingRecord lists the replicas that have been ready on a node, and may still run there. A new leader learns from
+// it the addresses of the replicas on an unreachable node.
 type ServingRecord struct {
-	Replicas map[string]netip.Addr `json:"replicas"` // by name
+	Replicas map[string]netip.Addr `json:"replicas"` // the address of each replica, by name
 }
 
 // A JailRecord is the stored record of a jail: the current version of its document, and the node that it is assigned
@@ -122,16 +128,18 @@ type ServingRecord struct {
 type JailRecord struct {
 	Document   apijail.Jail     `json:"document"`
 	Image      clusterapi.Image `json:"image"`
-	Node       string           `json:"node,omitzero"`          // empty while it is pending
+	Node       string           `json:"node,omitzero"`          // empty while the jail is pending
 	Requested  string           `json:"requestedNode,omitzero"` // the node that the operator named
 	Generation uint64           `json:"generation"`
 	Recreate   bool             `json:"recreate,omitzero"`
-	Deleting   bool             `json:"deleting,omitzero"` // until the node confirms that the jail is gone
+	Deleting   bool             `json:"deleting,omitzero"` // set until the node confirms the deletion
 
-	// Waiting keeps a standalone jail's document from its node until its dependencies are met.
+	// Waiting is true while a standalone jail waits for its dependencies. Its node does not get the document until
+	// then.
 	Waiting bool `json:"waiting,omitzero"`
 
-	// FailedUpdate is why its node has rolled this generation back, or "". A lost node could not repeat it.
+	// FailedUpdate is why the node rolled this generation back, or "". It is stored because a node that gets lost
+	// cannot report the reason again.
 	FailedUpdate string `json:"failedUpdate,omitzero"`
 
 	// Secrets are the [apijail.SecretValues] that this generation runs with.
@@ -149,21 +157,23 @@ type ServiceRecord struct {
 	Document apijail.Service  `json:"document"`
 	Image    clusterapi.Image `json:"image"`
 	VIP      netip.Addr       `json:"vip"`
-	Template uint64           `json:"template"` // identifies the template with its image and Secrets
+	Template uint64           `json:"template"` // a hash of the template, its image and its Secrets
 	Deleting bool             `json:"deleting,omitzero"`
 
 	// Secrets are the [apijail.SecretValues] of the current revision.
 	Secrets secret.Sealed `json:"secrets,omitzero"`
 
-	// Restart is the revision of the last keel rollout restart, or 0. It is part of Template.
+	// Restart is the number of the revision that the last keel rollout restart created, or 0. It is an input of
+	// Template, so a restart replaces the replicas.
 	Restart int     `json:"restart,omitzero"`
 	Rollout Rollout `json:"rollout,omitzero"`
 
-	// Port is the first TCP port as the replicas of this Template have it. It differs from that of the Document after
-	// a change of the port was rolled back.
+	// Port is the first TCP port on which the replicas of this Template listen. It differs from the port in Document
+	// after a change of the port was rolled back.
 	Port int `json:"port,omitzero"`
 
-	// Surge is nil for the number of replicas. See [Service.SurgeIndex].
+	// Surge is the index at which an update starts its extra replica. If it is nil, that index is the number of
+	// replicas. See [Service.SurgeIndex].
 	Surge *int `json:"surge,omitempty"`
 
 	// PassedProbe is nil until replicas of this Template have completed a rollout.
@@ -174,7 +184,7 @@ type ServiceRecord struct {
 // keeps that probe even if an Ingress is added or changed later. A stricter probe could make a rollback to the revision
 // fail.
 type PassedProbe struct {
-	Request *apijail.HTTPGetAction `json:"request,omitempty"` // nil if it was not asked by HTTP
+	Request *apijail.HTTPGetAction `json:"request,omitempty"` // nil unless it was an HTTP probe
 }
 
 // A Rollout is the state of a service's current revision.
@@ -182,8 +192,8 @@ type Rollout struct {
 	Revision int       `json:"revision"`
 	Created  time.Time `json:"created,omitzero"`
 	State    string    `json:"state"`            // clusterapi.Progressing, Complete or Halted
-	Good     int       `json:"good,omitzero"`    // the last complete revision before it, or 0
-	Failure  string    `json:"failure,omitzero"` // of this revision, or of the one that was rolled back
+	Good     int       `json:"good,omitzero"`    // the last complete revision before this one, or 0
+	Failure  string    `json:"failure,omitzero"` // why this revision, or the one that was rolled back, failed
 }
 
 // A RevisionRecord is an earlier version of a service's template.
@@ -195,7 +205,7 @@ type RevisionRecord struct {
 	ID          uint64           `json:"id"` // see ServiceRecord.Template
 	Restart     int              `json:"restart,omitzero"`
 	Port        int              `json:"port,omitzero"`
-	Rollout     Rollout          `json:"rollout"` // as it ended
+	Rollout     Rollout          `json:"rollout"` // the last state of the rollout
 	PassedProbe *PassedProbe     `json:"passedProbe,omitempty"`
 }
 
@@ -203,15 +213,16 @@ type RevisionRecord struct {
 // certificate.
 type IngressRecord struct {
 	Document   apijail.Ingress `json:"document"`
-	Node       string          `json:"node,omitzero"` // empty while it is pending
+	Node       string          `json:"node,omitzero"` // empty while the Ingress is pending
 	Generation uint64          `json:"generation"`
-	Deleting   bool            `json:"deleting,omitzero"` // until the node confirms that it no longer serves it
+	Deleting   bool            `json:"deleting,omitzero"` // set until the node confirms that it stopped serving
 
-	// Others are the further nodes of a nodeSelector, in order. Node orders the certificate for all.
+	// Others lists the additional nodes that a nodeSelector has selected, sorted by name. Node orders the certificate
+	// for all of them.
 	Others []string `json:"others,omitempty"`
-	// Waiting puts off the first order until they can pass on its challenges.
+	// Waiting delays the order of a new certificate until the Others can forward ACME challenges to Node.
 	Waiting bool `json:"waiting,omitzero"`
-	// Certificate is the last one that was ordered, with its key, in PEM.
+	// Certificate is the most recently ordered certificate with its private key, in PEM.
 	Certificate secret.Sealed `json:"certificate,omitzero"`
 }
 
@@ -222,21 +233,23 @@ type VolumeRecord struct {
 	// The identity of the primary copy. Its ID is empty until the node has reported one.
 	jailapi.VolumeIdentity
 
-	// Empty is true until the node has created the volume. Only then may a jail start without it. With an ID, an operator
-	// has asked for that.
+	// Empty is true until the node has created the volume. A jail may only start without the volume's data while Empty
+	// is true. If the record also has an ID, an operator has asked for an empty volume in place of a lost one.
 	Empty bool `json:"empty,omitzero"`
 
 	Group  string       `json:"group,omitzero"` // see apijail.Volume
 	Backup VolumeBackup `json:"backup,omitzero"`
 
-	// Unconfirmed is set while the record may be older than what the nodes have, as after a restore.
+	// Unconfirmed is true while the record may be older than the copies on the nodes, for example after a restore.
 	Unconfirmed bool `json:"unconfirmed,omitzero"`
-	// BlockReason is why the jails of the volume are withheld. With SplitBrain, another copy may be the primary.
+	// BlockReason is why the jails that use the volume are withheld from their node, or "". SplitBrain is true if the
+	// reason is that another copy may be the primary.
 	BlockReason string `json:"blockReason,omitzero"`
 	SplitBrain  bool   `json:"splitBrain,omitzero"`
 }
 
-// At returns a copy of the record in which the given node has the primary.
+// At returns a record in which the copy on node, with the given identity, is the primary. It keeps the group and the
+// backup settings of r, and clears everything else.
 func (r VolumeRecord) At(node string, identity jailapi.VolumeIdentity) VolumeRecord {
 	return VolumeRecord{Node: node, VolumeIdentity: identity, Group: r.Group, Backup: r.Backup}
 }
@@ -263,6 +276,6 @@ type TokenRecord struct {
 	CreatedBy string    `json:"createdBy"`
 	Node      string    `json:"node,omitzero"` // see clusterapi.TokenRequest
 
-	// UsedBy may repeat its request, in case the response was lost.
+	// UsedBy is the identity that has redeemed the token. It may repeat its request, in case the response was lost.
 	UsedBy clusterapi.Identity `json:"usedBy,omitzero"`
 }

@@ -10,25 +10,27 @@ import (
 // replicas no traffic.
 func (n *Node) Fenced() bool { return n.Revoked || n.Lost }
 
-// RelocationKey holds a [Relocation] while it is being carried out.
+// RelocationKey holds a [Relocation] while that relocation is being carried out.
 const RelocationKey = "relocation"
 
-// A Relocation makes the copies of some volumes on Node the primaries, as after a recovery. It is stored first, so that
-// a new leader can finish an interrupted one.
+// A Relocation makes the copies of some volumes on Node the primaries, for example after a recovery. It is stored
+// before the changes that it describes, so that a new leader can finish an interrupted relocation.
 type Relocation struct {
 	Node    string   `json:"node"`
-	Volumes []string `json:"volumes,omitempty"` // the node has them
-	Empty   []string `json:"empty,omitempty"`   // they begin anew
+	Volumes []string `json:"volumes,omitempty"` // volumes of which Node has a copy
+	Empty   []string `json:"empty,omitempty"`   // volumes that start empty on Node
 
-	// Identities lacks the volumes that have never been created.
+	// Identities holds the identity of each new primary. It omits the volumes that have never been created.
 	Identities map[string]jailapi.VolumeIdentity `json:"identities,omitempty"`
 
-	// Assigns gives the node the jails without asking the scheduler, because they may be running there already.
+	// Assigns is true if the jails of the volumes are assigned to Node directly, without the scheduler, because they
+	// may already be running there.
 	Assigns bool `json:"assigns,omitzero"`
 }
 
-// Relocate changes the node of volumes, and takes their jails from other nodes. Any prefix of its writes may be all that is
-// stored, so the first one describes the rest, which the next term then completes.
+// Relocate records a new node for some volumes, and removes the jails that use them from other nodes. A crash may store
+// only the first few of these writes. The first write is therefore the Relocation itself, from which the next term
+// completes the rest.
 func (s *State) Relocate(relocation Relocation) {
 	s.journal.Put(RelocationKey, relocation)
 
@@ -50,8 +52,9 @@ func (s *State) Relocate(relocation Relocation) {
 	s.journal.Delete(RelocationKey)
 }
 
-// unassign takes a jail from its node, and leaves no copy of it behind. If an operator has named its node, that becomes
-// the destination.
+// unassign removes a jail from its node, and forgets its old copies too. The jail becomes pending, unless the
+// relocation assigns it directly. If an operator had requested a node for the jail, that request now names the
+// relocation's node.
 func (s *State) unassign(jail *Jail, to Relocation) {
 	s.forgetServing(jail)
 

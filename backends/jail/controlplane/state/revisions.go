@@ -38,7 +38,7 @@ func (s *Service) findRevision(number int) (at int, exists bool) {
 	})
 }
 
-// Earlier returns a revision that has been replaced.
+// Earlier returns the earlier revision with the given number. It does not find the current revision.
 func (s *Service) Earlier(number int) (record RevisionRecord, exists bool) {
 	at, exists := s.findRevision(number)
 	if !exists {
@@ -82,8 +82,9 @@ func (s *Service) LastGood() int {
 	return s.Rollout.Good
 }
 
-// AbandonedRevision returns the number of the unfinished update that has left a replica behind. It is 0
-// for one with the current template or the last good one, and 1 if the revision is no longer known.
+// AbandonedRevision returns the number of the revision that a replica runs, if the update to that revision was
+// abandoned before it completed. It returns 0 if the replica runs the current or the last good template, and 1 if the
+// replica's revision is no longer known.
 func (s *Service) AbandonedRevision(replica *Jail) int {
 	good, exists := s.Earlier(s.LastGood())
 
@@ -101,8 +102,8 @@ func (s *Service) AbandonedRevision(replica *Jail) int {
 	return 1
 }
 
-// Archive stores a revision that is about to be replaced. It drops the oldest one that the service
-// would not return to.
+// Archive stores a revision that is about to be replaced. If the service then has too many earlier revisions, Archive
+// deletes the oldest, but never the last good revision, which a rollback needs.
 func (s *State) Archive(service *Service, record RevisionRecord) {
 	s.journal.Put(revisionKey(record), record)
 	service.remember(record)

@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
-// Secrets has the Secrets of the cluster, and the key that encrypts them in the store.
+// Secrets holds the Secrets of the cluster, and the key that encrypts them in the store.
 type Secrets struct {
 	ByName map[string]*Secret
 
@@ -19,7 +19,7 @@ type Secret struct {
 	SecretRecord
 
 	values apijail.SecretData
-	err    error // why there are none
+	err    error // why the values could not be decrypted
 }
 
 func newSecrets(key *secret.Key, records map[string]SecretRecord) Secrets {
@@ -36,7 +36,7 @@ func newSecrets(key *secret.Key, records map[string]SecretRecord) Secrets {
 
 const keyRemedy = "give every control plane the same --secret-key-file, or apply the Secret again"
 
-// Lookup is a [secret.Lookup].
+// Lookup returns the decrypted values of the named Secret. It implements [secret.Lookup].
 func (s Secrets) Lookup(name string) (apijail.SecretData, error) {
 	stored := s.ByName[name]
 
@@ -50,8 +50,8 @@ func (s Secrets) Lookup(name string) (apijail.SecretData, error) {
 	}
 }
 
-// Bind returns the encrypted values that a spec gets from lookup. It is the zero value if there are none. The
-// Secrets of backups are only checked: see [Secrets.WithRepositories].
+// Bind looks up the Secret values that a spec refers to, and returns them encrypted. It returns the zero value if the
+// spec needs none. The Secrets of backups are checked but not included: see [Secrets.WithRepositories].
 func (s Secrets) Bind(spec *apijail.Spec, lookup secret.Lookup) (secret.Sealed, error) {
 	if _, err := secret.Bind(spec, lookup); err != nil {
 		return secret.Sealed{}, err
@@ -65,7 +65,7 @@ func (s Secrets) Bind(spec *apijail.Spec, lookup secret.Lookup) (secret.Sealed, 
 	return s.key.Seal(bound.Values)
 }
 
-// Values returns the values that a generation of a jail runs with.
+// Values returns the decrypted Secret values that this generation of a jail runs with.
 func (s Secrets) Values(jail *Jail) (apijail.SecretValues, error) {
 	if jail.values != nil || jail.Secrets.Digest == "" {
 		return jail.values, nil
@@ -78,14 +78,15 @@ func (s Secrets) Values(jail *Jail) (apijail.SecretValues, error) {
 	return jail.values, nil
 }
 
-// Logins returns the registry logins of a spec that a node may have. They are not part of a revision,
-// because going back to one is no reason to use an expired password.
+// Logins returns the current registry logins of a spec, or nil if the node does not match the spec's nodeSelector.
+// Logins are not part of a revision, because a rollback should not bring back an expired password.
 func (s Secrets) Logins(spec *apijail.Spec, node *Node) apijail.Logins {
 	if len(spec.ImagePullSecrets) == 0 || !node.Labels.Match(spec.NodeSelector) {
 		return nil
 	}
 
-	logins, _ := secret.Logins(spec, s.Lookup) // the node may have the image, and otherwise reports the failure
+	// Ignore the error. The node may already have the image, and otherwise it reports that the pull failed.
+	logins, _ := secret.Logins(spec, s.Lookup)
 
 	return logins
 }
@@ -106,7 +107,8 @@ func (s *State) SaveSecret(document *apijail.Secret) error {
 	s.journal.Put(SecretPrefix+document.Metadata.Name, record)
 	s.Secrets.ByName[document.Metadata.Name] = &Secret{SecretRecord: record, values: values}
 
-	// These reach nodes outside the generations of jails.
+	// Registry logins and backup repositories are not part of a jail's generation, so nothing else would cause new
+	// assignments to be sent.
 	if values[apijail.LoginKey] != nil || values[apijail.RepositoryKey] != nil {
 		for _, node := range s.Nodes {
 			node.Changed = s.journal.Revision()

@@ -19,35 +19,36 @@ type Service struct {
 	Revisions []RevisionRecord // earlier ones, oldest first
 	Published Published
 
-	Saved    uint64        // the store's revision at the last change of its Rollout; 0 if that was in an earlier term
-	Progress time.Duration // when its update last got ahead
-	SoakEnd  time.Duration // until when its finished update can still be rolled back
-	Recheck  time.Duration // when scheduling must look at it again, even if nothing changes; 0: never
+	Saved    uint64        // the store's revision when Rollout last changed; 0 if in an earlier term
+	Progress time.Duration // when the update last made progress
+	SoakEnd  time.Duration // until when the completed update can still be rolled back
+	Recheck  time.Duration // when the scheduler must look again, even if nothing changes; 0 means never
 
-	// Settled lets scheduling skip the service until it, a replica or a replica's node changes.
+	// Settled lets the scheduler skip the service. It is cleared when the service, a replica or a replica's node
+	// changes.
 	Settled bool
 
 	// Derived from the template.
 	resources clusterapi.Resources
 	needs     Requirement
-	replica   apijail.Service // the document with what each replica gets in addition
+	replica   apijail.Service // the document, with the additions of replicaTemplate
 }
 
-// RestartVariable is set in the replicas of a service after keel rollout restart. Its new value is
-// what makes an agent restart them.
+// RestartVariable is the environment variable that keel rollout restart sets in the replicas of a service. The change
+// of its value is what makes an agent restart them.
 const RestartVariable = "KEEL_RESTARTED_AT_REVISION"
 
 // Published holds the endpoints of a service as they were last sent to the nodes.
 type Published struct {
 	Endpoints clusterapi.Endpoints
-	Revision  uint64            // of the network that introduced Endpoints
-	Digest    [sha256.Size]byte // of the name and Endpoints
+	Revision  uint64            // the version of the network that introduced Endpoints
+	Digest    [sha256.Size]byte // a hash of the service's name and Endpoints
 }
 
 // Name returns the name of the service.
 func (s *Service) Name() string { return s.Document.Metadata.Name }
 
-// Replica returns a replica of the current template, which has no node and is not saved.
+// Replica returns a new replica of the current template with the given index. It has no node and is not saved.
 func (s *Service) Replica(index int) *Jail {
 	return &Jail{
 		JailRecord: JailRecord{
@@ -64,7 +65,8 @@ func (s *Service) Replica(index int) *Jail {
 	}
 }
 
-// MonitoredReplica is [Service.Replica], with the labels that make its agent monitor a template that is not proven yet.
+// MonitoredReplica is like [Service.Replica]. While the rollout is not complete, it also adds the labels that make the
+// agent monitor the new replica closely.
 func (s *State) MonitoredReplica(service *Service, index int) *Jail {
 	replica := service.Replica(index)
 	if service.Rollout.State == clusterapi.Complete {
@@ -88,8 +90,8 @@ func (s *State) MonitoredReplica(service *Service, index int) *Jail {
 	return replica
 }
 
-// GoodReplica is like [Service.Replica] for the last good revision. It returns nil unless that revision is older than
-// the current one.
+// GoodReplica is like [Service.Replica], but uses the last good revision. It returns nil unless that is an earlier
+// revision with another template than the current one.
 func (s *State) GoodReplica(service *Service, index int) *Jail {
 	good, exists := service.Earlier(service.LastGood())
 	if !exists || good.ID == service.Template {
@@ -129,13 +131,14 @@ func (s *State) SaveService(record ServiceRecord) {
 		s.beginPhase(service)
 	}
 
-	// Further replicas get a deadline of their own.
+	// Restart the progress deadline, so that the added replicas get the full time to become ready.
 	if record.Document.Spec.Replicas > before.Document.Spec.Replicas {
 		service.Progress = s.Now
 	}
 }
 
-// beginPhase gives the replicas a fresh start, and tells their nodes which image to pull.
+// beginPhase is called when a service's Rollout changes. It restarts the progress deadline, forgets the earlier crashes
+// of the replicas, and sends new assignments to the nodes that may have to pull the new image.
 func (s *State) beginPhase(service *Service) {
 	service.Progress = s.Now
 	service.SoakEnd = 0
@@ -186,7 +189,8 @@ func (s *State) indexService(record ServiceRecord) {
 	service.needs = s.requirements.ofJail(template)
 }
 
-// replicaTemplate adds the default probe, and the mark of a restart.
+// replicaTemplate returns the service's template as its replicas run it: with the default readiness probe if it
+// declares none, and with [RestartVariable] if the service has been restarted.
 func (s *State) replicaTemplate(record *ServiceRecord) apijail.Template {
 	template := record.Document.Spec.Template
 	if template.ReadinessProbe == nil {

@@ -7,11 +7,11 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// Copies returns the other nodes on which an earlier copy of a replica may still run. Such a copy
-// is left alone until its successor is ready. The caller must not modify the result.
+// Copies returns the other nodes on which an old copy of a replica may still run, after the replica was assigned
+// elsewhere. Such a copy keeps running until its successor is ready. The caller must not modify the result.
 func (s *State) Copies(replica *Jail) []*Node { return s.copies[replica.Name()] }
 
-// DropCopy lets a node delete its copy of a replica.
+// DropCopy forgets a node's old copy of the named replica. The node deletes the copy when it gets its next assignments.
 func (s *State) DropCopy(name string, node *Node) {
 	s.removeCopy(name, node)
 	s.stopServing(name, node)
@@ -64,7 +64,8 @@ func (s *State) loadServing(records map[string]ServingRecord) {
 	}
 }
 
-// leaveCopy keeps track of a replica that gets another node, or none.
+// leaveCopy is called when a jail is assigned to destination, which is empty if the jail becomes pending. If the jail
+// is a replica that was serving on another node, leaveCopy remembers that node in [State.Copies].
 func (s *State) leaveCopy(old *Jail, destination string) {
 	if old.Node == destination {
 		return
@@ -77,7 +78,7 @@ func (s *State) leaveCopy(old *Jail, destination string) {
 	}
 }
 
-// forgetServing forgets a replica on all nodes.
+// forgetServing removes a replica from the Serving map of its own node, and of every node that has an old copy.
 func (s *State) forgetServing(replica *Jail) {
 	for _, node := range s.Copies(replica) {
 		s.DropCopy(replica.Name(), node)
@@ -88,7 +89,7 @@ func (s *State) forgetServing(replica *Jail) {
 	}
 }
 
-// noteServing remembers the address of a replica that is ready, and reports whether it is new.
+// noteServing remembers the address of a replica that is ready, and reports whether that address has changed.
 func (n *Node) noteServing(name string, reported *clusterapi.JailState) (changed bool) {
 	address, valid := n.addressOf(reported)
 	if !valid || n.Serving[name] == address {
@@ -100,8 +101,8 @@ func (n *Node) noteServing(name string, reported *clusterapi.JailState) (changed
 	return true
 }
 
-// dropReusedAddresses forgets where a replica was serving once another jail has that address. If the
-// node became unreachable, that jail would get the traffic.
+// dropReusedAddresses forgets the address at which a replica was serving, once another jail on the node has that
+// address. Otherwise the other jail would get the replica's traffic if the node became unreachable.
 func (s *State) dropReusedAddresses(node *Node) {
 	var left []string
 
@@ -132,7 +133,8 @@ func (s *State) dropReusedAddresses(node *Node) {
 	}
 }
 
-// addressOf keeps a node from directing traffic outside its own subnet.
+// addressOf parses the address that a node reports for a jail. The address is only valid inside the node's subnet, so
+// that a node cannot direct traffic anywhere else.
 func (n *Node) addressOf(reported *clusterapi.JailState) (address netip.Addr, valid bool) {
 	address, err := netip.ParseAddr(reported.Status.Address)
 

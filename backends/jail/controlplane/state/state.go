@@ -1,7 +1,10 @@
-// Package state holds what the control plane knows: the stored records and their format, and in
-// memory the nodes and workloads with their indexes. It makes no decisions and does no I/O.
+// Package state holds what the control plane knows about the cluster. It makes no decisions and does no I/O.
 //
-// Every change of a record is queued in a [Journal]. Nothing here is safe for concurrent use.
+// [Records] is the decoded content of the store. A [State] indexes those records in memory, and adds what the nodes
+// report. Every change to a record is queued in a [Journal] until the leader commits it.
+//
+// Packages cluster and heartbeat change the State, and packages scheduler and primary base their decisions on it.
+// Nothing in this package is safe for concurrent use.
 package state
 
 import (
@@ -37,9 +40,9 @@ type State struct {
 	Groups        *Groups
 	FencedSubnets FencedSubnets
 
-	// Now is the time since the term began. It is counted, so a jump of the clock has no effect.
+	// Now is the time since the term began. It is a sum of ticks, so a jump of the system clock does not affect it.
 	Now time.Duration
-	// Clock tells the time for records that outlive the term.
+	// Clock returns the wall-clock time, for records that outlive the term.
 	Clock func() time.Time `json:"-"`
 
 	journal      *Journal
@@ -47,7 +50,7 @@ type State struct {
 	subnets      map[netip.Prefix]*Node
 	copies       map[string][]*Node // see Copies
 
-	// For TakeChanged.
+	// TakeChanged uses these fields to detect changes.
 	touched      bool
 	seenRevision uint64
 }
@@ -56,16 +59,17 @@ type State struct {
 // look at all nodes.
 type NodeSummary struct {
 	AwaitingApproval []*Node
-	Troubled         []*Node // alive, and reporting errors or broken paths
+	Troubled         []*Node // nodes that are alive but report errors or broken paths
 
-	// Unreachable is true while a node is dead that may still be running, with the endpoints that it had.
+	// Unreachable is true while a dead node may still be running its jails, and using the last endpoints it received.
 	Unreachable bool
 
-	// OldestNetwork is the revision of the network that all live nodes have reached.
+	// OldestNetwork is the lowest version of the network that any live node uses.
 	OldestNetwork uint64
 }
 
-// New indexes the records. key may be nil. The error wraps [store.ErrCorrupt].
+// New builds a State from the stored records, and finishes an interrupted [Relocation]. key decrypts the Secrets, and
+// may be nil. If the records are inconsistent, the error wraps [store.ErrCorrupt].
 func New(
 	journal *Journal,
 	ranges Ranges,
@@ -106,7 +110,7 @@ func New(
 		}
 	}
 
-	// These come first, because they decide the probes of services.
+	// Index the Ingresses before the services, because they determine the default probes of the services.
 	for _, record := range records.Ingresses {
 		s.indexIngress(record, 0)
 	}
@@ -138,7 +142,7 @@ func New(
 // Position returns the position of the last write, even if that write is still queued.
 func (s *State) Position() clusterapi.Position { return s.journal.Position() }
 
-// Reached reports whether a position, which a node has reported, includes a revision of this term.
+// Reached reports whether a position that a node has reported is in this term, and at or after the given revision.
 func (s *State) Reached(position clusterapi.Position, revision uint64) bool {
 	return position.Term == s.Position().Term && position.Revision >= revision
 }
@@ -146,7 +150,7 @@ func (s *State) Reached(position clusterapi.Position, revision uint64) bool {
 // Touch requests a scheduling pass.
 func (s *State) Touch() { s.touched = true }
 
-// TakeChanged reports whether there may be something to schedule since its last call.
+// TakeChanged reports whether anything has changed since the last call that may require a scheduling pass.
 func (s *State) TakeChanged() bool {
 	changed := s.touched || s.seenRevision != s.journal.Revision()
 	s.touched = false

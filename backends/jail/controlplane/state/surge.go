@@ -7,13 +7,16 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// SurgeIndex returns the index at which an update starts an extra replica. A service with N replicas has all the other
-// indexes from 0 to N. Once the extra replica has proved itself, it stays, and that of an old one becomes the
-// SurgeIndex. So no new version is started twice.
+// SurgeIndex returns the index at which an update starts an extra replica. A service with N replicas uses the indexes
+// from 0 to N, except for this one.
+//
+// Once the extra replica has proved itself, it becomes a regular replica, and the index of an old replica becomes the
+// SurgeIndex. No new replica therefore has to start twice. For example, a service with one replica alternates between
+// web-0 and web-1.
 func (s *Service) SurgeIndex() int {
 	declared := s.Document.Spec.Replicas
 
-	// The index is part of the names of a replica's own volumes.
+	// Replicas with their own volumes must keep their indexes, because the index is part of the volumes' names.
 	if s.Surge == nil || hasOwnData(&s.Document.Spec.Template) {
 		return declared
 	}
@@ -21,12 +24,12 @@ func (s *Service) SurgeIndex() int {
 	return min(*s.Surge, declared)
 }
 
-// Declares reports whether an index is that of a declared replica.
+// Declares reports whether an index belongs to one of the declared replicas, and not to an extra or surplus replica.
 func (s *Service) Declares(index int) bool {
 	return index <= s.Document.Spec.Replicas && index != s.SurgeIndex()
 }
 
-// Indexes yields those of the declared replicas in order, and then the SurgeIndex if withExtra is set.
+// Indexes yields the indexes of the declared replicas in ascending order, and then the SurgeIndex if withExtra is set.
 func (s *Service) Indexes(withExtra bool) iter.Seq[int] {
 	surge := s.SurgeIndex()
 
@@ -43,8 +46,9 @@ func (s *Service) Indexes(withExtra bool) iter.Seq[int] {
 	}
 }
 
-// MayOverlap reports whether a replica with a spec may run beside its successor, which has the current template. If
-// both write to a volume, only the operator can know that.
+// MayOverlap reports whether a replica with the spec old may run at the same time as its successor, which has the
+// current template. If both write to a volume, only the operator can know whether that is safe, so the service must
+// then set updateOrder to StartFirst.
 func (s *Service) MayOverlap(old *apijail.Spec) bool {
 	spec := &s.Document.Spec
 
@@ -58,22 +62,22 @@ func (s *Service) MayOverlap(old *apijail.Spec) bool {
 	}
 }
 
-// Surges reports whether an extra replica starts before one with a spec is replaced.
+// Surges reports whether an update starts an extra replica before it replaces a replica with the spec old.
 func (s *Service) Surges(old *apijail.Spec) bool {
 	return s.MayOverlap(old) && !hasOwnData(&s.Document.Spec.Template)
 }
 
-// hasOwnData reports whether each replica has a volume for itself.
+// hasOwnData reports whether each replica of the spec has a volume of its own.
 func hasOwnData(spec *apijail.Spec) bool {
 	return slices.ContainsFunc(spec.Volumes, func(v apijail.Volume) bool { return !v.Shared && !isOnEveryNode(v) })
 }
 
-// isOnEveryNode reports whether a volume only shows a file of whichever host, such as /etc/localtime.
+// isOnEveryNode reports whether a volume is a read-only host path that any node can provide, such as /etc/localtime.
 func isOnEveryNode(v apijail.Volume) bool {
 	return v.ReadOnly && !v.IsManaged() && !v.Shared && v.Group == ""
 }
 
-// HasData reports whether it matters for the volumes of a jail on which node it runs.
+// HasData reports whether the jail has a volume whose content depends on the node on which the jail runs.
 func (j *Jail) HasData() bool {
 	return slices.ContainsFunc(j.Document.Spec.Volumes, func(v apijail.Volume) bool { return !isOnEveryNode(v) })
 }

@@ -7,11 +7,11 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// maxTags is how many references an application keeps. Those that were pulled longest ago are forgotten.
+// maxTags is how many tags are kept for each application. The tag whose digest changed longest ago is forgotten first.
 const maxTags = 128
 
-// A TagsRecord stores the image tags that an application has pulled, the latest last. It stays after keel compose down,
-// as the images of a Docker host do.
+// A TagsRecord stores the image tags that an application has pulled, with the most recently changed tag last. The
+// record remains after keel compose down, just as images remain on a Docker host.
 type TagsRecord struct {
 	Tags []Tag `json:"tags"`
 }
@@ -46,7 +46,7 @@ func (t Tags) Lookup(application, ref string) (image clusterapi.ResolvedImage, e
 	return image, false
 }
 
-// Move pins an image tag to a digest, for one application. It does nothing for the empty name.
+// Move pins an image tag to a digest, for one application. It does nothing if application is empty.
 func (t Tags) Move(application, ref string, image clusterapi.ResolvedImage) {
 	if old, _ := t.Lookup(application, ref); application == "" || old.Image == image.Image {
 		return

@@ -16,9 +16,9 @@ type Volumes struct {
 	Recorded map[string]string // the node of each volume that a cluster jail has used
 
 	records  map[string]VolumeRecord
-	empty    map[string]bool               // see VolumeRecord
+	empty    map[string]bool               // see VolumeRecord.Empty
 	groups   map[string]string             // the group of each volume that has one
-	reported map[string][]jailapi.NodeCopy // even those of local jails
+	reported map[string][]jailapi.NodeCopy // includes the volumes of the nodes' local jails
 	changed  map[string]bool               // see TakeUnsettled
 }
 
@@ -57,14 +57,14 @@ func (v Volumes) index(name string, record VolumeRecord) {
 // Record returns the stored record of a volume, or the zero value if there is none.
 func (v Volumes) Record(volume string) VolumeRecord { return v.records[volume] }
 
-// Copies returns what the nodes have last reported under a name, sorted by node.
+// Copies returns the copies of the named volume that the nodes have last reported, sorted by node.
 func (v Volumes) Copies(volume string) []jailapi.NodeCopy {
 	byNode := func(a, b jailapi.NodeCopy) int { return cmp.Compare(a.Node, b.Node) }
 
 	return slices.SortedFunc(slices.Values(v.reported[volume]), byNode)
 }
 
-// TakeUnsettled returns the recorded volumes that are blocked, or have changed since the last call, in order.
+// TakeUnsettled returns the sorted names of the recorded volumes that are blocked, or have changed since the last call.
 func (v Volumes) TakeUnsettled() []string {
 	maps.DeleteFunc(v.changed, func(name string, _ bool) bool { return v.Recorded[name] == "" })
 
@@ -84,7 +84,8 @@ func (v Volumes) BlockReason(volume string) string {
 	return record.BlockReason
 }
 
-// BlockReasonOf is BlockReason for the first volume of a jail that has one.
+// BlockReasonOf returns why a jail may not start on its volumes, or "". Either a volume is blocked, or it is recorded
+// on another node than the jail's.
 func (v Volumes) BlockReasonOf(jail *Jail) string {
 	for volume := range jail.BoundVolumes {
 		if blockReason := v.BlockReason(volume); blockReason != "" {
@@ -110,13 +111,13 @@ func (v Volumes) GroupNode(group string) (node string) {
 	return node
 }
 
-// HasData reports whether the recorded node of a volume has had it.
+// HasData reports whether the volume has been created on its recorded node, and so may contain data.
 func (v Volumes) HasData(volume string) bool {
 	return v.Recorded[volume] != "" && !v.empty[volume]
 }
 
-// Nodes returns the recorded node of a volume, or else the nodes that report one, in order. It leaves out those whose
-// copy another has replaced.
+// Nodes returns the recorded node of a volume. If the volume has no record, it returns the sorted names of the nodes
+// that report a copy, except for copies that another copy has replaced.
 func (v Volumes) Nodes(volume string) (nodes []string) {
 	if node := v.Recorded[volume]; node != "" {
 		return []string{node}
@@ -137,7 +138,8 @@ func (v Volumes) Nodes(volume string) (nodes []string) {
 	return nodes
 }
 
-// replaceReported reports whether the node has gained a copy of a recorded volume.
+// replaceReported updates the index of copies when a node's list of volumes changes from before to after. It reports
+// whether the node has gained a copy of a recorded volume.
 func (v Volumes) replaceReported(node string, before, after []jailapi.Volume) (hasGained bool) {
 	had := make(map[string]bool, len(before))
 
@@ -170,7 +172,7 @@ func (s *State) ForgetVolume(name string) {
 	s.journal.Delete(VolumePrefix + name)
 	s.Volumes.notify(name, s.Nodes, s.journal.Revision())
 
-	// What a lost node had must not keep the next volume with this name waiting.
+	// Forget the copies on lost nodes too. Otherwise they would block the next volume that gets this name.
 	s.Volumes.reported[name] = slices.DeleteFunc(s.Volumes.reported[name], func(c jailapi.NodeCopy) bool { return s.Nodes[c.Node].Lost })
 
 	delete(s.Volumes.Recorded, name)
@@ -187,7 +189,8 @@ func (s *State) locateVolumes(jail *Jail) {
 	}
 }
 
-// locateVolume records the node of a volume that a jail is about to use, its group and its backups.
+// locateVolume updates the record of a volume that a jail is about to use. It stores the volume's group and backup
+// settings and, if the volume has no record yet, the jail's node.
 func (s *State) locateVolume(volume apijail.Volume, jail *Jail) {
 	record := s.Volumes.records[volume.Name]
 
@@ -198,7 +201,7 @@ func (s *State) locateVolume(volume apijail.Volume, jail *Jail) {
 		record.Empty = !slices.Contains(nodes, jail.Node)
 		record.Unconfirmed = len(nodes) > 1 && jail.Requested == ""
 
-		// A restored store may lack a volume that an unreachable node has.
+		// After a restore, a node that has not reported yet may have this volume without the store knowing.
 		for _, node := range s.Nodes {
 			record.Unconfirmed = record.Unconfirmed || (node.Restored && !node.Fenced())
 		}
@@ -216,7 +219,7 @@ func (s *State) locateVolume(volume apijail.Volume, jail *Jail) {
 	s.SaveVolume(volume.Name, record)
 }
 
-// SaveVolume stores a record if it has changed. To change its node, use [State.Relocate].
+// SaveVolume stores the record of a volume if it has changed. To change the volume's node, use [State.Relocate].
 func (s *State) SaveVolume(name string, record VolumeRecord) {
 	if record == s.Volumes.records[name] {
 		return
@@ -229,7 +232,7 @@ func (s *State) SaveVolume(name string, record VolumeRecord) {
 	s.Volumes.notify(name, s.Nodes, s.journal.Revision())
 }
 
-// notify gives new assignments to the nodes that have or need a volume.
+// notify causes new assignments to be sent to the recorded node of a volume, and to every node that has a copy.
 func (v Volumes) notify(name string, nodes map[string]*Node, revision uint64) {
 	if node := nodes[v.Recorded[name]]; node != nil {
 		node.Changed = revision
@@ -240,8 +243,8 @@ func (v Volumes) notify(name string, nodes map[string]*Node, revision uint64) {
 	}
 }
 
-// noteVolumes records which volumes a node has created. Its list may be older than the states of
-// its jails, so a running jail counts too.
+// noteVolumes clears [VolumeRecord.Empty] for the volumes that a node has created. The node's list of volumes may be
+// older than the states of its jails, so a running jail also proves that its volumes exist.
 func (s *State) noteVolumes(node *Node) {
 	if len(s.Volumes.empty) == 0 {
 		return
@@ -269,8 +272,8 @@ func (s *State) noteVolumes(node *Node) {
 	}
 }
 
-// noteForgottenVolumes is for a store that is older than a node. It may lack volumes that no jail uses at present, or
-// be about to create them elsewhere.
+// noteForgottenVolumes records a node's volumes as unconfirmed if the store may be older than the node, as after a
+// restore. Such a store may lack volumes that no jail currently uses, or may be about to create them on another node.
 func noteForgottenVolumes(s *State, node *Node) {
 	if !node.Restored && node.Status != clusterapi.AwaitingApproval {
 		return

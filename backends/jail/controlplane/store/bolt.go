@@ -13,12 +13,12 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// boltStore relies on bbolt's file lock for leadership.
+// boltStore is a Store in a local bbolt file. It needs no election, because bbolt's file lock admits only one process.
 type boltStore struct{ *bbolt.DB }
 
 const bucket = "keel"
 
-// OpenBolt opens or creates an embedded store.
+// OpenBolt opens the embedded store in the file at path, and creates the file if it is missing.
 func OpenBolt(path string) (Store, error) {
 	var s boltStore
 	err := guard(func() (err error) {
@@ -38,7 +38,7 @@ func OpenBolt(path string) (Store, error) {
 	return s, nil
 }
 
-// guard converts the panics and memory faults that a damaged file causes in bbolt.
+// guard calls f. It turns the panics and memory faults that bbolt raises on a damaged file into an [ErrCorrupt].
 func guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 
@@ -51,7 +51,7 @@ func guard(f func() error) (err error) {
 	return f()
 }
 
-// view calls f unless the store is empty. Unlike update, it leaves every byte of the file as it is.
+// view calls f in a read-only transaction, unless the store is empty. Unlike update, it never modifies the file.
 func (s boltStore) view(f func(*bbolt.Bucket) error) error {
 	return guard(func() error {
 		return s.View(func(tx *bbolt.Tx) error {
@@ -78,7 +78,8 @@ func (s boltStore) update(f func(*bbolt.Bucket) error) error {
 	})
 }
 
-// Init needs no single transaction, because the file lock keeps other control planes away.
+// Init implements [Store]. Its read and its write need not be one transaction, because the file lock keeps other
+// control planes out.
 func (s boltStore) Init(_ context.Context, key string, value []byte) ([]byte, error) {
 	var existing []byte
 	err := s.view(func(records *bbolt.Bucket) (err error) {
@@ -121,14 +122,14 @@ func (s boltStore) Lead(ctx context.Context, lead func(context.Context, map[stri
 }
 
 func (s boltStore) commit(writes []Write) error {
-	// The transaction is atomic, so only the last write of each key counts.
+	// The transaction is atomic, so only the last write to each key matters.
 	values := make(map[string][]byte, len(writes))
 	for _, write := range writes {
 		values[write.Key] = write.Value
 	}
 
 	return s.update(func(records *bbolt.Bucket) error {
-		// bbolt inserts sorted keys in linear time.
+		// Sort the keys, because bbolt inserts sorted keys in linear time.
 		for _, key := range slices.Sorted(maps.Keys(values)) {
 			if err := put(records, key, values[key]); err != nil {
 				return err
@@ -139,7 +140,7 @@ func (s boltStore) commit(writes []Write) error {
 	})
 }
 
-// put deletes the key if value is nil.
+// put stores value under key, or deletes the key if value is nil.
 func put(records *bbolt.Bucket, key string, value []byte) error {
 	if value == nil {
 		return records.Delete([]byte(key))

@@ -16,18 +16,19 @@ import (
 type etcdStore struct {
 	client   *clientv3.Client
 	data     string // the key prefix of the records
-	election string // that of the candidates
+	election string // the key prefix of the leader election
 }
 
 const (
 	leaseSeconds = 5
 	etcdTimeout  = 5 * time.Second
-	// These keep a transaction within etcd's default limits.
+	// These limits keep a transaction within what etcd accepts by default.
 	maxOperations = 127
 	maxBytes      = 1 << 20
 )
 
-// OpenEtcd returns a store below a key prefix of an etcd cluster. It connects lazily.
+// OpenEtcd returns a store that keeps its records below a key prefix of an etcd cluster. It does not wait for a
+// connection, so an unreachable etcd only causes errors later.
 func OpenEtcd(endpoints []string, prefix string, config *tls.Config) (Store, error) {
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints:            endpoints,
@@ -108,9 +109,10 @@ func (s etcdStore) Lead(ctx context.Context, f func(context.Context, map[string]
 	})
 }
 
-// campaign returns nil once this control plane leads.
+// campaign waits until this control plane wins the election, and then returns nil.
 func campaign(ctx context.Context, election *concurrency.Election) error {
-	// A cancelled campaign blocks until etcd is reachable or the client is closed.
+	// Run Campaign in a goroutine, because even after ctx is cancelled it blocks until etcd is reachable or the client
+	// is closed.
 	elected := make(chan error, 1)
 	go func() { elected <- election.Campaign(ctx, "") }()
 
@@ -145,7 +147,8 @@ func (s etcdStore) readAll(ctx context.Context) (map[string][]byte, error) {
 	return records, nil
 }
 
-// commitSome commits as many writes as fit one transaction, and returns the others.
+// commitSome commits as many writes as fit into one transaction, and returns the remaining writes. It fails if this
+// control plane is no longer the leader.
 func (s etcdStore) commitSome(ctx context.Context, election *concurrency.Election, writes []Write) ([]Write, error) {
 	var ops []clientv3.Op
 	size := 0
