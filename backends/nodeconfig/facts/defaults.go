@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// maxTable is the maximum size of the address tables in bytes.
+	// maxTable is the maximum size of the kernel's address tables in /proc, in bytes.
 	maxTable = 16 << 20
 
 	internalIP = "InternalIP"
 )
 
-// AddHostDefaults derives the name, addresses and capacity from the host if neither a
-// Node nor a file provides them.
+// AddHostDefaults reads the host name, the addresses and the capacity from the host, if neither a Node object nor a
+// facts file has provided them.
 func (f *Facts) AddHostDefaults(files *host.View) {
 	unknown := func(fact string) bool { return f.reason(fact) != "" }
 	if f.Node.Hostname == "" && unknown("Node.Hostname") {
@@ -32,7 +32,7 @@ func (f *Facts) AddHostDefaults(files *host.View) {
 			f.Node.Addresses = append(f.Node.Addresses, Address{internalIP, a.String()})
 		}
 
-		// Several addresses would be ambiguous.
+		// With several addresses, it is unclear which one is the InternalIP, so that fact remains unknown.
 		if f.Node.InternalIP == "" && unknown("Node.InternalIP") && len(list) == 1 {
 			f.Node.InternalIP = list[0].String()
 		}
@@ -43,8 +43,8 @@ func (f *Facts) AddHostDefaults(files *host.View) {
 	}
 }
 
-// hostname returns the kernel's host name, or /etc/hostname in a container or an offline
-// root.
+// hostname returns the host's name, or "" if it is unknown. It uses the kernel's host name if this process shares the
+// UTS namespace of the host's PID 1. Otherwise, as in a container or an offline root, it reads /etc/hostname.
 func hostname(files *host.View) string {
 	ownNamespace, ownErr := files.Readlink("/proc/self/ns/uts")
 	hostNamespace, hostErr := files.Readlink("/proc/1/ns/uts")
@@ -63,7 +63,7 @@ func hostname(files *host.View) string {
 	return name
 }
 
-// oneWord returns the text of a file that contains a single word, or "".
+// oneWord returns the content of a file if that is a single word, and otherwise "".
 func oneWord(files *host.View, path string) string {
 	data, err := files.Read(path, maxKernel)
 	text := strings.Trim(string(data), " \t\r\n")
@@ -74,8 +74,8 @@ func oneWord(files *host.View, path string) string {
 	return text
 }
 
-// capacity returns the number of online processors and the memory in the kubelet's
-// format, or nil if one of them is unknown.
+// capacity returns the number of online processors and the amount of memory, in the kubelet's format. It returns nil if
+// either is unknown.
 func capacity(files *host.View) map[string]string {
 	online, err := files.Read("/sys/devices/system/cpu/online", maxKernel)
 	cpus, ok := count(strings.TrimSpace(string(online)))
@@ -98,7 +98,7 @@ func capacity(files *host.View) map[string]string {
 	return nil
 }
 
-// count returns how many numbers a list such as 0-3,6 has.
+// count returns the number of CPUs in a list such as 0-3,6.
 func count(list string) (n int, ok bool) {
 	for part := range strings.SplitSeq(list, ",") {
 		from, to, isRange := strings.Cut(part, "-")

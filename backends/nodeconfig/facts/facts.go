@@ -1,5 +1,8 @@
-// Package facts collects information about a node from its host, the API server and an
-// optional file. Looking up an unknown fact is an error; no default is guessed.
+// Package facts collects information about a node, for use in templates and node selectors. [Facts] holds the values,
+// which come from the host ([FromHost]), the Kubernetes API server ([Facts.SetNode]) and an optional file ([Parse]).
+// Package nodeconfig and the node agent collect the facts, and package template looks them up.
+//
+// Looking up an unknown fact returns a [MissingError]. The package never guesses a default.
 package facts
 
 import (
@@ -12,20 +15,20 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Facts describes a node. An empty field is unknown if Unavailable has a reason for it,
-// and otherwise known to be unset.
+// Facts describes a node. An empty field can mean two things. If Unavailable gives a reason for the field, its value is
+// unknown. Otherwise the node is known to have no such value, and the fact is called unset.
 type Facts struct {
 	Node    Node    `json:"node"`
 	OS      OS      `json:"os"`
 	Kernel  Kernel  `json:"kernel"`
 	Cluster Cluster `json:"cluster"`
 
-	// Unavailable maps a fact ("Node.Name") or a group ("Node") to the reason why it is
-	// unknown. The fact takes precedence; an empty reason means unset.
+	// Unavailable maps a fact ("Node.Name") or a group of facts ("Node") to the reason why it is unknown. The entry for
+	// a fact takes precedence over the entry for its group. An empty reason means that the fact is unset.
 	Unavailable map[string]string `json:"-"`
 }
 
-// Node has the facts from the Node object of the Kubernetes API.
+// Node holds the facts from the Node object of the Kubernetes API.
 type Node struct {
 	Name             string            `json:"name"`
 	InternalIP       string            `json:"internalIP"`
@@ -61,7 +64,7 @@ type Taint struct {
 	Effect string `json:"effect"`
 }
 
-// OS has the facts from os-release, with the names of its variables.
+// OS holds the facts from the os-release file. The release tag of each field names the variable in that file.
 type OS struct {
 	ID              string `json:"id" release:"ID"`
 	IDLike          string `json:"idLike" release:"ID_LIKE"` // space-separated IDs
@@ -76,7 +79,7 @@ type Kernel struct {
 	Release string `json:"release"`
 }
 
-// Cluster has the facts that the API server provides about the cluster.
+// Cluster holds the facts that the API server provides about the cluster.
 type Cluster struct {
 	ID       string `json:"id"`
 	Name     string `json:"name"`
@@ -95,7 +98,7 @@ func Names() []string {
 	return names
 }
 
-// each calls do for every fact with its field.
+// each calls do for every fact in f, with the struct fields of the group and the fact, and the fact's value.
 func each(f *Facts, do func(group, field reflect.StructField, value reflect.Value)) {
 	all := reflect.ValueOf(f).Elem()
 	for i := range all.NumField() {
@@ -123,9 +126,9 @@ func (m *MissingError) Error() string {
 	return "." + m.Fact + " is not known: " + m.Reason
 }
 
-// Lookup returns a copy of a fact: a string, map[string]string, []string, []Address or
-// []Taint. It returns a *MissingError for an unknown or unset fact. Lists, maps and
-// OS.IDLike may be empty.
+// Lookup returns a copy of a fact such as "Node.Name". The result is a string, map[string]string, []string, []Address
+// or []Taint. Lookup returns a *MissingError if the fact is unknown or is an unset string. Unset lists and maps, and an
+// unset OS.IDLike, are returned as empty values instead.
 func (f *Facts) Lookup(fact string) (any, error) {
 	group, field, _ := strings.Cut(fact, ".")
 	of := reflect.ValueOf(f).Elem().FieldByName(group)
@@ -158,7 +161,7 @@ func (f *Facts) Lookup(fact string) (any, error) {
 	}
 }
 
-// Unknown returns the error for an invalid fact name.
+// Unknown returns the error for a name that is not the name of any fact. It suggests a similar name if there is one.
 func Unknown(fact string) error {
 	if near := document.Nearest(fact, Names()); near != "" {
 		return fmt.Errorf("unknown fact .%s (did you mean .%s?)", fact, near)
@@ -166,12 +169,11 @@ func Unknown(fact string) error {
 	return fmt.Errorf("unknown fact .%s: keel node facts lists all of them", fact)
 }
 
-// empty reports whether a field has no content.
 func empty(field reflect.Value) bool {
 	return field.Len() == 0
 }
 
-// reason returns why an empty fact is unknown.
+// reason returns why an empty fact is unknown, or "" if the fact is known to be unset.
 func (f *Facts) reason(fact string) string {
 	reason, ok := f.Unavailable[fact]
 	if !ok {
@@ -189,8 +191,8 @@ func clone(m map[string]string) map[string]string {
 	return c
 }
 
-// Add copies the facts that are unknown in f from given. It returns the names of
-// conflicting facts, for which f keeps its value.
+// Add fills the empty facts of f with the values from given. If both have different values for a fact, f keeps its own
+// value, and the name of the fact is returned.
 func (f *Facts) Add(given Facts) (overridden []string) {
 	from := reflect.ValueOf(&given).Elem()
 	each(f, func(group, field reflect.StructField, value reflect.Value) {
@@ -211,8 +213,8 @@ func (f *Facts) Add(given Facts) (overridden []string) {
 	return overridden
 }
 
-// note records why a fact, or a group of facts, is unknown if it is empty. An empty
-// reason means that it has no value.
+// note records why a fact or a group of facts is unknown. The reason only applies while the fact is empty. An empty
+// reason records that the fact is known to be unset.
 func (f *Facts) note(what, why string) {
 	if f.Unavailable == nil {
 		f.Unavailable = map[string]string{}

@@ -17,10 +17,9 @@ import (
 //	  labels: {role: web}
 //	  externalIP: null # this node has none
 //
-// null means that there is no value; an omitted fact is unknown. Unknown and repeated
-// keys and values of a wrong type are errors, all reported at once with their lines.
-// The file may also contain a Node and the namespace kube-system as kubectl prints
-// them.
+// null means that the fact is unset, whereas an omitted fact is unknown. Unknown keys, repeated keys and values of the
+// wrong type are errors. Parse reports all errors at once, with their line numbers. The file may also contain a Node
+// and the Namespace kube-system, as kubectl prints them.
 func Parse(data []byte) (Facts, error) {
 	f := Empty()
 	given := Empty()
@@ -62,7 +61,7 @@ func Parse(data []byte) (Facts, error) {
 	return f, problems.Err()
 }
 
-// validate checks the facts decoded from v and records which are explicitly unset.
+// validate checks the facts that were decoded from v, and records which of them the file explicitly declares as unset.
 func (f *Facts) validate(v *document.Value) (ps document.Problems) {
 	each(f, func(group, field reflect.StructField, value reflect.Value) {
 		path := document.Path{group.Tag.Get("json"), field.Tag.Get("json")}

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// maxKernel is the maximum size of a kernel release in bytes.
+	// maxKernel is the maximum size of a one-line file, such as the kernel release, in bytes.
 	maxKernel = 4 << 10
 	// maxMeminfo is the maximum size of /proc/meminfo in bytes.
 	maxMeminfo = 64 << 10
@@ -17,7 +17,8 @@ const (
 	kernelFile = "/proc/sys/kernel/osrelease"
 )
 
-// notGiven is the reason for Node and cluster facts when there is no API server.
+// notGiven is the initial reason why a fact is unknown. It remains for facts that no source provides, such as the Node
+// and Cluster facts when there is no API server.
 const notGiven = "not provided: add it to the --facts file"
 
 // FromHost returns the facts of the host: operating system and kernel.
@@ -35,16 +36,15 @@ func FromHost(files *host.View) Facts {
 	return f
 }
 
-// Empty returns facts that are all unknown, to be filled from a file without access to
-// a host.
+// Empty returns a Facts in which every fact is unknown. Use it to take the facts from a file, without access to a host.
 func Empty() Facts {
 	return Facts{
 		Unavailable: map[string]string{"Node": notGiven, "OS": notGiven, "Kernel": notGiven, "Cluster": notGiven},
 	}
 }
 
-// readRelease sets the facts from os-release, without defaults for variables that are
-// not set. why is set if all of them are unknown.
+// readRelease sets the OS facts from os-release. Variables that the file omits get no default. If the file cannot be
+// read, readRelease returns the reason.
 func (f *Facts) readRelease(files *host.View) (why string) {
 	variables, err := files.Release()
 	if err != nil {

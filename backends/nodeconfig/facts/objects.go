@@ -18,8 +18,8 @@ const (
 	notReported = "the kubelet has not reported it yet"
 )
 
-// SetNode sets the facts of a Node object. If the kubelet has not reported yet, the
-// facts that it reports are unknown.
+// SetNode sets the Node facts from a Node object. Until the kubelet has reported the node's status, the facts that come
+// from that status are unknown.
 func (f *Facts) SetNode(n *corev1.Node) {
 	info := n.Status.NodeInfo
 	f.Node = Node{
@@ -71,7 +71,7 @@ func (f *Facts) SetNode(n *corev1.Node) {
 	}
 }
 
-// SetSystem sets the facts of the namespace kube-system.
+// SetSystem sets the cluster's ID and name from the namespace kube-system.
 func (f *Facts) SetSystem(ns *corev1.Namespace) {
 	f.Cluster.ID = string(ns.UID)
 	f.Cluster.Name = ns.Annotations[nameAnnotation]
@@ -79,7 +79,7 @@ func (f *Facts) SetSystem(ns *corev1.Namespace) {
 	f.note("Cluster.Name", "")
 }
 
-// quantities returns quantities by resource name, as Kubernetes formats them.
+// quantities converts a resource list to strings, formatted as Kubernetes formats them.
 func quantities(list corev1.ResourceList) map[string]string {
 	m := make(map[string]string, len(list))
 	for name, amount := range list {
@@ -89,8 +89,8 @@ func quantities(list corev1.ResourceList) map[string]string {
 	return m
 }
 
-// setObject sets the facts of a document printed by kubectl: a Node, or the namespace
-// kube-system. It ignores other fields.
+// setObject sets facts from a document that kubectl has printed: a Node, or the namespace kube-system. It ignores the
+// fields that are not facts.
 func (f *Facts) setObject(kind string, v *document.Value) document.Problems {
 	var node corev1.Node
 	var ns corev1.Namespace
@@ -126,7 +126,7 @@ func (f *Facts) setObject(kind string, v *document.Value) document.Problems {
 	return ps
 }
 
-// SetServer sets the URL and the version of the API server.
+// SetServer sets the URL, the version and the platform of the API server.
 func (f *Facts) SetServer(url string, v *version.Info) {
 	f.Cluster.Server = url
 	f.Cluster.Version = v.GitVersion

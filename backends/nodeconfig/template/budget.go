@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
-// A budget bounds the time and the memory that the templates of one NodeConfig take together.
+// A budget limits the time and the memory that all templates of one NodeConfig use together.
 type budget struct {
-	steps int // actions so far
-	work  int // bytes so far
+	steps int // the number of actions executed so far
+	work  int // the number of bytes processed so far
 }
 
-// count counts actions.
+// count charges n actions against maxSteps. It returns an empty string, so that templates can call it as a hook without
+// producing output.
 func (b *budget) count(n int) (string, error) {
 	b.steps += n
 	if b.steps > maxSteps {
@@ -38,7 +39,8 @@ func (b *budget) spend(n int) error {
 	return nil
 }
 
-// result enforces the size limits on a function's result.
+// result returns a function's result s after charging it to the budget. It fails if s is longer than MaxOutput, or the
+// budget is used up.
 func (b *budget) result(function, s string) (string, error) {
 	if len(s) > MaxOutput {
 		return "", tooLong(function)
@@ -46,10 +48,10 @@ func (b *budget) result(function, s string) (string, error) {
 	return s, b.spend(len(s))
 }
 
-// add is saturating addition of non-negative numbers.
+// add returns the sum of two non-negative numbers, or math.MaxInt if the sum would overflow.
 func add(a, b int) int { return a + min(b, math.MaxInt-a) }
 
-// times is saturating multiplication.
+// times returns the product of two non-negative numbers, or math.MaxInt if the product would overflow.
 func times(a, b int) int {
 	if a > 0 && b > math.MaxInt/a {
 		return math.MaxInt
@@ -57,7 +59,7 @@ func times(a, b int) int {
 	return a * b
 }
 
-// A writer receives the output of a template and rejects more than MaxOutput.
+// A writer collects the output of a template. It fails if the output exceeds MaxOutput bytes, or the budget is used up.
 type writer struct {
 	budget *budget
 	text   strings.Builder

@@ -43,8 +43,8 @@ func (r *Run) same(function string, a, b any) (bool, error) {
 	return a == b, r.budget.spend(len(s))
 }
 
-// ordered returns a function that compares two numbers. Strings are rejected: "9" would
-// come after "10".
+// ordered returns the comparison function called name: lt, le, gt or ge. The function accepts only numbers, because as
+// strings "9" would come after "10".
 func (r *Run) ordered(name string) func(a, b any) (bool, error) {
 	return func(a, b any) (bool, error) {
 		if !isNumber(a) || !isNumber(b) {
@@ -89,7 +89,7 @@ func (r *Run) semverCompare(constraint, version string) (bool, error) {
 
 func isNumber(v any) bool { return kind(v) == "a number" }
 
-// number converts a number for comparison.
+// number converts an int or a float64 to a float64, so that the two types can be compared.
 func number(v any) float64 {
 	switch v := v.(type) {
 	case int:
@@ -101,7 +101,7 @@ func number(v any) float64 {
 	return 0
 }
 
-// len returns the bytes of a string, or the elements of a list or map.
+// len returns the number of bytes in a string, or the number of elements in a list or map.
 func (r *Run) len(v any) (int, error) {
 	switch v := v.(type) {
 	case string:
@@ -119,8 +119,8 @@ func (r *Run) len(v any) (int, error) {
 	return 0, failure("len", "%s has no length", kind(v))
 }
 
-// index returns an element of a list by number from 0, or of a map by key. With several
-// keys it continues in the result.
+// index returns the element of a list at a zero-based position, or the value of a map for a key. Several keys are
+// applied in turn, so index v "a" "b" is v["a"]["b"].
 func (r *Run) index(v any, keys ...any) (any, error) {
 	for _, key := range keys {
 		name, isName := key.(string)
@@ -171,7 +171,8 @@ func (r *Run) hasKey(v any, key string) (bool, error) {
 	return false, failure("hasKey", "%s has no keys", kind(v))
 }
 
-// plain returns a value without types of this package, for encoders.
+// plain prepares a value for the JSON and YAML encoders, by converting a ConfigMap or Secret to a map. It also checks
+// that all text is UTF-8, and charges the value's size to the budget.
 func (r *Run) plain(function string, v any) (any, error) {
 	size := 0
 	valid := true

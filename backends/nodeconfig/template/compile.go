@@ -10,15 +10,16 @@ import (
 	"text/template/parse"
 )
 
-// mainName is the name of the template for the value itself.
+// mainName is the name of the top-level template, as opposed to the templates that a value declares with define.
 const mainName = "value"
 
-// Functions that compile inserts. Templates must not call them.
+// The names of the hooks, which are functions that compile inserts into a template. Templates cannot call them
+// directly, because the parser does not know these names.
 const (
 	fieldHook = "field" // looks up .A.B
-	emitHook  = "emit"  // before output
-	rangeHook = "each"  // before each range
-	countHook = "count" // before each list of actions
+	emitHook  = "emit"  // converts a value to text before it is written
+	rangeHook = "each"  // checks the value that a range iterates over
+	countHook = "count" // charges a list of actions to the budget before it runs
 )
 
 // compile parses a template and inserts hooks:
@@ -26,9 +27,8 @@ const (
 //	{{ .A.B }}       becomes  {{ field . "A" "B" | emit }}
 //	{{ range .A }}   becomes  {{ range field . "A" | each }}{{ count N }}
 //
-// This routes all lookups, output and ranges through this package. N is the number of
-// actions per iteration. checkPath, if set, validates every path that is known
-// statically.
+// The hooks route all lookups, output and ranges through this package. N is the number of actions per iteration. If
+// checkPath is not nil, compile calls it to validate every path that is known without executing the template.
 func compile(text string, functions template.FuncMap, checkPath func(path []string) error) (map[string]*parse.Tree, error) {
 	switch {
 	case len(text) > maxSource:
@@ -57,17 +57,17 @@ func compile(text string, functions template.FuncMap, checkPath func(path []stri
 	return trees, c.err
 }
 
-// A compiler walks the templates of a value.
+// A compiler walks the parse trees of one value's templates, checks them, and inserts the hooks.
 type compiler struct {
 	trees     map[string]*parse.Tree
 	walked    map[string]bool // false while the template is being walked
 	tree      *parse.Tree
 	err       error // first error
 	checkPath func(path []string) error
-	dot       []string // path of the dot; nil if uncertain
+	dot       []string // the data path that "." refers to; nil if that is only known at run time
 }
 
-// fail records an error at a node.
+// fail records an error at the position of a node, unless an earlier error has been recorded.
 func (c *compiler) fail(n parse.Node, format string, args ...any) {
 	if c.err == nil {
 		where, _ := c.tree.ErrorContext(n)
@@ -75,7 +75,8 @@ func (c *compiler) fail(n parse.Node, format string, args ...any) {
 	}
 }
 
-// template walks a template once. It returns false on recursion.
+// template walks the named template, unless it has been walked before. It returns false if the template is still being
+// walked, which means that it calls itself.
 func (c *compiler) template(name string) bool {
 	if done, known := c.walked[name]; known {
 		return done
@@ -87,7 +88,7 @@ func (c *compiler) template(name string) bool {
 	c.tree = c.trees[name]
 
 	if name != mainName {
-		c.dot = nil // depends on the caller
+		c.dot = nil // the calling template decides what the dot is
 	}
 
 	c.list(c.tree.Root)
@@ -190,10 +191,10 @@ func (c *compiler) command(cmd *parse.CommandNode, piped bool) {
 	case *parse.IdentifierNode:
 		hasConstantKeys := len(cmd.Args) > 2 && allText(cmd.Args[2:])
 		if n.Ident == "index" && !piped && hasConstantKeys {
-			cmd.Args[0] = parse.NewIdentifier(fieldHook).SetPos(n.Pos) // so that the error can name the key
+			cmd.Args[0] = parse.NewIdentifier(fieldHook).SetPos(n.Pos) // the hook's error may name the key
 		}
 	default:
-		c.path(n) // has no path, but checks the kind of node
+		c.path(n) // n is not a path, but this rejects unknown kinds of nodes
 	}
 }
 
@@ -222,8 +223,8 @@ func (c *compiler) arg(n parse.Node) parse.Node {
 	return pipe(&parse.CommandNode{NodeType: parse.NodeCommand, Pos: n.Position(), Args: path})
 }
 
-// path returns the arguments of the call that looks up .A.B, $x.A or (…).A, or nil for
-// other nodes.
+// path translates a lookup such as .A.B, $x.A or (…).A into a call of the field hook, and returns the arguments of that
+// command. It returns nil if the node is not a lookup.
 func (c *compiler) path(n parse.Node) (args []parse.Node) {
 	var base parse.Node
 	var names []string
@@ -272,7 +273,7 @@ func call(pos parse.Pos, hook string, args ...parse.Node) *parse.CommandNode {
 	}
 }
 
-// pipe returns the pipeline of one command.
+// pipe returns a pipeline that consists of one command.
 func pipe(cmd *parse.CommandNode) *parse.PipeNode {
 	return &parse.PipeNode{NodeType: parse.NodePipe, Pos: cmd.Pos, Cmds: []*parse.CommandNode{cmd}}
 }

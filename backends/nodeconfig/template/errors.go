@@ -22,7 +22,8 @@ func (e *funcError) Error() string {
 	return e.function + ": " + e.text
 }
 
-// failure returns an error whose text may contain a value.
+// failure returns the error of a template function. The text may contain a value, so explain withholds it if the
+// NodeConfig reads Secrets.
 func failure(function, format string, args ...any) error {
 	return &funcError{function: function, text: fmt.Sprintf(format, args...)}
 }
@@ -36,14 +37,15 @@ var (
 	// executing "NAME" at <NODE>: REASON
 	position = regexp.MustCompile(`^template: ` + mainName +
 		`:(\d+)(?::(\d+))?: (?:executing ".*?" at <(?s:.*?)>: )?(?:error calling (\w+): )?`)
-	// foreign matches the errors for the templates of other programs, such as Prometheus or Jinja.
+	// foreign matches the errors that typically result from text in another template language, such as that of
+	// Prometheus or Jinja.
 	foreign = regexp.MustCompile(`^(undefined variable |function ".*" not defined$)`)
 	// harmless matches the text/template errors that contain no values.
 	harmless = regexp.MustCompile(`^(wrong number of args for \w+: want (at least )?\d+ got \d+|wrong type for value; expected \S+; got \S+)$`)
 )
 
-// explain formats an error as position, function and reason. With withhold, it omits a
-// reason that may contain Secret data.
+// explain rewrites a text/template error for the user, as position, function and reason. If withhold is true, it omits
+// any reason that may contain Secret data.
 func explain(err error, withhold bool) error {
 	text := err.Error()
 	where := ""

@@ -9,9 +9,9 @@ import (
 	"text/template"
 )
 
-// functions returns the functions for templates. Each returns an error for a value of
-// the wrong kind, invalid text or a result that is too long. Errors contain no values.
-// No function sleeps or depends on time, randomness or the environment.
+// functions returns the functions that templates can call. Each function returns an error for a value of the wrong
+// kind, for invalid text, or for a result that is too long. An error that may contain a value is never marked as safe,
+// so explain can withhold it. No function sleeps, or depends on time, randomness or environment variables.
 func (r *Run) functions() template.FuncMap {
 	text := textFunctions{&r.budget}
 
@@ -64,9 +64,10 @@ func (r *Run) functions() template.FuncMap {
 	}
 }
 
-// ask adapts a question to the host.
+// ask turns a method of HostQuerier into the template function called name.
 func (r *Run) ask(name string, question func(HostQuerier, string) (bool, error)) func(string) (bool, error) {
-	// It counts as this many actions, so that the templates of a NodeConfig ask at most 200 times.
+	// Each call is charged as this many actions, so that the templates of a NodeConfig query the host at most 200
+	// times.
 	const cost = maxSteps / 200
 
 	return func(argument string) (bool, error) {
@@ -91,7 +92,7 @@ func (r *Run) hasSetting(path, setting string) (bool, error) {
 	return r.ask("hasSetting", question)(setting)
 }
 
-// orElse returns value, or other if value is empty.
+// orElse implements the template function default. It returns value, or other if value is empty.
 func (r *Run) orElse(other, value string) string {
 	if value == "" {
 		return other
@@ -116,7 +117,7 @@ func (r *Run) fail(message string) (string, error) {
 	return "", failure("fail", "%s", message)
 }
 
-// int converts a value to a decimal integer.
+// int converts a string of decimal digits to an integer. An integer is returned unchanged.
 func (r *Run) int(v any) (int, error) {
 	switch v := v.(type) {
 	case int:

@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig/facts"
 )
 
-// staticPath returns the data path of a node, or nil if it depends on variables or
-// template arguments.
+// staticPath returns the data path that a node refers to, such as ["Node", "Name"] for .Node.Name. It returns nil if
+// the path is only known at run time, because it depends on variables or template arguments.
 func (c *compiler) staticPath(n parse.Node) []string {
 	var base, names []string
 	switch n := n.(type) {
@@ -32,7 +32,7 @@ func (c *compiler) staticPath(n parse.Node) []string {
 	return append(path, names...)
 }
 
-// pipePath returns the path of a pipeline that consists only of a path.
+// pipePath returns the static path of a pipeline that consists of a single lookup, and otherwise nil.
 func (c *compiler) pipePath(p *parse.PipeNode) []string {
 	if len(p.Cmds) != 1 || len(p.Cmds[0].Args) != 1 {
 		return nil
@@ -48,7 +48,7 @@ func (c *compiler) walkAt(place []string, l *parse.ListNode) {
 	c.dot = before
 }
 
-// checkIndex checks calls of index with constant keys.
+// checkIndex validates the path in a call of index whose keys are all constants, such as index .Node "Name".
 func (c *compiler) checkIndex(cmd *parse.CommandNode) {
 	name, ok := cmd.Args[0].(*parse.IdentifierNode)
 	hasConstantKeys := len(cmd.Args) > 2 && allText(cmd.Args[2:])

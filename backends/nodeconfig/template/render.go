@@ -1,6 +1,8 @@
-// Package template renders the templates in a NodeConfig. It restricts text/template for
-// untrusted input: missing values are errors, functions validate their arguments, and
-// time and memory are bounded.
+// Package template renders the templates in a NodeConfig. It restricts text/template for untrusted input: missing
+// values are errors, functions validate their arguments, and time and memory are bounded.
+//
+// Package nodeconfig collects the input in a [Data], and renders each value through a [Run]. [Check] validates a
+// template without rendering it.
 package template
 
 import (
@@ -21,7 +23,8 @@ const (
 	// maxSteps is the maximum number of actions that the templates of a NodeConfig may
 	// run.
 	maxSteps = 200_000
-	// maxWork is the maximum number of bytes that their functions may read and return.
+	// maxWork is the maximum number of bytes that the templates of a NodeConfig may process in their functions and
+	// output.
 	maxWork = 32 << 20
 )
 
@@ -30,9 +33,9 @@ type Data struct {
 	Facts      facts.Facts
 	ConfigMaps []Object
 	Secrets    []Object
-	// Item is the current one of a resource's items, or nil.
+	// Item is the value of .Item: the current entry of a resource's items. It is nil if the resource has no items.
 	Item *string
-	// Host may be nil. It then has nothing.
+	// Host answers hasFile and the similar functions. If Host is nil, they all return false.
 	Host HostQuerier
 }
 
@@ -49,7 +52,7 @@ type HostQuerier interface {
 type Object struct {
 	As     string // name in templates
 	Key    string // name in messages: "Secret kube-system/db"
-	Absent bool   // optional and missing
+	Absent bool   // the reference is optional, and the object does not exist
 	Values map[string]string
 }
 
@@ -69,10 +72,11 @@ func New(d Data) *Run {
 	return r
 }
 
-// SetItem sets Data.Item for the next values.
+// SetItem sets the value of .Item for the following calls of Value.
 func (r *Run) SetItem(item *string) { r.data.Item = item }
 
-// Value renders one value. secret reports whether the result contains Secret data.
+// Value renders one value of a NodeConfig. A value that is not a template is returned unchanged. secret reports whether
+// the template has accessed .Secrets, so that the result may contain Secret data.
 func (r *Run) Value(value string) (text string, secret bool, err error) {
 	if !v1alpha1.IsTemplate(value) {
 		return value, false, nil

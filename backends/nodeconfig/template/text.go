@@ -9,10 +9,12 @@ import (
 	"unicode/utf8"
 )
 
-// textFunctions are the functions that format and edit text. They see only their arguments.
+// textFunctions are the template functions that format and edit text. They use only their arguments, and have no access
+// to the template's data.
 type textFunctions struct{ budget *budget }
 
-// converter adapts a string function whose output is not much longer than its input.
+// converter turns a string function into a template function that is charged to the budget. The output of f must not be
+// much longer than its input, because the size is only checked afterwards.
 func (t textFunctions) converter(name string, f func(string) string) func(string) (string, error) {
 	return func(s string) (string, error) {
 		if err := t.budget.spend(len(s)); err != nil {
@@ -22,7 +24,8 @@ func (t textFunctions) converter(name string, f func(string) string) func(string
 	}
 }
 
-// predicate adapts a string test to pipeline argument order.
+// predicate turns a test such as strings.Contains into a template function. It swaps the arguments, so that the string
+// to test comes last and can be piped in.
 func (t textFunctions) predicate(f func(s, part string) bool) func(part, s string) (bool, error) {
 	return func(part, s string) (bool, error) { return f(s, part), t.budget.spend(len(part) + len(s)) }
 }
@@ -58,7 +61,7 @@ func (t textFunctions) indent(n int, s string) (string, error) {
 	return t.indented("indent", "", n, s)
 }
 
-// nindent is indent after a newline.
+// nindent is like indent, but starts the result with a newline.
 func (t textFunctions) nindent(n int, s string) (string, error) {
 	return t.indented("nindent", "\n", n, s)
 }
@@ -87,7 +90,7 @@ func (t textFunctions) b64dec(s string) (string, error) {
 	return t.budget.result("b64dec", string(b))
 }
 
-// quote puts a value in double quotes, valid in YAML and Go.
+// quote puts a value in double quotes, with escapes that are valid in both YAML and Go.
 func (t textFunctions) quote(v any) (string, error) {
 	s, ok := scalar(v)
 	if !ok {
@@ -100,7 +103,7 @@ func (t textFunctions) quote(v any) (string, error) {
 	return t.budget.result("quote", strconv.Quote(s))
 }
 
-// shellQuote makes a value one word for a POSIX shell, which expands nothing in it.
+// shellQuote quotes a value so that a POSIX shell reads it as one word, and expands nothing in it.
 func (t textFunctions) shellQuote(v any) (string, error) {
 	s, ok := scalar(v)
 	if !ok {
@@ -137,7 +140,7 @@ func (t textFunctions) join(separator string, list []string) (string, error) {
 	return t.budget.result("join", strings.Join(list, separator))
 }
 
-// print joins strings, numbers and booleans.
+// print concatenates strings, numbers and booleans, without separators.
 func (t textFunctions) print(values ...any) (string, error) {
 	var b strings.Builder
 	for _, v := range values {
@@ -155,14 +158,14 @@ func (t textFunctions) print(values ...any) (string, error) {
 	return t.budget.result("print", b.String())
 }
 
-// maxFormat is the maximum length of a format.
+// maxFormat is the maximum length of a printf format, in bytes.
 const maxFormat = 4 << 10
 
-// verb matches the valid verbs of a format.
+// verb matches the format verbs that printf supports.
 var verb = regexp.MustCompile(`%(?:%|[-0]?\d{0,2}([sqdxv]))`)
 
-// printf supports the verbs %s %q %d %x %v %% with a width of at most two digits. Verbs
-// and values must match.
+// printf is a restricted fmt.Sprintf. It supports the verbs %s %q %d %x %v and %%, with a width of at most two digits.
+// It returns an error if the number or the types of the values do not match the verbs.
 func (t textFunctions) printf(format string, values ...any) (string, error) {
 	if len(format) > maxFormat {
 		return "", failure("printf", "the format is longer than %d bytes", maxFormat)
@@ -205,7 +208,7 @@ func (t textFunctions) printf(format string, values ...any) (string, error) {
 	return t.budget.result("printf", fmt.Sprintf(format, values...))
 }
 
-// verbTakes reports whether the verb with the given letter formats a scalar of this type.
+// verbTakes reports whether the format verb with the given letter accepts a value of this type.
 func verbTakes(letter string, value any) bool {
 	_, isText := value.(string)
 	_, isInt := value.(int)

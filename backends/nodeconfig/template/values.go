@@ -14,8 +14,8 @@ import (
 type container interface {
 	// get returns a field. The error may contain name, which is a literal in the template.
 	get(name string) (any, error)
-	// has reports whether a field exists. The error must not contain name, which may be
-	// Secret data.
+	// has reports whether a field exists. name may be Secret data, so an error that contains it must not be marked as
+	// safe.
 	has(name string) (bool, error)
 }
 
@@ -24,7 +24,8 @@ func (r *Run) hooks() map[string]any {
 	return map[string]any{fieldHook: r.field, emitHook: r.emit, rangeHook: r.each, countHook: r.budget.count}
 }
 
-// field looks up a value by a path of names.
+// field implements the hook for lookups. It follows a path of names, starting at from, and returns an error if a name
+// does not exist.
 func (r *Run) field(from any, names ...string) (any, error) {
 	path := ""
 	if _, ok := from.(*root); ok {
@@ -81,7 +82,8 @@ func orThis(path string) string {
 	return path
 }
 
-// size returns the approximate cost of a lookup, which copies maps.
+// size returns the approximate number of bytes to charge for a lookup that returned v. Only maps are charged, because a
+// lookup may copy them.
 func size(v any) int {
 	if m, ok := v.(map[string]string); ok {
 		return 64 * len(m)
@@ -89,7 +91,7 @@ func size(v any) int {
 	return 0
 }
 
-// emit returns the text for output.
+// emit implements the hook for output. It converts a string, number or boolean to text, and rejects all other values.
 func (r *Run) emit(v any) (string, error) {
 	text, ok := scalar(v)
 	if !ok {
@@ -102,7 +104,7 @@ func (r *Run) emit(v any) (string, error) {
 	return text, nil
 }
 
-// each checks the value of a range.
+// each implements the hook for ranges. It returns the list or map to iterate over, and rejects all other values.
 func (r *Run) each(v any) (any, error) {
 	switch list := v.(type) {
 	case *object:
@@ -130,7 +132,7 @@ func scalar(v any) (text string, ok bool) {
 	return "", false
 }
 
-// kind names the type of a value without its content.
+// kind describes the type of a value for error messages, without revealing the value.
 func kind(v any) string {
 	switch v.(type) {
 	case nil:
@@ -152,7 +154,7 @@ func kind(v any) string {
 	return fmt.Sprintf("a %T", v)
 }
 
-// root is the initial dot of templates.
+// root is the value of "." at the start of a template.
 type root struct{ run *Run }
 
 func (r *root) get(name string) (any, error) {
@@ -180,7 +182,7 @@ func (r *root) has(name string) (bool, error) {
 	return err == nil, nil
 }
 
-// A section is a group of facts.
+// A section is one group of facts in a template, such as .Node or .OS.
 type section struct {
 	facts *facts.Facts
 	name  string
@@ -217,7 +219,7 @@ func (s section) has(name string) (bool, error) {
 	return true, nil
 }
 
-// A group has the ConfigMaps or the Secrets of a NodeConfig.
+// A group is the value of .ConfigMaps or .Secrets in a template.
 type group struct {
 	name    string
 	list    string
@@ -247,7 +249,7 @@ func (g group) has(name string) (bool, error) {
 	return v != (*object)(nil), nil
 }
 
-// object is a ConfigMap or Secret. It is nil if an optional reference is missing.
+// object is a ConfigMap or Secret as a template value. A nil *object stands for an optional one that does not exist.
 type object Object
 
 func (o *object) values() map[string]string {

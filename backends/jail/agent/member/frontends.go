@@ -17,8 +17,9 @@ func (o Options) runs(system string) bool {
 	return strings.HasPrefix(o.Platform, system+"/")
 }
 
-// relayPort returns 0 where the proxy listens on the ports of the services. FreeBSD lets it share
-// them with programs that listen on all addresses.
+// relayPort returns the single port on which the proxy accepts the connections to all services. It returns 0 on systems
+// where the proxy listens on each service's own ports instead. FreeBSD allows that even if another program listens on
+// the same port on all addresses.
 func (o Options) relayPort() uint16 {
 	if o.runs("linux") {
 		return driver.RelayPort
@@ -27,7 +28,8 @@ func (o Options) relayPort() uint16 {
 	return 0
 }
 
-// gateway is only set on FreeBSD, whose routes cannot choose the source address that Linux nodes require.
+// gateway returns the node's gateway address on FreeBSD, and the zero value elsewhere. The proxy and the probes use it
+// as their source address. Linux nodes require that source address, and a FreeBSD route cannot select it.
 func (o Options) gateway() netip.Prefix {
 	if o.runs("freebsd") {
 		return apijail.Gateway(o.Subnet)
@@ -36,7 +38,8 @@ func (o Options) gateway() netip.Prefix {
 	return netip.Prefix{}
 }
 
-// frontends returns the ports of all virtual IPs, with the replicas of those that bypass the proxy.
+// frontends returns a Frontend for each port of each virtual IP, including the DNS address. A Frontend only lists
+// replicas if its traffic bypasses the proxy.
 func (m *Member) frontends(network clusterapi.Network) []driver.Frontend {
 	if m.runs("memory") {
 		return nil // the address of a simulated replica may belong to a real machine
@@ -79,23 +82,26 @@ func (m *Member) frontends(network clusterapi.Network) []driver.Frontend {
 	return all
 }
 
-// frontendOf returns one port of a service. routed is what the kernel path has found out about its replicas.
+// frontendOf returns the Frontend for one port of a service. routed is the service's entry in the result of
+// [proxy.KernelPath.Route], which says which replicas get new flows and which are draining.
 func frontendOf(service clusterapi.Endpoints, port clusterapi.Port, routed driver.Frontend) driver.Frontend {
 	frontend := driver.Frontend{Address: netip.AddrPortFrom(service.VIP.Addr(), port.Number), Protocol: "tcp"}
 
 	switch {
 	case port.UDP:
-		// A UDP flow has no end to wait for, so none drains.
+		// A UDP flow has no end that could be waited for, so replicas are not drained.
 		frontend.Protocol = "udp"
 		frontend.Replicas = datagramTargets(service, routed)
 	case service.Kernel:
 		frontend.Replicas = routed.Replicas
 		frontend.Draining = routed.Draining
 	default:
-		frontend.Draining = slices.Concat(routed.Replicas, routed.Draining) // it may have had the kernel path
+		// The service may have used the kernel path until recently, so keep the existing flows.
+		frontend.Draining = slices.Concat(routed.Replicas, routed.Draining)
 	}
 
-	// While the first TCP port changes, each replica has its own.
+	// For the first TCP port, keep the port that is listed with each replica. Old and new replicas listen on different
+	// ports while an update changes that port.
 	if port.UDP || port.Number != service.VIP.Port() {
 		frontend.Replicas = clusterapi.OnPort(frontend.Replicas, port.Number)
 		frontend.Draining = clusterapi.OnPort(frontend.Draining, port.Number)
@@ -104,7 +110,8 @@ func frontendOf(service clusterapi.Endpoints, port clusterapi.Port, routed drive
 	return frontend
 }
 
-// datagramTargets falls back on the other replicas that can be reached, as the proxy does for TCP.
+// datagramTargets returns the replicas that receive a service's UDP traffic. If routed has no active replicas, it falls
+// back on the draining replicas that the service still lists, as the proxy does for TCP.
 func datagramTargets(service clusterapi.Endpoints, routed driver.Frontend) []netip.AddrPort {
 	if len(routed.Replicas) > 0 {
 		return routed.Replicas

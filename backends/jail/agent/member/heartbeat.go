@@ -18,16 +18,18 @@ import (
 // A heartbeatState is what one heartbeat passes on to the next.
 type heartbeatState struct {
 	interval time.Duration
-	hurried  int // how many more heartbeats come early
+	hurried  int // how many more heartbeats are sent at the shorter interval; see pause
 
-	// The report that the control plane has, if known.
+	// The last report that the control plane has acknowledged, and its hash. If acknowledged is nil, the next heartbeat
+	// carries a complete report.
 	acknowledged     *clusterapi.Report
 	acknowledgedHash string
 
-	updateErr error // why the last update could not be understood
+	updateErr error // why the last update could not be decoded
 }
 
-// sendHeartbeats has one request in flight at a time, so updates cannot arrive out of order.
+// sendHeartbeats sends heartbeats until ctx is done. Only one request is in flight at a time, so updates cannot arrive
+// out of order.
 func (m *Member) sendHeartbeats(ctx context.Context) {
 	m.awaitObservation(ctx)
 
@@ -50,16 +52,19 @@ func (m *Member) sendHeartbeats(ctx context.Context) {
 	}
 }
 
-// awaitObservation delays the first heartbeat, which would otherwise report running replicas as
-// not ready and take them out of their services. It times out well within the default node timeout.
+// awaitObservation delays the first heartbeat until the Manager has observed the jails. An earlier heartbeat would
+// report running replicas as not ready, and take them out of their services. The wait ends well within the default node
+// timeout.
 func (m *Member) awaitObservation(ctx context.Context) {
 	poll := wait.Poll{Interval: 20 * time.Millisecond, Timeout: 5 * time.Second}
 
-	_ = poll.Until(ctx, func() (bool, error) { return m.Manager.Observed(), nil }) // a late node is no dead one
+	// After a timeout, send heartbeats anyway, so that a slow node is not declared dead.
+	_ = poll.Until(ctx, func() (bool, error) { return m.Manager.Observed(), nil })
 }
 
 func (m *Member) sendHeartbeat(ctx context.Context, talk *heartbeatState) error {
-	served := m.servedNetwork() // before the report, which must have its problems
+	// Read the served position first, so that the report includes the problems of that network.
+	served := m.servedNetwork()
 	current := m.current()
 	observed := m.report(talk.updateErr)
 
@@ -93,13 +98,13 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *heartbeatState) error 
 
 	if update.PendingApproval != nil {
 		m.applyFencing(update.PendingApproval.Fenced)
-		m.Client.Close() // the name may soon lead to a control plane with a newer store
+		m.Client.Close() // reconnect, because the name may soon resolve to a control plane with a newer store
 
 		return errors.New(update.PendingApproval.Reason)
 	}
 
 	talk.interval = update.Interval
-	m.Manager.Volumes.Cluster.InTouchFor(3 * update.Interval) // the shortest node timeout
+	m.Manager.Volumes.Cluster.InTouchFor(3 * update.Interval) // the shortest possible node timeout
 
 	if update.NeedReport {
 		talk.acknowledged = nil
@@ -114,7 +119,8 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *heartbeatState) error 
 	return nil
 }
 
-// renewCertificate has its own goroutine, because it writes to the disk.
+// renewCertificate renews the node's certificate when it is due, until ctx is done. It runs in its own goroutine,
+// because it writes to the disk and must not delay heartbeats.
 func (m *Member) renewCertificate(ctx context.Context) {
 	var previous error
 
@@ -128,8 +134,9 @@ func (m *Member) renewCertificate(ctx context.Context) {
 	}
 }
 
-// pause returns the time until the next heartbeat. Each step of a rolling update waits for one, so they come early from
-// the start of a new replica until the old one has stopped.
+// pause returns the time until the next heartbeat. Each step of a rolling update waits for a heartbeat. To speed
+// updates up, the interval is shorter while a new replica is being monitored, and for a while afterwards, in which the
+// old replica stops.
 func (s *heartbeatState) pause() time.Duration {
 	const speedUp = 4
 
@@ -150,9 +157,10 @@ func (s *heartbeatState) pause() time.Duration {
 	return s.interval / speedUp
 }
 
-// attach adds as much of a report to a heartbeat as the control plane lacks.
+// attach adds a report to a heartbeat: the complete report if the control plane has none, a delta if the report has
+// changed, and otherwise only the hash.
 func (s *heartbeatState) attach(beat *clusterapi.Heartbeat, observed *clusterapi.Report) {
-	data, _ := json.Marshal(observed) // plain data
+	data, _ := json.Marshal(observed) // cannot fail for plain data
 	beat.ReportHash = pki.Fingerprint(data)
 
 	switch {
@@ -171,13 +179,13 @@ func (m *Member) servedNetwork() clusterapi.Position {
 	return m.served
 }
 
-// report uses cached state only.
+// report builds the node's report for a heartbeat. It only reads cached state, so it never waits for the host.
 func (m *Member) report(updateErr error) *clusterapi.Report {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	var observed clusterapi.Report
-	if m.inventory != nil { // without capacity, the node gets no jails until its volumes are known
+	if m.inventory != nil { // until the volumes are known, the node reports no capacity and gets no jails
 		observed = *m.inventory
 	}
 
@@ -219,7 +227,8 @@ func (m *Member) serviceProblem(service string) string {
 	}
 }
 
-// jailState leaves out the document and the back-off, which the control plane does not need.
+// jailState converts the status of a jail for the report. It leaves out the document and the back-off, which the
+// control plane does not need.
 func (m *Member) jailState(status jailapi.JailStatus) clusterapi.JailState {
 	reported := clusterapi.JailState{Generation: m.generation(status), Status: status}
 	if status.Record.Spec != nil {
@@ -237,7 +246,8 @@ func (m *Member) jailState(status jailapi.JailStatus) clusterapi.JailState {
 	reported.Status.Record.Spec = nil
 	reported.Status.Backoff = jailapi.Backoff{}
 
-	// A jail whose record is unreadable may be the cluster's, and its status has only that error.
+	// Hide the details of jails that the cluster does not own. A jail whose record is unreadable is not filtered,
+	// because it may belong to the cluster, and its status contains only the read error.
 	if status.Record.Spec != nil && !m.Owns(status) {
 		reported.Status = withoutDetails(reported.Status)
 	}
@@ -245,8 +255,8 @@ func (m *Member) jailState(status jailapi.JailStatus) clusterapi.JailState {
 	return reported
 }
 
-// withoutDetails keeps what the control plane needs to schedule around a jail of the host. The other fields can quote
-// the jail's output, which the cluster's operators may not read.
+// withoutDetails reduces the status of a jail that the cluster does not own to the fields that the scheduler needs. The
+// other fields can quote the jail's output, which the cluster's operators are not allowed to read.
 func withoutDetails(status jailapi.JailStatus) jailapi.JailStatus {
 	return jailapi.JailStatus{
 		Name:    status.Name,

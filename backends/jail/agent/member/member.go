@@ -1,6 +1,8 @@
-// Package member connects a jail agent to a control plane, as a kubelet is connected to its API server. It sends
-// heartbeats, and applies the responses to the host's jails, routes and service proxy. Heartbeats have their own
-// goroutine, so that a slow host never delays them.
+// Package member connects a jail agent to a control plane, much as a kubelet is connected to its API server.
+//
+// The agent of a cluster node creates one [Member] from [Options], and runs it. The Member sends heartbeats, and
+// applies the responses to the host's jails, routes and service [Proxy]. Heartbeats have their own goroutine, so that a
+// slow host never delays them.
 package member
 
 import (
@@ -32,11 +34,12 @@ type Options struct {
 	Subnet   netip.Prefix
 	Platform string
 	Capacity clusterapi.Resources
-	// StateFile keeps the last update, so that services work after a restart without a control plane.
+	// StateFile is the file that stores the last update. With that file, services work after a restart even if no
+	// control plane can be reached.
 	StateFile string
 	Ballast   storage.Ballast
 	TunnelKey clusterclient.TunnelKey
-	NoTunnel  string // see clusterapi.Host
+	NoTunnel  string // see clusterapi.NodeInfo
 	// RequireTunnel is driver.Driver.RequireTunnel, and may be nil.
 	RequireTunnel func(context.Context, []netip.Prefix) error
 
@@ -48,7 +51,8 @@ type Options struct {
 	Now     func() time.Time
 }
 
-// A Proxy serves virtual IPs and DNS: a [proxy.Process], or in a simulation a [proxy.Proxy].
+// A Proxy serves the virtual IPs and DNS of the cluster's services. The implementation is a [proxy.Process], or a
+// [proxy.Proxy] in a simulation.
 type Proxy interface {
 	Update(context.Context, proxy.Config) (proxy.Problems, error)
 }
@@ -57,7 +61,7 @@ type Proxy interface {
 type Member struct {
 	Options
 
-	cluster    string // the fingerprint of the CA
+	cluster    string // identifies the cluster by the fingerprint of its CA
 	kernelPath *proxy.KernelPath
 	transfers  *transfers
 	paths      *pathcheck.Checker
@@ -69,36 +73,36 @@ type Member struct {
 	wakeProxy     wait.Signal
 
 	mu    sync.Mutex
-	state state // as received
+	state state // as last received, even if not saved yet
 
-	// From the heartbeats: see checkOriginal.
+	// The Conflict error with which the control plane refused a heartbeat, or nil. See checkOriginal.
 	refusal error
 
-	// From the last attempt to save it.
+	// The results of the last attempt to save state. assigned holds the assignments that are on disk.
 	assigned *clusterapi.Assignments
 	unsaved  bool
 	saveErr  error
 
-	// From the last pass over the jails.
+	// The results of the last pass of syncJails.
 	inventory    *clusterapi.Report
 	inventoryErr error
 
-	// From the last pass over the host's network.
+	// The results of the last call of configureNetwork.
 	configured clusterapi.Position
 	networkErr error
 	routeErr   error // see checkOwnRoute
 
-	// From the last change of the isolation policy, sorted.
+	// The sorted addresses of the internal jails in the current isolation policy.
 	internal []netip.Addr
 
-	// From the last update of the proxy.
+	// The results of the last call of updateProxy.
 	served          clusterapi.Position
 	serviceProblems proxy.Problems
 	proxyErr        error
 }
 
-// New returns a Member that continues from its state file. It fails if the file is unreadable, or was written by a
-// newer Keel.
+// New returns a Member that resumes from the state file. It fails if the file is unreadable, or was written by a newer
+// Keel.
 func New(options Options) (*Member, error) {
 	cluster := pki.Fingerprint(options.Client.Credentials().CA)
 
@@ -128,7 +132,7 @@ func New(options Options) (*Member, error) {
 	return m, nil
 }
 
-// Run works until ctx is done. The Manager must be running.
+// Run sends heartbeats and keeps the host in sync until ctx is done. The Manager must be running.
 func (m *Member) Run(ctx context.Context) {
 	m.Ingress.Update(m.state.Assignments, m.state.Network)
 
@@ -157,7 +161,8 @@ func (m *Member) current() state {
 	return m.state
 }
 
-// generation returns 0 for a jail that this cluster does not own.
+// generation returns the generation with which the control plane assigned a jail, or 0 if this cluster does not own the
+// jail.
 func (m *Member) generation(status jailapi.JailStatus) uint64 {
 	document := status.Record.Spec
 	if document == nil || document.Metadata.Labels[clusterapi.ClusterLabel] != m.cluster {

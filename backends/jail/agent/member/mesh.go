@@ -15,8 +15,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// GuardNetwork keeps the cluster's traffic from leaving unencrypted. Call it before the Manager runs. After a boot,
-// jails would otherwise send the cluster's traffic to the default route, in the clear, until the tunnel is there.
+// GuardNetwork installs the firewall rules that prevent the traffic of an encrypted cluster from leaving the host
+// unencrypted. Call it before the Manager runs. After a boot, jails would otherwise send the cluster's traffic to the
+// default route in plain text, until the tunnel is up.
 func (m *Member) GuardNetwork(ctx context.Context) error {
 	if network := m.current().Network; network.Encrypted {
 		return m.guard(ctx, network)
@@ -36,7 +37,8 @@ func (m *Member) guard(ctx context.Context, network clusterapi.Network) error {
 	}
 }
 
-// routes returns the ways to the other nodes: either gateways or a mesh.
+// routes returns how to reach the subnets of the other nodes: a gateway for each subnet in a routed network, or a
+// WireGuard mesh in an encrypted network. Fenced subnets are left out.
 func (m *Member) routes(network clusterapi.Network) (map[netip.Prefix]netip.Addr, *driver.Mesh) {
 	peers := maps.Clone(network.Routes)
 	delete(peers, m.Subnet)
@@ -61,8 +63,9 @@ func (m *Member) routes(network clusterapi.Network) (map[netip.Prefix]netip.Addr
 	return gateways, nil
 }
 
-// checkOriginal fails if another host may have this node's key. Peers follow whichever has spoken last, and only the
-// control plane can tell a new address from a clone.
+// checkOriginal returns an error if this host may be a clone that shares its WireGuard key with another host. WireGuard
+// peers send their traffic to whichever host used the key last, so a clone must not join the mesh. Only the control
+// plane can distinguish a clone from a node whose address has changed.
 func (m *Member) checkOriginal(network clusterapi.Network) error {
 	if own := network.Routes[m.Subnet]; own.IsValid() && own.Address != m.Address.Addr() {
 		return fmt.Errorf("the cluster knows node %s at %s, so this host may be a clone: "+
@@ -75,7 +78,8 @@ func (m *Member) checkOriginal(network clusterapi.Network) error {
 	return m.refusal
 }
 
-// noteAnswer takes the result of a heartbeat. A refusal stands while the control plane is away.
+// noteAnswer records whether the control plane accepted a heartbeat or refused it with a conflict. Other errors change
+// nothing, so a refusal remains in effect while the control plane is unreachable.
 func (m *Member) noteAnswer(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -85,7 +89,7 @@ func (m *Member) noteAnswer(err error) {
 	}
 }
 
-// applyFencing drops the routes to some nodes until the next network arrives, and changes nothing else.
+// applyFencing removes the routes to the given subnets until the next Network arrives. It changes nothing else.
 func (m *Member) applyFencing(fenced []netip.Prefix) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -100,7 +104,8 @@ func (m *Member) applyFencing(fenced []netip.Prefix) {
 	}
 }
 
-// checkOwnRoute fails if what the other nodes are told does not lead here.
+// checkOwnRoute returns an error if the route that other nodes have for this node's subnet does not lead to this host,
+// for example because the host's address or WireGuard key has changed.
 func (m *Member) checkOwnRoute(network clusterapi.Network) error {
 	if key := network.Routes[m.Subnet].Key; key != "" && key != m.TunnelKey.Public() {
 		return fmt.Errorf("the node's WireGuard key is not the one that it joined with: "+
@@ -119,7 +124,8 @@ func (m *Member) checkOwnRoute(network clusterapi.Network) error {
 	return nil
 }
 
-// LacksAddress reports whether an address is known not to be one of this host.
+// LacksAddress reports whether the host definitely does not have an IP address, which it tests by binding a socket. It
+// returns false if the test fails for another reason.
 func LacksAddress(address netip.Addr) bool {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: address.AsSlice()})
 	if err == nil {

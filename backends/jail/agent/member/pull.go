@@ -21,7 +21,7 @@ type puller struct {
 	running  sync.WaitGroup
 
 	mu    sync.Mutex
-	pulls map[string]*pull // by reference
+	pulls map[string]*pull // by image reference
 }
 
 type pull struct {
@@ -34,7 +34,8 @@ func newPuller(images *image.Store, finished func()) *puller {
 	return &puller{images: images, finished: finished, pulls: map[string]*pull{}}
 }
 
-// sync sets the wanted images with their logins, and returns their state without waiting.
+// sync starts pulling the wanted images, cancels all other pulls, and returns the state of each wanted pull without
+// waiting. A pull is restarted if its logins have changed.
 func (p *puller) sync(
 	ctx context.Context, wanted []string, logins map[string]apijail.Logins,
 ) map[string]clusterapi.Pull {
@@ -60,7 +61,7 @@ func (p *puller) sync(
 	return statuses
 }
 
-// start pulls an image until that succeeds, or is cancelled.
+// start pulls an image in the background, and retries until the pull succeeds or is cancelled.
 func (p *puller) start(ctx context.Context, ref string, logins apijail.Logins) *pull {
 	ctx, cancel := context.WithCancel(image.WithLogins(ctx, logins))
 	started := &pull{logins: logins, cancel: cancel}

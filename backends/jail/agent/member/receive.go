@@ -21,14 +21,16 @@ import (
 )
 
 const (
-	// connectTimeout is how long the source of a move may take to learn of it.
+	// connectTimeout is how long the target of a move keeps trying to connect. The source may learn of the move later
+	// than the target.
 	connectTimeout = 20 * time.Second
 
-	// stallTimeout ends a transfer whose sender is connected, but idle.
+	// stallTimeout is how long a connected source may send nothing before the transfer fails.
 	stallTimeout = 2 * time.Minute
 )
 
-// receive fetches all volumes of a move at once, because the jails stop for all of them together.
+// receive fetches the volumes of a move from the source. It fetches them in parallel, because the jails are stopped
+// once for all volumes.
 func (t *transfers) receive(task *transferTask, transfer clusterapi.Transfer) error {
 	for _, follower := range transfer.Jails {
 		if err := t.Manager.CheckArrival(follower); err != nil {
@@ -71,7 +73,8 @@ func (t *transfers) receive(task *transferTask, transfer clusterapi.Transfer) er
 	return context.Cause(ctx)
 }
 
-// connect opens the stream of a volume.
+// connect requests the data of one volume from the source. It retries for up to connectTimeout while the source is
+// unreachable or does not permit the transfer yet.
 func (t *transfers) connect(
 	ctx context.Context, task *transferTask, source clusterapi.Peer, volume string,
 ) (io.ReadCloser, error) {
@@ -95,7 +98,7 @@ func (t *transfers) connect(
 	err = poll.Until(ctx, func() (bool, error) {
 		res, refusal = transport.RoundTrip(req)
 		if refusal != nil {
-			return false, nil //nolint:nilerr // its agent may be starting
+			return false, nil //nolint:nilerr // the source's agent may still be starting
 		}
 
 		if res.StatusCode == http.StatusOK {
@@ -124,7 +127,8 @@ func (t *transfers) connect(
 	return &incoming{ReadCloser: res.Body, count: count}, nil
 }
 
-// transportTo only accepts one key, and notices within seconds if the path to its node is cut.
+// transportTo returns an HTTP transport that only accepts the key that the control plane has named for the source. The
+// transport uses short TCP keep-alives, to notice a broken connection within seconds.
 func (t *transfers) transportTo(source clusterapi.Peer) *http.Transport {
 	config := t.Client.Credentials().ClientTLS(clusterapi.RoleNode, source.Name)
 	config.VerifyConnection = func(state tls.ConnectionState) error {
@@ -147,7 +151,8 @@ func (t *transfers) transportTo(source clusterapi.Peer) *http.Transport {
 	return transport
 }
 
-// An incoming stream may be slow, but must not stall.
+// An incoming is the stream of a volume from the source. It counts the received bytes. The stream may be slow, but a
+// read fails if no data arrives for stallTimeout.
 type incoming struct {
 	io.ReadCloser
 

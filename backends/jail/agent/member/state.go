@@ -12,20 +12,21 @@ import (
 
 // state is the content of the state file.
 type state struct {
-	Cluster     string                  `json:"cluster"` // the fingerprint of its CA
+	Cluster     string                  `json:"cluster"` // the fingerprint of the cluster's CA
 	Servers     []string                `json:"servers"`
 	Store       clusterapi.Position     `json:"store"`
-	Assignments *clusterapi.Assignments `json:"assignments"` // nil until the first have arrived
+	Assignments *clusterapi.Assignments `json:"assignments"` // nil until the first assignments arrive
 	Network     clusterapi.Network      `json:"network"`
 	Fenced      []netip.Prefix          `json:"fenced,omitempty"` // see clusterapi.PendingApproval
 }
 
-// stateFormat has room for a node full of large documents, and the endpoints of a large cluster.
+// stateFormat returns the format of the state file. The size limit allows for a node full of large documents, and for
+// the endpoints of a large cluster.
 func stateFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 1 << 30, Strict: true}
 }
 
-// loadState returns an empty state if there is no file, or if it belongs to another cluster.
+// loadState reads the state file. It returns an empty state if the file does not exist or belongs to another cluster.
 func loadState(path, cluster string) (state, error) {
 	var saved state
 
@@ -41,7 +42,8 @@ func loadState(path, cluster string) (state, error) {
 		return state{Cluster: cluster}, nil
 	}
 
-	// This build may understand what was withheld. Without a position, it is sent everything again.
+	// The agent may have been upgraded, and may now understand what was withheld. Clearing the position makes the
+	// control plane send all assignments again.
 	if saved.Assignments != nil && anyWithheld(saved.Assignments) {
 		saved.Assignments.Position = clusterapi.Position{}
 	}
@@ -49,7 +51,8 @@ func loadState(path, cluster string) (state, error) {
 	return saved, nil
 }
 
-// SavedNetwork returns what a state file has of a cluster's network. It is the zero value before the first has arrived.
+// SavedNetwork returns the cluster's network as stored in a state file. It returns the zero value if the node has not
+// received a network from this cluster yet.
 func SavedNetwork(path, cluster string) (clusterapi.Network, error) {
 	saved, err := loadState(path, cluster)
 
@@ -94,8 +97,8 @@ func (s state) with(update clusterapi.Update) state {
 	return s
 }
 
-// keepWithheldIngresses carries over the last document of each Ingress whose new one is withheld.
-// A jail has its own record, but nginx is configured from the assignments alone.
+// keepWithheldIngresses keeps the previous document of each Ingress whose new document is withheld. Jails do not need
+// this, because the Manager stores a record for each jail, but nginx is configured from the assignments alone.
 func keepWithheldIngresses(next, previous *clusterapi.Assignments) {
 	for name, assignment := range next.Ingresses {
 		if assignment.Withheld != "" {
@@ -105,9 +108,9 @@ func keepWithheldIngresses(next, previous *clusterapi.Assignments) {
 	}
 }
 
-// receive passes an update on, and never waits for the disk. Routes and endpoints take effect at
-// once. Assignments do so when they are saved, because the store's position, which is saved with
-// them, protects the jails from an older store.
+// receive merges an update into the state and wakes the workers. It never waits for the disk. Routes and endpoints take
+// effect at once. Assignments only take effect after they are saved, because the store's position is saved with them,
+// and that position protects the jails from a control plane with an older store.
 func (m *Member) receive(update clusterapi.Update) {
 	if update.Assignments == nil && update.Network == nil {
 		return
@@ -133,7 +136,7 @@ func (m *Member) receive(update clusterapi.Update) {
 	}
 }
 
-// saveState writes what was received, until ctx is done. It retries after a failure.
+// saveState writes each received update to the state file, until ctx is done. It retries after a failure.
 func (m *Member) saveState(ctx context.Context) {
 	for m.wakeSave.Wait(ctx, time.Second) == nil {
 		m.save(ctx)
@@ -151,7 +154,8 @@ func (m *Member) save(ctx context.Context) {
 		return
 	}
 
-	// They may be the ones that move a volume off a full disk.
+	// Free the ballast if the disk is full. These assignments may be the very ones that move a volume off the full
+	// disk.
 	err := m.Ballast.Use(func() error { return stateFormat().SaveFile(ctx, m.StateFile, next) })
 
 	m.mu.Lock()
@@ -173,7 +177,7 @@ func (m *Member) save(ctx context.Context) {
 	}
 }
 
-// assignments returns those that are saved, or nil.
+// assignments returns the last assignments that were saved to disk, or nil.
 func (m *Member) assignments() *clusterapi.Assignments {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -12,21 +12,22 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// submitTimeout is how long a pass waits for the Manager to accept a change. It is longer than the
-// Manager waits for a run, so that changes normally take effect in the order of the pass.
+// submitTimeout is how long a pass waits for the Manager to accept a change. It is longer than the time for which the
+// Manager waits for a run, so changes normally take effect in the order in which the pass submits them.
 const submitTimeout = 2 * time.Second
 
-// A submitter passes assignments to the Manager, over many passes. A change may have to wait for a
-// busy jail or a slow registry. It then continues in the background, and delays no other jail.
+// A submitter hands assignments to the Manager, and tracks the results across the passes of syncJails. A change may
+// have to wait for a busy jail or a slow registry. Such a change continues in the background, so that it does not block
+// the other jails.
 type submitter struct {
 	running sync.WaitGroup
 
-	// All by the name of the jail.
+	// All maps are keyed by jail name.
 	applied  map[string]clusterapi.Assignment // accepted by the Manager
 	pending  map[string]*submission           // not finished when this pass last looked
 	late     map[string]*submission           // finished since the previous pass
-	problems map[string]string                // of this pass
-	previous map[string]string                // the problems of the previous pass
+	problems map[string]string                // the errors of this pass
+	previous map[string]string                // the errors of the previous pass
 }
 
 // A submission is one attempt to apply or delete a jail.
@@ -49,7 +50,8 @@ func newSubmitter() *submitter {
 	return &submitter{applied: map[string]clusterapi.Assignment{}, pending: map[string]*submission{}}
 }
 
-// beginPass forgets what is no longer assigned, and collects the submissions that have finished.
+// beginPass starts a pass. It forgets the applied assignments that have changed or were removed, and collects the
+// submissions that have finished in the background.
 func (s *submitter) beginPass(assigned map[string]clusterapi.Assignment) {
 	maps.DeleteFunc(s.applied, func(name string, assignment clusterapi.Assignment) bool {
 		return !reflect.DeepEqual(assignment, assigned[name])
@@ -67,7 +69,8 @@ func (s *submitter) beginPass(assigned map[string]clusterapi.Assignment) {
 	}
 }
 
-// endPass returns the errors by jail. That of a pending jail stands until the retry has a result.
+// endPass returns the errors of this pass by jail name. A jail whose retry is still pending keeps its previous error
+// until the retry has a result.
 func (s *submitter) endPass() map[string]string {
 	for name := range s.pending {
 		if problem := s.previous[name]; problem != "" {
@@ -81,8 +84,9 @@ func (s *submitter) endPass() map[string]string {
 // complete reports whether the Manager has accepted or rejected every change of this pass.
 func (s *submitter) complete() bool { return len(s.pending) == 0 }
 
-// submit calls change, unless an earlier call for the jail is pending or has just finished with the
-// same assignment. It reports whether the change is known to be accepted.
+// submit calls change, and waits up to submitTimeout for the result. It reports whether the Manager is known to have
+// accepted the change. It does not call change if an earlier call for the jail is still pending. If an earlier call
+// with the same assignment has finished since the previous pass, submit uses that call's result.
 func (s *submitter) submit(ctx context.Context, name string, assignment clusterapi.Assignment, change func() error) bool {
 	if s.pending[name] != nil {
 		return false
@@ -91,7 +95,7 @@ func (s *submitter) submit(ctx context.Context, name string, assignment clustera
 	attempt := s.late[name]
 	if attempt == nil || !reflect.DeepEqual(attempt.assignment, assignment) {
 		attempt = s.start(assignment, change)
-		_ = wait.Signal(attempt.done).Wait(ctx, submitTimeout) // the change ends with ctx too
+		_ = wait.Signal(attempt.done).Wait(ctx, submitTimeout) // if ctx is done, the change ends too
 	}
 
 	if !attempt.finished() {

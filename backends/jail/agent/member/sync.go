@@ -39,7 +39,8 @@ func (m *Member) syncJails(ctx context.Context) {
 		var volumesErr error
 
 		if assignments := m.assignments(); assignments != nil {
-			// The jails may need a fence lifted, and the inventory must have the volumes of a finished step.
+			// Transfers come first. A jail may need its volume unfenced, and the inventory must include the volumes of
+			// a step that is reported as done.
 			inventory.Transfers = m.transfers.sync(ctx, assignments.Transfers)
 			volumesErr = m.Manager.Volumes.Cluster.Follow(ctx, assignments)
 			inventory.Pulls = images.sync(ctx, assignments.Images, assignments.Logins)
@@ -68,10 +69,11 @@ func (m *Member) syncJails(ctx context.Context) {
 	}
 }
 
-// InventoryChanged tells the Member that a volume or an image has come or gone. It does not block.
+// InventoryChanged tells the Member that a volume or an image was added or removed. It does not block.
 func (m *Member) InventoryChanged() { m.wakeJails.Notify() }
 
-// takeInventory leaves the report as it is if it fails.
+// takeInventory fills in the host's name, capacity, volumes, images and disk space. If it fails, it leaves inventory
+// unchanged.
 func (m *Member) takeInventory(ctx context.Context, inventory *clusterapi.Report) error {
 	volumes, err := m.Manager.Volumes.Catalog.List(ctx)
 	if err != nil {
@@ -83,7 +85,9 @@ func (m *Member) takeInventory(ctx context.Context, inventory *clusterapi.Report
 		return err
 	}
 
-	inventory.Hostname, _ = os.Hostname() // without it, its locks only expire
+	// Without the host name, other nodes cannot remove this node's repository locks if the node is lost, and have to
+	// wait until the locks expire.
+	inventory.Hostname, _ = os.Hostname()
 	inventory.Capacity = m.Capacity
 	inventory.Volumes = volumes
 	inventory.Images = usable(images)
@@ -96,7 +100,7 @@ func (m *Member) takeInventory(ctx context.Context, inventory *clusterapi.Report
 	return nil
 }
 
-// rounded rounds down by less than 1 %, so that not every write leads to a new report.
+// rounded rounds a size down by less than 1 %, so that a small write to the disk does not cause a new report.
 func rounded(bytes int64) int64 {
 	const significantBits = 8
 
@@ -105,7 +109,8 @@ func rounded(bytes int64) int64 {
 	return bytes >> shift << shift
 }
 
-// usable returns the images that new jails can use, which excludes those that have lost their tag.
+// usable returns the digests, or else the names, of the images that new jails can use. Images that have lost their tag
+// are left out.
 func usable(images []jailapi.Image) (ids []string) {
 	for _, image := range images {
 		if image.Name != "" {
@@ -116,8 +121,8 @@ func usable(images []jailapi.Image) (ids []string) {
 	return ids
 }
 
-// converge deletes the cluster's jails that are no longer assigned, and applies new assignments.
-// It returns the errors by jail. Once it has accepted a change, the Manager retries by itself.
+// converge deletes the cluster's jails that are no longer assigned, and applies new assignments. It returns the errors
+// by jail name. An accepted change is not submitted again, because the Manager retries by itself.
 func (m *Member) converge(
 	ctx context.Context,
 	assigned map[string]clusterapi.Assignment,
@@ -159,9 +164,9 @@ func (m *Member) converge(
 	return changes.endPass()
 }
 
-// apply marks a jail as the cluster's, and hands it to the Manager. old is nil for a new jail.
+// apply labels a jail as owned by the cluster, and submits it to the Manager. old is nil for a new jail.
 func (m *Member) apply(ctx context.Context, assignment clusterapi.Assignment, old *apijail.Jail) error {
-	// The Manager itself knows which volumes a jail has had.
+	// Only check the volumes that are new to the jail. The Manager itself knows which volumes the jail already had.
 	added := slices.DeleteFunc(slices.Clone(assignment.Volumes), func(name string) bool {
 		return old != nil && slices.ContainsFunc(old.Spec.Volumes, func(v apijail.Volume) bool { return v.Name == name })
 	})
@@ -183,17 +188,20 @@ func (m *Member) apply(ctx context.Context, assignment clusterapi.Assignment, ol
 	return m.Manager.Submit(ctx, &document, assignment.Secrets, recreate)
 }
 
-// resumeNetwork sets up the saved network in an order that interrupts no traffic after an upgrade. The kernel
-// may only send connections to the proxy once that listens, and the Ingress may only use what the kernel has.
+// resumeNetwork sets up the saved network when the agent starts. The order of the steps avoids interrupting traffic
+// after an upgrade: the proxy must listen before the kernel sends connections to it, and the kernel must be configured
+// before the Ingress controller starts.
 func (m *Member) resumeNetwork(ctx context.Context) {
-	// What hangs must not hold up the rest for long.
+	// A step that hangs must not delay the rest of the startup for long.
 	const timeout = 15 * time.Second
 
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	if network := m.current().Network; network.ClusterCIDR.IsValid() {
-		_ = m.isolate(ctx, network) // the proxy needs the internal jails; configureNetwork reports a failure
+		// The proxy needs the addresses of the internal jails. If this call fails, configureNetwork repeats it and
+		// reports the error.
+		_ = m.isolate(ctx, network)
 
 		m.updateProxy(ctx)
 		m.configureNetwork(ctx, network)
@@ -204,7 +212,7 @@ func (m *Member) syncNetwork(ctx context.Context) {
 	for {
 		if network := m.current().Network; network.ClusterCIDR.IsValid() {
 			m.configureNetwork(ctx, network)
-			m.wakeProxy.Notify() // it can now bind new virtual IPs
+			m.wakeProxy.Notify() // the proxy can now bind the new virtual IPs
 		}
 
 		if m.wakeNetwork.Wait(ctx, syncInterval) != nil {
@@ -214,7 +222,7 @@ func (m *Member) syncNetwork(ctx context.Context) {
 }
 
 func (m *Member) configureNetwork(ctx context.Context, network clusterapi.Network) {
-	guardErr := m.guard(ctx, network) // before the replicas of the frontends are probed
+	guardErr := m.guard(ctx, network) // must precede frontends, which probes replicas
 
 	want := driver.Cluster{
 		Jails:    network.ClusterCIDR,
@@ -269,12 +277,13 @@ func (m *Member) PolicyChanged(policy *isolation.Policy) {
 	}
 }
 
-// isNews reports whether an error is worth logging: it is no repetition, and not due to a shutdown.
+// isNews reports whether an error is worth logging: it differs from the previous error, and no shutdown is in progress.
 func isNews(ctx context.Context, err, previous error) bool {
 	return err != nil && ctx.Err() == nil && report.OneLine(err) != report.OneLine(previous)
 }
 
-// syncProxy passes on new endpoints without waiting for the host, and restarts a proxy that has died.
+// syncProxy sends new endpoints to the proxy until ctx is done, without waiting for the host's network to be
+// configured. It also updates the proxy every second, which restarts a proxy that has died.
 func (m *Member) syncProxy(ctx context.Context) {
 	for m.wakeProxy.Wait(ctx, time.Second) == nil {
 		m.updateProxy(ctx)
@@ -312,7 +321,7 @@ func (m *Member) updateProxy(ctx context.Context) {
 		m.Log.Error("cannot serve virtual IPs", "err", err)
 	}
 	if err == nil {
-		m.served = configured // the kernel may be behind the proxy
+		m.served = configured // report the kernel's version, which may be older than the proxy's
 	}
 
 	m.serviceProblems = problems

@@ -17,24 +17,25 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// keepTimeout is how long a pass waits for fences to be lifted, so that their jails start in the same pass.
+// keepTimeout is how long a pass waits for volumes to be unfenced, so that their jails can start in the same pass.
 const keepTimeout = time.Second
 
 // ErrNoPermission is returned for a request to send a volume that no assignment covers.
 var ErrNoPermission = errors.New("the control plane has not permitted this transfer")
 
-// transfers does this node's part in moves of volumes, in the background.
+// transfers runs this node's steps of volume moves in the background.
 type transfers struct {
 	Options
 
-	changed func() // called when a step has got ahead
+	changed func() // called when a step makes progress or ends
 	running sync.WaitGroup
 
 	mu    sync.Mutex
-	tasks map[string]*transferTask // by move
+	tasks map[string]*transferTask // by the ID of the move
 }
 
-// A transferTask performs one step. One that sends also performs clusterapi.Finish, because its streams go on.
+// A transferTask performs one step of a move. The task for clusterapi.Send also performs clusterapi.Finish, because the
+// same streams remain open during both steps.
 type transferTask struct {
 	move   volume.Move
 	ctx    context.Context
@@ -48,14 +49,14 @@ type transferTask struct {
 	// Guarded by transfers.mu.
 	assigned clusterapi.Transfer
 	state    clusterapi.TransferState
-	serving  bool // it accepts streams
+	serving  bool // the target may open new streams
 }
 
 func newTransfers(options Options, changed func()) *transfers {
 	return &transfers{Options: options, changed: changed, tasks: map[string]*transferTask{}}
 }
 
-// sync sets the wanted transfers, and returns their states.
+// sync starts the wanted transfers, cancels all others, and returns the state of each wanted transfer.
 func (t *transfers) sync(ctx context.Context, wanted map[string]clusterapi.Transfer) map[string]clusterapi.TransferState {
 	for _, task := range t.assign(ctx, wanted) {
 		_ = wait.Signal(task.ended).Wait(ctx, keepTimeout) // a later pass reports the result
@@ -72,7 +73,7 @@ func (t *transfers) sync(ctx context.Context, wanted map[string]clusterapi.Trans
 	return states
 }
 
-// assign starts and cancels tasks. It returns the new ones that lift fences.
+// assign starts and cancels tasks to match wanted. It returns the newly started tasks that unfence volumes.
 func (t *transfers) assign(ctx context.Context, wanted map[string]clusterapi.Transfer) (lifting []*transferTask) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -87,7 +88,7 @@ func (t *transfers) assign(ctx context.Context, wanted map[string]clusterapi.Tra
 		select {
 		case <-task.ended:
 			delete(t.tasks, id)
-		default: // a later step has to wait for it
+		default: // keep the task, because a later step of the move has to wait for it to end
 		}
 	}
 
@@ -114,7 +115,8 @@ func (t *transfers) assign(ctx context.Context, wanted map[string]clusterapi.Tra
 	return lifting
 }
 
-// continuesWith reports whether a task, which may be nil, performs a step.
+// continuesWith reports whether an existing task also performs the given step, so that no new task is needed. task may
+// be nil.
 func (task *transferTask) continuesWith(step clusterapi.TransferStep) bool {
 	if task == nil || task.ctx.Err() != nil {
 		return false
@@ -125,7 +127,8 @@ func (task *transferTask) continuesWith(step clusterapi.TransferStep) bool {
 	return task.assigned.Step == step || finishes
 }
 
-// start begins a task once the previous one of its move, which may be nil, has ended.
+// start runs a new task in the background. The task first cancels previous, the earlier task of the same move, and
+// waits for it to end. previous may be nil.
 func (t *transfers) start(
 	ctx context.Context, id string, transfer clusterapi.Transfer, previous *transferTask,
 ) *transferTask {
@@ -175,7 +178,7 @@ func (t *transfers) perform(task *transferTask, transfer clusterapi.Transfer) {
 	}
 }
 
-// update changes a task under the lock.
+// update calls change while holding the lock that guards the tasks.
 func (t *transfers) update(change func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -183,7 +186,7 @@ func (t *transfers) update(change func()) {
 	change()
 }
 
-// conclude reports the result of a step.
+// conclude records the result of a step for the node's next report.
 func (t *transfers) conclude(task *transferTask, err error) {
 	if err != nil && task.ctx.Err() == nil {
 		t.Log.Warn("a step of a move has failed", "volumes", task.move.Volumes, "err", err)
@@ -197,7 +200,8 @@ func (t *transfers) conclude(task *transferTask, err error) {
 	t.changed()
 }
 
-// repeat performs a step that the move cannot do without, until it succeeds.
+// repeat retries a step until it succeeds or the task is cancelled. It is used for the steps without which a move
+// cannot end.
 func (t *transfers) repeat(task *transferTask, step func(context.Context, volume.Move) error) {
 	for {
 		err := step(task.ctx, task.move)
@@ -209,13 +213,14 @@ func (t *transfers) repeat(task *transferTask, step func(context.Context, volume
 	}
 }
 
-// send serves streams until the task is cancelled, and fences the volumes when it is told to finish.
+// send performs the steps Send and Finish on the source. It lets the target open streams until the control plane orders
+// Finish, and then fences the volumes. It returns after all streams have ended.
 func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
 	defer task.streams.Wait()
 	defer t.update(func() { task.serving = false })
 
 	if first == clusterapi.Send {
-		// Each stream would be refused too, but only the target would learn why.
+		// Check the owner up front. Each stream would be refused too, but then only the target would learn the reason.
 		if err := t.Manager.Volumes.Owners.Check(task.ctx, jailapi.ClusterOwner, task.move.Volumes...); err != nil {
 			t.conclude(task, err)
 			return
@@ -234,7 +239,7 @@ func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
 		return
 	}
 
-	// A stream that began now would copy everything while the jails are down.
+	// Accept no new streams. A stream that began now would copy the whole volume while the jails are down.
 	t.update(func() { task.serving = false })
 
 	err := t.Manager.Volumes.Moves.Fence(task.ctx, task.move)
@@ -245,7 +250,8 @@ func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
 	t.conclude(task, err)
 }
 
-// awaitFinish keeps checking that the jails can leave. A copy may take hours, in which one of them is stopped.
+// awaitFinish waits until the control plane orders the step Finish. Meanwhile it keeps checking that the jails can
+// still leave the node. Copying may take hours, and an operator may, for example, stop one of the jails in that time.
 func (t *transfers) awaitFinish(task *transferTask) error {
 	copying, stop := context.WithCancel(task.ctx)
 	defer stop()
@@ -260,7 +266,7 @@ func (t *transfers) awaitFinish(task *transferTask) error {
 	}()
 
 	for wait.Sleep(copying, syncInterval) == nil {
-		// The jails are deleted once the move finishes, which may make a check fail.
+		// The step Finish deletes the jails, which can make a running check fail. Ignore such an error.
 		if err := t.Manager.CheckDeparture(copying, task.move); err != nil && copying.Err() == nil {
 			return err
 		}
@@ -276,8 +282,8 @@ type Stream struct {
 	volume  string
 }
 
-// OpenStream returns ErrNoPermission unless the control plane has told this node to send a volume to this very
-// peer. Otherwise call Send.
+// OpenStream prepares to send a volume to the target of a move. It returns ErrNoPermission unless the control plane has
+// told this node to send this volume to this peer. After a successful call, the caller must call [Stream.Send].
 func (m *Member) OpenStream(peer pki.Peer, move, volume string) (*Stream, error) {
 	m.transfers.mu.Lock()
 	defer m.transfers.mu.Unlock()
@@ -296,15 +302,16 @@ func (m *Member) OpenStream(peer pki.Peer, move, volume string) (*Stream, error)
 	return &Stream{manager: m.Manager, task: task, volume: volume}, nil
 }
 
-// isPeer also compares the key, because a certificate stays valid when its node is revoked.
+// isPeer reports whether a presented certificate belongs to the wanted node. It compares the key as well as the name,
+// because a certificate remains valid after its node is revoked.
 func isPeer(presented pki.Peer, wanted clusterapi.Peer) bool {
 	isNode := presented.Role == clusterapi.RoleNode && presented.Name == wanted.Name
 
 	return isNode && pki.Fingerprint(presented.Key) == wanted.Key
 }
 
-// Send returns when the volume is sent, ctx is done, or the permission ends. It then calls interrupt, which must
-// end a write that is blocked.
+// Send writes the volume to the given writer. It returns when the volume has been sent, when ctx is done, or when the
+// control plane withdraws the permission. In the last case Send calls interrupt, which must unblock a pending write.
 func (s *Stream) Send(ctx context.Context, to io.Writer, interrupt func()) error {
 	defer s.task.streams.Done()
 

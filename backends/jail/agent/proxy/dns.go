@@ -20,8 +20,8 @@ const (
 	dnsTimeout     = 2 * time.Second
 	dnsIdleTimeout = 10 * time.Second
 
-	// These are for each client. maxForwarded bounds the queries that wait for upstream servers. Service names
-	// need none.
+	// These limits apply to each client separately. maxForwarded limits the queries that are waiting for an upstream
+	// server. Queries for service names are answered locally, so that limit does not apply to them.
 	maxDNSConnections = 32
 	maxForwarded      = 256
 
@@ -42,8 +42,8 @@ func (p *Proxy) updateDNS(ctx context.Context, address netip.AddrPort) (err erro
 	return err
 }
 
-// serveDNS starts resolving service names over UDP and TCP. Other queries go to the upstream servers.
-// stop frees the address without waiting for them.
+// serveDNS starts a DNS server that resolves service names over UDP and TCP, and forwards other queries to the upstream
+// servers. The returned stop function frees the address without waiting for forwarded queries to finish.
 func (p *Proxy) serveDNS(
 	ctx context.Context, address netip.AddrPort, upstream func() []string,
 ) (stop func(), err error) {
@@ -67,7 +67,7 @@ func (p *Proxy) serveDNS(
 	return stop, err
 }
 
-// An origin is where a query has come from.
+// An origin identifies the client that sent a query, and the protocol that the client used.
 type origin struct {
 	network string // "udp" or "tcp"
 	client  netip.Addr
@@ -76,12 +76,13 @@ type origin struct {
 // A resolveFunc returns the response to a query, in wire format.
 type resolveFunc func(ctx context.Context, from origin, query *dns.Msg) []byte
 
-// runDNS takes over two sockets, and answers the queries on them.
+// runDNS answers the queries on a TCP and a UDP socket in the background. It takes ownership of both sockets, and
+// closes them when stop is called or a server fails to start.
 func runDNS(ctx context.Context, tcp net.Listener, udp net.PacketConn, resolve resolveFunc) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	handler := dns.HandlerFunc(func(client dns.ResponseWriter, query *dns.Msg) {
 		from := origin{network: client.LocalAddr().Network(), client: clientOf(client.RemoteAddr())}
-		_, _ = client.Write(resolve(ctx, from, query)) // the client retries
+		_, _ = client.Write(resolve(ctx, from, query)) // if the write fails, the client retries
 	})
 
 	servers := []*dns.Server{
@@ -99,10 +100,10 @@ func runDNS(ctx context.Context, tcp net.Listener, udp net.PacketConn, resolve r
 		cancel()
 
 		for _, server := range servers {
-			_ = server.ShutdownContext(ctx) // it reports that ctx is done
+			_ = server.ShutdownContext(ctx) // the error only says that ctx is done
 		}
 
-		// In case a server has not started.
+		// Close the sockets here too, because shutting down a server that never started does not close its socket.
 		_ = udp.Close()
 		_ = tcp.Close()
 	}
@@ -125,7 +126,8 @@ func (p *Proxy) listenUDP(address netip.AddrPort) (net.PacketConn, error) {
 	return net.ListenPacket("udp4", address.String())
 }
 
-// startServer returns once the server is running, because it cannot be shut down earlier.
+// startServer starts a DNS server in the background. It waits until the server is running, because a server cannot be
+// shut down before that.
 func startServer(server *dns.Server) error {
 	result := make(chan error, 2)
 	server.NotifyStartedFunc = func() { result <- nil }
@@ -135,7 +137,8 @@ func startServer(server *dns.Server) error {
 	return <-result
 }
 
-// resolve returns the response to a query.
+// resolve returns the response to a query, in wire format. It answers names in the cluster's zone itself, and forwards
+// lookups of other names to the upstream servers, unless the client is listed in Config.Internal.
 func (p *Proxy) resolve(ctx context.Context, from origin, query *dns.Msg, upstream func() []string) []byte {
 	response := new(dns.Msg).SetReply(query)
 	response.RecursionAvailable = true
@@ -186,9 +189,9 @@ func (p *Proxy) isInternal(client netip.Addr) bool {
 	return slices.Contains(p.config.Internal, client)
 }
 
-// A forwarder asks upstream servers, for at most maxForwarded queries of each client at a time.
+// A forwarder sends queries to upstream DNS servers. It allows each client at most maxForwarded queries at a time.
 type forwarder struct {
-	namespace string // the path of the network namespace to ask from; empty: that of this process
+	namespace string // the path of the network namespace to send queries from; empty: this process's namespace
 	waiting   shares
 }
 
@@ -217,7 +220,8 @@ func inNamespace(path string, open func() error) error {
 	return netthread.In(path, open)
 }
 
-// forward returns the response of an upstream server, or nil.
+// forward tries the upstream servers in order, and returns the first response. It returns nil if no server answers, or
+// if the client already has too many queries waiting.
 func (f *forwarder) forward(ctx context.Context, from origin, query *dns.Msg, upstream func() []string) []byte {
 	if !f.waiting.take(from.client, maxForwarded) {
 		return nil
@@ -251,7 +255,7 @@ func responseLimit(network string, query *dns.Msg) int {
 func hostResolvers() (servers []string) {
 	config, err := dns.ClientConfigFromFile("/etc/resolv.conf")
 	if err != nil {
-		return nil // queries get SERVFAIL
+		return nil // without servers, queries are answered with SERVFAIL
 	}
 
 	for _, server := range config.Servers {

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// maxProbeRate, in replicas per second, bounds the load that one node causes.
+// maxProbeRate is the maximum number of replicas that one node probes per second.
 const maxProbeRate = 200
 
 // A KernelPath health-checks the replicas of services with dataPath: Kernel, and decides which of them get new
@@ -27,21 +27,22 @@ type KernelPath struct {
 	replicas map[driver.Flow]*probed
 }
 
+// probed is the health of one replica, as the probes of a KernelPath have found it.
 type probed struct {
 	address    netip.AddrPort
-	removed    time.Time // zero while it is listed
-	failing    bool      // it has not accepted the last probe
-	unanswered int       // probes in a row without any answer
+	removed    time.Time // when the replica left its service; zero while the service lists it
+	failing    bool      // the replica did not accept the last probe's connection
+	unanswered int       // the number of consecutive probes without any answer
 }
 
-// NewKernelPath returns a KernelPath whose probes come from the address source, which is optional. It calls changed
-// when Route would return something else.
+// NewKernelPath returns a KernelPath that sends its probes from the address source, if that address is set. The
+// KernelPath calls changed whenever a probe changes the state of a replica, so that the caller can call Route again.
 func NewKernelPath(source netip.Addr, now func() time.Time, changed func()) *KernelPath {
 	return &KernelPath{dialer: dialer{source: source}, changed: changed, now: now, replicas: map[driver.Flow]*probed{}}
 }
 
-// Route takes all services that use the kernel path, and returns the Replicas and Draining of
-// each by its virtual IP. Call it regularly.
+// Route returns a Frontend for each virtual IP, with only Replicas and Draining set. services must contain all services
+// that use the kernel path. Call Route regularly, because it also updates the set of replicas to probe.
 func (k *KernelPath) Route(services []clusterapi.Endpoints) map[netip.Addr]driver.Frontend {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -54,7 +55,7 @@ func (k *KernelPath) Route(services []clusterapi.Endpoints) map[netip.Addr]drive
 
 		switch {
 		case replica.unanswered >= lostAfter:
-			// Its flows are cleared.
+			// The replica is unreachable. Leaving it out of both lists makes the driver clear its flows.
 		case inRotation[flow] && !replica.failing:
 			frontend.Replicas = append(frontend.Replicas, replica.address)
 		default:
@@ -72,7 +73,8 @@ func (k *KernelPath) Route(services []clusterapi.Endpoints) map[netip.Addr]drive
 	return frontends
 }
 
-// track brings the probed replicas up to date, and returns those that are not on standby.
+// track updates the set of probed replicas to match services. The result has an entry for each listed replica, which is
+// false if the replica is on standby.
 func (k *KernelPath) track(services []clusterapi.Endpoints) (inRotation map[driver.Flow]bool) {
 	inRotation = map[driver.Flow]bool{}
 
@@ -81,7 +83,8 @@ func (k *KernelPath) track(services []clusterapi.Endpoints) (inRotation map[driv
 			flow := driver.Flow{VIP: service.VIP.Addr(), Replica: address.Addr()}
 			inRotation[flow] = inRotation[flow] || i < len(service.Replicas)
 
-			// What was found out about a removed replica may not hold for the next one at its address.
+			// If the address of a removed replica is listed again, discard the old probe results. The address may now
+			// belong to a different jail.
 			if known := k.replicas[flow]; known == nil || !known.removed.IsZero() {
 				k.replicas[flow] = &probed{address: address}
 			}
@@ -98,7 +101,8 @@ func (k *KernelPath) track(services []clusterapi.Endpoints) (inRotation map[driv
 		case replica.removed.IsZero():
 			replica.removed = now
 		case replica.unanswered >= lostAfter, now.Sub(replica.removed).Abs() >= drainTimeout:
-			// Until its jail is gone, it may be finishing requests, or only be unready for a while.
+			// Forget a removed replica only once its jail is unreachable or drainTimeout has passed. Until then, the
+			// replica may be finishing requests, or may only be unready for a while.
 			delete(k.replicas, flow)
 		}
 	}
@@ -106,7 +110,7 @@ func (k *KernelPath) track(services []clusterapi.Endpoints) (inRotation map[driv
 	return inRotation
 }
 
-// Run probes until ctx is done.
+// Run probes all replicas repeatedly, until ctx is done.
 func (k *KernelPath) Run(ctx context.Context) {
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
@@ -131,7 +135,7 @@ func (k *KernelPath) Run(ctx context.Context) {
 	}
 }
 
-// awaitTick reports false if ctx is done first.
+// awaitTick waits for the next tick. It returns false if ctx is done first.
 func awaitTick(ctx context.Context, ticker *time.Ticker) bool {
 	select {
 	case <-ticker.C:
@@ -154,7 +158,8 @@ func (k *KernelPath) probe(ctx context.Context, replica *probed) {
 	removed := !replica.removed.IsZero()
 	k.mu.Unlock()
 
-	// The address of a removed replica may have passed to another program, which must not be troubled.
+	// The address of a removed replica may now belong to another program, which should not receive our connections. So
+	// probe only the closed port, as long as the jail answers there.
 	if removed && k.dialer.reaches(ctx, address.Addr()) {
 		return
 	}

@@ -11,12 +11,15 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 )
 
-// localServers runs the parts of a [driver.Local].
+// localServers runs the parts of a [driver.Local]: the jails' resolvers, the port relays, and the task that keeps the
+// firewall rules loaded.
 type localServers struct {
-	stop map[string]func() // by all settings of the part
+	stop map[string]func() // stops a running part; the key contains all settings of the part
 }
 
-// update leaves the unchanged parts running. Established TCP connections continue, and count in relays.
+// update starts and stops parts to match local, and returns the errors of the parts that failed to start. Unchanged
+// parts keep running. Established TCP connections continue even if their part stops, and relays tracks them until they
+// end.
 func (s *localServers) update(ctx context.Context, local driver.Local, relays *sync.WaitGroup) Problems {
 	type part struct {
 		key   string
@@ -37,7 +40,7 @@ func (s *localServers) update(ctx context.Context, local driver.Local, relays *s
 		wanted[dir] = part{dir, func() (func(), error) { return firewall.Keep(ctx, dir) }}
 	}
 
-	// First, because a new part may need the socket of an old one.
+	// Stop the obsolete parts first, because a new part may need to listen on the same address.
 	running := map[string]func(){}
 	for settings, stop := range s.stop {
 		if _, stays := wanted[settings]; stays {
@@ -57,7 +60,7 @@ func (s *localServers) update(ctx context.Context, local driver.Local, relays *s
 		switch stop, err := part.start(); {
 		case err == nil:
 			running[settings] = stop
-		case !errors.Is(err, syscall.EAFNOSUPPORT): // a kernel without IPv6
+		case !errors.Is(err, syscall.EAFNOSUPPORT): // ignore the error of a kernel without IPv6
 			problems[part.key] = err.Error()
 		}
 	}

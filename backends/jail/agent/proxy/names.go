@@ -9,7 +9,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// How long a client may cache an address, in seconds. That of a replica must expire before an update stops it.
+// How long a client may cache an address, in seconds. A replica's address must expire from the caches before an update
+// stops that replica.
 const (
 	vipTTL     = 5
 	replicaTTL = 1
@@ -18,14 +19,15 @@ const (
 // maxAddresses keeps a response within one plain UDP packet, because some resolvers do not retry over TCP.
 const maxAddresses = 12
 
-// A nameRecord is what a name in the cluster's zone stands for.
+// A nameRecord is the result of looking up a name in the cluster's DNS zone.
 type nameRecord struct {
 	exists    bool
 	addresses []netip.Addr
 	ttl       uint32
 }
 
-// sample returns some addresses in random order, because most clients only use the first.
+// sample returns up to maxAddresses of the record's addresses. Their order is random, because most clients only use the
+// first address.
 func (r nameRecord) sample() (chosen []netip.Addr) {
 	order := rand.Perm(len(r.addresses))
 	for _, i := range order[:min(len(order), maxAddresses)] {
@@ -47,7 +49,7 @@ func indexAliases(services map[string]clusterapi.Endpoints) map[string][]string 
 	return owners
 }
 
-// lookup takes a name without the zone: that of a service, an alias, or that of a replica.
+// lookup resolves the name of a service, an alias or a replica. The name must not include the cluster's zone.
 func (p *Proxy) lookup(name string) nameRecord {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -76,8 +78,9 @@ func (p *Proxy) lookup(name string) nameRecord {
 	return record
 }
 
-// replicaAddresses returns those of the ready replicas, or else all. Some programs exit if a name does not
-// resolve when they start, although they would retry a connection.
+// replicaAddresses returns the addresses of a service's ready replicas. If no replica is ready, it returns the
+// addresses of all replicas, because some programs exit if a name does not resolve at startup, although they would
+// retry a failed connection.
 func replicaAddresses(service clusterapi.Endpoints) (addresses []netip.Addr) {
 	for _, replica := range service.Replicas {
 		addresses = append(addresses, replica.Addr())
@@ -96,7 +99,8 @@ func replicaAddresses(service clusterapi.Endpoints) (addresses []netip.Addr) {
 	return addresses
 }
 
-// lookupReplica takes web-0, or web-0.web as for a StatefulSet of Kubernetes.
+// lookupReplica resolves the name of a replica. It accepts web-0, and also web-0.web, which is the form that Kubernetes
+// uses for a StatefulSet.
 func (p *Proxy) lookupReplica(name string) nameRecord {
 	replica, parent, hasParent := strings.Cut(name, ".")
 

@@ -20,13 +20,14 @@ import (
 const (
 	portDialTimeout = 10 * time.Second
 
-	// A UDP client keeps its socket towards the jail until both have been idle for flowTimeout, as in Docker.
+	// The relay opens one socket to the jail for each UDP client. As in Docker, it closes that socket once neither side
+	// has sent anything for flowTimeout.
 	flowTimeout = 90 * time.Second
 	maxFlows    = 256
 	maxDatagram = 64 << 10
 )
 
-// servePort relays a published port until stop is called.
+// servePort relays a published port to its jail in the background, until stop is called.
 func servePort(ctx context.Context, port driver.PortRelay, relays *sync.WaitGroup) (stop func(), err error) {
 	if port.Protocol == "udp" {
 		return serveUDP(port)
@@ -54,7 +55,8 @@ func servePort(ctx context.Context, port driver.PortRelay, relays *sync.WaitGrou
 	return func() { _ = socket.Close() }, nil
 }
 
-// A udpRelay has one flow for each recent client. Only the goroutine of run uses the map.
+// A udpRelay forwards the datagrams of a published UDP port to a jail. It keeps one flow, which is a socket connected
+// to the jail, for each recent client. Only the goroutine that executes run accesses flows.
 type udpRelay struct {
 	socket *net.UDPConn
 	target netip.AddrPort
@@ -66,7 +68,7 @@ type udpRelay struct {
 type udpFlow struct {
 	*net.UDPConn
 
-	lastUsed uint64 // in udpRelay.datagrams
+	lastUsed uint64 // the value of udpRelay.datagrams when the client last sent a datagram
 }
 
 func serveUDP(port driver.PortRelay) (stop func(), err error) {
@@ -75,7 +77,8 @@ func serveUDP(port driver.PortRelay) (stop func(), err error) {
 		return nil, err
 	}
 
-	// A reply must come from the address that the client has used. The sessions of package dns see to that.
+	// A reply must come from the address to which the client sent its datagram. On a wildcard socket, ask the kernel to
+	// report that address. dns.SessionUDP then uses it as the source of the reply.
 	if port.Listen.Addr().IsUnspecified() {
 		if err := ipv6.NewPacketConn(socket).SetControlMessage(ipv6.FlagDst, true); err != nil {
 			return nil, errors.Join(err, socket.Close())
@@ -107,7 +110,8 @@ func (r *udpRelay) run() {
 	}
 }
 
-// send drops the datagram after an error, as a router would.
+// send forwards a client's datagram to the jail, and opens a new flow if necessary. After an error it drops the
+// datagram, as a router would.
 func (r *udpRelay) send(client *dns.SessionUDP, datagram []byte) {
 	key := client.RemoteAddr().String()
 
@@ -132,7 +136,7 @@ func (r *udpRelay) send(client *dns.SessionUDP, datagram []byte) {
 	_, _ = flow.Write(datagram)
 }
 
-// makeRoom ends the flow that was used least recently, if there are too many.
+// makeRoom closes the least recently used flow if the relay has reached maxFlows.
 func (r *udpRelay) makeRoom() {
 	if len(r.flows) < maxFlows {
 		return
@@ -161,7 +165,7 @@ func (r *udpRelay) reply(flow *udpFlow, client *dns.SessionUDP) {
 	}
 }
 
-// extend fails if the flow has ended.
+// extend restarts the flow's idle timeout. It returns an error if the flow has already been closed.
 func (f *udpFlow) extend() error {
 	return f.SetReadDeadline(time.Now().Add(flowTimeout)) //nolint:forbidigo // deadlines follow the real clock
 }

@@ -14,25 +14,27 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A proxy runs in its own process, so that connections and DNS survive the agent. The agent
-// controls it over a Unix socket, with one JSON request and response per connection.
+// A request is a message from the agent to the proxy process. The proxy runs in its own process so that connections and
+// DNS survive a restart of the agent. The agent controls the process over a Unix socket, with one JSON request and
+// response per connection.
 //
-// After an upgrade the two sides are different releases, so the keys must not change.
+// After an upgrade, the two sides are different releases, so the JSON keys must not change.
 type request struct {
 	Config  *Config `json:"config,omitempty"`
 	Release bool    `json:"release,omitempty"`
 }
 
 type response struct {
-	Version  string   `json:"version"` // of the program
-	Digest   string   `json:"digest"`  // of the configuration
+	Version  string   `json:"version"` // the version of the proxy process
+	Digest   string   `json:"digest"`  // the digest of the configuration that the process serves
 	Problems Problems `json:"problems"`
 	Released Config   `json:"released"`
 }
 
 const (
 	controlTimeout = 10 * time.Second
-	// drainTimeout limits how long a replaced process keeps relaying, and a removed replica its flows.
+	// drainTimeout limits how long a replaced process keeps relaying its connections, and how long a removed replica
+	// keeps its flows in the kernel.
 	drainTimeout = time.Hour
 )
 
@@ -41,13 +43,16 @@ func (c Config) digest() string {
 	return pki.Fingerprint(data)
 }
 
-// Run serves as the proxy process of a socket, until ctx is done or it has been released and its
-// connections have finished. It takes over from the process that is there.
+// Run is the main function of the proxy process. It answers requests on the control socket, which listen must open at
+// the path socket. If another proxy process already serves that path, Run first takes over its configuration and its
+// listening sockets.
+//
+// Run returns when ctx is done, or when this process has been released in turn and its connections have finished.
 func Run(ctx context.Context, socket, version string, listen func() (net.Listener, error)) error {
 	process := controlled{status: response{Version: version}}
 	defer process.proxy.Release(ctx)
 
-	// If it is stuck, listen fails.
+	// Ignore the error, because there may be no previous process. If one exists but is stuck, listen fails below.
 	previous, _ := exchange(ctx, socket, request{Release: true}, &process.proxy.inherited)
 	process.update(ctx, previous.Released)
 
@@ -66,7 +71,7 @@ func Run(ctx context.Context, socket, version string, listen func() (net.Listene
 		}
 
 		if err != nil {
-			_ = wait.Sleep(ctx, retryInterval) // the end of ctx closes the listener
+			_ = wait.Sleep(ctx, retryInterval) // when ctx is done, the listener is closed, which ends the loop
 			continue
 		}
 
@@ -78,7 +83,7 @@ func Run(ctx context.Context, socket, version string, listen func() (net.Listene
 	return nil
 }
 
-// controlled is the proxy of this process, as the agent sees it.
+// controlled holds the Proxy of this process, together with the status that is reported to the agent.
 type controlled struct {
 	proxy  Proxy
 	status response
@@ -91,7 +96,7 @@ func (c *controlled) update(ctx context.Context, config Config) {
 
 // answer handles one request. If anything fails, the agent repeats it.
 func (c *controlled) answer(ctx context.Context, control net.Listener, conn net.Conn) {
-	defer conn.Close() //nolint:errcheck // see above
+	defer conn.Close() //nolint:errcheck // the agent repeats a failed request
 
 	if conn.SetDeadline(controlDeadline(ctx)) != nil {
 		return
@@ -101,7 +106,7 @@ func (c *controlled) answer(ctx context.Context, control net.Listener, conn net.
 	err := json.NewDecoder(conn).Decode(&received)
 	switch {
 	case err != nil:
-		// The unchanged digest tells the agent.
+		// The response carries the old digest, which tells the agent that its configuration was not accepted.
 	case received.Release:
 		_ = control.Close()
 		c.proxy.sendSockets(conn.(*net.UnixConn))
@@ -113,7 +118,7 @@ func (c *controlled) answer(ctx context.Context, control net.Listener, conn net.
 	_ = json.NewEncoder(conn).Encode(c.status)
 }
 
-// drain waits until the established connections have finished.
+// drain waits until the established connections have finished, but no longer than drainTimeout.
 func (c *controlled) drain(ctx context.Context) {
 	finished := wait.NewSignal()
 	go func() {
@@ -124,7 +129,8 @@ func (c *controlled) drain(ctx context.Context) {
 	_ = finished.Wait(ctx, drainTimeout) // the process exits in any case
 }
 
-// controlDeadline returns the end of the timeout for one request, or that of ctx if it is earlier.
+// controlDeadline returns the deadline for one request: controlTimeout from now, or the deadline of ctx if that is
+// earlier.
 func controlDeadline(ctx context.Context) time.Time {
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
@@ -141,7 +147,8 @@ func call(ctx context.Context, socket string, message request) (response, error)
 	return exchange(ctx, socket, message, &unwanted)
 }
 
-// exchange is call for a successor, which keeps the sockets that come with the response.
+// exchange sends a request to the proxy process and returns the response. Unlike call, it keeps the listening sockets
+// that arrive with the response, by adding them to sockets. A new process uses this to take over from the old one.
 func exchange(ctx context.Context, socket string, message request, sockets *inheritedSockets) (res response, err error) {
 	conn, err := net.DialTimeout("unix", socket, controlTimeout)
 	if err != nil {
@@ -166,7 +173,7 @@ func exchange(ctx context.Context, socket string, message request, sockets *inhe
 // agent.
 type Process struct {
 	Socket string
-	// Version is the version of this program. A process of another version is replaced.
+	// Version is the version of this program. Update replaces a running process that reports another version.
 	Version string
 	// Start starts a detached process that calls [Run].
 	Start func(context.Context) error
@@ -174,7 +181,8 @@ type Process struct {
 	Output func() string
 }
 
-// Update is like [Proxy.Update]. It starts the process if necessary.
+// Update sends a configuration to the proxy process, which applies it with [Proxy.Update]. If no process of the right
+// version is running, Update starts one first.
 func (p Process) Update(ctx context.Context, config Config) (Problems, error) {
 	res, err := call(ctx, p.Socket, request{})
 	if err != nil || res.Version != p.Version {
@@ -220,12 +228,13 @@ func (p Process) start(ctx context.Context) (response, error) {
 	return status, nil
 }
 
-// Stop makes the process, if there is one, exit once its connections have finished.
+// Stop tells the proxy process to close its listeners, and to exit once its connections have finished. It does nothing
+// if no process is running.
 func (p Process) Stop(ctx context.Context) {
 	_, _ = call(ctx, p.Socket, request{Release: true})
 }
 
-// ServeLocal implements [driver.ServeLocal]. The process only runs while it has something to serve.
+// ServeLocal implements [driver.ServeLocal]. It stops the proxy process if there is nothing to serve.
 func (p Process) ServeLocal(ctx context.Context, local driver.Local) (map[string]string, error) {
 	if local.IsEmpty() {
 		p.Stop(ctx)

@@ -1,5 +1,9 @@
-// Package proxy serves the virtual IPs and DNS names of services on a node. On Linux, it also serves each jail's
-// resolver, and its published ports on loopback and IPv6.
+// Package proxy serves the virtual IPs and DNS names of services on a node. On Linux, it also runs each jail's DNS
+// resolver, and relays published ports on loopback and IPv6 addresses.
+//
+// A [Proxy] does the serving. The jail agent runs it in a separate process, which the agent controls through [Process].
+// For services whose connections the kernel forwards without the proxy, a [KernelPath] in the agent checks the health
+// of the replicas.
 package proxy
 
 import (
@@ -20,17 +24,17 @@ import (
 // A Proxy relays TCP connections from virtual IPs to replicas. The zero value is ready for
 // concurrent use.
 type Proxy struct {
-	// Sockets replaces the host's network if it is set.
+	// Sockets, if set, is a simulated network to use instead of the host's network.
 	Sockets driver.Sockets
 
 	mu         sync.RWMutex
 	config     Config
-	aliases    map[string][]string // the services that have each
+	aliases    map[string][]string // for each alias, the names of the services that declare it
 	listeners  map[netip.AddrPort]*listener
 	stopDNS    func()
 	dnsSockets []syscall.Conn
 	local      localServers
-	inherited  inheritedSockets // for the next Update
+	inherited  inheritedSockets // sockets from the previous process, for the next Update
 	relays     sync.WaitGroup
 	forwarder  forwarder
 }
@@ -39,29 +43,34 @@ type Proxy struct {
 type Config struct {
 	Services map[string]clusterapi.Endpoints `json:"services"`
 	DNS      netip.AddrPort                  `json:"dns"` // optional
-	// Gateway is optional. Clients in its subnet are relayed from its address.
+	// Gateway is optional. If a client is in the gateway's subnet, the proxy connects to the replica from the gateway's
+	// address.
 	Gateway netip.Prefix `json:"gateway"`
-	// Port is optional. All virtual IPs are served on it, in place of the ports of their services.
+	// Port, if set, is the only port on which the proxy listens for each virtual IP. The kernel must then redirect the
+	// ports of the services to this port.
 	Port uint16 `json:"port,omitempty"`
-	// Internal are the clients that may only resolve the names of services.
+	// Internal lists the clients that may only resolve the names of services. Their other queries are refused.
 	Internal []netip.Addr `json:"internal,omitempty"`
 
 	Local driver.Local `json:"local,omitzero"`
 }
 
-// Problems holds the reasons why services are not served, by name.
+// Problems holds an error message for each thing that the proxy cannot serve. The key is the name of a service, the
+// namespace of a resolver, the key of a port relay, or the directory of the firewall rules.
 type Problems map[string]string
 
-// A listener serves one port of a service or, with [Config.Port], all its TCP ports.
+// A listener accepts the connections to one port of a service. If [Config.Port] is set, one listener serves all TCP
+// ports of the service.
 type listener struct {
 	buffers buffers
 	*net.TCPListener
 	sockets    driver.Sockets
-	redirected bool                      // the kernel has changed the port of its connections
-	targets    atomic.Pointer[[]*target] // the first is that of the service's main port
+	redirected bool                      // the kernel redirects connections to this listener from other ports
+	targets    atomic.Pointer[[]*target] // one for each port; the service's main port comes first
 }
 
-// A target is where a listener sends the connections to one port. It does not change.
+// A target holds the replicas that receive the connections to one port of a service. A target is never modified, so it
+// can be read without a lock.
 type target struct {
 	endpoints clusterapi.Endpoints
 	gateway   netip.Prefix
@@ -95,7 +104,8 @@ func (l *listener) targetOf(client *net.TCPConn) *target {
 	return nil
 }
 
-// retarget takes the endpoints of each port. It keeps what is known about the replicas that stay.
+// retarget replaces the listener's targets, given the endpoints of each port. Replicas that are still listed keep their
+// probe results and their watched connections.
 func (l *listener) retarget(ports []clusterapi.Endpoints, gateway netip.Prefix) {
 	var previous []*target
 	if stored := l.targets.Load(); stored != nil {
@@ -155,7 +165,8 @@ func replicasOf(targets []*target) map[netip.AddrPort]*replica {
 	return byAddress
 }
 
-// listenAddresses returns the endpoints of each TCP port of a service, by the address that serves it.
+// listenAddresses returns the addresses on which the proxy must listen for a service. Each address maps to the
+// endpoints of the TCP ports that are served there.
 func (c Config) listenAddresses(service clusterapi.Endpoints) map[netip.AddrPort][]clusterapi.Endpoints {
 	addresses := map[netip.AddrPort][]clusterapi.Endpoints{}
 
@@ -180,11 +191,13 @@ func (c Config) listenAddresses(service clusterapi.Endpoints) map[netip.AddrPort
 
 const (
 	retryInterval = 50 * time.Millisecond
-	// maxConnections per service keeps a jail from using up all file descriptors.
+	// maxConnections limits the concurrent connections of each listener, so that a jail cannot use up all file
+	// descriptors.
 	maxConnections = 8192
 )
 
-// Update replaces the configuration. Established connections continue. It never returns an error.
+// Update replaces the configuration without interrupting established connections. It reports whatever it cannot serve
+// in Problems. The error is always nil.
 func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -235,14 +248,16 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 	return problems, nil
 }
 
-// retire stops probing the replicas that have no connection.
+// retire marks all replicas of a closed listener as removed, so that each is no longer probed once its connections have
+// ended.
 func (l *listener) retire() {
 	for _, gone := range replicasOf(*l.targets.Load()) {
 		gone.removed.Store(true)
 	}
 }
 
-// Release closes all listeners, and returns what they served. Established connections continue.
+// Release closes all listeners, and returns the configuration that the proxy was serving. Established connections
+// continue.
 func (p *Proxy) Release(ctx context.Context) Config {
 	p.mu.RLock()
 	config := p.config

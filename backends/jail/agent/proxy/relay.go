@@ -17,9 +17,11 @@ const (
 	connectTimeout     = time.Second
 	lastConnectTimeout = 3500 * time.Millisecond
 	maxAttempts        = 4
-	// watchDelay spares short connections a lock, and the eight system calls that enable keep-alives.
+	// watchDelay is how long a connection must last before replica.watch is called for it. Shorter connections thus
+	// avoid taking a lock and making the eight system calls that enable keep-alives.
 	watchDelay = time.Second
-	// maxIdleWorkers per listener keep their grown stacks for later connections.
+	// maxIdleWorkers is the number of goroutines that each listener keeps for later connections. Reusing a goroutine
+	// saves growing a new stack.
 	maxIdleWorkers = 32
 )
 
@@ -33,8 +35,8 @@ func (l *listener) accept(ctx context.Context) {
 	acceptAll(ctx, l.TCPListener, l.relay)
 }
 
-// acceptAll relays connections, at most maxConnections at a time, until the listener is closed.
-// It returns when the last one is done.
+// acceptAll accepts connections and calls relay for each, with at most maxConnections calls at a time. It returns once
+// the listener has been closed and the last connection has ended.
 func acceptAll(ctx context.Context, l *net.TCPListener, relay func(ctx context.Context, client *net.TCPConn, sequence int)) {
 	slots := make(chan struct{}, maxConnections)
 
@@ -62,7 +64,8 @@ func acceptAll(ctx context.Context, l *net.TCPListener, relay func(ctx context.C
 	}
 }
 
-// A workerPool runs each job at once, if possible on an idle goroutine.
+// A workerPool starts each job immediately. It reuses an idle goroutine if there is one, and otherwise starts a new
+// goroutine.
 type workerPool struct {
 	jobs      chan func() // unbuffered
 	permanent int
@@ -92,7 +95,7 @@ func (w *workerPool) run(job func()) {
 	})
 }
 
-// close waits for all jobs.
+// close ends the idle goroutines, and waits for all jobs to finish.
 func (w *workerPool) close() {
 	close(w.jobs)
 	w.running.Wait()
@@ -114,13 +117,14 @@ func (l *listener) relay(ctx context.Context, client *net.TCPConn, sequence int)
 	}
 }
 
-// join copies in both directions, and then closes server. It passes on a half-close as such, and a failure as a reset.
+// join copies data in both directions until both have ended, and then closes server. If one side finishes sending, join
+// half-closes the other connection. If copying fails, join resets the connection that it was writing to.
 func (b *buffers) join(client, server *net.TCPConn) {
 	var halfClosed atomic.Bool
 	pipe := func(to, from *net.TCPConn) {
 		if b.copy(to, from) != nil {
 			reset(to)
-		} else if !halfClosed.Swap(true) { // otherwise Close follows
+		} else if !halfClosed.Swap(true) { // the second direction to end needs no half-close, because Close follows
 			_ = to.CloseWrite()
 		}
 	}
@@ -137,7 +141,8 @@ func reset(conn *net.TCPConn) {
 	_ = conn.Close()
 }
 
-// connect returns a connection to one of the replicas, or nil.
+// connect opens a connection to a replica on behalf of a client, trying up to maxAttempts replicas. It returns nil if
+// the client's port is not served or all attempts fail.
 func (l *listener) connect(ctx context.Context, client *net.TCPConn, sequence int) (*net.TCPConn, *replica) {
 	destination := l.targetOf(client)
 	if destination == nil {
@@ -159,7 +164,7 @@ func (l *listener) connect(ctx context.Context, client *net.TCPConn, sequence in
 			break
 		}
 
-		// With nothing else to try, it is worth waiting for a lost packet to be sent again.
+		// If this is the last replica to try, wait long enough for TCP to retransmit a lost packet.
 		timeout := connectTimeout
 		if len(failed)+1 == len(destination.replicas)+len(destination.standby) {
 			timeout = lastConnectTimeout
@@ -177,7 +182,9 @@ func (l *listener) connect(ctx context.Context, client *net.TCPConn, sequence in
 	return nil, nil
 }
 
-// choose returns the next replica in round-robin order among the most promising ones, or nil.
+// choose returns the next replica to try for a connection, or nil if all replicas are in failed. It prefers healthy
+// replicas on nodes where no attempt has failed, then other healthy replicas, and finally the avoided ones. Within each
+// group, standby replicas come last, and sequence gives the round-robin position.
 func (t *target) choose(sequence int, failed []*replica) *replica {
 	untried := func(r *replica) bool { return !slices.Contains(failed, r) }
 	accepting := func(r *replica) bool { return !r.avoided.Load() && untried(r) }
@@ -199,8 +206,8 @@ func (t *target) choose(sequence int, failed []*replica) *replica {
 	return nil
 }
 
-// copy uses a buffer until a read fills it. Only bulk transfers are worth the pipe that io.Copy
-// holds for splice(2) on Linux.
+// copy copies data from one connection to another until EOF. It uses a pooled buffer at first, and switches to io.Copy
+// once a read fills that buffer. On Linux, io.Copy holds a pipe for splice(2), which only pays off for bulk transfers.
 func (b *buffers) copy(to, from *net.TCPConn) error {
 	buf, ok := b.pool.Get().(*buffer)
 	if !ok {

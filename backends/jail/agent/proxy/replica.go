@@ -17,11 +17,11 @@ import (
 const (
 	probeInterval = time.Second
 
-	// lostAfter is the number of probes in a row without any answer, after which connections are closed.
+	// lostAfter is the number of consecutive unanswered probes after which the connections to a replica are closed.
 	lostAfter = 4
 
-	// closedPort is one on which hardly anything listens. Being refused there shows that a jail is
-	// reachable, without troubling its program.
+	// closedPort is a port on which hardly any program listens. A refused connection to this port shows that a jail is
+	// reachable, without connecting to its application.
 	closedPort = 1
 )
 
@@ -51,7 +51,7 @@ const (
 	accepted answer = iota
 	refused
 	unanswered
-	inconclusive // the fault is on this host, which may be out of sockets
+	inconclusive // the probe failed on this host, for example for lack of sockets
 )
 
 func (d dialer) probe(ctx context.Context, address netip.AddrPort) answer {
@@ -75,15 +75,17 @@ func (d dialer) probe(ctx context.Context, address netip.AddrPort) answer {
 	}
 }
 
-// reaches reports whether a jail may be reachable, without troubling its program.
+// reaches probes a closed port of a jail, to test the network without connecting to the application. An inconclusive
+// probe counts as reachable.
 func (d dialer) reaches(ctx context.Context, jail netip.Addr) bool {
 	return d.probe(ctx, netip.AddrPortFrom(jail, closedPort)) != unanswered
 }
 
-// examine probes a replica's own port and another at once. It is unreachable only if neither
-// answers, because a busy program may ignore its own.
+// examine probes a replica's service port and a closed port concurrently. accepts reports whether the service port
+// accepted the connection. reachable is false only if neither port answered, because a busy program may leave
+// connections to its own port unanswered.
 func (d dialer) examine(ctx context.Context, address netip.AddrPort) (accepts, reachable bool) {
-	if address.Port() == 0 { // it has no TCP port
+	if address.Port() == 0 { // the service has no TCP port
 		reachable = d.reaches(ctx, address.Addr())
 
 		return reachable, reachable
@@ -97,21 +99,21 @@ func (d dialer) examine(ctx context.Context, address netip.AddrPort) (accepts, r
 	return own == accepted, own != unanswered || <-reached
 }
 
-// A replica is what the relay has found out about one address. It is probed only while it is avoided,
-// or has connections that last.
+// A replica holds the health and the long-lived connections of one replica address. The proxy probes a replica only
+// while it is avoided, or has connections older than watchDelay.
 type replica struct {
 	address netip.AddrPort
 	dialer  dialer
 
-	avoided atomic.Bool // it has not accepted the last connection
-	removed atomic.Bool // from its service
+	avoided atomic.Bool // the replica did not accept the last connection
+	removed atomic.Bool // its service no longer lists the replica
 
 	mu          sync.Mutex
 	probing     bool
 	connections map[*connection]bool
 }
 
-// A connection is one that is being relayed.
+// A connection is the pair of sockets between which the proxy relays one client's data.
 type connection struct {
 	client *net.TCPConn
 	server *net.TCPConn
@@ -122,7 +124,7 @@ func (r *replica) sharesNode(other *replica) bool {
 	return netip.PrefixFrom(r.address.Addr(), clusterapi.SubnetBits).Contains(other.address.Addr())
 }
 
-// avoid prefers other replicas until this one accepts a connection again.
+// avoid makes the proxy prefer other replicas, until this replica accepts a probe's connection again.
 func (r *replica) avoid(ctx context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -131,9 +133,11 @@ func (r *replica) avoid(ctx context.Context) {
 	r.startProbing(ctx)
 }
 
-// watch resets a connection if the replica becomes unreachable. TCP would take many minutes.
+// watch registers a connection to be reset if the replica becomes unreachable. TCP alone would take many minutes to
+// notice that.
 func (r *replica) watch(ctx context.Context, c *connection) {
-	// These notice a client that is gone, and a replica that has come back without its connections.
+	// Keep-alives detect a client that has disappeared, and a replica that is reachable again but has lost its
+	// connections.
 	_ = c.client.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true})
 	_ = c.server.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second})
 
@@ -152,7 +156,8 @@ func (r *replica) watch(ctx context.Context, c *connection) {
 	r.startProbing(ctx)
 }
 
-// forget undoes watch, which may not have begun yet.
+// forget stops watching a connection that has ended. It may run before watch does, in which case watch will not
+// register the connection.
 func (r *replica) forget(c *connection) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,7 +166,7 @@ func (r *replica) forget(c *connection) {
 	delete(r.connections, c)
 }
 
-// startProbing needs mu.
+// startProbing starts the probe loop unless it is already running. The caller must hold r.mu.
 func (r *replica) startProbing(ctx context.Context) {
 	if !r.probing {
 		r.probing = true
@@ -169,7 +174,8 @@ func (r *replica) startProbing(ctx context.Context) {
 	}
 }
 
-// keepProbing reports whether there is a reason to. If not, the caller must stop.
+// keepProbing reports whether the replica still needs probes. If not, it records that the probe loop has stopped, so
+// the caller must return.
 func (r *replica) keepProbing() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -199,7 +205,8 @@ func (r *replica) probe(ctx context.Context) {
 	}
 }
 
-// answers reports whether the jail is reachable. It connects to the program only if that is still unclear.
+// answers reports whether the replica's jail is reachable, and updates r.avoided. It connects to the application only
+// if the replica is avoided, or the closed port does not answer.
 func (r *replica) answers(ctx context.Context) bool {
 	if !r.avoided.Load() && r.dialer.reaches(ctx, r.address.Addr()) {
 		return true
@@ -223,5 +230,5 @@ func (r *replica) resetConnections() {
 	clear(r.connections)
 }
 
-// IsRefused reports whether a connection has reached a jail in which nothing listens on its port.
+// IsRefused reports whether a dial error means that the jail was reached, but nothing listens on the port.
 func IsRefused(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }

@@ -20,15 +20,17 @@ import (
 )
 
 const (
-	// queriesPerSecond limits the work that one jail can cause. The kernel drops what does not fit its queue.
+	// queriesPerSecond limits the work that one jail can cause. Further UDP queries wait in the socket's queue, and the
+	// kernel drops them once that queue is full.
 	queriesPerSecond = 2000
 
-	// jailTTL is short, because the address of a deleted jail soon belongs to another.
+	// jailTTL is how long a client may cache a jail's address, in seconds. It is short, because the address of a
+	// deleted jail is soon assigned to another jail.
 	jailTTL = 5
 )
 
-// A jailResolver answers one jail, on sockets in its network namespace. So no other jail can ask in its name or use
-// up its limits, and no firewall of the host is in the way.
+// A jailResolver answers the DNS queries of one jail. Its sockets are inside the jail's network namespace, so no other
+// jail can impersonate this jail or use up its limits, and the host's firewall cannot block the queries.
 type jailResolver struct {
 	driver.Resolver
 
@@ -38,7 +40,7 @@ type jailResolver struct {
 
 func newJailResolver(config driver.JailResolver) *jailResolver {
 	r := &jailResolver{Resolver: config.Resolver, upstream: hostResolvers}
-	// The host would carry the data of an internal jail out in queries.
+	// Do not forward an internal jail's queries to the host's name servers. The jail could use them to send data out.
 	if config.Internal {
 		r.upstream = func() []string { return nil }
 	}
@@ -52,7 +54,8 @@ func newJailResolver(config driver.JailResolver) *jailResolver {
 		servers = append(servers, net.JoinHostPort(server, "53"))
 	}
 
-	// A document must not make the host send to where the jail cannot.
+	// Query the declared servers from the jail's namespace. Otherwise a document could make the host send packets to
+	// addresses that the jail itself cannot reach.
 	r.forwarder.namespace = config.Namespace
 	r.upstream = func() []string { return servers }
 
@@ -90,7 +93,7 @@ func (r *jailResolver) serve(ctx context.Context, tcp net.Listener, udp net.Pack
 
 	resolve := func(ctx context.Context, from origin, query *dns.Msg) []byte {
 		if from.network == "tcp" {
-			_ = limiter.Wait(ctx) // the server is stopping
+			_ = limiter.Wait(ctx) // it fails only if the server is stopping
 		}
 
 		return r.resolve(ctx, from, query)
@@ -99,7 +102,7 @@ func (r *jailResolver) serve(ctx context.Context, tcp net.Listener, udp net.Pack
 	return runDNS(ctx, netutil.LimitListener(tcp, maxDNSConnections), paced, resolve)
 }
 
-// A pacedConn waits before each read.
+// A pacedConn limits the rate at which packets are read, by calling wait before each read.
 type pacedConn struct {
 	net.PacketConn
 
@@ -115,7 +118,7 @@ func (c pacedConn) ReadFrom(data []byte) (int, net.Addr, error) {
 }
 
 func (r *jailResolver) resolve(ctx context.Context, from origin, query *dns.Msg) []byte {
-	from.client = netip.Addr{} // one share, whichever addresses the jail gives itself
+	from.client = netip.Addr{} // all queries share one limit, whichever source addresses the jail uses
 
 	response := new(dns.Msg).SetReply(query)
 	response.RecursionAvailable = true
@@ -124,7 +127,8 @@ func (r *jailResolver) resolve(ctx context.Context, from origin, query *dns.Msg)
 		return pack(response.SetRcode(query, dns.RcodeRefused))
 	}
 
-	// The name of a jail must not be sent elsewhere because the file is unreadable.
+	// If the hosts file is unreadable, fail the query. Forwarding it could reveal the name of a jail to an upstream
+	// server.
 	hosts, err := os.ReadFile(r.Hosts)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return pack(response.SetRcode(query, dns.RcodeServerFailure))
@@ -143,7 +147,8 @@ func (r *jailResolver) resolve(ctx context.Context, from origin, query *dns.Msg)
 	return pack(response.SetRcode(query, dns.RcodeServerFailure))
 }
 
-// isLookup is false for what a server may allow only to its own host, such as the transfer of a zone.
+// isLookup reports whether a query is an ordinary lookup with one question. It returns false for requests such as zone
+// transfers, which an upstream server may allow only because they seem to come from the host.
 func isLookup(query *dns.Msg) bool {
 	if query.Opcode != dns.OpcodeQuery || len(query.Question) != 1 {
 		return false
@@ -166,7 +171,8 @@ func (r *jailResolver) forward(ctx context.Context, from origin, query *dns.Msg)
 	return withAddressesOf(query, r.forwarder.forward(ctx, from, qualified, r.upstream))
 }
 
-// lookupHosts answers from lines with an address and one name. A name may be known without records of that type.
+// lookupHosts answers a question from the content of a hosts file with an address and one name on each line. known
+// reports whether the file contains the name, even if there is no record of the requested type.
 func lookupHosts(hosts string, question dns.Question) (records []dns.RR, known bool) {
 	header := dns.RR_Header{Name: question.Name, Rrtype: question.Qtype, Class: dns.ClassINET, Ttl: jailTTL}
 

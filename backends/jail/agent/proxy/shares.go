@@ -6,14 +6,15 @@ import (
 	"sync"
 )
 
-// shares counts what each client is using, so that one cannot take what the others need. The zero value is ready
-// for concurrent use.
+// shares counts how much of a resource each client is using, so that a limit can keep one client from starving the
+// others. The zero value is ready for concurrent use.
 type shares struct {
 	mu   sync.Mutex
 	used map[netip.Addr]int
 }
 
-// take reports whether a client has less than limit. If so, call release later.
+// take reserves one unit for a client, and returns false if the client has already reached limit. After a successful
+// call, the caller must call release.
 func (s *shares) take(client netip.Addr, limit int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -41,7 +42,7 @@ func (s *shares) release(client netip.Addr) {
 	}
 }
 
-// A sharedListener closes the connections that a client opens beyond a limit.
+// A sharedListener limits the number of open connections for each client. It closes further connections immediately.
 type sharedListener struct {
 	net.Listener
 
@@ -77,7 +78,8 @@ func (c *countedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// clientOf treats all of loopback as one client, because any process can send from each of those addresses.
+// clientOf returns the address that identifies a client for the limits. All loopback addresses count as one client,
+// because any process can send from any of them.
 func clientOf(remote net.Addr) netip.Addr {
 	if address := addressOf(remote).Addr(); !address.IsLoopback() {
 		return address

@@ -9,14 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A process that is released passes its listening sockets to its successor, as HAProxy does at a reload. They
-// stay open throughout, so no connection is refused, and none that waits in a queue is lost.
+// When a proxy process is replaced, it passes the listening sockets of the services and of the cluster's DNS to its
+// successor, as HAProxy does at a reload. These sockets stay open throughout, so no connection is refused, and no
+// queued connection is lost. The sockets for Config.Local are not passed: the successor opens them again.
 
 // socketsPerMessage is below the limits of Linux and FreeBSD for SCM_RIGHTS, see unix(7).
 const socketsPerMessage = 100
 
-// sendSockets passes all listening sockets on a connection. Each message is a space, which a JSON decoder skips.
-// A socket that cannot be sent is opened anew by the successor.
+// sendSockets sends the listening sockets of the services and of the cluster's DNS over conn. The payload of each
+// message is a single space, which the receiver's JSON decoder skips. If a socket cannot be sent, the successor opens a
+// new one.
 func (p *Proxy) sendSockets(conn *net.UnixConn) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
@@ -30,7 +32,7 @@ func (p *Proxy) sendSockets(conn *net.UnixConn) {
 
 	for _, socket := range sockets {
 		if raw, err := socket.SyscallConn(); err == nil {
-			_ = raw.Control(func(fd uintptr) { descriptors = append(descriptors, int(fd)) }) // mu keeps it open
+			_ = raw.Control(func(fd uintptr) { descriptors = append(descriptors, int(fd)) }) // p.mu keeps fd open
 		}
 	}
 
@@ -39,13 +41,14 @@ func (p *Proxy) sendSockets(conn *net.UnixConn) {
 	}
 }
 
-// inheritedSockets has the sockets of a predecessor that are not in use yet. The zero value has none.
+// inheritedSockets holds the sockets that the previous proxy process has passed on, until they are put to use. The zero
+// value is an empty set.
 type inheritedSockets struct {
 	tcp map[netip.AddrPort]*net.TCPListener
 	udp map[netip.AddrPort]net.PacketConn
 }
 
-// A socketReader reads from a connection, and keeps the sockets that arrive on it.
+// A socketReader reads data from a Unix connection, and collects the sockets that are passed along with the data.
 type socketReader struct {
 	conn *net.UnixConn
 	into *inheritedSockets
@@ -61,7 +64,7 @@ func (r socketReader) Read(data []byte) (int, error) {
 		return 0, err
 	}
 
-	messages, _ := unix.ParseSocketControlMessage(control[:controlLength]) // the kernel has made them
+	messages, _ := unix.ParseSocketControlMessage(control[:controlLength]) // the kernel's messages are well-formed
 
 	for _, message := range messages {
 		descriptors, _ := unix.ParseUnixRights(&message)
@@ -73,7 +76,7 @@ func (r socketReader) Read(data []byte) (int, error) {
 	return n, nil
 }
 
-// add takes over a file.
+// add stores the socket behind a received file descriptor, and closes file.
 func (i *inheritedSockets) add(file *os.File) {
 	defer file.Close() //nolint:errcheck // the socket has its own descriptor
 
@@ -104,7 +107,7 @@ func take[Socket any](sockets map[netip.AddrPort]Socket, address netip.AddrPort)
 	return socket, exists
 }
 
-// close closes what has not been taken.
+// close closes the inherited sockets that have not been taken.
 func (i *inheritedSockets) close() {
 	for _, socket := range i.tcp {
 		_ = socket.Close()

@@ -10,10 +10,11 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// Records with compressed names grow up to 500-fold when they are decoded. So the proxy decodes none that a jail or
-// a server of its choice has made. See RFC 1035, section 4.1, for the offsets.
+// DNS records with compressed names can grow up to 500-fold when they are decoded. The proxy therefore avoids decoding
+// records that come from a jail, or from a server that the jail has chosen. See RFC 1035, section 4.1, for the offsets
+// that this file uses.
 
-// A queryReader removes all records from queries, except for that of EDNS.
+// A queryReader hides all records in a query from the DNS server, except for the OPT record of EDNS.
 type queryReader struct{ dns.PacketConnReader }
 
 func newQueryReader(r dns.Reader) dns.Reader { return queryReader{r.(dns.PacketConnReader)} }
@@ -33,6 +34,8 @@ func (r queryReader) ReadPacketConn(conn net.PacketConn, timeout time.Duration) 
 	return withoutRecords(query), address, err
 }
 
+// withoutRecords sets the record counts in a query's header to zero, in place, so that only the question is decoded. If
+// a small OPT record directly follows the question, that record is kept.
 func withoutRecords(query []byte) []byte {
 	const (
 		recordCounts = 6
@@ -44,7 +47,7 @@ func withoutRecords(query []byte) []byte {
 
 	_, end, err := dns.UnpackDomainName(query, headerSize)
 	if err != nil {
-		return query // the server rejects it at the same place
+		return query // the server will fail to decode the same name, and reject the query
 	}
 
 	rest := query[min(end+typeAndClass, len(query)):]
@@ -57,7 +60,7 @@ func withoutRecords(query []byte) []byte {
 	return query
 }
 
-// exchangeUndecoded sends a query, and returns the response with its ID.
+// exchangeUndecoded sends a query, and returns the first response with a matching ID, in wire format.
 func exchangeUndecoded(ctx context.Context, conn *dns.Conn, query *dns.Msg) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, dnsTimeout)
 	defer cancel()
@@ -81,8 +84,9 @@ func exchangeUndecoded(ctx context.Context, conn *dns.Conn, query *dns.Msg) ([]b
 	}
 }
 
-// withAddressesOf answers a query with the IPv4 addresses in the response to another. A cluster has no other
-// records. It returns nil if that response is missing or malformed.
+// withAddressesOf builds a response to query from the IPv4 addresses in other, which is the response to a query for a
+// different name. Other record types are dropped, because the cluster's zone has none. It returns nil if other is
+// missing or malformed.
 func withAddressesOf(query *dns.Msg, other []byte) []byte {
 	var parser dnsmessage.Parser
 
@@ -109,6 +113,6 @@ func withAddressesOf(query *dns.Msg, other []byte) []byte {
 }
 
 func pack(response *dns.Msg) []byte {
-	data, _ := response.Pack() // its names come from a query that was decoded
+	data, _ := response.Pack() // the names are valid, because they come from a decoded query
 	return data
 }

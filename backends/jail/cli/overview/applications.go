@@ -17,7 +17,7 @@ func (f *fleet) membersOf(name string) application.Objects {
 	return f.workloads.Where(func(o application.Object) bool { return o.Application() == name })
 }
 
-// applicationStatus is as bad as that of the worst jail.
+// applicationStatus returns the status cell of an application. The cell has the state of the jail that is worst off.
 func (pg *pages) applicationStatus(summary application.Summary, jails []jailapi.JailStatus) ui.Cell {
 	status := ui.Cell{Text: fmt.Sprintf("%d/%d ready", summary.Ready, summary.Jails-summary.Stopped), State: ui.OK}
 	if summary.Stopped == summary.Jails {

@@ -23,7 +23,8 @@ func freeSpace(disk jailapi.Disk) ui.Cell {
 	return cell
 }
 
-// addDiskProblem says what can be freed on a node, whose name is empty on a single host.
+// addDiskProblem adds a problem if a node is low on disk space, with suggestions for what to free. On a single host,
+// node is empty.
 func (d diagnosis) addDiskProblem(ps *ui.Problems, node string, disk jailapi.Disk) {
 	if !disk.IsLow() || d.fleet.isUnreachable(node) {
 		return

@@ -8,7 +8,8 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// eventTable lists the events of some objects, the newest first. Those of the cluster have the zero Ref.
+// eventTable lists the events of the objects for which concerns returns true, newest first. For an event about the
+// whole cluster, concerns receives the zero Ref.
 func (pg *pages) eventTable(concerns func(ui.Ref) bool) ui.Table {
 	t := ui.Table{Title: "Events", Columns: []string{"Time", "Object", "Reason", "Message"}, Ordered: true}
 
@@ -41,7 +42,8 @@ func objectOf(e clusterapi.Event) ui.Ref {
 	return ui.Ref{}
 }
 
-// withEvents adds the events of some objects to the tables of a page. A single host records none.
+// withEvents appends a table with the events of the given objects to tables. On a single host, which records no events,
+// it returns tables unchanged.
 func (pg *pages) withEvents(tables []ui.Table, objects ...ui.Ref) []ui.Table {
 	if !pg.fleet.IsCluster {
 		return tables

@@ -1,6 +1,9 @@
 // Package overview builds the tables and the list of problems that keel status and keel ui show for a jail cluster or a
-// single host. Each problem comes with a command that helps. The package shows only statuses, because documents may
-// hold secrets in their files, environment or command.
+// single host. Each problem comes with a command that helps to solve it. Package cli calls [Read] with a [Server], and
+// gets a [ui.Fleet] that provides the pages.
+//
+// The pages show only statuses and never whole documents, because a document may hold secrets in its files, environment
+// or command.
 package overview
 
 import (
@@ -25,7 +28,7 @@ const (
 	applicationKind = "Application"
 )
 
-// maxHistories limits the requests of one read for the revisions of failed Services.
+// maxHistories is the maximum number of failed Services whose revisions one call of Read fetches.
 const maxHistories = 20
 
 // Kinds returns the kinds of the objects that have pages.
@@ -35,14 +38,15 @@ func Kinds() []string {
 
 // A Server is where the statuses are read from: a control plane, or the agent of a single host.
 type Server struct {
-	// Get decodes the response of an endpoint. It is called concurrently.
+	// Get requests an API endpoint, and decodes the response into the last argument. It is called concurrently.
 	Get       func(ctx context.Context, pattern, name string, into any) error
 	IsCluster bool
-	// Flags make another keel command reach the same server.
+	// Flags are appended to each suggested keel command, so that the command reaches the same server.
 	Flags []string
 }
 
-// fleet is the result of one read. Its lists are sorted by name, and its moves and events by age.
+// fleet holds the statuses that one call of Read has fetched, with indexes over them. Moves and events are sorted
+// oldest first, and the other lists by name.
 type fleet struct {
 	Server
 	now time.Time
@@ -136,17 +140,18 @@ func (f *fleet) serviceOf(jail string) string {
 	return service
 }
 
-// halt is what the revisions of a Service say about its failed update.
+// halt describes the failed update of a Service, according to the Service's revisions.
 type halt struct {
 	isHalted bool
 	canUndo  bool // an earlier revision has worked
 }
 
-// findHalts tells a halted update, which needs an undo, from one that was rolled back, which an
-// undo would go back one revision too far. If that stays unknown, the pages suggest no undo.
+// findHalts fetches the revisions of Services whose update has failed, to distinguish a halted update from one that was
+// rolled back. A halted update needs an undo, but after a rollback an undo would go back one revision too far. If the
+// revisions cannot be fetched, the pages suggest no undo.
 func (f *fleet) findHalts(ctx context.Context) {
 	for _, s := range f.services {
-		// One that has converged was rolled back, and must not use up the requests.
+		// A Service that has converged despite a failure was rolled back, so do not spend a request on it.
 		if s.Failure == "" || s.Converged || len(f.halts) == maxHistories {
 			continue
 		}
@@ -164,18 +169,19 @@ func (f *fleet) findHalts(ctx context.Context) {
 	}
 }
 
-// keel returns a command for the same server.
+// keel returns a remedy that runs keel with the given arguments, against the server that the statuses came from.
 func (f *fleet) keel(purpose string, args ...string) ui.Remedy {
 	return ui.Remedy{Purpose: purpose, Command: ui.Shell(slices.Concat([]string{"keel"}, args, f.Flags)...)}
 }
 
-// isUnreachable reports whether what the control plane knows of a node may be outdated.
+// isUnreachable reports whether a node is in any status other than Alive. The control plane's information about such a
+// node may be outdated.
 func (f *fleet) isUnreachable(node string) bool {
 	n := f.nodeByName[node]
 	return n != nil && n.Status != clusterapi.Alive
 }
 
-// isLost reports whether an operator has declared a node lost, and it has not returned.
+// isLost reports whether an operator has declared a node lost, and the node has not returned since.
 func (f *fleet) isLost(node string) bool {
 	return f.isUnreachable(node) && f.nodeByName[node].Lost
 }

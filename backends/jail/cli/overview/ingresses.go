@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// expiryWarning matches the alert KeelIngressCertificateExpiring.
+// expiryWarning is how long before its expiry a certificate is shown with a warning. It matches the alert
+// KeelIngressCertificateExpiring.
 const expiryWarning = 10 * 24 * time.Hour
 
 func ingressStatus(i clusterapi.Ingress) ui.Cell {
@@ -62,7 +63,7 @@ func (pg *pages) ingressTable() ui.Table {
 	return pg.withoutNodes(t)
 }
 
-// backendLink leads to a jail on a single host.
+// backendLink returns a link to the backend of an Ingress, which is a Service in a cluster and a jail on a single host.
 func (pg *pages) backendLink(i clusterapi.Ingress) ui.Cell {
 	if pg.fleet.IsCluster {
 		return ui.Link(serviceKind, i.Backend.Service)

@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// A jail keeps crashing if it has been restarted this often, and its latest start is this recent.
+// A jail is considered to be in a crash loop if it has been restarted at least crashLoopRestarts times, and was last
+// started less than crashLoopUptime ago.
 const (
 	crashLoopRestarts = 3
 	crashLoopUptime   = 10 * time.Minute
@@ -28,7 +29,7 @@ func jailStatus(j jailapi.JailStatus, now time.Time) ui.Cell {
 	return status
 }
 
-// phaseStatus is the status of a jail without its warnings.
+// phaseStatus returns the status cell of a jail, ignoring the warnings that jailStatus adds.
 func phaseStatus(j jailapi.JailStatus) ui.Cell {
 	status := ui.Cell{Text: string(j.Phase), State: ui.Pending}
 	stopped := j.Phase == jailapi.Stopped
@@ -48,7 +49,8 @@ func phaseStatus(j jailapi.JailStatus) ui.Cell {
 	return status
 }
 
-// keepsCrashing notices a jail that is ready for a while between its failures.
+// keepsCrashing reports whether a jail is in a crash loop. The phase alone would miss a jail that is ready for a while
+// between its failures.
 func keepsCrashing(j jailapi.JailStatus, now time.Time) bool {
 	hasCrashed := j.LastExit != nil && !succeeded(j.LastExit)
 	isYoung := j.StartedAt != nil && now.Sub(*j.StartedAt) < crashLoopUptime
@@ -56,7 +58,8 @@ func keepsCrashing(j jailapi.JailStatus, now time.Time) bool {
 	return hasCrashed && isYoung && j.Restarts >= crashLoopRestarts
 }
 
-// succeeded is false after a failed liveness probe, which is a Reason.
+// succeeded reports whether a command exited with code 0 of its own accord. An exit with a Reason, such as a failed
+// liveness probe, is not a success whatever its code.
 func succeeded(e *jailapi.Exit) bool {
 	return e != nil && e.Code != nil && *e.Code == 0 && e.Reason == ""
 }
@@ -98,7 +101,7 @@ func (pg *pages) withoutNodes(t ui.Table) ui.Table {
 	return t
 }
 
-// addProblemsOfJails includes those of their nodes.
+// addProblemsOfJails adds the problems of the given jails, and of the nodes that they are on.
 func (d diagnosis) addProblemsOfJails(ps *ui.Problems, jails []jailapi.JailStatus) {
 	for _, n := range d.fleet.nodes {
 		if slices.ContainsFunc(jails, func(j jailapi.JailStatus) bool { return j.Node == n.Name }) {
@@ -111,7 +114,7 @@ func (d diagnosis) addProblemsOfJails(ps *ui.Problems, jails []jailapi.JailStatu
 
 func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 	if d.fleet.isUnreachable(j.Node) {
-		return // the node has the problem
+		return // the problem is reported for the node instead
 	}
 
 	add := func(state ui.State, title, cause string) {
@@ -129,7 +132,8 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 		return
 	}
 
-	// These two can last for months, so they must hide nothing else.
+	// A rolled-back update and a warning can persist for months. Report them in addition to the problems below, so that
+	// they do not hide a newer problem.
 	if j.FailedUpdate != "" {
 		add(ui.Warning, "Update rolled back", j.FailedUpdate)
 	}
@@ -142,12 +146,13 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 	case keepsCrashing(j, d.fleet.now):
 		cause := fmt.Sprintf("It was restarted %d times. The last time: %s", j.Restarts, j.LastExit)
 		add(ui.Warning, "Jail keeps crashing", cause)
-	case state == ui.Pending && d.fleet.serviceOf(j.Name) == "": // a Service says what it waits for
+	case state == ui.Pending && d.fleet.serviceOf(j.Name) == "": // a replica is covered by its Service's problem
 		add(state, "Jail not ready", cmp.Or(j.Cause(), phase))
 	}
 }
 
-// jailRemedy looks for the cause where it is: on the node, in the jail's output, or in its status.
+// jailRemedy returns the command that is most likely to show why a jail has a problem. Depending on the symptom, the
+// command inspects the node, a blocked volume, the jail's output or the jail's status.
 func (d diagnosis) jailRemedy(j jailapi.JailStatus) ui.Remedy {
 	hasRun := j.Running || j.LastExit != nil
 

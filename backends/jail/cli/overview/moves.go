@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// failedMoveAge is how long a move that was aborted stays a problem. Nothing but another move would clear it.
+// failedMoveAge is how long an aborted move is reported as a problem. Without this limit, only another move would clear
+// the problem.
 const failedMoveAge = time.Hour
 
 func (f *fleet) indexMoves() {
@@ -23,7 +24,8 @@ func (f *fleet) indexMoves() {
 	}
 }
 
-// isMoving is true until the jails of a volume are ready on the target, or the move is aborted.
+// isMoving reports whether a move is in progress. That is the case until the volume's jails are ready on the target
+// node, or the move is aborted.
 func isMoving(move clusterapi.Move) bool {
 	return canBeCancelled(move) || move.Phase == clusterapi.MoveSwitching || move.Phase == clusterapi.MoveStarting
 }
@@ -32,7 +34,8 @@ func canBeCancelled(move clusterapi.Move) bool {
 	return move.Phase == clusterapi.MoveCopying || move.Phase == clusterapi.MoveStopping
 }
 
-// needsAnotherAttempt is false once the volume has left the source in another way, as by a recovery.
+// needsAnotherAttempt reports whether a move has failed recently, so that the operator should retry it. It returns
+// false if the move was cancelled, or the volume has since left the source node in another way, such as a recovery.
 func (d diagnosis) needsAnotherAttempt(v jailapi.Volume, move clusterapi.Move) bool {
 	if move.Failure == clusterapi.MoveCancelled || v.Node != move.From {
 		return false
@@ -57,7 +60,8 @@ func (d diagnosis) addMoveProblem(ps *ui.Problems, v jailapi.Volume) {
 		p.Cause = fmt.Sprintf("The move from %s to %s was aborted: %s", move.From, move.To, move.Failure)
 	}
 
-	// The command follows a move that is under way. At any other time it is refused, or begins another.
+	// While a move is in progress, keel volume move follows it. At any other time, that command is refused or starts a
+	// new move, so it is suggested only to follow a move or to retry one.
 	switch {
 	case move.Phase == "", move.Phase == clusterapi.MoveDone:
 		return

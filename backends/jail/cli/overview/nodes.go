@@ -111,7 +111,8 @@ func (pg *pages) nodePage(n clusterapi.Node) ui.Page {
 	}
 }
 
-// addOutage explains why the jails of dead nodes stay where they are.
+// addOutage adds a problem if the control plane has suspended moving jails, to explain why the jails of dead nodes are
+// not started elsewhere.
 func (d diagnosis) addOutage(ps *ui.Problems) {
 	changes := filter(d.fleet.events, func(e clusterapi.Event) bool {
 		return e.Reason == clusterapi.MovesSuspended || e.Reason == clusterapi.MovesResumed
@@ -132,7 +133,7 @@ func (d diagnosis) addOutage(ps *ui.Problems) {
 	}
 }
 
-// approvalCause says what an operator loses by approving a node too early.
+// approvalCause explains why a node awaits approval, and what the operator would lose by approving it too early.
 func approvalCause(n clusterapi.Node) string {
 	cause := "The store is older than this node. Approving it changes its jails to the stored documents"
 	if len(n.Leaving) > 0 {
@@ -155,7 +156,7 @@ func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 
 	switch {
 	case d.fleet.isLost(n.Name) && hasVolumes:
-		return // each of its volumes has the problem
+		return // the problem is reported for each of the node's volumes instead
 	case d.fleet.isLost(n.Name):
 		p.State = ui.Warning
 		p.Title = "Node lost"
@@ -210,7 +211,7 @@ func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 	ps.Merge(p, ui.Ref{Kind: nodeKind, Name: n.Name})
 }
 
-// nodeRemedy is for the jails and volumes of a node that is not Alive.
+// nodeRemedy returns the remedy for a jail or volume whose node is not Alive.
 func (d diagnosis) nodeRemedy(name string) ui.Remedy {
 	node := d.fleet.nodeByName[name]
 	if node.Status == clusterapi.AwaitingApproval {

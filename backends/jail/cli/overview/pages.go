@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// pages lays out a fleet and its problems. It implements ui.Fleet.
+// pages builds the pages that show a fleet and its problems. It implements ui.Fleet.
 type pages struct {
 	fleet     *fleet
 	diagnosis diagnosis
@@ -104,13 +104,14 @@ func (pg *pages) Outage() ui.Remedy {
 
 	platform := ""
 	if len(pg.fleet.nodes) > 0 {
-		platform = pg.fleet.nodes[0].Platform // the best guess
+		platform = pg.fleet.nodes[0].Platform // assume that the control plane runs on the same platform
 	}
 
 	return daemonStatus("Jails keep running meanwhile. On the control plane's host", "keel-controlplane", platform)
 }
 
-// daemonStatus takes the name of a systemd unit, and a platform such as freebsd/amd64.
+// daemonStatus returns a remedy that shows the status of a daemon. unit is the name of its systemd unit. For a platform
+// such as freebsd/amd64, the remedy uses the corresponding rc.d service instead.
 func daemonStatus(purpose, unit, platform string) ui.Remedy {
 	command := ui.Shell("systemctl", "status", unit)
 	if strings.HasPrefix(platform, "freebsd") {

@@ -15,7 +15,9 @@ import (
 
 const unknown = "Unknown"
 
-// availability evaluates a Service by its replicas. Those of an unreachable node may still serve.
+// availability returns the status of a Service, based on how many of its replicas are ready. If no replica is ready,
+// but some are in an unknown state, the status is Unknown instead of Unavailable, because the replicas on an
+// unreachable node may still be serving.
 func (f *fleet) availability(s clusterapi.Service) ui.Cell {
 	ready := len(s.Endpoints)
 
@@ -69,7 +71,8 @@ func (pg *pages) serviceTable() ui.Table {
 	return t
 }
 
-// availabilityProblem says what a Service that has not converged lacks, or waits for.
+// availabilityProblem describes why a Service has not converged: replicas are not ready, or the Service is waiting for
+// something. It returns false if there is nothing to report.
 func (d diagnosis) availabilityProblem(s clusterapi.Service) (ui.Problem, bool) {
 	status := d.fleet.availability(s)
 
@@ -129,7 +132,8 @@ func (d diagnosis) addServiceProblems(ps *ui.Problems, s clusterapi.Service) {
 	ps.Add(p)
 }
 
-// serviceRemedy is that of the first replica that is not ready.
+// serviceRemedy returns the remedy for the first replica that is not ready. If all replicas are ready, it suggests
+// following the rollout.
 func (d diagnosis) serviceRemedy(s clusterapi.Service) ui.Remedy {
 	for _, j := range d.fleet.replicas[s.Name] {
 		if !j.Ready {
@@ -177,7 +181,7 @@ func (pg *pages) servicePage(ctx context.Context, s clusterapi.Service) ui.Page 
 	}
 }
 
-// difference says how the replicas that exist differ from those that are declared.
+// difference describes how the existing replicas of a Service differ from the declared ones.
 func difference(s clusterapi.Service, existing int) string {
 	var parts []string
 

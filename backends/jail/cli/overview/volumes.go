@@ -14,11 +14,12 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// maxBackupDelay matches the alert KeelBackupOverdue.
+// maxBackupDelay is the longest that a backup may be late before it is shown as overdue. It matches the alert
+// KeelBackupOverdue.
 const maxBackupDelay = 2 * time.Hour
 
-// findVolumeUsers adds the jails that a node has not reported with a volume. A control plane that has restarted
-// has no report of a dead node at all, and its volumes would seem to have neither jails nor backups.
+// findVolumeUsers completes each volume's list of jails from the jails' specs. After a restart, the control plane has
+// no report from a dead node, so that node's volumes would otherwise appear to have neither jails nor backups.
 func (f *fleet) findVolumeUsers() {
 	byName := map[string]*jailapi.Volume{}
 	for i := range f.volumes {
@@ -39,7 +40,7 @@ func (f *fleet) findVolumeUsers() {
 	}
 }
 
-// declaredBackup returns what a jail of the volume declares, or the zero value.
+// declaredBackup returns the backup settings that one of the volume's jails declares for it, or the zero value.
 func (f *fleet) declaredBackup(v jailapi.Volume) apijail.Backup {
 	for _, name := range v.Jails {
 		j := f.jailByName[name]
@@ -57,7 +58,8 @@ func (f *fleet) declaredBackup(v jailapi.Volume) apijail.Backup {
 	return apijail.Backup{}
 }
 
-// isOverdue gives a backup time to finish: until the next one is due, but no longer than the alert does.
+// isOverdue reports whether a volume's backup is late. A backup that is due gets one backup interval to finish, but at
+// most maxBackupDelay. v.Backup must not be nil.
 func (f *fleet) isOverdue(v jailapi.Volume) bool {
 	delay := maxBackupDelay
 	if every, err := time.ParseDuration(cmp.Or(f.declaredBackup(v).Every, v.Backup.Every)); err == nil {
@@ -98,7 +100,7 @@ func (f *fleet) volumeStatus(v jailapi.Volume) ui.Cell {
 		return ui.Cell{Text: "Moving to " + f.lastMove[v.Name].To, State: ui.Pending}
 	case f.isMissing(v):
 		return ui.Cell{Text: "Missing", State: ui.Failed}
-	case v.Missing: // that is also true of a directory of the host
+	case v.Missing: // Missing is also set for a directory of the host
 		return ui.Cell{Text: "Unused, not on its node"}
 	case len(v.Jails) == 0:
 		return ui.Cell{Text: "Unused"}
@@ -192,7 +194,8 @@ func (d diagnosis) lostVolumeProblem(v jailapi.Volume) ui.Problem {
 	return p
 }
 
-// blockedRemedies offers to promote a copy only if it is the one in use, which changes nothing for its jails.
+// blockedRemedies returns the commands for inspecting the copies of a blocked volume and choosing one. It only suggests
+// promoting the copy that is in use, because that changes nothing for the volume's jails.
 func (d diagnosis) blockedRemedies(v jailapi.Volume) []ui.Remedy {
 	remedies := []ui.Remedy{d.fleet.keel("Compare its copies", "volume", "copies", v.Name)}
 	if len(v.Copies) < 2 {
@@ -251,7 +254,8 @@ func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 		return
 	}
 
-	// The target of a move lists the volume a moment after it has taken over.
+	// During a move, the volume briefly appears to be missing, because the target node lists it only a moment after
+	// taking it over.
 	if d.fleet.isMissing(v) && !isMoving(d.fleet.lastMove[v.Name]) {
 		ps.Add(d.missingVolumeProblem(v))
 		return
@@ -317,7 +321,7 @@ func (pg *pages) volumePage(ctx context.Context, v jailapi.Volume) ui.Page {
 		{Name: "Last backup", Value: ui.Text(lastBackup(v))},
 	}
 
-	// Listing the backups would open the repository at every refresh.
+	// Suggest a command instead of listing the backups, which would open the repository at every refresh.
 	if v.Backup != nil {
 		next := ui.Text(ui.Time(v.Backup.Due))
 		next.Remedies = []ui.Remedy{pg.fleet.keel("List the earlier ones", "volume", "backups", v.Name)}

@@ -1,4 +1,5 @@
-// Package docdiff compares a document with its stored version, for keel diff.
+// Package docdiff compares a document with its stored version, field by field. The control plane, and the agent of a
+// single host for its Ingresses, call [Compare] to answer keel diff.
 package docdiff
 
 import (
@@ -27,7 +28,9 @@ func asTree(doc any) (tree any) {
 	return tree
 }
 
-// Compare compares a document with the stored one, and requires the workload to have converged.
+// Compare compares a document with its stored version, which is ignored if exists is false. The comparison also has a
+// field "converged", which is declared as true and observed as the converged argument, so that a workload that has not
+// converged shows as drift. conflict is the reason why the document would be refused, or nil.
 func Compare(doc, stored any, exists bool, converged jailapi.Field, conflict error) jailapi.Comparison {
 	converged.Path = []string{"converged"}
 	comparison := jailapi.Comparison{
@@ -52,7 +55,8 @@ func Compare(doc, stored any, exists bool, converged jailapi.Field, conflict err
 	return comparison
 }
 
-// addFields adds the leaves of two trees. A list counts as one leaf.
+// addFields walks two JSON trees, and adds a declared and an observed field to comparison for each leaf. A list is
+// treated as one leaf, and is withheld entirely if any of its items is sensitive.
 func addFields(comparison *jailapi.Comparison, path []string, declared, observed any) {
 	declaredMembers, _ := declared.(map[string]any)
 	observedMembers, _ := observed.(map[string]any)
@@ -93,7 +97,8 @@ func holdsSecret(value any) bool {
 	})
 }
 
-// WithoutPEM replaces the key by a digest, and also the certificate, whose file may include the key.
+// WithoutPEM returns a copy of an Ingress in which digests replace the TLS key and the certificate, so that a diff does
+// not reveal the key. The certificate is replaced too, because its file may include the key.
 func WithoutPEM(doc apijail.Ingress) apijail.Ingress {
 	for _, field := range []*string{&doc.Spec.TLS.Certificate, &doc.Spec.TLS.Key} {
 		if *field != "" {

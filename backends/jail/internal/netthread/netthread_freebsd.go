@@ -4,5 +4,5 @@ import (
 	"errors"
 )
 
-// In fails, because FreeBSD has no such namespaces.
+// In always returns [errors.ErrUnsupported], because FreeBSD has no network namespaces.
 func In(string, func() error) error { return errors.ErrUnsupported }

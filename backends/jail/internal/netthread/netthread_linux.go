@@ -7,7 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Run calls f on a thread that may enter another network namespace. host is its original one.
+// Run calls f on a locked OS thread, so that f can safely switch to another network namespace. host is the thread's
+// original namespace, to which Run switches the thread back afterwards.
 func Run(f func(host *os.File) error) error {
 	done := make(chan error, 1)
 
@@ -23,7 +24,8 @@ func Run(f func(host *os.File) error) error {
 
 		err = f(host)
 
-		// A thread that cannot return stays locked, and exits with this goroutine.
+		// If the thread cannot switch back, leave it locked. The runtime then ends the thread with this goroutine,
+		// instead of reusing it in the wrong namespace.
 		if unix.Setns(int(host.Fd()), unix.CLONE_NEWNET) == nil {
 			runtime.UnlockOSThread()
 		}
@@ -34,7 +36,7 @@ func Run(f func(host *os.File) error) error {
 	return <-done
 }
 
-// In calls f in the namespace at a path. Only its own goroutine is there.
+// In calls f in the network namespace at path. Goroutines that f starts do not run in that namespace.
 func In(path string, f func() error) error {
 	namespace, err := os.Open(path)
 	if err != nil {

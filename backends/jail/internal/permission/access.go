@@ -9,8 +9,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// HostAccess describes what a jail gets of its host, other than the data in its project. Each item is a phrase
-// such as "/mnt/media (read-only)" or "capability NET_ADMIN". socket is the absolute path of the agent's socket.
+// HostAccess lists the parts of the host that a jail can access, other than the data in its project directory. Each
+// item is a phrase for the user, such as "/mnt/media (read-only)" or "capability NET_ADMIN". socket is the absolute
+// path of the agent's socket.
 func HostAccess(metadata apijail.Metadata, spec *apijail.Spec, socket string) (access []string) {
 	for _, v := range spec.Volumes {
 		if v.HostPath == "" {
@@ -67,7 +68,7 @@ func HostAccess(metadata apijail.Metadata, spec *apijail.Spec, socket string) (a
 }
 
 // definesProject reports whether a path is a project's directory, or one of the files there that keel compose reads by
-// default. Whoever can write to .env can name further Compose files in it.
+// default. That includes .env, because whoever can write to .env can name further Compose files in it.
 func definesProject(hostPath, projectDir string) bool {
 	name := strings.TrimPrefix(path.Base(hostPath), "docker-")
 	isDefinition := name == ".env" || strings.HasPrefix(name, "compose.")

@@ -2,12 +2,14 @@ package permission
 
 import "golang.org/x/sys/unix"
 
-// writableMark is an extended attribute of the WritableDirs, which cp -a passes on to a copy. A jail can neither see
-// nor remove it.
+// writableMark is the extended attribute that marks each directory in WritableDirs. cp -a preserves the attribute, so a
+// copy of the directory is recognised too. A jail can neither see nor remove it.
 const writableMark = "trusted.keel.writable"
 
+// markWritable sets writableMark on a directory. It ignores errors, because only some file systems support the
+// attribute, and WritableDirs records the original directory in any case.
 func markWritable(dir string) {
-	_ = unix.Lsetxattr(dir, writableMark, []byte("1"), 0) // only some file systems can; the record covers the original
+	_ = unix.Lsetxattr(dir, writableMark, []byte("1"), 0)
 }
 
 func isMarkedWritable(dir string) bool {

@@ -1,5 +1,8 @@
-// Package permission has the allow-lists of a jail agent, and checks specs against them. A refusal is
-// jailapi.Invalid, and names the setting that would allow it.
+// Package permission decides what a jail may use of its host. A [Policy] holds the allow-lists of a jail agent, and
+// checks specs against them. A refusal is a jailapi.Invalid error that names the setting which would allow the request.
+// [WritableDirs] records where jails could write, so that Keel does not follow a symlink that a jail has planted.
+//
+// The agent's jail and volume managers enforce the Policy. The CLI uses [HostAccess] and [WritableAbove].
 package permission
 
 import (
@@ -21,7 +24,8 @@ import (
 
 // A Policy is what the operator of a host allows its jails, beyond the default sandbox.
 type Policy struct {
-	// Restrict says whose jails need the first four lists. The zero value means RestrictAll.
+	// Restrict selects the jails to which HostPaths, Devices, Capabilities and Sysctls apply. The zero value means
+	// RestrictAll.
 	Restrict string
 
 	HostPaths    []string // files and directories that may be mounted, with everything below them
@@ -31,21 +35,21 @@ type Policy struct {
 	Metadata     []string // applications, and jails or Services outside any, that may reach a metadata service
 	BackupPaths  []string // directories that may be restic repositories, with everything below them
 
-	// Private are the agent's own directories, without symlinks. Those of the volumes are among them.
+	// Private lists the agent's own directories, including those that hold the volumes, with symlinks resolved.
 	Private []string
 
 	Writable *WritableDirs
 }
 
-// The values of the agent's setting restrict.
+// The values of the agent's --restrict setting, which selects the jails that the allow-lists apply to.
 const (
-	RestrictCluster = "cluster" // the jails of a control plane
-	RestrictAll     = "all"     // also those that root applies on the host
+	RestrictCluster = "cluster" // only the jails that a control plane assigns
+	RestrictAll     = "all"     // also the jails that root applies on the host
 	RestrictNone    = "none"
 )
 
-// Binds reports whether a jail gets only what is on the allow-lists. One without a cluster has come through the
-// agent's socket, which no other user than root can open.
+// Binds reports whether the allow-lists apply to a jail. RestrictCluster exempts jails that belong to no cluster,
+// because those were applied through the agent's socket, which only root can open.
 func (p Policy) Binds(j *apijail.Jail) bool {
 	switch p.Restrict {
 	case RestrictNone:
@@ -62,7 +66,7 @@ func (p Policy) LetsClusterUse(hostPath string) bool {
 	return p.Restrict == RestrictNone || rootfs.CoveredBy(hostPath, p.HostPaths)
 }
 
-// Validate returns an error that names the agent's setting with an invalid entry.
+// Validate checks the entries of the allow-lists. The error names the agent's setting that has an invalid entry.
 func (p Policy) Validate() error {
 	for _, path := range p.HostPaths {
 		if !filepath.IsAbs(path) {
@@ -77,7 +81,7 @@ func (p Policy) Validate() error {
 			return fmt.Errorf("allow-backup-path %q: must be a clean absolute path", path)
 		}
 
-		// A jail could plant a symlink there, through which restic would write as root.
+		// A jail could plant a symlink in the repository, and restic would then write through it as root.
 		if slices.ContainsFunc(p.HostPaths, overlaps) {
 			return fmt.Errorf("allow-backup-path %q: must not overlap an allow-host-path", path)
 		}
@@ -104,7 +108,8 @@ func (p Policy) Validate() error {
 	return nil
 }
 
-// CheckBackup returns the repository of a backup, and fails if the repository is a local directory that is not allowed.
+// CheckBackup parses the restic configuration in the values of a backup's Secret. It fails if the repository is a local
+// directory outside BackupPaths. secret is the Secret's name, for error messages.
 func (p Policy) CheckBackup(secret string, values apijail.SecretData) (restic.Config, error) {
 	config, err := restic.ParseConfig(values)
 	if err != nil {
@@ -121,7 +126,8 @@ func (p Policy) CheckBackup(secret string, values apijail.SecretData) (restic.Co
 	return config, nil
 }
 
-// CheckSandbox rejects the capabilities, devices and sysctls that are not allowed.
+// CheckSandbox returns an error if the allow-lists apply to a jail, and the jail asks for a capability, device or
+// sysctl that they do not list. It also rejects fields that give up the isolation, such as hostNetwork.
 func (p Policy) CheckSandbox(j *apijail.Jail) error {
 	if !p.Binds(j) {
 		return nil
@@ -174,15 +180,16 @@ func (p Policy) allowsSysctl(name string) bool {
 	})
 }
 
-// CheckHostPath rejects a file or directory of the host that is missing or not allowed. Another kind of volume is
-// accepted, and so is a directory that may be created.
+// CheckHostPath returns an error if a volume's hostPath is not allowed, is unsafe to mount, or does not exist. It
+// accepts a missing directory if the volume asks for it to be created, and any volume without a hostPath.
 func (p Policy) CheckHostPath(j *apijail.Jail, v apijail.Volume) error {
 	path := v.HostPath
 	if path == "" {
 		return nil
 	}
 
-	// Clients cannot use this name, and jails from a control plane have its label.
+	// The agent's own ingress jail is exempt. No other jail can pass for it: clients cannot use this name, and jails
+	// from a control plane always carry a label.
 	agentsOwn := j.Metadata.Name == apijail.IngressJail && len(j.Metadata.Labels) == 0
 
 	if p.Binds(j) && !agentsOwn && !rootfs.CoveredBy(path, p.HostPaths) {
@@ -198,7 +205,7 @@ func (p Policy) CheckHostPath(j *apijail.Jail, v apijail.Volume) error {
 		return err
 	}
 
-	// A jail could plant a symlink there, through which restic would write as root.
+	// A jail could plant a symlink in the repository, and restic would then write through it as root.
 	holdsBackups := slices.ContainsFunc(p.BackupPaths, func(dir string) bool { return rootfs.Overlap(source, dir) })
 	if holdsBackups && !v.ReadOnly {
 		return jailapi.Invalid.Errorf("hostPath %s overlaps the agent's --allow-backup-path: mount it read-only", path)
@@ -235,14 +242,15 @@ func (p Policy) checkFileType(j *apijail.Jail, v apijail.Volume, source string) 
 	return jailapi.Invalid.Errorf("hostPath %s must be a directory or a regular file", v.HostPath)
 }
 
-// isDangling reports whether a symlink in a path leads nowhere, as to a disk that is not mounted.
+// isDangling reports whether a path contains a symlink whose target is missing, for example because a disk is not
+// mounted.
 func isDangling(path string) bool {
 	_, err := os.Stat(rootfs.ExistingPart(path))
 
 	return err != nil
 }
 
-// IsEngineSocket reports whether a path is that of Docker's or Podman's socket.
+// IsEngineSocket reports whether a path names Docker's or Podman's socket, judging by the file name alone.
 func IsEngineSocket(path string) bool {
 	return slices.Contains([]string{"docker.sock", "podman.sock"}, filepath.Base(path))
 }

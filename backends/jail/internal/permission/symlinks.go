@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// HostSource returns what is mounted for a hostPath: the path without its symlinks. If one of those must not be
-// followed, it returns the path as it is, which a driver refuses.
+// HostSource returns the path to mount for a hostPath, with its symlinks resolved. If one of the symlinks is not safe
+// to follow, HostSource returns hostPath unchanged, and the driver then refuses to mount it.
 func (p Policy) HostSource(j *apijail.Jail, hostPath string) string {
 	source, err := p.resolve(j, hostPath)
 	if err != nil {
@@ -28,9 +28,12 @@ func (p Policy) HostSource(j *apijail.Jail, hostPath string) string {
 	return source
 }
 
-// resolve follows the symlinks that no jail could have planted, such as /etc/localtime. In a directory that a jail
-// could write to, it only follows those to a file in that directory, as certbot makes them. The jail could as well
-// have put the file itself there.
+// resolve resolves the symlinks in a hostPath, and fails if a jail may have planted one of them. Symlinks that no jail
+// could have written, such as /etc/localtime, are followed.
+//
+// In a directory that a jail could write to, a symlink is followed only if it leads to a regular file within that same
+// directory, as certbot's symlinks do. Such a symlink gains the jail nothing, because the jail could just as well have
+// put the file itself there.
 func (p Policy) resolve(j *apijail.Jail, hostPath string) (string, error) {
 	lookup := rootfs.Follow(hostPath)
 
@@ -57,14 +60,15 @@ func (p Policy) resolve(j *apijail.Jail, hostPath string) (string, error) {
 	return lookup.Target, nil
 }
 
-// checkVia refuses what keel compose has found behind a symlink, because only the agent knows where earlier jails
-// could write.
+// checkVia checks the symlinks that keel compose followed to find a volume's HostPath. v.Via is the path before those
+// symlinks were resolved. The agent must repeat the check, because only the agent knows where earlier jails could
+// write.
 func (p Policy) checkVia(v apijail.Volume) error {
 	if v.Via == "" {
 		return nil
 	}
 
-	// It trusts what is at the top of a project, as keel compose does.
+	// Pass an empty Jail, so that symlinks at the top of the project are trusted, as they are by keel compose.
 	source, err := p.resolve(&apijail.Jail{}, v.Via)
 	if err == nil && source != rootfs.Follow(v.HostPath).Target {
 		return jailapi.Invalid.Errorf("%s no longer leads to %s: try again", v.Via, v.HostPath)
@@ -78,8 +82,11 @@ func plantedError(hostPath, link string) error {
 		"check it with ls -l, and name the real path", hostPath, link)
 }
 
-// partOfProject returns the directory at the top of a project that has a symlink, or the project itself, or "".
-// A project may have been moved, or have run elsewhere, so WritableDirs need not know of it.
+// partOfProject returns the directory of a project that must be treated as writable when checking a symlink. For
+// example, it returns /srv/app/data for the symlink /srv/app/data/a/link in the project /srv/app. It returns the
+// project itself for a symlink directly inside it, and "" for a symlink outside.
+//
+// WritableDirs alone is not enough here, because the project may have been moved, or may have run on another host.
 func partOfProject(project, link string) string {
 	below, isInside := strings.CutPrefix(link, project+"/")
 	top, _, isDeeper := strings.Cut(below, "/")
@@ -94,8 +101,8 @@ func partOfProject(project, link string) string {
 	}
 }
 
-// writableMountsAbove returns the directories that contain a symlink, and that a jail mounts writable. WritableDirs
-// does not know them before their first mount, but they may be copies of what that jail has written elsewhere.
+// writableMountsAbove returns the directories above link that a jail mounts writable. WritableDirs only records a
+// directory at its first mount, but before that the directory may already be a copy of what the jail wrote elsewhere.
 func writableMountsAbove(j *apijail.Jail, link string) (dirs []string) {
 	for _, v := range j.Spec.Volumes {
 		if v.HostPath == "" || v.ReadOnly {
@@ -110,8 +117,9 @@ func writableMountsAbove(j *apijail.Jail, link string) (dirs []string) {
 	return dirs
 }
 
-// WritableAbove returns the highest directory above a file of this host that one of the jails mounts writable, or "".
-// On Linux, root also finds the directories of earlier jails. It is for a client, which cannot read WritableDirs.
+// WritableAbove returns the highest directory above a local file that one of the jails mounts writable, or "". When
+// called by root on Linux, it also finds the directories that earlier jails have mounted, by their extended attribute.
+// It is meant for clients, which cannot read the agent's WritableDirs.
 func WritableAbove(file string, jails []*apijail.Jail) (highest string) {
 	var mounted []string
 	for _, j := range jails {
@@ -127,10 +135,12 @@ func WritableAbove(file string, jails []*apijail.Jail) (highest string) {
 	return highest
 }
 
-// MarkStateDir lets [WritableAbove] find the agent's state directory, which holds the roots and volumes of all jails.
+// MarkStateDir marks the agent's state directory as writable by jails, so that [WritableAbove] finds it. That directory
+// holds the roots and volumes of all jails.
 func MarkStateDir(dir string) { markWritable(dir) }
 
-// isSystemDir reports whether a jail that can write to a directory is the host's root anyway.
+// isSystemDir reports whether a directory is /, /etc or /usr. A jail that can write there controls the host anyway, so
+// distrusting the symlinks in such a directory would protect nothing.
 func isSystemDir(dir string) bool { return slices.Contains([]string{"/", "/etc", "/usr"}, dir) }
 
 func isRegular(file string) bool {
@@ -139,8 +149,10 @@ func isRegular(file string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// WritableDirs records the directories of the host that a jail could ever write to. Its symlinks outlast that jail.
-// It is safe for concurrent use, and a nil one records nothing.
+// WritableDirs records every directory of the host that any jail has been able to write to. Entries are never removed,
+// because the symlinks that a jail has planted remain after the jail is deleted.
+//
+// WritableDirs is safe for concurrent use. A nil WritableDirs records nothing.
 type WritableDirs struct {
 	Files *host.Tree // the agent's state directory
 
@@ -153,7 +165,7 @@ const writableFile = "/writable-dirs.json"
 type writableRecord struct {
 	Dirs []string `json:"dirs"`
 
-	// Identities recognise them after a rename. See volumefs.Identity.
+	// Identities recognise the directories even after a rename. See volumefs.Identity.
 	Identities []string `json:"identities,omitempty"`
 }
 
@@ -167,7 +179,8 @@ func (w *WritableDirs) load() (record writableRecord, err error) {
 	return record, nil
 }
 
-// Add must precede a writable mount of a path without symlinks.
+// Add records that a jail can write to dir. Call it before mounting dir writable. The path must contain no symlinks.
+// Regular files and system directories are not recorded.
 func (w *WritableDirs) Add(ctx context.Context, dir string) error {
 	if w == nil || isRegular(dir) || isSystemDir(dir) {
 		return nil
@@ -194,7 +207,8 @@ func (w *WritableDirs) Add(ctx context.Context, dir string) error {
 	return writableFormat().Save(ctx, w.Files, writableFile, record, host.Attr{Private: true})
 }
 
-// above returns the recorded directories that contain a symlink.
+// above returns the directories above link that a jail could write to. It recognises a directory by its recorded path,
+// its recorded identity, or its extended attribute.
 func (w *WritableDirs) above(link string) (dirs []string, _ error) {
 	if w == nil {
 		return nil, nil

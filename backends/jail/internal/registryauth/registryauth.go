@@ -1,4 +1,5 @@
-// Package registryauth reads the logins of image registries, in the format of Docker's config.json.
+// Package registryauth reads the credentials for image registries, in the format of Docker's config.json. The CLI calls
+// [OfUser] to collect the user's logins, and package image pulls with a [Keychain].
 package registryauth
 
 import (
@@ -16,14 +17,14 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// OfUser returns what the user of this process has for the registries of some images, in the format of Docker's
-// config.json, or nil. It looks where docker login writes, and then in the home of the user who has run sudo. A login
-// that cannot be read is left out, because the image may need none.
+// OfUser returns the current user's logins for the registries of the given images, in the format of Docker's
+// config.json, or nil if there are none. It looks first where docker login stores them, and then in the home directory
+// of the user who ran sudo. A login that cannot be read is omitted, because the image may not need one.
 func OfUser(refs ...string) []byte {
 	keychains := []authn.Keychain{authn.DefaultKeychain}
 
 	if caller, err := user.Lookup(os.Getenv("SUDO_USER")); err == nil {
-		config, _ := os.ReadFile(caller.HomeDir + "/.docker/config.json") // Resolve fails then
+		config, _ := os.ReadFile(caller.HomeDir + "/.docker/config.json") // after an error, Resolve fails below
 		keychains = append(keychains, Keychain{config})
 	}
 
@@ -54,10 +55,11 @@ func OfUser(refs ...string) []byte {
 	return config
 }
 
-// A Keychain only reads the key auths. Credential helpers would let a Secret run programs of the host.
+// A Keychain finds registry credentials in a list of config.json files. It reads only the key "auths", and ignores
+// credential helpers, which would let a Secret run programs on the host.
 type Keychain apijail.Logins
 
-// Resolve implements [authn.Keychain]. The first login for a registry wins.
+// Resolve implements [authn.Keychain]. It returns the first login that matches the registry, or anonymous access.
 func (k Keychain) Resolve(target authn.Resource) (authn.Authenticator, error) {
 	for _, text := range k {
 		var config struct {
@@ -78,7 +80,8 @@ func (k Keychain) Resolve(target authn.Resource) (authn.Authenticator, error) {
 	return authn.Anonymous, nil
 }
 
-// registryOf returns the registry in a key of auths, such as https://index.docker.io/v1/, or "".
+// registryOf returns the registry's host name from a key of "auths", such as https://index.docker.io/v1/. It returns ""
+// if the key is invalid.
 func registryOf(server string) string {
 	server = strings.TrimPrefix(strings.TrimPrefix(server, "https://"), "http://")
 	server, _, _ = strings.Cut(server, "/")

@@ -19,7 +19,7 @@ const (
 	nonceSize = 24
 )
 
-// A Key encrypts Secrets with NaCl's secretbox. A nil Key fails with ErrNoKey.
+// A Key encrypts Secrets with NaCl's secretbox. With a nil Key, encrypting and decrypting fail with ErrNoKey.
 type Key struct {
 	box    [keySize]byte
 	digest []byte
@@ -35,7 +35,7 @@ func (k *Key) Text() string {
 	return k.text
 }
 
-// The errors of a Key.
+// The errors that [Key.Seal] and [Key.Open] return.
 var (
 	ErrNoKey    = errors.New("the control plane has no key for Secrets")
 	ErrWrongKey = errors.New("it was encrypted with another key")
@@ -49,7 +49,7 @@ func NewKeyText() string {
 	return base64.StdEncoding.EncodeToString(random) + "\n"
 }
 
-// ParseKey reads 32 bytes in base64.
+// ParseKey parses the content of a key file, which is 32 bytes in base64.
 func ParseKey(text string) (*Key, error) {
 	random, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text))
 	if err != nil || len(random) != keySize {
@@ -66,7 +66,8 @@ func ParseKey(text string) (*Key, error) {
 
 // Sealed is an encrypted value.
 type Sealed struct {
-	// Digest is equal for equal values under one Key. It is an HMAC, so it confirms no guess.
+	// Digest is the same for equal values that were sealed with the same Key, so values can be compared without
+	// decrypting them. It is an HMAC, so nobody without the Key can use it to confirm a guessed value.
 	Digest string `json:"digest"`
 	Box    []byte `json:"box"` // the nonce, and then the ciphertext
 }
@@ -91,7 +92,8 @@ func (k *Key) Seal(value any) (Sealed, error) {
 	return Sealed{Digest: hex.EncodeToString(mac.Sum(nil)), Box: secretbox.Seal(nonce[:], plain, &nonce, &k.box)}, nil
 }
 
-// Open undoes Seal. For the zero Sealed it does nothing, and needs no Key.
+// Open decrypts a sealed value, and decodes its JSON into the second argument. For the zero Sealed it does nothing,
+// even with a nil Key.
 func (k *Key) Open(sealed Sealed, into any) error {
 	switch {
 	case sealed.Digest == "":

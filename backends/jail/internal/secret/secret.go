@@ -1,5 +1,6 @@
-// Package secret has what agents and control planes both do with Secrets: it selects the values that a
-// spec refers to, compares Secrets, and encrypts them. None of its errors and results shows a value.
+// Package secret contains the handling of Secrets that agents and control planes share. [Bind] selects the values that
+// a spec refers to, and [Compare] compares Secrets for keel diff. A control plane encrypts Secrets with a [Key], and an
+// agent keeps its host's own Secrets in a [Store]. Errors and comparisons never show a Secret's value.
 package secret
 
 import (
@@ -18,10 +19,10 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A Lookup returns the values of a Secret. If there is none, the error is that of [Missing].
+// A Lookup returns the values of the named Secret. If the Secret does not exist, it returns the error from [Missing].
 type Lookup func(name string) (apijail.SecretData, error)
 
-// With returns the Lookup as it will be once a Secret is stored.
+// With returns a Lookup that behaves as if data had already been stored as the named Secret.
 func (l Lookup) With(name string, data apijail.SecretData) Lookup {
 	return func(wanted string) (apijail.SecretData, error) {
 		if wanted == name {
@@ -32,7 +33,7 @@ func (l Lookup) With(name string, data apijail.SecretData) Lookup {
 	}
 }
 
-// WithAll is With for several documents.
+// WithAll is like [Lookup.With], for several Secret documents.
 func (l Lookup) WithAll(docs []*apijail.Secret) Lookup {
 	for _, doc := range docs {
 		l = l.With(doc.Metadata.Name, doc.Values())
@@ -44,12 +45,12 @@ func (l Lookup) WithAll(docs []*apijail.Secret) Lookup {
 // ErrMissing is wrapped by the error for a reference to a Secret or a key that does not exist.
 var ErrMissing = errors.New("does not exist")
 
-// Missing returns the error of a Lookup for an unknown name.
+// Missing returns the error that a Lookup reports for a Secret that does not exist.
 func Missing(name string) error {
 	return fmt.Errorf("secret %s %w: apply it first", name, ErrMissing)
 }
 
-// A lookupError is the failure to get one Secret.
+// A lookupError records which Secret a Lookup failed to return.
 type lookupError struct {
 	name string
 	error
@@ -57,24 +58,29 @@ type lookupError struct {
 
 func (e lookupError) Unwrap() error { return e.error }
 
-// IsAboutAnother reports whether Bind has failed because a Secret other than the named one is missing or
-// unreadable. That must not keep the named one from being stored, or neither could ever be repaired.
+// IsAboutAnother reports whether Bind failed because a Secret other than the named one is missing or unreadable. Such a
+// failure must not prevent storing the named Secret. Otherwise, if a jail used two broken Secrets, neither could ever
+// be repaired.
 func IsAboutAnother(err error, name string) bool {
 	failure, ok := errors.AsType[lookupError](err)
 
 	return ok && failure.name != name
 }
 
-// IsExpected reports whether Bind has failed because a key is gone, for one of the users that are about to get
-// another document. Otherwise no key could be renamed: neither the Secret nor its user could change first.
+// IsExpected reports whether an error from Bind can be ignored, because it is about a missing key and the workload that
+// uses the key is about to be replaced. user names that workload, such as jail/web, and replacing lists the workloads
+// that are about to get a new document. Without this exception a key could never be renamed, because neither the Secret
+// nor the workload could change first.
 func IsExpected(err error, user string, replacing []string) bool {
 	return errors.Is(err, ErrMissing) && slices.Contains(replacing, user)
 }
 
-// maxValues limits what one jail gets from Secrets, in bytes, because each of its records has a copy.
+// maxValues limits the total size of the Secret values for one jail, in bytes, because each record of the jail contains
+// a copy of them.
 const maxValues = 192 << 10
 
-// Bind returns what a jail with a spec gets from Secrets, or why it cannot run with them.
+// Bind collects the Secret values and registry logins that a spec refers to. It returns an error if a Secret or key is
+// missing, or if a value is not suitable for its use.
 func Bind(spec *apijail.Spec, lookup Lookup) (bound apijail.BoundSecrets, err error) {
 	forBackups, err := backupKeys(spec, lookup)
 	if err != nil {
@@ -95,7 +101,8 @@ func Bind(spec *apijail.Spec, lookup Lookup) (bound apijail.BoundSecrets, err er
 	return bound, err
 }
 
-// backupKeys returns all keys of the Secrets that the backups of a spec name, if restic may get them.
+// backupKeys returns references to all keys of the Secrets that a spec names for its backups. It fails if one of these
+// Secrets is not a valid restic configuration.
 func backupKeys(spec *apijail.Spec, lookup Lookup) (refs []apijail.SecretKeyRef, err error) {
 	for _, volume := range spec.Volumes {
 		if !volume.Backup.IsSet() {
@@ -211,7 +218,8 @@ func Keys(data apijail.SecretData) []string {
 	return append([]string{}, slices.Sorted(maps.Keys(data))...)
 }
 
-// CannotUse explains why a user, such as jail/web, keeps a Secret from changing.
+// CannotUse returns the message for refusing a change to a Secret that would break a workload. user names the workload,
+// such as jail/web, and cause is the error from Bind.
 func CannotUse(user string, cause error) string {
 	if errors.Is(cause, ErrMissing) {
 		return fmt.Sprintf("%s would break, because %v: keep the key, or change both in one keel apply", user, cause)
@@ -220,8 +228,8 @@ func CannotUse(user string, cause error) string {
 	return fmt.Sprintf("%s would break, because %v", user, cause)
 }
 
-// Compare compares a document with a stored Secret and its values. The status is the zero value if
-// there is none. conflict is the reason why the document would be refused, or nil.
+// Compare compares a document with the stored Secret and its values, without revealing any value. status is the zero
+// value if the Secret is not stored. conflict is the reason why the document would be refused, or nil.
 func Compare(
 	doc *apijail.Secret, status jailapi.SecretStatus, stored apijail.SecretData, conflict error,
 ) jailapi.Comparison {
@@ -274,7 +282,7 @@ func labelText(labels map[string]string) string {
 	return string(text)
 }
 
-// UpdateSteps returns the steps that give new values to users, such as jail/web.
+// UpdateSteps returns a step for each workload, such as jail/web, that is updated with the new values of a Secret.
 func UpdateSteps(users []string) (steps []jailapi.Step) {
 	for _, user := range users {
 		steps = append(steps, jailapi.Step{Text: "update " + user, Result: report.Changed})

@@ -24,8 +24,8 @@ type storedSecret struct {
 	Data   apijail.SecretData `json:"data"`
 }
 
-// A Store has the Secrets that were applied to this host. Those of a cluster are not among them.
-// It is safe for concurrent use, and readers never wait for the disk.
+// A Store holds the Secrets that were applied directly to this host, but not the Secrets of a cluster. It is safe for
+// concurrent use. Reads are served from memory, so they never wait for the disk.
 type Store struct {
 	files   *host.Tree
 	writing sync.Mutex
@@ -34,15 +34,15 @@ type Store struct {
 	entries map[string]Entry // by name
 }
 
-// An Entry is a stored Secret, or why that is unreadable.
+// An Entry is a stored Secret. If the Secret's file could not be read, Err says why.
 type Entry struct {
 	storedSecret
 
 	Err error
 }
 
-// OpenStore reads the Secrets in the top directory of a tree. One that is unreadable keeps its error until
-// it is applied again.
+// OpenStore loads the Secrets in the top directory of a tree. An unreadable Secret does not make OpenStore fail.
+// Instead, its Entry holds the error until the Secret is applied again.
 func OpenStore(files *host.Tree) (*Store, error) {
 	listed, err := files.List("/")
 	if err != nil {
@@ -73,7 +73,7 @@ func OpenStore(files *host.Tree) (*Store, error) {
 	return secrets, nil
 }
 
-// Get returns a Secret. Do not change its maps.
+// Get returns the named Secret. The caller must not modify the maps in the entry.
 func (s *Store) Get(name string) (entry Entry, exists bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,7 +91,7 @@ func (s *Store) Names() []string {
 	return slices.Sorted(maps.Keys(s.entries))
 }
 
-// Lookup is the [Lookup] of the stored Secrets.
+// Lookup returns the values of a stored Secret. It can be used as a [Lookup].
 func (s *Store) Lookup(name string) (apijail.SecretData, error) {
 	entry, exists := s.Get(name)
 	if !exists {
@@ -101,7 +101,7 @@ func (s *Store) Lookup(name string) (apijail.SecretData, error) {
 	return entry.Data, entry.Err
 }
 
-// Put stores a Secret, and reports whether it differs from the stored one.
+// Put stores a Secret, and reports whether that changed anything.
 func (s *Store) Put(ctx context.Context, doc *apijail.Secret) (changed bool, err error) {
 	name := doc.Metadata.Name
 	next := storedSecret{Labels: doc.Metadata.Labels, Data: doc.Values()}
@@ -129,7 +129,7 @@ func (s *Store) Put(ctx context.Context, doc *apijail.Secret) (changed bool, err
 	return true, nil
 }
 
-// Remove deletes a Secret. A missing one is not an error.
+// Remove deletes a Secret. It is not an error if the Secret does not exist.
 func (s *Store) Remove(name string) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()

@@ -1,4 +1,6 @@
-// Package task ties the goroutines of a jail agent to its lifetime, and has locks for them.
+// Package task manages the goroutines of a jail agent. A [Group] runs background work and waits for it when the agent
+// stops. [Lock] and [Locks] are mutexes whose wait can be cancelled with a context. The jail manager, the volume
+// manager and the drivers use them.
 package task
 
 import (
@@ -12,8 +14,9 @@ import (
 // ErrStopped is the error for work that is refused or abandoned because the agent is stopping.
 var ErrStopped = errors.New("the reconcile loop has stopped")
 
-// A Group runs the background goroutines of an agent. They get the context of [Group.Run], and not the context of a
-// request, so a client that disconnects interrupts no change. Run waits for all of them.
+// A Group runs the background goroutines of an agent. A task gets the context of [Group.Run] instead of the context of
+// a request, so a client that disconnects does not interrupt a change. [Group.During] is the exception. Run waits for
+// all tasks.
 type Group struct {
 	started chan struct{} // closed once ctx is set
 	ctx     context.Context
@@ -26,7 +29,8 @@ type Group struct {
 // NewGroup returns a Group that accepts tasks once Run is called.
 func NewGroup() *Group { return &Group{started: make(chan struct{})} }
 
-// Run starts the loops and accepts tasks until ctx is done. It then waits for all of them.
+// Run starts each loop in a goroutine, and accepts tasks until ctx is done. It then waits for all loops and tasks to
+// return.
 func (g *Group) Run(ctx context.Context, loops ...func(context.Context)) {
 	g.ctx = ctx
 	close(g.started)
@@ -44,7 +48,8 @@ func (g *Group) Run(ctx context.Context, loops ...func(context.Context)) {
 	g.running.Wait()
 }
 
-// TryStart runs a task in the background. It reports false before and after Run.
+// TryStart runs a task in the background. It returns false without running the task if Run has not been called yet, or
+// the Group has stopped.
 func (g *Group) TryStart(task func(context.Context)) bool {
 	select {
 	case <-g.started:
@@ -64,8 +69,8 @@ func (g *Group) TryStart(task func(context.Context)) bool {
 	return true
 }
 
-// Start is like TryStart, but waits for Run. It returns ctx.Err() or ErrStopped if it has
-// not started the task.
+// Start is like TryStart, but first waits until Run has been called. If the task is not started, Start returns
+// ctx.Err() or ErrStopped.
 func (g *Group) Start(ctx context.Context, task func(context.Context)) error {
 	select {
 	case <-g.started:
@@ -86,7 +91,8 @@ func (g *Group) Start(ctx context.Context, task func(context.Context)) error {
 // ErrContinues is returned by Call if the caller has stopped waiting for its task.
 var ErrContinues = errors.New("the change continues in the background")
 
-// Call starts a task and returns its error, or that of Start, or ErrContinues.
+// Call starts a task as Start does, waits for it, and returns its error. If ctx is done first, Call returns
+// ErrContinues, and the task keeps running.
 func (g *Group) Call(ctx context.Context, task func(context.Context) error) error {
 	done := make(chan error, 1)
 
@@ -105,7 +111,9 @@ func (g *Group) Call(ctx context.Context, task func(context.Context) error) erro
 	}
 }
 
-// During runs a task that is cancelled with ctx and after timeout too, and returns its error once it has ended.
+// During runs a task that should only last as long as its caller waits. The task is cancelled when ctx is done, when
+// timeout has passed, or when the Group stops. Unlike Call, During always waits for the task to end, and then returns
+// its error.
 func (g *Group) During(ctx context.Context, timeout time.Duration, task func(context.Context) error) error {
 	done := make(chan error, 1)
 
@@ -123,7 +131,7 @@ func (g *Group) During(ctx context.Context, timeout time.Duration, task func(con
 	return <-done
 }
 
-// Recovered turns a panic into an error, so that one request cannot end the agent.
+// Recovered calls f and turns a panic into an error, so that one request cannot crash the agent.
 func Recovered(f func() error) (err error) {
 	defer func() {
 		if value := recover(); value != nil {

@@ -5,13 +5,13 @@ import (
 	"sync"
 )
 
-// A Lock is a mutex for which a context limits the wait.
+// A Lock is a mutex whose wait can be cancelled with a context. Create one with NewLock.
 type Lock chan struct{}
 
-// NewLock returns a Lock that is free.
+// NewLock returns an unlocked Lock.
 func NewLock() Lock { return make(Lock, 1) }
 
-// TryAcquire takes the lock if it is free, and reports whether it was.
+// TryAcquire takes the lock if it is free, and reports whether it succeeded.
 func (l Lock) TryAcquire() bool {
 	select {
 	case l <- struct{}{}:
@@ -21,7 +21,8 @@ func (l Lock) TryAcquire() bool {
 	}
 }
 
-// Acquire returns ctx.Err() if ctx is done while another holds the lock.
+// Acquire waits for the lock and takes it. It returns ctx.Err() if ctx is done while the lock is held by someone else.
+// A free lock is taken even if ctx is already done.
 func (l Lock) Acquire(ctx context.Context) error {
 	if l.TryAcquire() {
 		return nil
@@ -49,12 +50,13 @@ func (l Lock) With(ctx context.Context, f func() error) error {
 	return f()
 }
 
-// Locks has a Lock for each name. The zero value is ready for use.
+// Locks provides a separate lock for each name. The zero value is ready for use.
 type Locks struct {
-	held sync.Map // by name, a channel that is closed at the release
+	held sync.Map // for each locked name, a channel that is closed when the lock is released
 }
 
-// With calls f with the lock of a name held. It returns ctx.Err() if ctx is done while another holds that.
+// With calls f while holding the lock for name. It returns ctx.Err() if ctx is done while that lock is held by someone
+// else.
 func (l *Locks) With(ctx context.Context, name string, f func() error) error {
 	released := make(chan struct{})
 

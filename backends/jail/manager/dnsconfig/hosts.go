@@ -1,4 +1,6 @@
-// Package dnsconfig makes the files through which a jail resolves names: /etc/hosts and /etc/resolv.conf.
+// Package dnsconfig generates the files through which a jail resolves names: /etc/hosts and /etc/resolv.conf. The jail
+// manager describes each jail as a [Jail]. It calls [WriteHosts] to maintain the hosts files, and [Jail.DNS] or
+// [ResolvConf] to get a jail's resolver configuration.
 package dnsconfig
 
 import (
@@ -26,17 +28,18 @@ func (j Jail) ip() string { return j.Address.Addr().String() }
 // DeclaresNames reports whether the spec asks for anything in /etc/hosts.
 func (j Jail) DeclaresNames() bool { return j.Spec.Network.Domain != "" || len(declaredHosts(j)) > 0 }
 
-// PrivateHosts returns the content of an /etc/hosts without other jails.
+// PrivateHosts returns the content of an /etc/hosts that lists only the jail's own names, and no other jails.
 func (j Jail) PrivateHosts() string {
 	lines := slices.Concat(loopbackHosts(), declaredHosts(j), []string{j.ip() + " " + j.Name})
 
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// SharedHosts returns the path of the jail's /etc/hosts among those that WriteHosts keeps in dir.
+// SharedHosts returns the path of the file that WriteHosts maintains in dir as the jail's /etc/hosts. Jails that see
+// the same names share one file.
 func (j Jail) SharedHosts(dir string) string { return dir + "/" + viewOf(j).fileName() }
 
-// A hostsView is everything that decides which names a jail sees.
+// A hostsView holds the settings that decide which names a jail sees. Jails with equal views share one hosts file.
 type hostsView struct {
 	bridge   string
 	domain   string
@@ -84,8 +87,9 @@ func declaredHosts(jail Jail) (lines []string) {
 
 func loopbackHosts() []string { return []string{"127.0.0.1 localhost", "::1 localhost"} }
 
-// lines returns the content of a view's file. A name from the jail's own spec hides an alias, and an
-// alias hides the jail of that name. The aliases of other domains hide nothing.
+// lines returns the lines of a view's hosts file. If a name has several sources, the first of these wins: the jail's
+// own spec, the aliases in the same domain, the names of jails, and the aliases of jails in other domains that share a
+// network with this one.
 func (v hostsView) lines(jails []Jail) []string {
 	own := loopbackHosts()
 	if v.own != "" {
@@ -117,7 +121,7 @@ func (v hostsView) lines(jails []Jail) []string {
 	return withOthers(withOthers(withOthers(own, aliases), names), foreign)
 }
 
-// withOthers adds the lines for names that first does not have.
+// withOthers appends the lines of others to first, except for names that first already defines.
 func withOthers(first, others []string) []string {
 	nameOf := func(line string) string {
 		_, name, _ := strings.Cut(line, " ")
@@ -132,7 +136,9 @@ func withOthers(first, others []string) []string {
 	return append(first, slices.DeleteFunc(others, func(line string) bool { return taken[nameOf(line)] })...)
 }
 
-// WriteHosts makes the files in dir match the jails. Unless those are complete, another jail may use any file.
+// WriteHosts writes the hosts files for the given jails into dir. If complete is true, jails lists all jails of the
+// host, and WriteHosts also deletes the unused files. Otherwise it keeps them, because an unlisted jail may use any
+// file.
 func WriteHosts(dir string, jails []Jail, complete bool) (err error) {
 	views := map[hostsView]bool{}
 	for _, jail := range jails {

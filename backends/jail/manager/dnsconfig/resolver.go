@@ -15,14 +15,15 @@ import (
 // unboundForwardFile is the one file among the HostResolvers that is not a resolv.conf(5).
 const unboundForwardFile = "/var/unbound/forward.conf"
 
-// HostResolvers returns the files with the host's name servers, in order of preference. The later ones have the servers
-// behind a resolver on loopback: systemd-resolved, and FreeBSD's local_unbound.
+// HostResolvers returns the paths of the files that list the host's name servers, in order of preference. A jail cannot
+// reach a resolver on the host's loopback address, so the later files provide the upstream servers of such resolvers:
+// systemd-resolved, and FreeBSD's local_unbound.
 func HostResolvers() []string {
 	return []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", unboundForwardFile}
 }
 
-// ResolvConf returns the declared resolver configuration, or else that of the first host file
-// with a name server that a jail can reach. It returns "" if there is none.
+// ResolvConf returns the content of a jail's resolv.conf. It uses dns if that is not nil, and otherwise the first of
+// hostFiles that lists a name server which a jail can reach. It returns "" if no file does.
 func ResolvConf(dns *apijail.DNSConfig, hostFiles []string) (string, error) {
 	if dns != nil {
 		text := "nameserver " + strings.Join(dns.Nameservers, "\nnameserver ") + "\n"
@@ -43,7 +44,7 @@ func ResolvConf(dns *apijail.DNSConfig, hostFiles []string) (string, error) {
 
 		text := string(data)
 		if strings.HasSuffix(file, unboundForwardFile) {
-			text = unboundForwarders(text) + options // the search domains stay in resolv.conf
+			text = unboundForwarders(text) + options // unbound's file has no search domains; use those of resolv.conf
 		}
 
 		servers, ownOptions := usableResolvConf(text)
@@ -78,8 +79,8 @@ func usableResolvConf(text string) (servers, options string) {
 	return servers, options
 }
 
-// unboundForwarders returns the servers of the root zone in an unbound.conf(5), as lines of resolv.conf. It returns
-// none if the host asks them with TLS, because a jail would do so in the clear.
+// unboundForwarders returns the forwarders for the root zone in an unbound.conf(5), as lines of resolv.conf. It returns
+// "" if the host queries them over TLS, because a jail would send its queries unencrypted.
 func unboundForwarders(text string) (servers string) {
 	var zone string
 
@@ -104,14 +105,16 @@ func unboundForwarders(text string) (servers string) {
 // DNS is the resolver configuration of one jail: the content of its resolv.conf, and the DNS server that the host runs
 // for it, if any.
 type DNS struct {
-	ResolvConf string           // empty: it has no name server
-	Resolver   *driver.Resolver // nil: it needs none
+	ResolvConf string           // empty if the jail has no name server
+	Resolver   *driver.Resolver // nil if the jail needs no resolver
 }
 
-// DNS is ResolvConf for a host that can give a jail a resolver. An application gets one, for the programs that do
-// not read /etc/hosts, and so does a jail that could reach none of the host's servers.
+// DNS returns the jail's resolver configuration. Use it instead of ResolvConf on a host that can run a resolver for a
+// jail. A jail gets a resolver if it belongs to an application, because some programs do not read /etc/hosts, or if it
+// could not reach any of the host's name servers.
 //
-// hostsDir is the directory in which WriteHosts keeps its files. It is empty in a cluster, whose name server the spec has.
+// hostsDir is the directory in which WriteHosts keeps its files. It is empty for a cluster's jail, whose spec already
+// names the cluster's DNS server.
 func (j Jail) DNS(hostsDir string, hostFiles []string) (DNS, error) {
 	declared := cmp.Or(j.Spec.DNSConfig, &apijail.DNSConfig{})
 	inApplication := j.Spec.Network.Domain != ""
@@ -134,7 +137,7 @@ func (j Jail) DNS(hostsDir string, hostFiles []string) (DNS, error) {
 	}
 
 	if direct == "" && len(hostFiles) > 0 {
-		data, _ := os.ReadFile(hostFiles[0]) // ResolvConf has read it, unless it is missing
+		data, _ := os.ReadFile(hostFiles[0]) // ResolvConf has just read this file, so it can only be missing
 		direct = string(data)
 	}
 

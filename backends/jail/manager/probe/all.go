@@ -8,8 +8,11 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// All calls poll for each probe concurrently, and returns when those calls have. It reports a failure while the last
-// result of any probe is one, and success only once all have succeeded. Calls of report do not overlap.
+// All runs several probes concurrently, and combines their results. It calls poll once for each probe, with a function
+// that records the probe's results, and returns when all calls of poll have returned.
+//
+// After each result, All calls report with an error if the latest result of any probe is a failure, or with nil if the
+// latest results of all probes are successes. Calls of report do not overlap.
 func All(probes []*apijail.Probe, poll func(*apijail.Probe, func(error)), report func(error)) {
 	var mu sync.Mutex
 	var polls sync.WaitGroup

@@ -1,5 +1,7 @@
-// Package probe checks the health of a jail over the network, and schedules probes of all kinds. No error quotes what
-// the jail has sent, because that may be a Secret.
+// Package probe checks the health of a jail. [Network] runs a TCP or HTTP probe, a [Schedule] decides when a probe of
+// any kind runs, and [All] combines the results of several probes. The main caller is the jail manager.
+//
+// No error quotes what the jail has sent, because the response may contain a Secret.
 package probe
 
 import (
@@ -17,7 +19,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// Network runs the tcpSocket or the httpGet of a probe, if it has one.
+// Network runs a probe's tcpSocket or httpGet action against a jail. It returns nil if the probe has neither.
 func Network(ctx context.Context, dial driver.DialFunc, jail netip.Addr, check *apijail.Probe) error {
 	address := func(port int) string { return netip.AddrPortFrom(jail, uint16(port)).String() }
 
@@ -31,7 +33,7 @@ func Network(ctx context.Context, dial driver.DialFunc, jail netip.Addr, check *
 	}
 }
 
-// TCP succeeds if an address, with its port, accepts a connection.
+// TCP returns nil if address, in the form host:port, accepts a connection.
 func TCP(ctx context.Context, dial driver.DialFunc, address string) error {
 	conn, err := dial(ctx, "tcp", address)
 	if err != nil {
@@ -41,15 +43,16 @@ func TCP(ctx context.Context, dial driver.DialFunc, address string) error {
 	return conn.Close()
 }
 
-// HTTP succeeds for a status from 200 to that of get. It uses no proxy and
-// follows no redirect, which a jail could point at the host.
+// HTTP sends a GET request, and returns nil if the status is between 200 and get.MaxStatus. origin is the start of the
+// URL, such as http://10.0.0.2:80. HTTP uses no proxy and follows no redirects, because a jail could point a redirect
+// at the host.
 func HTTP(ctx context.Context, dial driver.DialFunc, origin string, get apijail.HTTPGetAction) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, origin+get.Path, nil)
 	if err != nil {
 		return err
 	}
 
-	// Many applications only redirect a request that has not come over HTTPS.
+	// Claim that the request came over HTTPS. Otherwise many applications would only answer with a redirect.
 	if get.Host != "" {
 		req.Host = get.Host
 		req.Header.Set("X-Forwarded-Proto", "https")
@@ -59,7 +62,7 @@ func HTTP(ctx context.Context, dial driver.DialFunc, origin string, get apijail.
 	if err != nil {
 		return err
 	}
-	defer conn.Close() //nolint:errcheck // the answer decides
+	defer conn.Close() //nolint:errcheck // only the response decides the result
 
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
@@ -76,8 +79,8 @@ func HTTP(ctx context.Context, dial driver.DialFunc, origin string, get apijail.
 	return nil
 }
 
-// exchange sends a request, and returns the status of its final response. An http.Transport would log the
-// greeting of a server that speaks first, which may hold a Secret.
+// exchange sends a request, and returns the status of the final response, skipping interim 1xx responses. It avoids
+// http.Transport, which would log the greeting of a server that speaks first. That greeting may contain a Secret.
 func exchange(conn net.Conn, req *http.Request) (status int, err error) {
 	const maxHeaderBytes = 64 << 10
 
@@ -89,7 +92,7 @@ func exchange(conn net.Conn, req *http.Request) (status int, err error) {
 	responses := bufio.NewReader(io.LimitReader(conn, maxHeaderBytes))
 
 	for {
-		res, err := http.ReadResponse(responses, req) //nolint:bodyclose // that would read the whole body
+		res, err := http.ReadResponse(responses, req) //nolint:bodyclose // closing would read the whole body
 		if err != nil {
 			return 0, err
 		}
@@ -101,7 +104,8 @@ func exchange(conn net.Conn, req *http.Request) (status int, err error) {
 	}
 }
 
-// withoutResponse replaces the errors in which net/http quotes what a jail has sent. That may be a Secret.
+// withoutResponse replaces a parse error with a generic one, because net/http quotes the jail's response in such
+// errors, and the response may contain a Secret. Network errors are returned unchanged.
 func withoutResponse(err error) error {
 	isNetwork := errors.As(err, new(net.Error)) // this includes the timeout
 	isClosed := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)

@@ -7,20 +7,21 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A Schedule decides when a probe runs, and which of its results count. Times are measured from the start of the
-// command. It is not safe for concurrent use.
+// A Schedule decides when a probe runs, and which results change the health of the jail's command. Times are measured
+// from the start of the command. A Schedule is not safe for concurrent use.
 //
-// Docker's schedule is that of daemon/health.go in Moby. Checks that were written for it rely on their delay: a
-// database answers them already while it is being initialized.
+// A probe can ask for Docker's schedule, which is defined in daemon/health.go in Moby. Health checks that were written
+// for Docker rely on its delay before the first check. For example, a database already passes such a check while it is
+// still being initialized.
 type Schedule struct {
 	probe *apijail.Probe
 
 	healthy  bool
-	decided  bool // a result has counted
+	decided  bool // Record has accepted a result, which ends the start period
 	failures int
 }
 
-// NewSchedule returns the schedule for a command that is assumed to be healthy, or not.
+// NewSchedule returns the schedule for a probe. healthy is the state to assume until a result decides otherwise.
 func NewSchedule(probe *apijail.Probe, healthy bool) *Schedule {
 	return &Schedule{probe: probe, healthy: healthy}
 }
@@ -35,7 +36,7 @@ func (s *Schedule) First() time.Duration {
 	return delay
 }
 
-// Pause returns how long to wait after a check that has ended at the given time.
+// Pause returns how long to wait before the next check, given the time at which the last check ended.
 func (s *Schedule) Pause(ended time.Duration) time.Duration {
 	switch {
 	case s.isStarting(ended):
@@ -47,7 +48,9 @@ func (s *Schedule) Pause(ended time.Duration) time.Duration {
 	}
 }
 
-// Record takes the result of a check, and reports whether that is now the state of the command.
+// Record notes the result of a check that began at the given time, and reports whether the caller should adopt that
+// result as the command's health. A success is always adopted. A failure is ignored during the start period. If the
+// command was healthy or the probe follows Docker, a failure is also ignored until the failure threshold is reached.
 func (s *Schedule) Record(began time.Duration, succeeded bool) bool {
 	switch {
 	case succeeded:

@@ -9,10 +9,11 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/task"
 )
 
-// headStart is how long the measurement of one jail keeps the next from beginning.
+// headStart is the longest that the measurement of one jail delays the start of the next measurement.
 const headStart = time.Second
 
-// diskUsage measures the root and the volumes of each jail on their own, so that a huge tree delays no other.
+// diskUsage measures the disk space that each jail's root and volumes use. Each jail is measured in its own task, so a
+// huge directory tree delays the other jails by at most headStart.
 type diskUsage struct {
 	options *Options
 	lock    task.Lock
@@ -21,12 +22,12 @@ type diskUsage struct {
 	byJail map[string]*measurement
 }
 
-// A measurement is the last one of a jail. diskUsage.mu guards it.
+// A measurement is the latest disk usage of one jail. It is guarded by diskUsage.mu.
 type measurement struct {
-	used    map[string]int64 // by dataset; never changed
+	used    map[string]int64 // bytes by dataset; the map is never modified
 	err     error
 	ended   time.Time
-	running chan struct{} // closed at the end of the next one; nil: that has not begun
+	running chan struct{} // closed when the measurement in progress ends; nil if there is none
 }
 
 func (d *diskUsage) last(jail string) (map[string]int64, error) {
@@ -38,7 +39,8 @@ func (d *diskUsage) last(jail string) (map[string]int64, error) {
 	return m.used, m.err
 }
 
-// measure repeats the measurements that are older than maxAge. It returns the ends of all that are in progress.
+// measure starts a new measurement in the background for each jail whose last one is older than maxAge. For every
+// measurement in progress, it returns a channel that is closed when that measurement ends.
 func (d *diskUsage) measure(maxAge time.Duration) (inProgress []<-chan struct{}) {
 	if d.options.Host == nil {
 		return nil

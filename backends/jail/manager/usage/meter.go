@@ -1,4 +1,5 @@
-// Package usage measures the CPU, memory and disk space that the jails of a host use, for keel top and the metrics.
+// Package usage measures the CPU, memory and disk space that the jails of a host use. The jail manager describes each
+// jail as a [Jail], and asks a [Meter] for the numbers that keel top and the metrics show.
 package usage
 
 import (
@@ -14,13 +15,14 @@ import (
 )
 
 const (
-	// cpuWindow is the time over which Measure averages the use of the CPU.
+	// cpuWindow is the time over which Measure averages the CPU usage.
 	cpuWindow = time.Second
 
-	// diskTimeout is how long Measure waits for the disk usage, before it takes the previous one.
+	// diskTimeout is how long Measure waits for the disk usage. After that, it reports the previous measurement.
 	diskTimeout = 5 * time.Second
 
-	// diskInterval is how long Latest keeps the disk usage, which may need a walk through every file.
+	// diskInterval is how long Latest reuses a measurement of the disk usage, because measuring may have to visit every
+	// file.
 	diskInterval = 5 * time.Minute
 )
 
@@ -30,8 +32,8 @@ var errNoMeter = errors.New("a simulated host measures nothing")
 type Jail struct {
 	Name     string
 	HostName string
-	Root     string   // a dataset; empty: its datasets are unknown
-	Volumes  []string // datasets
+	Root     string   // the dataset of the root; empty if the jail's datasets are unknown
+	Volumes  []string // the datasets of the volumes
 }
 
 // Options configure a [Meter]: the driver that measures, and the function that lists the jails.
@@ -53,8 +55,9 @@ func NewMeter(o Options) *Meter {
 	return &Meter{options: &o, disk: &diskUsage{options: &o, lock: task.NewLock()}}
 }
 
-// Latest returns what the jails consume, sorted by name, without Cores. It does not wait for the disk
-// usage: that is the last one known, and is measured again in the background if it is old.
+// Latest returns the usage of all jails without waiting, sorted by name. Cores is set only if the driver reports it
+// directly. The disk usage is the last known value, and is measured again in the background if it is older than
+// diskInterval.
 func (m *Meter) Latest(ctx context.Context) []jailapi.Usage {
 	m.disk.measure(diskInterval)
 
@@ -63,7 +66,7 @@ func (m *Meter) Latest(ctx context.Context) []jailapi.Usage {
 	return m.describeUsage(processes, err)
 }
 
-// Measure is like Latest, but takes a second or more to find current values.
+// Measure is like Latest, but samples the CPU usage and measures the disk usage again. It takes a second or more.
 func (m *Meter) Measure(ctx context.Context) []jailapi.Usage {
 	inProgress := m.disk.measure(0)
 
@@ -82,7 +85,7 @@ func (m *Meter) Measure(ctx context.Context) []jailapi.Usage {
 	return m.describeUsage(processes, err)
 }
 
-// processUsage returns the usage of all jails, by their names on the host.
+// processUsage returns the CPU time and memory of all jails, keyed by Jail.HostName.
 func (m *Meter) processUsage(ctx context.Context) (map[string]driver.Usage, error) {
 	if m.options.Host == nil {
 		return nil, errNoMeter
@@ -96,7 +99,8 @@ func (m *Meter) processUsage(ctx context.Context) (map[string]driver.Usage, erro
 	return m.options.Host.Processes(ctx, names)
 }
 
-// processRates is processUsage with Cores.
+// processRates is like processUsage, but also sets Cores. Unless the driver reports Cores, it is calculated from two
+// samples of the CPU time that are cpuWindow apart.
 func (m *Meter) processRates(ctx context.Context) (map[string]driver.Usage, error) {
 	began := m.options.Now()
 
@@ -146,7 +150,7 @@ func (m *Meter) describeUsage(processes map[string]driver.Usage, processErr erro
 	return all
 }
 
-// sumOf returns nil if one of the datasets has not been measured.
+// sumOf returns the bytes that the datasets use together, or nil if one of them has not been measured.
 func sumOf(used map[string]int64, datasets ...string) *int64 {
 	var sum int64
 	for _, name := range datasets {

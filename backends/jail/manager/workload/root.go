@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// CheckImage returns what an image lacks for a jail. It accepts an image that is not here yet.
+// CheckImage returns an error if the jail cannot run on the image in the given directory: the program or an account is
+// missing, or a declared file is a directory in the image. It returns nil if the image is not on this host yet.
 func (w Workload) CheckImage(image string) error {
 	if _, err := os.Stat(image); host.IsMissing(err) {
 		return nil
@@ -32,9 +33,10 @@ func (w Workload) CheckImage(image string) error {
 	return rootfs.FindProgram(image, cmd.Argv[0], cmd.Dir, cmd.Environment(""), spec.MountPaths())
 }
 
-// CheckAccounts returns an error if a root lacks the user of a jail or the owner of one of its files.
+// CheckAccounts returns an error if a root file system lacks the jail's user, one of its supplemental groups, or the
+// owner of one of its files.
 func (w Workload) CheckAccounts(root string) error {
-	// The accounts may come from a volume.
+	// If a volume provides /etc/passwd, the accounts cannot be checked in the root.
 	if rootfs.CoveredBy("/etc/passwd", apijail.VolumePaths(w.Spec.Volumes)) {
 		return nil
 	}
@@ -57,7 +59,8 @@ func (w Workload) CheckAccounts(root string) error {
 	return nil
 }
 
-// InRoot returns the given directories that no mount of the jail covers.
+// InRoot returns the directories in dirs that belong to the jail's root file system, because no mount covers them. It
+// modifies dirs.
 func (w Workload) InRoot(dirs []string) []string {
 	return slices.DeleteFunc(dirs, func(dir string) bool { return rootfs.CoveredBy(dir, w.Spec.MountPaths()) })
 }

@@ -1,4 +1,5 @@
-// Package workload works out what a jail runs, from its spec, its image and its Secrets.
+// Package workload works out what a jail runs, from its spec, its image and its Secrets. The jail manager builds a
+// [Workload] from each record to get the command, the sandbox and the probes.
 package workload
 
 import (
@@ -14,27 +15,29 @@ import (
 )
 
 // A Workload combines a jail's spec with its image and its Secrets, to get the effective command, environment and
-// probes. For example, a spec without a command gets the image's ENTRYPOINT. Its methods change nothing that it points
-// to.
+// probes. For example, a spec without a command gets the image's ENTRYPOINT. The methods never modify the spec, the
+// image or the Secrets.
 type Workload struct {
 	Spec    *apijail.Spec
 	Image   *image.Image // nil for a base image
 	Secrets apijail.SecretValues
 }
 
-// EffectiveSpec returns the spec with the values of its Secrets.
+// EffectiveSpec returns the spec with each reference to a Secret replaced by its value.
 func (w Workload) EffectiveSpec() *apijail.Spec {
 	return new(w.Spec.WithSecrets(w.Secrets))
 }
 
-// WithSecretsIn expands $(NAME) in the arguments of a probe, as in those of the command.
+// WithSecretsIn expands $(NAME) in argv, for the variables that come from Secrets. It gives the command of a probe the
+// same expansion as the jail's main command.
 func (w Workload) WithSecretsIn(argv []string) []string {
 	probe := apijail.Spec{Command: argv, Env: w.Spec.Env}
 
 	return probe.WithSecrets(w.Secrets).Command
 }
 
-// Command returns what the jail is started with.
+// Command returns the command that the jail is started with. That is the DeclaredCommand, except that a jail on standby
+// runs an idle program instead.
 func (w Workload) Command() driver.Command {
 	c := w.DeclaredCommand()
 
@@ -64,7 +67,8 @@ func (w Workload) DeclaredCommand() driver.Command {
 	case len(spec.Args) > 0:
 		c.Argv = slices.Concat(img.Entrypoint, spec.Args)
 
-		// The first argument is then the program, whose name appears in messages.
+		// Without an entrypoint, the first argument is the program, whose name appears in messages. Use the unexpanded
+		// argument, so that no message can reveal a Secret.
 		if len(img.Entrypoint) == 0 {
 			c.Argv[0] = w.Spec.Args[0]
 		}
@@ -79,13 +83,14 @@ func (w Workload) DeclaredCommand() driver.Command {
 	return c
 }
 
-// Sandbox returns how the jail differs from the default one, on a host with this operating system.
-// userNamespaces is the default of that host.
+// Sandbox returns the isolation settings of the jail. system is the host's operating system, "linux" or "freebsd".
+// userNamespaces says whether the host gives a user namespace to jails that do not set hostUsers.
 func (w Workload) Sandbox(system string, userNamespaces bool) driver.Sandbox {
 	spec := w.Spec
 	security := spec.SecurityContext
 
-	// s6-overlay, OpenRC and BusyBox's init refuse to run as another process than PID 1.
+	// If the command is an init system, Keel adds no init of its own. s6-overlay, OpenRC and BusyBox's init refuse to
+	// run unless they are PID 1.
 	bringsInit := system == "linux" && slices.Contains([]string{"/init", "/sbin/init"}, w.Command().Argv[0])
 
 	sandbox := driver.Sandbox{
@@ -105,7 +110,8 @@ func (w Workload) Sandbox(system string, userNamespaces bool) driver.Sandbox {
 		Privileged:      security.Privileged,
 	}
 
-	// No jail has an init there, and no file system limits shared memory.
+	// These two settings have no meaning on FreeBSD, where jails have no init process, and shared memory is not limited
+	// by a file system.
 	if system == "freebsd" {
 		isSharedMemory := func(t apijail.Tmpfs) bool { return t.MountPath == apijail.SharedMemory }
 
@@ -119,7 +125,8 @@ func (w Workload) Sandbox(system string, userNamespaces bool) driver.Sandbox {
 // isFalse reports whether an optional field is declared as false.
 func isFalse(value *bool) bool { return value != nil && !*value }
 
-// ReadinessProbe returns the declared probe, or else the image's HEALTHCHECK with the declared timing, or nil.
+// ReadinessProbe returns the jail's effective readiness probe, or nil if there is none. A declared probe with an action
+// takes precedence. Otherwise the image's HEALTHCHECK is used, with any timing that the spec declares.
 func (w Workload) ReadinessProbe() *apijail.Probe {
 	declared := w.Spec.ReadinessProbe
 
@@ -146,8 +153,9 @@ func (w Workload) ReadinessProbe() *apijail.Probe {
 	return probe
 }
 
-// ReadinessChecks returns the probes that must all succeed, each on its own schedule. A HEALTHCHECK may run only every
-// few minutes, which must not delay the declared probe. There must be a ReadinessProbe.
+// ReadinessChecks returns the probes that must all succeed for the jail to be ready. If the spec combines its own probe
+// with the image's HEALTHCHECK, there are two probes with separate schedules, because a HEALTHCHECK that runs only
+// every few minutes must not delay the declared probe. Call ReadinessChecks only if ReadinessProbe is not nil.
 func (w Workload) ReadinessChecks() []*apijail.Probe {
 	probe := w.ReadinessProbe()
 	if probe.WithImageHealthcheck && probe.Exec != nil {
@@ -157,8 +165,9 @@ func (w Workload) ReadinessChecks() []*apijail.Probe {
 	return []*apijail.Probe{probe}
 }
 
-// withHealthcheck returns a probe with both actions, if the declared one asks for that. It does not wait a period
-// before its first check, as Docker would: a server that is still being initialized has its port closed.
+// withHealthcheck adds the command of the image's HEALTHCHECK to the declared probe, if that probe sets
+// withImageHealthcheck. Unlike Docker, the combined probe does not wait one period before its first check. The delay is
+// not needed, because a server that is still being initialized has its port closed, and so fails the declared action.
 func withHealthcheck(declared, healthcheck *apijail.Probe) *apijail.Probe {
 	if healthcheck == nil || !declared.WithImageHealthcheck {
 		return declared
@@ -173,7 +182,7 @@ func withHealthcheck(declared, healthcheck *apijail.Probe) *apijail.Probe {
 	return &both
 }
 
-// Version identifies the image and the spec, without any sensitive value.
+// Version returns a hash of the image and the spec. Sensitive values do not affect the hash.
 func (w Workload) Version() string {
 	redacted := (&apijail.Jail{Spec: *w.Spec}).Redacted()
 	text, _ := json.Marshal([]any{redacted.Spec, w.Image}) // plain data

@@ -1,8 +1,9 @@
-// Package pathcheck tests whether the traffic of jails gets to other nodes and back.
+// Package pathcheck tests whether the traffic of jails reaches other nodes and returns. Package member runs one
+// [Checker] on each node, and includes the broken paths in the node's heartbeats.
 //
-// A node pings from its own address among the jails to replicas on a peer, and to that peer's address. These packets
-// take the routes, the tunnel and the firewalls that those of jails take. Kernels answer them, so the result does not
-// depend on the peer's agent.
+// A node sends pings from its gateway address, which lies in the subnet of its jails, to a peer's gateway address and
+// to replicas on that peer. These packets pass the same routes, tunnel and firewalls as the packets of jails. The
+// kernel answers them, so the result does not depend on the peer's agent.
 package pathcheck
 
 import (
@@ -21,22 +22,22 @@ import (
 
 const (
 	interval = 2 * time.Second
-	// brokenAfter is the number of rounds in a row in which a path must fail.
+	// brokenAfter is the number of consecutive rounds in which a path must fail before it is reported as broken.
 	brokenAfter = 3
-	// maxReplicas limits those that are asked on one peer.
+	// maxReplicas is the maximum number of replicas that are pinged on one peer.
 	maxReplicas = 3
 )
 
 // An echo is one ping.
 type echo struct {
 	to    netip.Addr
-	large bool // it fills the MTU of the jails
+	large bool // the packet is as large as the MTU of the jails
 }
 
-// A Checker tests the paths from one node.
+// A Checker tests the network paths from one node to other nodes.
 type Checker struct {
 	subnet netip.Prefix
-	// ping returns the echoes that were answered in time.
+	// ping sends the echoes, and returns the set of echoes that were answered in time.
 	ping func(ctx context.Context, source netip.Addr, echoes []echo) (map[echo]bool, error)
 	// hasRoute reports whether the host can send to an address.
 	hasRoute func(netip.Addr) bool
@@ -45,12 +46,12 @@ type Checker struct {
 	broken   atomic.Pointer[[]clusterapi.BrokenPath]
 }
 
-// New returns the Checker of the node with a subnet. It does no I/O.
+// New returns a Checker for the node that has the given subnet. It does no I/O.
 func New(subnet netip.Prefix) *Checker {
 	return &Checker{subnet: subnet, ping: ping, hasRoute: hasRoute}
 }
 
-// Broken returns the latest result. It is safe for concurrent use.
+// Broken returns the paths that were broken after the latest round of tests. It is safe for concurrent use.
 func (c *Checker) Broken() []clusterapi.BrokenPath {
 	if broken := c.broken.Load(); broken != nil {
 		return *broken
@@ -59,7 +60,8 @@ func (c *Checker) Broken() []clusterapi.BrokenPath {
 	return nil
 }
 
-// Run tests until ctx is done. It needs root.
+// Run tests the paths every two seconds until ctx is done. current must return the cluster's latest network. Run needs
+// root privileges, because it opens a raw socket.
 func (c *Checker) Run(ctx context.Context, current func() clusterapi.Network) {
 	var peers []peer
 	var version clusterapi.Position
@@ -84,13 +86,14 @@ type peer struct {
 
 func (p peer) gateway() netip.Addr { return apijail.Gateway(p.subnet).Addr() }
 
-// choosePeers returns the nodes that follow in the ring of subnets, so that each node is tested by as many as it tests.
+// choosePeers returns the nodes that this node tests. It arranges all subnets in a sorted ring, and takes up to
+// clusterapi.MaxPaths subnets that follow the node's own. Each node is therefore tested by as many nodes as it tests.
 func choosePeers(own netip.Prefix, network clusterapi.Network) []peer {
 	ring := slices.SortedFunc(maps.Keys(network.Routes), netip.Prefix.Compare)
 
 	at := slices.Index(ring, own)
 	if at < 0 {
-		return nil // this node is fenced
+		return nil // this node has no route, because it is revoked or lost
 	}
 
 	peers := make([]peer, min(len(ring)-1, clusterapi.MaxPaths))
@@ -155,7 +158,8 @@ func (c *Checker) round(ctx context.Context, peers []peer) {
 	c.broken.Store(&broken)
 }
 
-// evaluate returns no Cause for a path that works. Replicas count for more than their node, which may ignore pings.
+// evaluate diagnoses the path to a peer from the answered pings. Cause is empty if the path works. If the peer has
+// replicas, their answers decide, because the node itself may ignore pings.
 func (c *Checker) evaluate(p peer, answered map[echo]bool) clusterapi.BrokenPath {
 	targets := p.replicas
 	if len(targets) == 0 {

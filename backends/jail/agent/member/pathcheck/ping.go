@@ -24,10 +24,10 @@ import (
 const (
 	pingTimeout = time.Second
 	ethernetMTU = 1500
-	headerSize  = ipv4.HeaderLen + 8 // with that of ICMP
+	headerSize  = ipv4.HeaderLen + 8 // the IPv4 header plus the ICMP header
 )
 
-// ping sends all echoes at once.
+// ping sends all echoes at once, and returns the set of echoes that were answered within pingTimeout.
 func ping(ctx context.Context, source netip.Addr, echoes []echo) (answered map[echo]bool, err error) {
 	if len(echoes) == 0 {
 		return nil, nil
@@ -52,14 +52,14 @@ func ping(ctx context.Context, source netip.Addr, echoes []echo) (answered map[e
 			body.Data = padded
 		}
 
-		packet, _ := (&icmp.Message{Type: ipv4.ICMPTypeEcho, Body: body}).Marshal(nil) // the type is fixed
-		_, _ = socket.WriteToIP(packet, &net.IPAddr{IP: e.to.AsSlice()})               // it then gets no answer
+		packet, _ := (&icmp.Message{Type: ipv4.ICMPTypeEcho, Body: body}).Marshal(nil) // cannot fail for this type
+		_, _ = socket.WriteToIP(packet, &net.IPAddr{IP: e.to.AsSlice()})               // an error shows as no answer
 	}
 
 	return collect(socket, echoes, token), nil
 }
 
-// collect reads until all echoes are answered, or the socket is closed.
+// collect reads replies until all echoes are answered or the socket is closed.
 func collect(socket *net.IPConn, echoes []echo, token []byte) map[echo]bool {
 	answered := map[echo]bool{}
 	buffer := make([]byte, ethernetMTU)
@@ -86,23 +86,24 @@ func collect(socket *net.IPConn, echoes []echo, token []byte) map[echo]bool {
 	return answered
 }
 
-// jailMTU reads sysfs, because package net would list the interfaces of all jails.
+// jailMTU returns the MTU of the jails' bridge, up to the MTU of Ethernet. It reads sysfs, because package net would
+// list the interfaces of all jails.
 func jailMTU() int {
 	text, _ := os.ReadFile("/sys/class/net/" + apijail.DefaultBridge + "/mtu")
 	mtu, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 
-	// The bridges of FreeBSD keep the MTU of Ethernet.
+	// FreeBSD has no sysfs, and its bridges keep the MTU of Ethernet, so use the MTU of the tunnel.
 	if mtu == 0 {
 		if tunnel, err := net.InterfaceByName(driver.TunnelInterface); err == nil {
 			mtu = tunnel.MTU
 		}
 	}
 
-	// A packet that is too large is sent in fragments, the first of which fills the MTU.
+	// Overestimating is harmless. A packet that is too large is fragmented, and its first fragment fills the MTU.
 	return min(cmp.Or(mtu, ethernetMTU), ethernetMTU)
 }
 
-// hasRoute sends nothing.
+// hasRoute reports whether the host has a route to an address. It connects a UDP socket, which sends no packet.
 func hasRoute(address netip.Addr) bool {
 	socket, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(address, clusterapi.TunnelPort)))
 
