@@ -193,3 +193,9 @@ func setFlag(settings any, flag string) {
 		panic("there is no flag --" + name)
 	}
 }
+
+func (h *simulatedHost) writeProject(services string) (flag string) {
+	must.NoError(h.t, os.WriteFile(h.dir+"/compose.yaml", []byte("{name: shop, services: {"+services+"}}"), 0o600))
+
+	return " --project-directory=$DIR"
+}
