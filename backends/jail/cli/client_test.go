@@ -63,6 +63,8 @@ func code(err error) int {
 
 func TestApplyAndDelete_agentErrors(t *testing.T) {
 	starting := respond(http.StatusAccepted, jailapi.Applied{Changed: true, JailStatus: phase(jailapi.BackOff, "no space")})
+	rolledBack := phase(jailapi.Running, "")
+	rolledBack.FailedUpdate = "the update was rolled back"
 	deleting := respond(http.StatusAccepted, phase(jailapi.Deleting, "busy"))
 	tests := []struct {
 		name      string
@@ -78,6 +80,8 @@ func TestApplyAndDelete_agentErrors(t *testing.T) {
 			wantErr: "no space; the spec is stored and the agent keeps trying (see keel get jails web)"},
 		{name: "stored, and its command failed", responses: []http.HandlerFunc{respond(http.StatusAccepted, jailapi.Applied{JailStatus: jailapi.JailStatus{Name: "web", Phase: jailapi.BackOff, LastExit: &jailapi.Exit{}}})},
 			want: 16, wantErr: "command exited with status unknown (see keel logs web)"},
+		{name: "rolled back at once", responses: []http.HandlerFunc{respond(http.StatusOK, jailapi.Applied{JailStatus: rolledBack})},
+			want: 16, wantErr: "the update was rolled back"},
 		{name: "waits until it runs", responses: []http.HandlerFunc{starting, respond(http.StatusOK, phase(jailapi.BackOff, "no space")), respond(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\n"},
 		{name: "waits until its limits are right", responses: []http.HandlerFunc{starting, respond(http.StatusOK, phase(jailapi.Running, "no limits")), respond(http.StatusOK, phase(jailapi.Running, ""))},
