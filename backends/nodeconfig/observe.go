@@ -24,9 +24,7 @@ func (r *Run) Observe(ctx context.Context) (declared, observed drift.State, err 
 		return declared, observed, err
 	}
 
-	want, got, err := r.restarts.ObserveUnits(ctx)
-
-	return slices.Concat(declared, want), slices.Concat(observed, got), err
+	return r.restarts.WithUnits(ctx, declared, observed)
 }
 
 // observeObjects is Observe without the services.
@@ -54,10 +52,13 @@ func (r *Run) observeResources(ctx context.Context) (declared, observed drift.St
 	}
 
 	followsChange := !r.applier.forecast.IsEmpty() || r.inventory.prunesEarly()
-	earlier := r.applier.forecast.Clone()
+	if !r.isList && !followsChange {
+		return r.resources[0].observe(ctx, r.applier.forecast, false, false)
+	}
 
+	earlier := r.applier.forecast.Clone()
 	if !r.isList {
-		return r.resources[0].observe(ctx, earlier, followsChange, false)
+		return r.resources[0].observe(ctx, earlier, true, false)
 	}
 
 	pending, err := r.triggers.pending()
@@ -106,7 +107,7 @@ func (r *resource) observe(
 		return nil, nil, nil
 	}
 
-	declared, observed, err = r.target(triggered).Observe(ctx)
+	declared, observed, err = r.targetIf(triggered).Observe(ctx)
 	if err == nil && !earlier.IsEmpty() {
 		err = r.foresee(ctx, earlier, declared, observed)
 	}
@@ -171,7 +172,7 @@ func (r *Run) Texts(ctx context.Context) drift.Texts {
 
 	for _, res := range r.resources {
 		if !res.doesNothing() {
-			parts[res.name] = drift.TextsOf(ctx, res.target(false))
+			parts[res.name] = drift.TextsOf(ctx, res.target)
 		}
 	}
 

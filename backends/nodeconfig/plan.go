@@ -124,7 +124,7 @@ func (r *Run) planStage(ctx context.Context, found drift.Report, first, end int)
 			continue
 		}
 
-		steps, err := res.target(false).Plan(ctx, own)
+		steps, err := res.target.Plan(ctx, own)
 		if err != nil {
 			return stage{}, err
 		}
@@ -198,9 +198,9 @@ func (r *Run) planPruning(ctx context.Context, p *plan, journal *restart.Plan) e
 		needsPlace := func(res plannedResource) bool { return res.hasDrift && pruner.mustPrecede(res.name, group[0]) }
 
 		if at := slices.IndexFunc(resources, needsPlace); at >= 0 {
+			step.Deferred = false
 			resources[at].pruneFirst = append(resources[at].pruneFirst, step)
 		} else {
-			step.Deferred = pruner.mayBeSuperseded(group[0])
 			p.pruneLast = append(p.pruneLast, step)
 		}
 	}

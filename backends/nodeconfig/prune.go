@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/accounts/tools"
+	"github.com/tlspu/keel/core/change/forecast"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
@@ -92,15 +93,6 @@ func (p pruner) mustPrecede(resource string, e inventory.Entry) bool {
 	})
 }
 
-// mayBeSuperseded reports whether another NodeConfig of the pass may be about to write a file that takes over the
-// setting of an entry.
-func (p pruner) mayBeSuperseded(e inventory.Entry) bool {
-	h, _ := p.inv.applier.env.Handlers.Lookup(e.Handler)
-	_, ok := h.(handler.Superseder)
-
-	return ok
-}
-
 // groups returns the entries to prune by their resource, in the reverse order of their declaration.
 // An Undoer follows the files that it reads, and precedes the packages and users that it needs.
 func (p pruner) groups(ctx context.Context) (groups [][]inventory.Entry) {
@@ -146,6 +138,9 @@ func (p pruner) belongTogether(a, b inventory.Entry) bool {
 func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPruning bool) (drift.Step, error) {
 	h, _ := p.inv.applier.env.Handlers.Lookup(group[0].Handler)
 
+	// Another NodeConfig of the pass may be about to write the file that takes over the setting.
+	_, mayBeSuperseded := h.(handler.Superseder)
+
 	var labels []string
 	var writes []drift.Path
 
@@ -181,6 +176,7 @@ func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPrunin
 		Effects:      func(context.Context) []drift.Effect { return slices.Concat(effects, preview.Effects) },
 		Writes:       writes,
 		OwnErrors:    true,
+		Deferred:     mayBeSuperseded,
 		Irreversible: inventory.Irreversible(h, group[0], acting(decisions)),
 		DryRun: func(ctx context.Context) error {
 			p.noteKept(decisions)
@@ -245,8 +241,9 @@ func (p pruner) try(ctx context.Context, e inventory.Entry, effects []drift.Effe
 		return err
 	}
 
+	step := forecast.Step{Handler: spec.Handler, Call: a.Handlers.WithUndo(nil).Call(ctx, spec)}
 	for _, effect := range effects {
-		if err := a.forecast.Validate(ctx, a.forecastStep(ctx, spec, handler.Resource{}), effect); err != nil {
+		if err := a.forecast.Validate(ctx, step, effect); err != nil {
 			return err
 		}
 	}

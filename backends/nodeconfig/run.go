@@ -53,8 +53,8 @@ func (r *Run) ID() string { return r.id }
 func (r *Run) Reconcile(ctx context.Context, rec *drift.Reconciliation) error {
 	defer r.forgetOutcomes()
 
-	// Observing fails if the NodeConfig could not be resolved, or if an older one claims one of its objects.
-	found, err := rec.Observe(ctx)
+	// Run.Observe has failed if the NodeConfig could not be resolved, or if an older one claims one of its objects.
+	found, err := rec.Observed()
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (r *Run) Reconcile(ctx context.Context, rec *drift.Reconciliation) error {
 		makePlan = r.planAudit // which turns drift into an error
 	}
 
-	// Under the host lock, observe again, confirm the claims, apply the resources and prune.
+	// Under the host lock, observe again, check the claims again, apply the resources and prune.
 	err = rec.Change(ctx, func(found drift.Report) error {
 		p, err := makePlan(ctx, found)
 		if err != nil {
@@ -163,7 +163,7 @@ func (r *Run) ensure(ctx context.Context, res *resource) (changed bool, err erro
 		return r.triggers.fire(ctx, res.name)
 	}
 
-	result := drift.Ensure(ctx, res.target(slices.Contains(pending, res.name)), drift.Options{Hook: fire})
+	result := drift.Ensure(ctx, res.targetIf(slices.Contains(pending, res.name)), drift.Options{Hook: fire})
 	err = errors.Join(result.Err, r.triggers.settle(ctx, res.name, pending, result))
 
 	res.reboot, _ = errors.AsType[*handler.RebootRequiredError](err)
@@ -181,7 +181,7 @@ func verifyResources(ctx context.Context, resources []*resource) error {
 			continue
 		}
 
-		checked := drift.Check(ctx, res.target(false))
+		checked := drift.Check(ctx, res.target)
 		if checked.Err != nil {
 			return fmt.Errorf("%s: %w", res.name, &ResourceError{res.name, checked.Err})
 		}

@@ -29,7 +29,7 @@ func TestTriggers_leaveANewerRecordAlone(t *testing.T) {
 	pending := newTriggers(tree, "motd", nil)
 	statetest.PutNewer(t, root+pending.path)
 
-	_, err = pending.load()
+	_, err = pending.pending()
 	statetest.ExpectNewer(t, err)
 	statetest.ExpectNewer(t, pending.save(t.Context(), []string{"a"}))
 	statetest.ExpectNewer(t, pending.save(t.Context(), nil))

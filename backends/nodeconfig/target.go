@@ -101,7 +101,7 @@ func (r *Run) resolveResources(spec v1alpha1.NodeConfigSpec) (files []string, _ 
 // resolveRestarts sets r.restarts, which also has the units and the files of the objects to prune.
 func (r *Run) resolveRestarts(spec v1alpha1.NodeConfigSpec, files []string) {
 	pending := r.applier.pending(r.id, FileName(r.config.Name), r.config.sensitive)
-	pending.DeclaresReload = declaresReload(spec)
+	pending.DeclaresReload = len(spec.Reload) > 0 && slices.ContainsFunc(r.resources, (*resource).setsExecReload)
 
 	for _, e := range r.inventory.toPrune() {
 		files = append(files, e.Files...)
@@ -120,24 +120,14 @@ func (r *Run) resolveRestarts(spec v1alpha1.NodeConfigSpec, files []string) {
 	}
 }
 
-// declaresReload reports whether a spec with units to reload also has a unit file or a drop-in that says how.
-func declaresReload(spec v1alpha1.NodeConfigSpec) bool {
-	for _, r := range spec.AllResources() {
-		if len(spec.Reload) > 0 && strings.Contains(r.Params["content"]+r.Params["line"], "ExecReload=") {
-			return true
-		}
-	}
-
-	return false
-}
-
 // A resource is one entry of spec.resources, or the only resource of the short form.
 type resource struct {
 	run       *Run
 	name      string // empty in the short form
 	spec      handler.Spec
 	described handler.Resource
-	isSkipped bool // its when is false
+	target    drift.Planner // for the engine, unless the resource is triggered
+	isSkipped bool          // its when is false
 
 	// The outcome in the current run.
 	succeeded bool
@@ -149,6 +139,11 @@ func (r *resource) doesNothing() bool { return r.isSkipped || r.described.Barrie
 
 // isPlain reports whether the handler cannot observe.
 func (r *resource) isPlain() bool { return handler.IsPlain(r.spec.Handler) }
+
+// setsExecReload reports whether the resource is a unit file or a drop-in that says how to reload a unit.
+func (r *resource) setsExecReload() bool {
+	return strings.Contains(r.spec.Params["content"]+r.spec.Params["line"], "ExecReload=")
+}
 
 // findings returns the resource's part of a report, with its own paths.
 func (r *resource) findings(found drift.Report) (own drift.Report) {
@@ -189,11 +184,18 @@ func (r *Run) newResource(entry describedResource) *resource {
 		spec.Subject = entry.Type + " " + path.Join(c.Name, entry.Name)
 	}
 
-	return &resource{run: r, name: entry.Name, spec: spec, described: entry.described, isSkipped: skipped(entry.Resource)}
+	res := &resource{run: r, name: entry.Name, spec: spec, described: entry.described, isSkipped: skipped(entry.Resource)}
+	res.target = res.targetIf(false)
+
+	return res
 }
 
-// target returns the resource as a target of the engine.
-func (r *resource) target(triggered bool) drift.Planner {
+// targetIf returns the resource's target, in which Request.Triggered has the given value.
+func (r *resource) targetIf(triggered bool) drift.Planner {
+	if !triggered && r.target != nil {
+		return r.target
+	}
+
 	spec := r.spec
 	spec.Triggered = triggered
 
@@ -207,9 +209,6 @@ func (r *resource) target(triggered bool) drift.Planner {
 
 // forecastStep returns the resource as a step of a dry run.
 func (r *resource) forecastStep(ctx context.Context) forecast.Step {
-	return r.run.applier.forecastStep(ctx, r.spec, r.described)
-}
-
-func (a *Applier) forecastStep(ctx context.Context, spec handler.Spec, described handler.Resource) forecast.Step {
-	return forecast.Step{Handler: spec.Handler, Resource: described, Call: a.Handlers.WithUndo(nil).Call(ctx, spec)}
+	call := r.run.applier.Handlers.WithUndo(nil).Call(ctx, r.spec)
+	return forecast.Step{Handler: r.spec.Handler, Resource: r.described, Call: call}
 }

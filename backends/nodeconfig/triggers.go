@@ -30,7 +30,15 @@ func newTriggers(tree *host.Tree, nodeConfig string, resources []*resource) trig
 // pending returns the resources that must run because of a change. A name that no longer watches anything
 // may have been renamed since it failed, so it stands for all that do.
 func (t triggers) pending() ([]string, error) {
-	names, err := t.load()
+	var record triggerRecord
+
+	switch err := triggerFormat().Load(t.tree, t.path, &record); {
+	case statefile.IsCorrupt(err):
+		return nil, fmt.Errorf("read pending commands: %w: run the onChange commands manually, then remove %s",
+			err, t.path)
+	case err != nil && !statefile.IsMissing(err):
+		return nil, fmt.Errorf("read pending commands: %w", err)
+	}
 
 	var followers []string
 
@@ -41,11 +49,11 @@ func (t triggers) pending() ([]string, error) {
 	}
 
 	isGone := func(name string) bool { return !slices.Contains(followers, name) }
-	if slices.ContainsFunc(names, isGone) {
-		return followers, err
+	if slices.ContainsFunc(record.Resources, isGone) {
+		return followers, nil
 	}
 
-	return names, err
+	return record.Resources, nil
 }
 
 // followers returns the names of the resources that watch the named one.
@@ -105,21 +113,6 @@ type triggerRecord struct {
 
 func triggerFormat() statefile.Format {
 	return statefile.Format{Version: 1}
-}
-
-func (t triggers) load() ([]string, error) {
-	var record triggerRecord
-
-	err := triggerFormat().Load(t.tree, t.path, &record)
-	switch {
-	case err == nil, statefile.IsMissing(err):
-		return record.Resources, nil
-	case statefile.IsCorrupt(err):
-		return nil, fmt.Errorf("read pending commands: %w: run the onChange commands manually, then remove %s",
-			err, t.path)
-	default:
-		return nil, fmt.Errorf("read pending commands: %w", err)
-	}
 }
 
 func (t triggers) save(ctx context.Context, names []string) error {

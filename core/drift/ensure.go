@@ -107,31 +107,34 @@ func Parallel(n, parallel int, f func(i int)) {
 //
 // Once ctx is done, Ensure starts no further step. It still observes the result of the steps that ran, within the
 // deadline of ctx.
-func Ensure(ctx context.Context, t Planner, o Options) Result { return reconcile(ctx, t, o, nil) }
+func Ensure(ctx context.Context, t Planner, o Options) Result { return start(ctx, t, o).complete(ctx) }
 
-func reconcile(ctx context.Context, t Planner, o Options, yield func() context.Context) Result {
-	r := &Reconciliation{target: t, options: o, res: Result{Target: t.ID()}, yield: yield}
+// start makes the first observation of a run.
+func start(ctx context.Context, t Planner, o Options) *Reconciliation {
+	before, err := observe(ctx, t)
+	return &Reconciliation{target: t, options: o, res: Result{Target: t.ID(), Before: before, Err: err}}
+}
 
-	err := recoverPanic(func() error {
-		if reconciler, ok := t.(Reconciler); ok {
+// complete performs the rest of the run.
+func (r *Reconciliation) complete(ctx context.Context) Result {
+	r.res.Err = recoverPanic(func() error {
+		if reconciler, ok := r.target.(Reconciler); ok {
 			return reconciler.Reconcile(ctx, r)
 		}
 
 		return r.followPlan(ctx)
 	})
 
-	if o.Supervisor != nil {
-		err = o.Supervisor.Conclude(t, err)
+	if r.options.Supervisor != nil {
+		r.res.Err = r.options.Supervisor.Conclude(r.target, r.res.Err)
 	}
-
-	r.res.Err = err
 
 	return r.res
 }
 
 // followPlan is the run of an ordinary target, such as one resource.
 func (r *Reconciliation) followPlan(ctx context.Context) error {
-	found, err := r.Observe(ctx)
+	found, err := r.Observed()
 	if err != nil || found.InSync() {
 		return err
 	}
@@ -164,13 +167,11 @@ func (r *Reconciliation) followPlan(ctx context.Context) error {
 func observe(ctx context.Context, t Target) (r Report, err error) {
 	err = recoverPanic(func() error {
 		declared, observed, err := t.Observe(ctx)
-		if err != nil {
-			return err
+		if err == nil {
+			r = Compare(declared, observed)
 		}
 
-		r = Compare(declared, observed)
-
-		return nil
+		return err
 	})
 
 	return r, err

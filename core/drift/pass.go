@@ -17,15 +17,23 @@ type PassRun struct {
 
 // Begin starts a run as Ensure does, and returns when only the deferred steps are left.
 func Begin(ctx context.Context, t Planner, o Options) *PassRun {
-	p := new(PassRun)
+	r := start(ctx, t, o)
 
+	// Most runs find no drift, and so never pause. A coroutine would add half to their cost.
+	if r.res.Before.InSync() {
+		return &PassRun{result: new(r.complete(ctx))}
+	}
+
+	p := new(PassRun)
 	next, _ := iter.Pull(func(yield func(struct{}) bool) { // Finish runs the coroutine to its end
-		p.result = new(reconcile(ctx, t, o, func() context.Context {
+		r.yield = func() context.Context {
 			p.pauses++
 			yield(struct{}{})
 
 			return ctx
-		}))
+		}
+
+		p.result = new(r.complete(ctx))
 	})
 
 	p.resume = func(current context.Context) {

@@ -49,11 +49,8 @@ type Reconciliation struct {
 // IsDryRun reports whether the run must call Preview instead of Change.
 func (r *Reconciliation) IsDryRun() bool { return r.options.DryRun }
 
-// Observe observes and compares the target, and stores the report in Result.Before.
-func (r *Reconciliation) Observe(ctx context.Context) (found Report, err error) {
-	r.res.Before, err = observe(ctx, r.target)
-	return r.res.Before, err
-}
+// Observed returns the result of the observation with which every run begins.
+func (r *Reconciliation) Observed() (found Report, err error) { return r.res.Before, r.res.Err }
 
 // Change takes the lock, observes again, and calls apply if the target still has drift. The function apply makes a
 // plan, and passes its steps to Admit and then to Do. If the steps succeed but uncover more drift, Change calls apply
@@ -193,7 +190,7 @@ func (r *Reconciliation) Verify(ctx context.Context) error {
 	return cmp.Or(err, r.res.Err)
 }
 
-// Preview is the dry run for the drift that Observe has found. It lists the steps of the target's plan in the Result,
+// Preview is the dry run for the drift that was found. It lists the steps of the target's plan in the Result,
 // and asks each whether it would fail. It keeps the order of the real run, because another target of the pass may
 // provide what a deferred step needs.
 func (r *Reconciliation) Preview(ctx context.Context, found Report) error {

@@ -38,18 +38,20 @@ type Change struct {
 	Observe func(context.Context) (declared, observed drift.State, err error)
 }
 
-// ObserveUnits returns Field, which has the pending restarts, and a field below HealthField for each unhealthy unit.
-func (c *Change) ObserveUnits(ctx context.Context) (declared, observed drift.State, err error) {
+// WithUnits adds the state of the units to an observation of the change: Field, which has the pending restarts, and a
+// field below HealthField for each unhealthy unit.
+func (c *Change) WithUnits(ctx context.Context, declared, observed drift.State) (_, _ drift.State, _ error) {
 	if err := c.Pending.check(ctx, c.Units); err != nil {
 		return nil, nil, err
 	}
 
 	none, units := c.Pending.field(ctx)
+	var healthy, health drift.State
 	if units.Value == nil { // a pending restart verifies the units itself
-		declared, observed = c.Pending.health(ctx, c.Units)
+		healthy, health = c.Pending.health(ctx, c.Units)
 	}
 
-	return append(drift.State{none}, declared...), append(drift.State{units}, observed...), nil
+	return slices.Concat(declared, drift.State{none}, healthy), slices.Concat(observed, drift.State{units}, health), nil
 }
 
 // A Plan says what the journal requires of one run.
@@ -69,7 +71,7 @@ type Plan struct {
 	made     bool // a tracked step has changed something
 }
 
-// Plan reads the journal. The report found has the fields of both Observe and ObserveUnits.
+// Plan reads the journal. The report found has the fields that WithUnits returns.
 func (c *Change) Plan(ctx context.Context, found drift.Report) *Plan {
 	p := &Plan{change: c, found: found}
 

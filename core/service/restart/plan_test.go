@@ -53,9 +53,11 @@ func after(p restart.Pending, change drift.Planner, units restart.Units, files [
 
 func (r *restarting) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	declared, observed, err = r.Planner.Observe(ctx)
-	want, got, unitsErr := r.restarts.ObserveUnits(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
 
-	return append(declared, want...), append(observed, got...), errors.Join(err, unitsErr)
+	return r.restarts.WithUnits(ctx, declared, observed)
 }
 
 func (r *restarting) Plan(ctx context.Context, found drift.Report) (steps []drift.Step, err error) {
