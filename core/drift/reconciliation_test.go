@@ -3,6 +3,7 @@ package drift
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -150,5 +151,53 @@ func TestEnsure_plansNoSecondRoundForWhatIsDeferred(t *testing.T) {
 
 	if res := Ensure(t.Context(), target, Options{}); res.Err != nil || target.plans != 1 {
 		t.Errorf("made %d plans, with the error %v", target.plans, res.Err)
+	}
+}
+
+// A watching target makes only its first change, and leaves the verdict on its fields to the end of the pass.
+type watching struct {
+	*deferred
+
+	excusesLate bool
+}
+
+func (watching) HasOutdatedRecords(context.Context) bool { return false }
+
+func (w watching) Reconcile(ctx context.Context, r *Reconciliation) error {
+	err := r.Change(ctx, func(found Report) error {
+		steps, err := w.Plan(ctx, found)
+		r.Do(ctx, steps[0])
+		r.Watch(Path{"a"}, Path{"late"})
+
+		if w.excusesLate {
+			r.Excuse(Path{"late"})
+		}
+
+		return err
+	})
+
+	return errors.Join(err, r.Verify(r.AwaitPass(ctx)))
+}
+
+func TestReconciler_judgesWatchedFieldsAtTheEndOfThePass(t *testing.T) {
+	for _, tt := range []struct {
+		excusesLate bool
+		isUndone    bool
+		wantErr     string
+	}{
+		{excusesLate: true},
+		{wantErr: "late differs"},
+		{excusesLate: true, isUndone: true, wantErr: "a still differs"},
+	} {
+		var log []string
+
+		target := watching{&deferred{log: &log}, tt.excusesLate}
+		run := Begin(t.Context(), target, Options{})
+		target.changed = !tt.isUndone
+
+		err := run.Finish(t.Context()).Err
+		if (err == nil) != (tt.wantErr == "") || !strings.Contains(fmt.Sprint(err), tt.wantErr) || len(log) != 1 {
+			t.Errorf("%+v: ran %q, with the error %v", tt, log, err)
+		}
 	}
 }

@@ -82,3 +82,35 @@ func TestPreviewOf_passesOnWhatTheHandlerSays(t *testing.T) {
 		}
 	}
 }
+
+func TestPreviewOf_namesTheObjectIfTheHandlerSaysNothing(t *testing.T) {
+	s := &setting{value: "old"}
+	f := newFixture(t)
+	f.manage(restorer{s})
+	f.set(s, "new")
+
+	if got, err := f.preview(); len(got.Actions) != 1 || got.Actions[0] != "restore "+file || err != nil {
+		t.Errorf("got %q, %v", got.Actions, err)
+	}
+}
+
+func TestIrreversible_withoutACommandThatRedoesTheChange(t *testing.T) {
+	script := Entry{Traits: []string{"text"}}
+
+	for name, tt := range map[string]struct {
+		entry   Entry
+		history history
+		want    bool
+	}{
+		"only files":         {},
+		"nothing recorded":   {history: history{Ran: true}, want: true},
+		"a recorded command": {history: history{Ran: true, Redo: [][]string{{"open"}}}},
+		"a script":           {entry: script, history: history{Ran: true}},
+	} {
+		restorations := []*Restoration{{Object: &Object{history: tt.history}}}
+
+		if got := Irreversible(undoer{}, tt.entry, restorations); got != tt.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}

@@ -253,3 +253,27 @@ func TestRecheck(t *testing.T) {
 		"file path=/etc/app/conf ensure=absent" + line: "does not exist",
 	})
 }
+
+func TestRevise_turnsAResolvedUnknownIntoDrift(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("a", "old")(t, root)
+
+	tree := contract.Open(t, root)
+	spec := specOf([]string{"file", "path=/a", "content=new"})
+	step := Step{
+		Handler:  spec.Handler,
+		Resource: handler.Describe(spec.Handler, spec.Params),
+		Call:     handler.NewExecutor(root, tree, nil).Call(t.Context(), spec),
+	}
+
+	// The declared value is also the text that describes the mismatch, and must still differ from it.
+	content := drift.Path{"content"}
+	declared := drift.State{{Path: content, Value: "another"}}
+	observed := drift.State{{Path: content, Value: drift.Unknown{Kind: drift.Absent, Reason: "not yet"}}}
+
+	New(&tree.View).Revise(t.Context(), step, observed)
+
+	if got := drift.Compare(declared, observed)[0]; got.Verdict != drift.Drift || got.Observed != "another" {
+		t.Errorf("got %+v", got)
+	}
+}
