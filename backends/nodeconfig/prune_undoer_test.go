@@ -158,9 +158,10 @@ func TestPrune_isTheNewestChangeInTheHistory(t *testing.T) {
 			}
 
 			w.Env.Run = command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
-				if c.Argv[0] == "open" {
+				switch c.Argv[0] {
+				case "open":
 					f.open[c.Argv[1]] = true
-				} else if c.Argv[0] == "close" {
+				case "close":
 					delete(f.open, c.Argv[1])
 				}
 
