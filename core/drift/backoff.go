@@ -12,9 +12,9 @@ type Backoff struct {
 
 // BackoffState is the current Backoff delay of one target. The zero value means "never failed".
 type BackoffState struct {
-	Delay time.Duration `json:"delay"` // before the next start; 0: Min
+	Delay time.Duration `json:"delay"` // the delay that follows the next start; 0 means Min
 	Until time.Time     `json:"until"` // no start before this time
-	Up    time.Time     `json:"up"`    // seen running since then; zero: not running
+	Up    time.Time     `json:"up"`    // since when the target has been seen running; zero if it is not running
 }
 
 // Started returns the state after a start at now. It does not matter whether the start
@@ -24,8 +24,8 @@ func (b Backoff) Started(s BackoffState, now time.Time) BackoffState {
 	return BackoffState{Delay: min(2*delay, b.Max), Until: now.Add(delay)}
 }
 
-// Seen returns the state after an observation at now. If the clock went back, the time
-// of uninterrupted running starts at zero again.
+// Seen returns the state after the target was observed at now, running or not. It resets the delay once the target has
+// run for Reset. If the clock went back, that period starts again.
 func (b Backoff) Seen(s BackoffState, running bool, now time.Time) BackoffState {
 	switch {
 	case !running:

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// Canon converts a value to a legal form: integers to int64, float32 to float64, lists
-// of strings and other scalars to []string, a nil list to an empty one. A legal value
-// is returned unchanged. A value without a legal form gives an Unknown of kind Bug.
+// Canon converts a value to one of the types that a Field may hold. Integers become int64, float32 becomes float64,
+// lists of scalars become []string, and a nil list becomes an empty list. A value of a legal type is returned
+// unchanged. For a value that cannot be converted, Canon returns an Unknown of kind Bug.
 func Canon(v any) any {
 	switch v := v.(type) {
 	case nil, string, bool, int64, Secret, Unknown, Skip, Mismatch:

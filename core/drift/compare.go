@@ -15,14 +15,15 @@ const (
 	NotCompared Verdict = "not compared"
 )
 
-// Finding is the comparison of one field: its declared value, its observed value and the Verdict. Reason reports why
-// the field is unknown or not compared. Note warns that a change could destroy data.
+// Finding is the comparison of one field: its declared value, its observed value and the Verdict. Reason says why the
+// field is unknown or not compared. Note and Hint are copied from the observed Field if the field has drifted.
 type Finding struct {
 	Path     Path
 	Verdict  Verdict
 	Declared any
 	Observed any
-	// Explained is set if Declared is a description for display, which plans show too.
+	// Explained is set if Declared holds the Field.Display text instead of the compared value. The text of a step then
+	// includes that explanation too.
 	Explained bool
 	Reason    string
 	Note      string
@@ -61,7 +62,7 @@ func (r Report) At(p Path) (f Finding, ok bool) {
 	return Finding{}, false
 }
 
-// without returns the findings that none of the paths overlaps.
+// without returns the findings whose path is not at, above or below any of the given paths.
 func (r Report) without(paths []Path) Report {
 	return slices.DeleteFunc(slices.Clone(r), func(f Finding) bool { return slices.ContainsFunc(paths, f.Path.overlaps) })
 }
@@ -69,14 +70,13 @@ func (r Report) without(paths []Path) Report {
 // InSync reports whether every declared field is the same or is not compared.
 func (r Report) InSync() bool { return r.Count(Drift)+r.Count(Unreadable) == 0 }
 
-// Compare returns the verdict on each field. It has no side effects.
+// Compare compares the declared with the observed state, and returns a verdict for each field. It has no side effects.
 //
-// A declared field that was not observed is unknown, never same or drift. An Unknown
-// applies to all fields below it that have no value of their own; the longest path
-// wins. A declared Skip applies to all fields below it. Undeclared fields that are nil
-// or Unknown are omitted.
+// A declared field that was not observed is unknown, never same or drift. An observed Unknown also applies to all
+// fields below it that have no value of their own. If several Unknowns apply, the one with the longest path is used. A
+// declared Skip also applies to all observed fields below it. Undeclared fields are omitted if they are nil or Unknown.
 func Compare(declared, observed State) Report {
-	seen := make(map[string]Field, len(observed)) // here, a small one stays on the stack
+	seen := make(map[string]Field, len(observed)) // allocated here, so that a small map stays on the stack
 	index(seen, observed)
 
 	var skipped []Path
@@ -169,7 +169,8 @@ func (f Finding) unknown(u Unknown) Finding {
 	return f
 }
 
-// inheritedUnknown returns the Unknown at the longest prefix of p, or the zero value.
+// inheritedUnknown returns the Unknown of the nearest parent of p, for a field that was not observed itself. If no
+// parent is Unknown, the target has forgotten the field, and the result is of kind Bug.
 func inheritedUnknown(p Path, seen map[string]Field) Unknown {
 	for n := len(p) - 1; n >= 0; n-- {
 		if u, ok := seen[p[:n].key()].Value.(Unknown); ok {
@@ -180,7 +181,8 @@ func inheritedUnknown(p Path, seen map[string]Field) Unknown {
 	return Unknown{Bug, "not observed"}
 }
 
-// undeclared returns the finding for an observed field that is not declared.
+// undeclared returns the finding for an observed field that is not declared. ok is false if the report should omit the
+// field.
 func undeclared(field Field) (f Finding, ok bool) {
 	f = Finding{Path: field.Path, Verdict: NotDeclared, Observed: field.display()}
 	switch observed := field.Value.(type) {
@@ -209,9 +211,9 @@ func covered(prefixes []Path, p Path) bool {
 	return false
 }
 
-// index maps each observed path to its field, in canonical form. A value takes
-// precedence over an Unknown at the same path. Reasons of several Unknowns are joined.
-// Two different values become an Unknown: the reader contradicts itself.
+// index adds each observed field to seen, in canonical form and keyed by its path. If a path was observed twice, a
+// value takes precedence over an Unknown, and the reasons of two Unknowns are joined. Two different values become an
+// Unknown, because the observation contradicts itself.
 func index(seen map[string]Field, observed State) {
 	for _, field := range observed {
 		field.Value = Canon(field.Value)
@@ -233,7 +235,7 @@ func mergeObservations(first, second Field) Field {
 
 	switch {
 	case wasUnknown && was == contradiction:
-		return first // a third value does not resolve it
+		return first // a third value does not resolve the contradiction
 	case wasUnknown && isUnknown:
 		if is.Reason != was.Reason {
 			first.Value = Unknown{was.Kind, was.Reason + "; " + is.Reason}

@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-// Result describes one run of a target. After is nil if no step was run. Err is set if
-// a step failed, if drift remains that a step should have fixed, or if a declared field
-// is unknown: an unreadable target is not a success.
+// Result describes one run of a target. Before is the comparison before the steps, and After the comparison after them,
+// or nil if no step was run. Err is set if a step failed, if drift remains that a step should have fixed, or if a
+// declared field is unknown: an unreadable target is not a success.
 type Result struct {
 	Target  string
-	Before  Report // nil: nothing could be observed
+	Before  Report // nil if nothing could be observed
 	After   Report
 	Steps   []Outcome
 	Changed bool // something was changed and not undone
@@ -36,15 +36,15 @@ func (r Result) Last() Report {
 type Options struct {
 	DryRun bool // plan only
 	Hook   Hook
-	// Lock, if set, is called when the first observation shows drift, before anything
-	// is changed. Ensure then drops cached observations (see Forgetter) and observes
-	// again.
+	// Lock, if set, is called when the first observation shows drift, before anything is changed. With the lock held,
+	// Ensure drops cached observations (see Forgetter) and observes again.
 	Lock func(ctx context.Context) (unlock func(), err error)
-	// Supervisor, if set, can refuse a plan, and follows its steps.
+	// Supervisor, if set, can refuse a plan, and can roll back the changes of the run.
 	Supervisor Supervisor
 }
 
-// Check observes and compares. Drift is not an error here.
+// Check observes a target and compares it with its declaration, without changing anything. Drift is not an error here,
+// but a declared field that is unknown is.
 func Check(ctx context.Context, t Target) Result {
 	res := Result{Target: t.ID()}
 	res.Before, res.Err = observe(ctx, t)
@@ -55,16 +55,16 @@ func Check(ctx context.Context, t Target) Result {
 	return res
 }
 
-// CheckAll checks up to parallel targets concurrently, but at least one. Results are in
-// the order of ts.
+// CheckAll calls Check for each target, on up to parallel goroutines but at least one. The results are in the order of
+// ts.
 func CheckAll(ctx context.Context, ts []Target, parallel int) []Result {
 	results := make([]Result, len(ts))
 	Parallel(len(ts), parallel, func(i int) { results[i] = Check(ctx, ts[i]) })
 	return results
 }
 
-// Undone checks targets again that have succeeded earlier in a pass, and returns a failure for
-// each that has drifted since, as when installing a package upgrades a pinned one.
+// Undone checks the targets that have succeeded earlier in a pass once more, and returns a failure for each that has
+// drifted since. For example, installing a package may upgrade another package that an earlier target has pinned.
 func Undone(ctx context.Context, succeeded []Target) (failed []Result) {
 	for _, t := range succeeded {
 		Forget(t)
@@ -85,8 +85,8 @@ func Undone(ctx context.Context, succeeded []Target) (failed []Result) {
 	return failed
 }
 
-// Parallel calls f(0) to f(n-1) on up to parallel goroutines, but at least one. It
-// returns after the last call.
+// Parallel calls f(0) to f(n-1) on up to parallel goroutines, but at least one. It returns when all calls have
+// returned.
 func Parallel(n, parallel int, f func(i int)) {
 	var taken atomic.Int64
 	takeIndex := func() int { return int(taken.Add(1)) - 1 }
@@ -109,13 +109,13 @@ func Parallel(n, parallel int, f func(i int)) {
 // deadline of ctx.
 func Ensure(ctx context.Context, t Planner, o Options) Result { return start(ctx, t, o).complete(ctx) }
 
-// start makes the first observation of a run.
+// start begins a run with the first observation of the target.
 func start(ctx context.Context, t Planner, o Options) *Reconciliation {
 	before, err := observe(ctx, t)
 	return &Reconciliation{target: t, options: o, res: Result{Target: t.ID(), Before: before, Err: err}}
 }
 
-// complete performs the rest of the run.
+// complete performs the rest of the run after start, and returns the Result.
 func (r *Reconciliation) complete(ctx context.Context) Result {
 	r.res.Err = recoverPanic(func() error {
 		if reconciler, ok := r.target.(Reconciler); ok {
@@ -132,7 +132,7 @@ func (r *Reconciliation) complete(ctx context.Context) Result {
 	return r.res
 }
 
-// followPlan is the run of an ordinary target, such as one resource.
+// followPlan performs the run of a target that is not a Reconciler, such as a single resource.
 func (r *Reconciliation) followPlan(ctx context.Context) error {
 	found, err := r.Observed()
 	if err != nil || found.InSync() {
@@ -163,7 +163,7 @@ func (r *Reconciliation) followPlan(ctx context.Context) error {
 	return r.Verify(r.AwaitPass(ctx))
 }
 
-// observe observes and compares. It turns a panic into an error.
+// observe observes a target and compares the two states. It turns a panic into an error.
 func observe(ctx context.Context, t Target) (r Report, err error) {
 	err = recoverPanic(func() error {
 		declared, observed, err := t.Observe(ctx)

@@ -20,7 +20,7 @@ func (e multiError) Error() string {
 
 func (e multiError) Unwrap() []error { return e }
 
-// Problems returns the separate problems in the error of a run, whose own text has them all on one line.
+// Problems splits the error of a run into its separate problems. The error's own text has them all on one line.
 func Problems(err error) []error {
 	if several, ok := err.(multiError); ok { //nolint:errorlint // what wraps them would be lost
 		return several
@@ -48,7 +48,7 @@ func join(errs []error) error {
 	return some
 }
 
-// checkError returns the error of a check: the unknown fields.
+// checkError returns an error that lists the unknown fields of a report, or nil if there are none.
 func checkError(r Report) error {
 	var errs []error
 	for _, f := range r {
@@ -60,7 +60,8 @@ func checkError(r Report) error {
 	return join(errs)
 }
 
-// Refusal returns the reason why a declared field must not be changed: it is unknown, or has a note.
+// Refusal returns an error that lists the declared fields that must not be changed, or nil if there are none. A field
+// must not be changed if it could not be read, or if it has drifted and has a Note.
 func (r Report) Refusal() error {
 	var errs []error
 	for _, f := range r {
@@ -75,8 +76,8 @@ func (r Report) Refusal() error {
 	return join(errs)
 }
 
-// runError returns the error of a run: failed steps, and leaves that still differ
-// without a failed step that explains them.
+// runError returns the error of a run. It lists the failed steps, and the fields that still differ although no failed
+// step explains that.
 func runError(r Report, outcomes []Outcome) error {
 	errs := failures(outcomes)
 	for _, f := range r {
@@ -88,8 +89,8 @@ func runError(r Report, outcomes []Outcome) error {
 	return join(errs)
 }
 
-// remainingDrift returns the error for a field that still differs after the steps, or nil if a
-// failed step or a note already explains it.
+// remainingDrift returns the error for a field that still differs after the steps. It returns nil if the difference is
+// already explained by a step that failed, was skipped or undone, or is only a Note.
 func remainingDrift(f Finding, outcomes []Outcome) error {
 	var lastWrite *Outcome
 	for i, o := range outcomes {
@@ -123,14 +124,14 @@ func unknownError(f Finding) error {
 	return fmt.Errorf("%s is unknown: %s", f.Path, f.Reason)
 }
 
-// failures lists the errors of steps. It reports only once that the run was cancelled before
-// some steps started.
+// failures returns the errors of the steps that failed or were refused. If the run was cancelled, only the first of the
+// steps that did not start is reported.
 func failures(outcomes []Outcome) []error {
 	var errs []error
 	cancelled := false
 	for _, o := range outcomes {
 		switch {
-		case o.Refused != "" && o.Step.Internal: // its text would only distract from the cause
+		case o.Refused != "" && o.Step.Internal: // the step's text would only distract from the cause
 			errs = append(errs, fmt.Errorf("refused: %s", o.Refused))
 		case o.Refused != "" && o.Step.OwnErrors:
 			errs = append(errs, errors.New(o.Refused))
@@ -143,7 +144,7 @@ func failures(outcomes []Outcome) []error {
 
 			cancelled = true
 		case o.Err != nil && strings.HasPrefix(o.Err.Error(), o.Step.Text+": "):
-			errs = append(errs, o.Err) // it names the step itself
+			errs = append(errs, o.Err) // the error already names the step
 		case o.Err != nil && o.Step.OwnErrors:
 			errs = append(errs, o.Err)
 		case o.Err != nil:

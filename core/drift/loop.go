@@ -10,18 +10,17 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A Loop runs the targets of its Schedule when they are due, on one goroutine. It calls
-// Ensure for Planners and Check for other Targets.
+// A Loop runs the targets of its Schedule when they are due, on one goroutine. It calls Ensure for Planners and Check
+// for other Targets.
 //
-// A pass runs each target that is due when the pass begins once, ordered by rank and
-// ID. Deferred steps follow after all of them, in the same order.
+// The loop works in passes. A pass takes the targets that are due when it begins, and runs each of them once, ordered
+// by rank and ID. The deferred steps of these targets run at the end of the pass, in the same order.
 type Loop struct {
-	// Schedule may be changed only on the loop's goroutine, as by Refresh and Exclusive.
+	// Schedule may be changed only on the loop's goroutine, for example in Refresh or Exclusive.
 	Schedule Schedule
-	// Refresh, if set, updates the Schedule from the source of the targets. The loop
-	// calls it before each pass, and after Wake and every Poll, also between two runs
-	// of a pass. It must not block. If it fails, the loop reports a Result without
-	// Target and does not begin the pass.
+	// Refresh, if set, updates the Schedule from the source of the targets. The loop calls it before each pass. It also
+	// calls it between two runs of a pass, if Wake was called or Poll has elapsed. Refresh must not block. If it fails,
+	// the loop passes a Result without a Target to Done, and does not begin the pass.
 	Refresh func(ctx context.Context) error
 	// Exclusive, if set, is called before each pass, even if nothing is due. No run is in
 	// progress then. It may block, and may change the Schedule.
@@ -31,14 +30,14 @@ type Loop struct {
 	Begin func(ctx context.Context, due int)
 	// End, if set, is called after the last run of a pass.
 	End  func(ctx context.Context)
-	Poll time.Duration // interval of Refresh; 0: only for Wake and due targets
-	// Wakeups, if set, works like Wake without names, once for each element.
+	Poll time.Duration // interval of Refresh; if 0, Refresh runs only after Wake and when a target is due
+	// Wakeups, if set, wakes the loop for each value received, like a call of Wake without names.
 	Wakeups <-chan struct{}
-	// Deadline limits one run without its deferred steps, and then the deferred steps; 0: none.
+	// Deadline limits the duration of one run. The deferred steps of the run get the same time again. 0 means no limit.
 	Deadline time.Duration
-	Options  Options // of each run
-	// Final, if set, reports errors that a retry cannot fix. The target then runs again
-	// after its interval instead of a backoff.
+	Options  Options // passed to each run
+	// Final, if set, reports whether an error is one that a retry cannot fix. The target then runs again after its
+	// interval instead of a backoff.
 	Final func(error) bool
 	// Done receives every Result.
 	Done func(Result)
@@ -53,8 +52,8 @@ type Loop struct {
 	named map[string]bool // targets named by Wake
 }
 
-// pause is the minimum time between two passes. It keeps a Wait until now from spinning
-// the loop.
+// pause is the minimum time between two passes. Without it, a target that returns a Wait whose time has already come
+// would make the loop spin.
 const pause = 100 * time.Millisecond
 
 func (l *Loop) init() {
@@ -79,8 +78,8 @@ func (l *Loop) Wake(ids ...string) {
 	l.woken.Notify()
 }
 
-// Run makes passes until ctx is done and returns ctx.Err(). A panic becomes the error of
-// its target. Run may be called once.
+// Run makes passes until ctx is done, and returns ctx.Err(). A panic in a target becomes the error of that target. Run
+// may be called only once.
 func (l *Loop) Run(ctx context.Context) error {
 	l.init()
 
@@ -128,20 +127,20 @@ func (l *Loop) untilNextPass() time.Duration {
 	return max(rest, l.gap())
 }
 
-// gap returns the rest of the pause after the last pass.
+// gap returns how much of the minimum pause after the last pass is left.
 func (l *Loop) gap() time.Duration {
 	sincePass := l.Now().Sub(l.passed)
 	return min(max(pause-sincePass, 0), pause)
 }
 
-// Pass makes one pass over the due targets, without a loop. Do not use it together with
-// Run.
+// Pass runs the targets that are due once, and returns. Do not use it together with Run.
 func (l *Loop) Pass(ctx context.Context) {
 	l.init()
 	l.pass(ctx)
 }
 
-// stale reports whether the schedule may be out of date.
+// stale reports whether the schedule may be out of date, because the loop was woken or Poll has elapsed. It consumes
+// the wakeup.
 func (l *Loop) stale() bool {
 	select {
 	case <-l.woken:
@@ -160,7 +159,8 @@ func (l *Loop) refresh(ctx context.Context) bool {
 	l.refreshed = l.Now()
 
 	l.mu.Lock()
-	named := slices.Collect(maps.Keys(l.named)) // a later one may be newer than what Refresh reads
+	// The names are copied before Refresh, because a later Wake may be about a change that Refresh has not seen.
+	named := slices.Collect(maps.Keys(l.named))
 	l.mu.Unlock()
 
 	if l.Refresh != nil {
@@ -232,12 +232,12 @@ func (l *Loop) pass(ctx context.Context) {
 type run struct {
 	entry   *entry
 	trigger Trigger
-	started *PassRun // nil: only checked, or no target
+	started *PassRun // nil if the target was only checked, or could not be created
 	res     Result
 	took    time.Duration
 }
 
-// timed calls f with the deadline of a run and adds the time it took.
+// timed calls f with the Deadline of a run, and adds the duration of the call to r.took.
 func (l *Loop) timed(ctx context.Context, r *run, f func(context.Context)) {
 	if l.Deadline > 0 {
 		var cancel context.CancelFunc
@@ -250,7 +250,7 @@ func (l *Loop) timed(ctx context.Context, r *run, f func(context.Context)) {
 	r.took += l.Now().Sub(began)
 }
 
-// begin runs one target without its deferred steps.
+// begin runs one target up to its deferred steps.
 func (l *Loop) begin(ctx context.Context, e *entry) *run {
 	r := &run{entry: e, trigger: e.trigger, res: Result{Target: e.item.ID}}
 	l.timed(ctx, r, func(ctx context.Context) {
@@ -270,7 +270,7 @@ func (l *Loop) begin(ctx context.Context, e *entry) *run {
 	return r
 }
 
-// end runs the deferred steps and reports the Result.
+// end finishes a run, schedules the target's next run, and passes the Result to Done.
 func (l *Loop) end(ctx context.Context, r *run) {
 	if r.started != nil {
 		l.timed(ctx, r, func(ctx context.Context) { r.res = r.started.Finish(ctx) })

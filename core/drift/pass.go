@@ -6,7 +6,8 @@ import (
 )
 
 // A PassRun is the run of one target in a pass. A pass calls Begin for all its targets, then RunDeferred for all, and
-// then Finish for all. So one restart serves the changes of several targets, and their verifications overlap.
+// then Finish for all. That way one restart serves the changes of several targets, and the waits in which they verify
+// their restarts overlap.
 //
 // The run itself is a coroutine: it pauses in Reconciliation.AwaitPass, and never runs at the same time as its caller.
 type PassRun struct {
@@ -46,10 +47,11 @@ func Begin(ctx context.Context, t Planner, o Options) *PassRun {
 	return p
 }
 
-// HasDeferred reports whether the run waits for RunDeferred.
+// HasDeferred reports whether the run is paused before its deferred steps, and waits for RunDeferred.
 func (p *PassRun) HasDeferred() bool { return p.result == nil && p.pauses == 1 }
 
-// RunDeferred runs the deferred steps, except those whose field has failed. Further calls do nothing.
+// RunDeferred runs the deferred steps. It skips a step if an earlier step with the same Step.Field has failed. Further
+// calls do nothing.
 func (p *PassRun) RunDeferred(ctx context.Context) {
 	if p.HasDeferred() {
 		p.resume(ctx)

@@ -11,10 +11,9 @@ import (
 type Target interface {
 	// ID names the target in logs, metrics and errors.
 	ID() string
-	// Observe returns both sides in comparable form and changes nothing. It may run
-	// concurrently with other targets. It fails only if nothing could be observed.
-	// Declare a field that this machine can never have as Skip; do not observe it as
-	// Unknown.
+	// Observe returns the declared and the observed state in comparable form, and changes nothing. It may run
+	// concurrently with other targets. It returns an error only if nothing could be observed. If this machine can never
+	// have a field, declare the field as Skip; do not observe it as Unknown.
 	Observe(ctx context.Context) (declared, observed State, err error)
 }
 
@@ -24,62 +23,69 @@ type Forgetter interface {
 	Forget()
 }
 
-// Forget drops what a target caches, if it is a Forgetter.
+// Forget drops the cached observations of a target, if the target is a Forgetter.
 func Forget(t Target) {
 	if f, ok := t.(Forgetter); ok {
 		f.Forget()
 	}
 }
 
-// A Planner is a Target that can plan the steps that correct its drift. Ensure calls Plan if a declared field is not
-// the same. Plan itself changes nothing.
+// A Planner is a Target that can plan the steps that correct its drift. Ensure calls Plan if a declared field has
+// drifted or is unknown. Plan itself changes nothing.
 //
-// Each such field must be covered by the Writes of a step. A field under Do must be the
-// same afterwards. A field under Note is reported without an error. A field under Refuse,
-// or under no step, is an error.
+// The Writes of some step must cover each such field. If that step has Do, the field must match its declaration
+// afterwards. If the step has Note, the field is reported without an error. If the step has Refuse, or if no step
+// covers the field, the run fails.
 type Planner interface {
 	Target
 	Plan(ctx context.Context, r Report) ([]Step, error)
 }
 
-// A Step is one action of a plan, such as "write /etc/hosts". Exactly one of Do, Note and Refuse is set. A path in
-// Writes covers all paths below it. The engine refuses a Do that writes a field with a note or an unknown field.
+// A Step is one action of a plan, such as "write /etc/hosts". Exactly one of Do, Note and Refuse is set: Do makes a
+// change, Note explains a difference that is no error, and Refuse gives the reason why a change cannot be made.
+//
+// Writes lists the fields that the step corrects, and a path in it covers all paths below. The engine refuses to call
+// Do if one of those fields is unknown or has a Field.Note.
 type Step struct {
-	Field  string // a failed step skips the rest of its field and undoes what the field changed; empty: no field
+	// Field groups steps that belong together. If a step fails, the engine skips the later steps with the same Field,
+	// and undoes the earlier ones. A step with an empty Field belongs to no group.
+	Field  string
 	Text   string // such as "write /etc/hosts (mode 0644)"; never a secret
 	Writes []Path
 	// Title, if set, replaces Text and Detail in the list of changes that a command prints.
 	Title string
 	// Detail is appended to Text in a dry run.
 	Detail string
-	// Texts are the files that the step changes, for a dry run. They hold no secret.
+	// Texts has the old and the new content of the files that the step changes, for a dry run. It must hold no secret.
 	Texts []Texts
 	// Effects, if set, returns what Do would change, as far as that is known beforehand. It changes nothing.
 	Effects func(context.Context) []Effect
-	// Internal steps change only Keel's own records. Irreversible ones survive a rollback.
+	// Internal is set if the step changes only Keel's own records. Irreversible is set if a rollback cannot revert the
+	// step.
 	Internal     bool
 	Irreversible bool
-	// OwnErrors leaves Text out of an error. Set it if the errors of the step name their object.
+	// OwnErrors stops the engine from prefixing the step's errors with Text. Set it if those errors already name their
+	// object.
 	OwnErrors bool
-	// AllowUnknown reports that Do observes the field itself before it writes, so the engine allows it
-	// for an unknown field. A field with a note is still refused.
+	// AllowUnknown lets the step write a field that is unknown. Set it if Do observes the field itself before it
+	// writes. A field with a note is still refused.
 	AllowUnknown bool
-	// Deferred steps run after the changes of all targets of a pass. A failed deferred step
-	// undoes only deferred steps.
+	// Deferred postpones the step until all targets of the pass have made their other changes. If a deferred step
+	// fails, only other deferred steps are undone.
 	Deferred bool
 	Note     string
 	Refuse   string
-	// Do runs one command or one write, with its own deadline. Cancelling the run does
-	// not cancel it, but the deadline of the run applies.
+	// Do runs one command or one write, and must set its own timeout. Cancelling the run does not cancel Do, but the
+	// deadline of the run applies.
 	Do func(context.Context) (changed bool, err error)
 	// DryRun returns the reason why Do would fail. Only a dry run calls it. It changes nothing.
 	DryRun func(context.Context) error
-	// Verify, if set, confirms the effect of a successful Do. For a deferred step it runs after the deferred steps of
-	// all targets in a pass, so that their waits overlap. Its error becomes the step's error, and the step then counts
-	// as unchanged.
+	// Verify, if set, confirms the effect of a successful Do. For a deferred step, it runs after the deferred steps of
+	// all targets in the pass, so that their waits overlap. If Verify fails, the step is reported as failed and
+	// unchanged.
 	Verify func(context.Context) error
-	// Undo reverts Do, with its own deadline. If it is nil, the change stays when a
-	// later step of the field fails.
+	// Undo reverts Do when a later step with the same Field fails. It must set its own timeout. If Undo is nil, the
+	// change is not reverted.
 	Undo func(context.Context) error
 }
 
@@ -101,9 +107,9 @@ type Outcome struct {
 // Failed reports whether the step was refused or returned an error.
 func (o Outcome) Failed() bool { return o.Refused != "" || o.Err != nil }
 
-// Hook is called before (o is nil) and after each step that is tried, for output and
-// crash tests. An error before the step keeps it from running and becomes the step's
-// error. An error after the step is ignored.
+// A Hook is called before and after each step that is tried, for output and for crash tests. Before the step, o is nil,
+// and an error keeps the step from running and becomes the step's error. After the step, o is the outcome, and an error
+// is ignored.
 type Hook func(ctx context.Context, i int, s Step, o *Outcome) error
 
 // Wait is the error by which a target asks to be run again at Until, for example because dpkg is busy. It is not a
@@ -118,8 +124,7 @@ func (w *Wait) Error() string {
 	return fmt.Sprintf("waits until %s: %s", w.Until.UTC().Format(time.RFC3339), w.Reason)
 }
 
-// Panic is the error for a panic in a target or a step. The error text has the value;
-// Stack is for the log.
+// Panic is the error for a panic in a target or a step. The error's text includes Value. Stack is only for the log.
 type Panic struct {
 	Value any
 	Stack []byte

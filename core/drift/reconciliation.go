@@ -10,12 +10,13 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// maxRounds is the maximum number of plans in a Reconciliation: the first, a second for
-// drift that only the first made visible, and one more.
+// maxRounds is the maximum number of plans in a Reconciliation. A second plan corrects drift that only became visible
+// through the first, and the third is a spare.
 const maxRounds = 3
 
-// A Reconciler is a Planner with several resources that spells out its own run, as a NodeConfig does. Ensure and a
-// Loop call Reconcile instead of running the plan, which then only tells readers such as keel diff what to expect.
+// A Reconciler is a Planner with several resources that controls the order of its own run, as a NodeConfig does. Ensure
+// and a Loop call Reconcile instead of running the steps from Plan. Those steps then only serve to show what a run
+// would do, as in keel diff.
 type Reconciler interface {
 	Planner
 	// Reconcile performs the whole run and returns its error.
@@ -25,21 +26,22 @@ type Reconciler interface {
 	HasOutdatedRecords(ctx context.Context) bool
 }
 
-// A Reconciliation is one run of a target in progress. Its methods take the lock, inform the Supervisor and collect
-// the Result. The order of the calls is up to the run: Ensure has the usual one, and a Reconciler has its own.
+// A Reconciliation is one run of a target in progress. Its methods take the lock, inform the Supervisor and collect the
+// Result. Ensure calls them in the usual order, and a Reconciler calls them in an order of its own.
 //
-// A failed step does not make a method return an error, because the remaining steps still have to be listed as
-// skipped. Verify reports all failures at the end.
+// A failed step does not make a method return an error, because the remaining steps still have to be listed as skipped.
+// Verify reports all failures at the end.
 type Reconciliation struct {
 	target  Planner
 	options Options
 	res     Result
-	// yield waits for the other targets of a pass, and returns the context in which to continue. It is nil outside a pass.
+	// yield waits for the other targets of a pass, and returns the context in which to continue. It is nil outside a
+	// pass.
 	yield func() context.Context
 
-	outcomes []Outcome // since the latest plan
+	outcomes []Outcome // of the steps since the latest plan was admitted
 	recorded int       // how many of the outcomes are in res
-	failed   []string  // the fields in which a step has failed
+	failed   []string  // the Step.Field of each step that has failed
 	deferred []Step
 	waits    bool   // the run has work left for the end of the pass
 	watched  []Path // see Watch
@@ -106,8 +108,8 @@ func (r *Reconciliation) plan(ctx context.Context, found Report) ([]Step, error)
 	return steps, r.Admit(ctx, steps)
 }
 
-// Admit shows a plan to the Supervisor, and returns the error with which the Supervisor refuses it. Otherwise Admit
-// keeps the plan's deferred steps for RunDeferred.
+// Admit asks the Supervisor to accept a plan, and returns the Supervisor's error if it refuses. If the plan is
+// accepted, Admit stores its deferred steps for RunDeferred.
 func (r *Reconciliation) Admit(ctx context.Context, steps []Step) error {
 	if r.options.Supervisor != nil && Acts(steps) {
 		if err := r.options.Supervisor.Admit(ctx, r.target, steps); err != nil {
@@ -126,11 +128,12 @@ func (r *Reconciliation) Admit(ctx context.Context, steps []Step) error {
 	return nil
 }
 
-// Do runs the steps in order, except for the deferred ones. After a step has failed, Do skips the rest of its Field,
-// also in later calls.
+// Do runs the steps in order, except for the deferred ones. After a step has failed, Do skips all steps with the same
+// Field, also in later calls.
 func (r *Reconciliation) Do(ctx context.Context, steps ...Step) { r.run(ctx, filter(steps, false)) }
 
-// Watch postpones the verdict on fields until the end of the pass, when Verify observes them once more.
+// Watch makes Verify observe the target once more at the end of the pass, because another target may still change the
+// given fields. Until then, drift in these fields does not make Change plan again.
 func (r *Reconciliation) Watch(fields ...Path) {
 	r.watched = append(r.watched, fields...)
 	r.waits = true
@@ -139,8 +142,9 @@ func (r *Reconciliation) Watch(fields ...Path) {
 // Excuse keeps Verify from reporting the remaining drift of a field. The caller reports the cause instead.
 func (r *Reconciliation) Excuse(field Path) { r.excused = append(r.excused, field) }
 
-// AwaitPass lets the other targets of the pass reach the same point of their runs, and returns the context in which
-// to continue. It returns at once if the run has neither deferred steps nor watched fields. Do not hold the lock.
+// AwaitPass pauses the run until the other targets of the pass have reached the same point, and returns the context in
+// which to continue. It returns at once outside a pass, or if the run has neither deferred steps nor watched fields.
+// The caller must not hold the lock.
 func (r *Reconciliation) AwaitPass(ctx context.Context) context.Context {
 	if !r.waits || r.yield == nil {
 		return ctx
@@ -149,7 +153,8 @@ func (r *Reconciliation) AwaitPass(ctx context.Context) context.Context {
 	return r.yield()
 }
 
-// RunDeferred runs the deferred steps of the admitted plan under the lock. Its error is as that of Change.
+// RunDeferred runs the deferred steps of the admitted plan under the lock. Like Change, it returns an error only if the
+// run must end at once.
 func (r *Reconciliation) RunDeferred(ctx context.Context) error {
 	if len(r.deferred) == 0 {
 		return nil
@@ -190,9 +195,9 @@ func (r *Reconciliation) Verify(ctx context.Context) error {
 	return cmp.Or(err, r.res.Err)
 }
 
-// Preview is the dry run for the drift that was found. It lists the steps of the target's plan in the Result,
-// and asks each whether it would fail. It keeps the order of the real run, because another target of the pass may
-// provide what a deferred step needs.
+// Preview performs a dry run for the drift that was found. It lists the steps of the target's plan in the Result, and
+// calls Step.DryRun to find out whether each would fail. As in a real run, the deferred steps are tried at the end of
+// the pass, because another target may provide what they need.
 func (r *Reconciliation) Preview(ctx context.Context, found Report) error {
 	steps, err := r.plan(ctx, found)
 	if err != nil {
@@ -231,7 +236,8 @@ func (r *Reconciliation) Preview(ctx context.Context, found Report) error {
 	return runError(found, r.res.Steps)
 }
 
-// Locked calls part under the lock and the Supervisor. Its error is as that of Change.
+// Locked takes the lock and calls part through the Supervisor. Like Change, it returns an error only if the run must
+// end at once.
 func (r *Reconciliation) Locked(ctx context.Context, part func()) error {
 	onlySkips := r.waits && ctx.Err() != nil // a cancelled run only lists its deferred steps as not started
 
@@ -262,8 +268,8 @@ func (r *Reconciliation) Locked(ctx context.Context, part func()) error {
 	return err
 }
 
-// record adds the new outcomes to the Result, and reports whether anything changed. It observes the target again if a
-// step ran or mustObserve is set, even if the run was cancelled.
+// record adds the new outcomes to the Result, and reports whether any of them changed something. If a step ran or
+// mustObserve is set, record observes the target again, even if the run was cancelled.
 func (r *Reconciliation) record(ctx context.Context, mustObserve bool) (changed bool) {
 	for _, o := range r.outcomes[r.recorded:] {
 		ran := o.Step.Do != nil && o.Refused == "" && !o.Skipped
@@ -292,7 +298,7 @@ func (r *Reconciliation) record(ctx context.Context, mustObserve bool) (changed 
 	return changed
 }
 
-// filter returns the deferred steps, or the others.
+// filter returns the steps whose Deferred has the given value.
 func filter(steps []Step, deferred bool) []Step {
 	return slices.DeleteFunc(slices.Clone(steps), func(s Step) bool { return s.Deferred != deferred })
 }

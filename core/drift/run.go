@@ -11,9 +11,11 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// run runs steps in order, and appends their outcomes. If a step fails, run skips the rest of its field and undoes
-// what the given steps have changed in that field; other fields continue. A panic becomes the error of its step and
-// undoes nothing. Once ctx is done, run starts no further step and undoes nothing: the next run finds what was done.
+// run runs steps in order, and appends their outcomes to r.outcomes. If a step fails, run skips the later steps with
+// the same Field, and undoes the earlier ones among the given steps. Steps with another Field still run.
+//
+// A panic becomes the error of its step, and nothing is undone. Once ctx is done, run starts no further step and undoes
+// nothing, because the next run will observe what was already done.
 func (r *Reconciliation) run(ctx context.Context, steps []Step) {
 	first := len(r.outcomes)
 
@@ -78,15 +80,14 @@ func (r *Reconciliation) step(runCtx context.Context, o *Outcome) {
 
 func needsVerify(o Outcome) bool { return o.Step.Verify != nil && !o.Skipped && !o.Failed() }
 
-// verify calls Step.Verify and stores its verdict.
+// verify calls Step.Verify and stores its error in the outcome.
 func (o *Outcome) verify(ctx context.Context) {
 	o.Err = recoverPanic(func() error { return o.Step.Verify(ctx) })
 	o.Changed = o.Changed && o.Err == nil
 }
 
-// refusal returns the reason why a step must not run: it refuses itself, or it writes a field that
-// is unknown or has a note. A step without exactly one of Do, Note and Refuse is an
-// error.
+// refusal returns the reason why a step must not run, or "". A step is refused if it has Refuse set, or if it writes a
+// field that is unknown or has a note. The error is for a step that does not have exactly one of Do, Note and Refuse.
 func refusal(report Report, s Step) (refused string, err error) {
 	kinds := 0
 	for _, set := range []bool{s.Do != nil, s.Note != "", s.Refuse != ""} {
@@ -125,8 +126,8 @@ func refusal(report Report, s Step) (refused string, err error) {
 // touches reports whether step s writes the field p or a part of it.
 func touches(s Step, p Path) bool { return slices.ContainsFunc(s.Writes, p.overlaps) }
 
-// undo reverts the outcomes that share the field of the last one, which has failed, newest first. After a panic it
-// reverts nothing.
+// undo reverts the steps that have the same Field as the last outcome, which is the failed one. It reverts the newest
+// step first. If the step failed with a panic, undo reverts nothing.
 func undo(ctx context.Context, outcomes []Outcome) {
 	failed := outcomes[len(outcomes)-1]
 	if _, panicked := errors.AsType[*Panic](failed.Err); panicked {

@@ -13,7 +13,7 @@ import (
 // Trigger is the reason why a target is due to run, such as an edit or the end of its interval.
 type Trigger string
 
-// The reasons. Logs and Schedule.String contain the text.
+// The triggers. Their text appears in logs and in Schedule.String.
 const (
 	New       Trigger = "new"       // added by Put
 	Changed   Trigger = "changed"   // replaced by Put
@@ -29,28 +29,30 @@ type Item struct {
 	// Rank orders targets that are due together, lowest first. Equal ranks are ordered
 	// by ID.
 	Rank int
-	// Interval is the time from the end of a successful run to the next run. Targets
-	// with equal intervals that ran in one pass stay due together.
+	// Interval is the time from the end of a successful run to the next run. Targets that have the same interval and
+	// ran in the same pass become due together again.
 	Interval time.Duration
-	// Target is called when a run begins. The result is dropped after the run, so that
-	// thousands of targets need little memory.
+	// Target builds the target when a run begins. The target is dropped after the run, so that a schedule of thousands
+	// of targets needs little memory.
 	Target func() Target
 }
 
-// A Schedule holds when each target is due, and why: when it is new or changed, after
-// its interval, after a backoff that grows with each failure, at the end of a Wait, or
-// on request.
+// A Schedule records when each target is due to run, and why. A target is due when it is new or changed, after its
+// interval, after a backoff that grows with each failure, at the end of a Wait, or on request.
 //
-// If the clock goes back, no target waits longer. If it jumps ahead, each target is due
-// once. Times with a monotonic reading, as from time.Now, do not jump. Put, Remove and
-// Request cost O(log n). The zero value is an empty schedule. It is not safe for concurrent
+// If the clock goes back, no target waits longer. If the clock jumps ahead, each target runs once, however many
+// intervals were skipped. Times with a monotonic reading, as from time.Now, do not jump.
+//
+// Put, Remove and Request cost O(log n). The zero value is an empty schedule. A Schedule is not safe for concurrent
 // use.
 type Schedule struct {
-	Backoff Backoff // after failures; Reset is not used; zero: the target's interval
+	// Backoff sets the delay after a failure. Its Reset is not used. If Backoff is zero, a failed target runs again
+	// after its interval.
+	Backoff Backoff
 
 	entries map[string]*entry
 	queue   queue
-	last    time.Time // latest time passed in
+	last    time.Time // the time that was last passed to a method; see tick
 }
 
 // An entry is the state of one target.
@@ -58,14 +60,14 @@ type entry struct {
 	item    Item
 	trigger Trigger
 	due     time.Time
-	index   int       // in the queue; -1: not queued, because it runs
-	waited  time.Time // first of consecutive Waits
+	index   int       // position in the queue; -1 while the entry is taken for a run
+	waited  time.Time // when the first of consecutive Waits was returned
 	retry   BackoffState
 }
 
-// Put adds a target that is due after delay, or replaces it. If the target was due
-// earlier, it stays due then: repeated edits postpone nothing. Put resets its Wait and
-// its backoff. A target that is running becomes due again.
+// Put adds or replaces a target, which is due after delay. If the target was already due earlier, Put keeps the earlier
+// time, so that repeated edits cannot postpone the run. Put resets the target's Wait and backoff. A target that is
+// running becomes due again.
 func (s *Schedule) Put(i Item, now time.Time, delay time.Duration) {
 	s.tick(now)
 
@@ -197,23 +199,24 @@ func (s *Schedule) take(now time.Time) (due []*entry) {
 	return due
 }
 
-// holds reports whether a taken entry must still run: since then it was not removed,
-// replaced or requested.
+// holds reports whether an entry that take has returned must still run. That is not the case if the target has since
+// been removed, replaced or requested.
 func (s *Schedule) holds(e *entry) bool {
 	return s.entries[e.item.ID] == e && e.index < 0
 }
 
-// requeue returns an entry that was taken and did not run.
+// requeue puts an entry back into the queue that was taken but did not run.
 func (s *Schedule) requeue(e *entry) {
 	if s.holds(e) {
 		heap.Push(&s.queue, e)
 	}
 }
 
-// complete returns an entry to the queue after a run that ended at now with err. It returns
-// the error to report: once a target has waited for GiveUp, a Wait is a plain error.
-// final reports errors that a retry cannot fix. If the target was removed, replaced or
-// requested during the run, that takes precedence.
+// complete schedules the next run of an entry whose run ended at now with err. If the target was removed, replaced or
+// requested during the run, that takes precedence. final is Loop.Final.
+//
+// complete returns the error to report. That is err, except that a Wait becomes a plain error once the target has
+// waited for Wait.GiveUp.
 func (s *Schedule) complete(e *entry, err error, final func(error) bool, now time.Time) error {
 	s.tick(now)
 
@@ -259,8 +262,8 @@ func (s *Schedule) complete(e *entry, err error, final func(error) bool, now tim
 	return err
 }
 
-// align makes entries with equal intervals due together, at the time of the first. They
-// then run in one pass and share its cached observations.
+// align makes entries with equal intervals due together, at the time of the first of them. They then run in one pass,
+// and share the cached observations of that pass.
 func (s *Schedule) align(entries []*entry) {
 	first := map[time.Duration]time.Time{}
 	for _, e := range entries {

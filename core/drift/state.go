@@ -32,7 +32,7 @@ func (p Path) Covers(q Path) bool {
 // overlaps reports whether one of the paths covers the other.
 func (p Path) overlaps(q Path) bool { return p.Covers(q) || q.Covers(p) }
 
-// key returns the path as a map key. Unlike String, it keeps segments apart.
+// key returns the path as a map key. Unlike String, it distinguishes {"a.b"} from {"a", "b"}.
 func (p Path) key() string {
 	key := make([]byte, 0, 64) // on the stack
 	for _, s := range p {
@@ -44,21 +44,19 @@ func (p Path) key() string {
 	return string(key)
 }
 
-// Field is one value of a State. Legal values: nil (absent), string, bool, int64,
-// float64, []string, Secret, Unknown, Skip, Mismatch. Canon converts other values to
-// these or reports a bug.
+// Field is one named value of a State. Value must be nil (absent), a string, bool, int64, float64, []string, Secret,
+// Unknown, Skip or Mismatch. Canon converts other types to these, or reports a bug.
 type Field struct {
 	Path  Path
 	Value any
 	// Display, if set, replaces Value in output. Example: the spec says "2001:DB8::1",
 	// and Value has the normalised form that is compared.
 	Display any
-	// Note, on an observed field, warns that fixing its drift could destroy data.
-	// Compare copies it to the Finding if the field drifted.
-	// No step may write such a field.
+	// Note, on an observed field, warns that fixing its drift could destroy data. If the field has drifted, Compare
+	// copies the note to the Finding, and the engine refuses every step that writes the field.
 	Note string
-	// Conflict says that Note is about something that is in the way, and not something that is missing. A dry run
-	// then knows that installing a package will not help.
+	// Conflict is set if Note is about something that is in the way, rather than about something that is missing. A dry
+	// run then knows that installing a package will not help.
 	Conflict bool
 	// Hint, on an observed field, helps to understand its drift. Unlike Note, it does
 	// not prevent a correction.
@@ -73,8 +71,8 @@ func (f Field) display() any {
 	return Canon(f.Value)
 }
 
-// State is the list of a target's fields, either as declared or as observed. The order is that of the spec document
-// or of the reader.
+// State is the list of a target's fields, either as declared or as observed. The fields are in the order in which the
+// document declares them, or in which they were observed.
 type State []Field
 
 // Kinds of Unknown.
@@ -97,8 +95,8 @@ type Unknown struct {
 }
 
 // Skip is the placeholder, in a declared State, for a field or a group of fields that is not compared. Value is the
-// declared value, for output only. Withhold hides the values of both sides. In an observed State, Skip applies only
-// to undeclared fields.
+// declared value, for output only. Withhold hides both the declared and the observed value. In an observed State, Skip
+// is valid only for fields that are not declared.
 type Skip struct {
 	Value    any
 	Reason   string
@@ -110,8 +108,8 @@ type Skip struct {
 // place of the value.
 type Mismatch struct{ Description string }
 
-// UnknownFrom returns the Unknown for a failed observation. err must not be nil. An error of
-// no known kind becomes Malformed.
+// UnknownFrom returns the Unknown for a failed observation. err must not be nil. If err matches none of the kinds, the
+// kind is Malformed.
 func UnknownFrom(err error) Unknown {
 	u := Unknown{Kind: Malformed, Reason: err.Error()}
 	switch {

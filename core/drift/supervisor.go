@@ -8,21 +8,22 @@ import (
 // A Supervisor can refuse a target's plan before it runs, and roll its changes back afterwards, for example to
 // prevent a lockout. The engine calls it on the goroutine of the run.
 type Supervisor interface {
-	// Admit is called with each plan that acts, also in a dry run. After an error, no step runs.
+	// Admit is called with each plan that would change something, also in a dry run. If it returns an error, no step
+	// runs.
 	Admit(ctx context.Context, t Target, steps []Step) error
-	// Supervise calls part, which is a part of a run that holds the lock, and returns the error of its failed
-	// steps. An error of Supervise ends the run. reverted
-	// reports that the Supervisor has then rolled back all changes of the run.
+	// Supervise wraps each part of a run that holds the lock. It must call part, which returns the errors of the failed
+	// steps. If Supervise returns an error, the run ends, and reverted reports whether the Supervisor has rolled back
+	// all changes of the run.
 	Supervise(ctx context.Context, t Target, part func() error) (reverted bool, err error)
-	// Conclude gets the error of a finished run, which may be nil, and returns the one to report.
+	// Conclude receives the error of a finished run, which may be nil, and returns the error to report.
 	Conclude(t Target, err error) error
 }
 
-// An Effect is a change that a step would make: to the file at Path, or by a Command. It may hold secrets,
-// and is never shown.
+// An Effect describes a change that a step would make, such as writing the file at Path or running Command. A
+// Supervisor uses effects to check a plan before it runs. An Effect may hold secrets, and is never shown.
 type Effect struct {
 	Path string
-	// Follow is set if a symlink at Path stays, and its target changes.
+	// Follow is set if the step changes the target of a symlink at Path, and not the symlink itself.
 	Follow bool
 	Absent bool
 	Link   string
@@ -31,17 +32,19 @@ type Effect struct {
 	Mode    *fs.FileMode
 	UID     *int
 	GID     *int
-	// Base is set if Content is an edit of this text, which other steps may edit too.
+	// Base is set if Content is an edited version of a file that other steps may edit too. It is the text before the
+	// edit.
 	Base []byte
 	// Validator is the command that must accept Content, or "".
 	Validator string
 
 	Command []string
-	// Subject is set instead of all other fields. It names what changes, as in "unit ssh.service", or is a script.
+	// Subject names what changes, as in "unit ssh.service", or is the text of a script. An Effect with a Subject
+	// describes no file and no command.
 	Subject string
 	// NoUndo is set with Subject for a script that has no undo script.
 	NoUndo bool
-	// Package is the name of a package that becomes Absent.
+	// Package, together with Absent, is the name of a package that the step removes.
 	Package string
 	// Unknown is set instead of all other fields for a step that can do anything, such as a script.
 	Unknown bool

@@ -9,14 +9,14 @@ type Texts struct {
 	Observed []byte
 	Declared []byte
 	Withheld string
-	// Parts replaces the other fields in a target with several resources. Its keys are the
-	// first segments of their fields' paths.
+	// Parts is used instead of the other fields by a target with several resources. It has the texts of each resource,
+	// keyed by the first segment of the paths of that resource's fields.
 	Parts map[string]Texts
 }
 
-// A Texter is a Target whose first field stands for text, such as a file's content, that can be shown as a diff. Only
-// the command line calls Texts, after it found that this field drifted. The target must withhold text that may be
-// secret.
+// A Texter is a Target whose first field represents a text, such as a file's content, that can be shown as a diff. Only
+// the command line calls Texts, after it has found that this field has drifted. The target must withhold text that may
+// be secret.
 type Texter interface {
 	Texts(ctx context.Context) Texts
 }

@@ -6,22 +6,24 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A Kind is the type of object that a Claim names, such as "file" or "package". Handlers add their own, such as
-// "port": one lower-case word, which messages show and which must not change after a release.
+// A Kind is the type of object that a Claim names, such as "file" or "package". Handlers may add their own kinds, such
+// as "port". A kind is one lower-case word. It appears in messages, and must not change after a release.
 type Kind string
 
-// The kinds that have a meaning outside their handlers. A path is absolute, or is in the home of a user as
-// the machine has it, such as "~deploy/.ssh".
+// The kinds that code outside the handlers interprets. A path in a claim is either absolute, or relative to a user's
+// home directory on the machine, such as "~deploy/.ssh".
 const (
-	// KindPath is a path itself, even if it is a symlink.
+	// KindPath claims a path itself. If the path is a symlink, the claim is for the symlink.
 	KindPath Kind = "path"
-	// KindFile is the file that a path leads to through symlinks.
+	// KindFile claims the file that a path leads to after following symlinks.
 	KindFile Kind = "file"
-	// KindShared is a share of both. It goes with other shares, but not with KindPath or KindFile.
+	// KindShared is a non-exclusive claim on both a path and the file that it leads to. It is compatible with other
+	// shared claims, but conflicts with KindPath and KindFile.
 	KindShared Kind = "shared"
-	// KindArchive is a set of files in the directory In. It conflicts with nothing, and protects them from a
-	// purge. Name is the path of their list, in ManifestFormat; until that can be read, all files are protected.
-	// An archive that replaces another in its directory is taken for a later version of it.
+	// KindArchive claims a set of files in the directory In. It conflicts with no other claim, and only protects the
+	// files from a purge. Name is the path of the manifest that lists them, in ManifestFormat. As long as the manifest
+	// cannot be read, all files in the directory are protected. An archive that replaces another archive in the same
+	// directory is treated as a later version of it.
 	KindArchive Kind = "archive"
 	// KindPackage is a package of the operating system.
 	KindPackage Kind = "package"
@@ -29,9 +31,9 @@ const (
 	KindUnit Kind = "unit"
 	// KindSysctl is a parameter of the kernel.
 	KindSysctl Kind = "sysctl"
-	// KindMembership is the place of a user in a group, named "of ann in sudo".
+	// KindMembership is a user's membership of a group. Its name has the form "of ann in sudo".
 	KindMembership Kind = "membership"
-	// KindKeys is the SSH keys of a user, named "of ann".
+	// KindKeys is the set of SSH keys of a user. Its name has the form "of ann".
 	KindKeys Kind = "keys"
 )
 
@@ -39,10 +41,11 @@ const (
 // the same claim conflict, unless they declare the same state. Claims are shown and stored, so they hold no secrets.
 type Claim struct {
 	Kind Kind `json:"kind"`
-	// Name is empty or has a template if it is not known yet.
+	// Name identifies the object among those of its kind. While the name is not known yet, Name is empty or contains a
+	// template.
 	Name string `json:"name"`
-	// In is the path of which the thing is a part, as a line is of a file, or "". A part is compared only
-	// with those of the same file.
+	// In is the path of the file that contains the object, if the object is a part such as a line. Otherwise In is
+	// empty. A part can conflict only with parts of the same file.
 	In string `json:"in,omitempty"`
 }
 
@@ -55,7 +58,8 @@ func File(name string) Claim { return Claim{Kind: KindFile, Name: name} }
 // Shared returns a claim of KindShared.
 func Shared(name string) Claim { return Claim{Kind: KindShared, Name: name} }
 
-// Part returns a claim on a part of a file. It is unknown as long as the file is.
+// Part returns a claim on a part of a file. If file is empty, the claim has no name either, which marks it as not known
+// yet.
 func Part(file string, kind Kind, name string) Claim {
 	if file == "" {
 		return Claim{Kind: kind}
@@ -67,7 +71,7 @@ func Part(file string, kind Kind, name string) Claim {
 // IsZero reports whether c claims nothing.
 func (c Claim) IsZero() bool { return c == Claim{} }
 
-// IsFile reports whether Name is a claimed path.
+// IsFile reports whether the claim is for a whole file or directory, whose path is Name.
 func (c Claim) IsFile() bool { return c.Kind == KindPath || c.Kind == KindFile || c.Kind == KindShared }
 
 // IsPart reports whether the claim is for a part of a file, such as a line or a key.
@@ -92,7 +96,7 @@ func (c Claim) Short() string {
 	return string(c.Kind) + " " + c.Name
 }
 
-// String is like Short, but says where a part is: "key a.b in /etc/c.toml".
+// String is like Short, but also names the file that contains a part: "key a.b in /etc/c.toml".
 func (c Claim) String() string {
 	switch {
 	case c.Kind == KindArchive:
@@ -104,7 +108,7 @@ func (c Claim) String() string {
 	}
 }
 
-// ManifestFormat returns the format of the file that a claim of KindArchive names. Its key "files"
+// ManifestFormat returns the format of the manifest that a claim of KindArchive names. In the manifest, the key "files"
 // holds an object whose keys are the relative paths of the protected files.
 func ManifestFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 64 << 20}

@@ -1,12 +1,12 @@
 package handler
 
-// A Describer is a Handler that lists its parameters and says what they manage. Conflicts, purges and
-// pruning rely on that. Every handler in plugins/all implements it.
+// A Describer is a Handler that lists its parameters, and says which objects a given set of parameters manages.
+// Conflict detection, purges and pruning rely on that description. Every handler in plugins/all is a Describer.
 type Describer interface {
 	// Params lists the parameters. The caller must not change the result.
 	Params() []Param
-	// Describe needs no machine. It also gets parameters that are invalid or have templates, and must not
-	// change them.
+	// Describe returns what the parameters manage, without access to a machine. It must accept parameters that are
+	// invalid or contain templates, and must not change them.
 	Describe(params map[string]string) Resource
 }
 
@@ -18,22 +18,24 @@ type Param struct {
 	Default  string
 	Help     string
 	Required bool
-	// Policy marks a parameter that says how to make a change, and not what the result is.
-	// Declarations that differ only in these are equal.
+	// Policy marks a parameter that says how to make a change, and not what the result is. Two declarations that differ
+	// only in such parameters are considered equal.
 	Policy bool
 }
 
 // A Resource is a handler's description of one entry of a NodeConfig: which objects its parameters manage, and which
 // other entries it reacts to.
 type Resource struct {
-	// Objects are what it manages. One that leaves nothing on a machine has none.
+	// Objects are the things that the resource manages. The list is empty for a resource that leaves nothing on a
+	// machine.
 	Objects []Object
-	// Watches names the earlier resources of its NodeConfig on whose changes it acts. See Request.Triggered.
+	// Watches names earlier resources of the same NodeConfig. When one of them changes, this resource is triggered. See
+	// Request.Triggered.
 	Watches []string
-	// Step is one short line for plans and errors, if that says more than the fields that differ. It is not
-	// shown if the parameters are sensitive.
+	// Step is one short line that describes the change in plans and errors. Set it if it says more than the default,
+	// which lists the fields that differ. It is not shown if the parameters are sensitive.
 	Step string
-	// Barrier makes the services of its NodeConfig restart at its place in the list, instead of at the end.
+	// Barrier makes the NodeConfig restart its services at this resource's position in the list, instead of at the end.
 	Barrier bool
 	// Users and Groups are the accounts that must exist before the resource is applied, such as the owner of a file.
 	// A dry run needs them to tell whether an earlier step provides or removes one. Empty names are ignored.
@@ -42,8 +44,8 @@ type Resource struct {
 	// ConfigDirs are the directories whose files influence DryRunner.DryRun, such as a package manager's
 	// configuration. A dry run skips that call if an earlier step would write there.
 	ConfigDirs []string
-	// Floating names a parameter whose value means something else over time, such as the latest version. A
-	// rollout rejects it.
+	// Floating names a parameter whose value changes its meaning over time, such as "latest" for the version of a
+	// package. A NodeConfig with spec.rollout rejects such a resource.
 	Floating string
 	// Lenient turns unknown parameters from an error into a warning. New handlers should not set it.
 	Lenient bool
@@ -52,46 +54,53 @@ type Resource struct {
 // An Object is one thing that a resource manages, such as a file, a key in a file or a package. It has its own
 // history, and is pruned once no resource declares it.
 type Object struct {
-	// ID tells it from all others: a resource with another ID manages another object. If it is zero,
-	// only a Script has a history.
+	// ID identifies the object: two resources with different IDs manage different objects. If ID is zero, the object
+	// has no history, unless it is a Script.
 	ID Claim
-	// Also lists what else it owns, such as the file that makes a setting permanent.
+	// Also lists further claims of the object, such as the file that makes a setting permanent.
 	Also []Claim
-	// Params declare only this object and what it needs, in one spelling. If they are nil, those of the resource do.
+	// Params are parameters that declare only this object and what it needs, in a normalized form. If Params is nil,
+	// the parameters of the whole resource are used.
 	Params map[string]string
 	// Script is set if the object is the effect of a script. Its handler must be an Undoer.
 	Script *Script
-	// Validator is kept for Checker.Check. If it is empty, there is no check.
+	// Validator is the command that checks the object's file. It is stored, so that Checker.Check can later check
+	// restored content. If it is empty, there is no check.
 	Validator string
-	// Rewrites are files that change with it although it does not claim them. Pruning restores those that Ensure preserves.
+	// Rewrites lists files that change together with the object, although the object does not claim them. For example,
+	// installing systemd-resolved replaces /etc/resolv.conf. Pruning restores such a file if Ensure has preserved it.
 	Rewrites []string
 
-	// Absent is set if it is declared not to exist.
+	// Absent is set if the resource declares that the object must not exist.
 	Absent bool
-	// Container is set for a path that only holds other objects. NodeConfigs can share it even if they
-	// restart different services.
+	// Container is set for a path that only holds other objects, such as a directory. NodeConfigs can share a container
+	// even if they restart different services.
 	Container bool
-	// Live is set if its commands from Call.RecordCommand change the running system. See command.Cmd.Live.
+	// Live is set if the commands that the handler passes to Call.RecordCommand change the running system. See
+	// command.Cmd.Live.
 	Live bool
-	// PruneEarly is set if another object may need its place, such as a line's or a unit's port. It is pruned
-	// before the next change to its file, or else to an object of its kind, instead of after all resources.
+	// PruneEarly is set if the object may be in the way of its replacement, as a running unit is that occupies a port.
+	// The object is then not pruned after all resources, but earlier: a part before the next change to its file, and
+	// any other object before the next change to an object of the same kind.
 	PruneEarly bool
-	// PruneTogether asks for one write, or one call of Restorer.Restore, for neighbouring objects with the same files.
+	// PruneTogether lets pruning restore the object together with adjacent objects that have the same files, in one
+	// write or one call of Restorer.Restore.
 	PruneTogether bool
 }
 
-// A Script describes a shell script that a resource runs, whose effect Keel cannot observe. It is identified by the
-// name of its resource, so a script with Undo needs a named resource. It is not pruned while another declared script
-// shares one of its Traits.
+// A Script describes a shell script that a resource runs, whose effect Keel cannot observe. Keel identifies a script by
+// the name of its resource, so a script with Undo needs a named resource. A script is not pruned while another declared
+// script shares one of its Traits.
 type Script struct {
 	Text string
 	// Undo is the script that reverts the effect. It may be empty.
 	Undo string
-	// Guard detects its effect. It may be empty.
+	// Guard is the condition that detects the script's effect. It may be empty.
 	Guard string
 }
 
-// Traits returns the texts by which a script is recognized after an edit or a move. The first is its Text.
+// Traits returns the texts by which Keel recognizes a script after it was edited or moved. The first trait is always
+// derived from Text.
 func (s Script) Traits() []string {
 	traits := []string{"text " + s.Text}
 
@@ -108,7 +117,7 @@ func (s Script) Traits() []string {
 // Manages returns a Resource with the given objects and no other settings.
 func Manages(objects ...Object) Resource { return Resource{Objects: objects} }
 
-// OwnedBy returns r with the owner and the group of its files. Either may be empty.
+// OwnedBy returns r with Users and Groups set to the owner and the group of its files. Either may be empty.
 func (r Resource) OwnedBy(owner, group string) Resource {
 	r.Users = []string{owner}
 	r.Groups = []string{group}
@@ -116,8 +125,8 @@ func (r Resource) OwnedBy(owner, group string) Resource {
 	return r
 }
 
-// Describe returns the description of a resource, in which all objects have Params. It is zero if h is nil or no
-// Describer.
+// Describe returns the handler's description of a resource, with Params filled in for every object. It returns the zero
+// Resource if h is nil or not a Describer.
 func Describe(h Handler, params map[string]string) Resource {
 	d, ok := h.(Describer)
 	if !ok {
@@ -134,7 +143,7 @@ func Describe(h Handler, params map[string]string) Resource {
 	return r
 }
 
-// Claims returns the claims of all objects. Parts come after a share of their file.
+// Claims returns the claims of all objects. The claims on parts of a file are preceded by a shared claim on that file.
 func (r Resource) Claims() (claims []Claim) {
 	shared := ""
 

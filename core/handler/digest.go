@@ -5,7 +5,8 @@ import (
 	"encoding/binary"
 )
 
-// Digest returns the SHA-256 of a list of texts, such as parameters. It tells ["ab"] from ["a", "b"].
+// Digest returns the SHA-256 of a list of texts, such as parameters. The boundaries between the texts matter: ["ab"]
+// and ["a", "b"] have different digests.
 func Digest(texts ...string) []byte {
 	encoded := make([]byte, 0, 1024) // on the stack
 

@@ -1,6 +1,9 @@
-// Package handler defines the interface that NodeConfig handlers implement, and adapts a
-// handler to a target of the drift engine. Custom builds can implement the smaller Plain
-// interface instead.
+// Package handler defines the interface between a NodeConfig and the code that manages one type of resource, such as
+// files or packages.
+//
+// The packages below plugins implement [Handler], and usually [Describer] and other optional interfaces. Custom builds
+// can implement the smaller [Plain] interface instead. Package nodeconfig uses an [Executor] to turn a handler and its
+// parameters into a target of the drift engine.
 package handler
 
 import (
@@ -24,9 +27,8 @@ type Handler interface {
 	// invalid key. A value that contains "{{" is a template and always valid. Calls may
 	// run concurrently.
 	Validate(params map[string]string) error
-	// Observe returns both sides in comparable form and changes nothing. Leave out
-	// parameters that are policy, not state. After a successful Ensure both sides must
-	// be equal.
+	// Observe returns the declared and the observed state in comparable form, and changes nothing. Omit parameters that
+	// are policy rather than state; see Param.Policy. After a successful Ensure, the two states must be equal.
 	Observe(ctx context.Context, req Request) (declared, observed drift.State, err error)
 	// Ensure makes the machine match the parameters and reports whether it changed
 	// anything. A second call must return false, nil. changed must be correct even if
@@ -41,14 +43,14 @@ type Request struct {
 	Params map[string]string // templates are filled in; read-only
 	Files  *host.View
 	Query  command.Runner // read-only; results are cached until something changes
-	// Sensitive is set if parameters come from a Secret or are marked sensitive. Show
-	// their content nowhere and keep files private.
+	// Sensitive is set if the parameters come from a Secret or are marked sensitive. The handler must then not show
+	// their content anywhere, and must keep its files private.
 	Sensitive bool
-	// WithholdOutput is set if the NodeConfig has Secrets, which any command may read from a file and
-	// print. Sensitive implies it.
+	// WithholdOutput is set if the NodeConfig uses Secrets. The output of commands must then not be shown, because any
+	// command may read a secret from a file and print it. Sensitive implies WithholdOutput.
 	WithholdOutput bool
-	// Triggered is set if one of Resource.Watches has changed since this resource's
-	// last success, or is about to.
+	// Triggered is set if a resource in Resource.Watches has changed since this resource last succeeded, or is about to
+	// change.
 	Triggered bool
 	// Verifier checks that started systemd units stay up.
 	Verifier systemd.Verifier
@@ -56,8 +58,8 @@ type Request struct {
 	// returns an error if the claims are not fully known, in which case no file may be
 	// removed.
 	Unclaimed func(files []string) ([]string, error)
-	// Listed returns the first of the files that the manifest of another target lists (see KindArchive),
-	// and that target's name. Both are empty if there is none. It may be nil.
+	// Listed returns the first of the files that belongs to an archive of another target (see KindArchive), and that
+	// target's name. Both results are empty if there is no such file. Listed may be nil.
 	Listed func(files []string) (file, by string)
 }
 
@@ -86,14 +88,14 @@ type Call struct {
 	Request
 	Tree *host.Tree
 	Run  command.Runner
-	// Settled returns a *drift.Wait while other targets are changing: one that claims an
-	// unclaimed file may follow. Call it before removing such a file.
+	// Settled returns a *drift.Wait if the set of targets has changed recently, because a target that claims a file may
+	// still arrive. Call it before removing an unclaimed file.
 	Settled func() error
-	// Note reports one sentence to the operator that is worth knowing but not an error.
-	// It must not contain file content. Notes of Tree go there too.
+	// Note shows the operator one sentence that is worth knowing but is not an error. The sentence must not contain
+	// file content. Tree reports its own notes in the same way.
 	Note func(sentence string)
-	// StillNeeded is set for Undo if another NodeConfig runs the same Script when its resources change. Do
-	// not undo its effect then, but bring it up to date with the pruned files.
+	// StillNeeded is set for Undoer.Undo if another NodeConfig runs the same Script when its own resources change. Undo
+	// must then not revert the script's effect, but update the effect to account for the pruned files.
 	StillNeeded bool
 
 	root   string
@@ -101,9 +103,9 @@ type Call struct {
 	undo   host.Recorders
 }
 
-// A Reverter is a Handler whose changes can be undone. Those through Call.Tree and the account tools are
-// recorded automatically; for all others, Ensure must call Call.RecordCommand first.
-// A rollback reports a change of any other Handler as incomplete.
+// A Reverter is a Handler whose changes can be undone. Changes made through Call.Tree and the account tools are
+// recorded automatically. Before any other change, Ensure must call Call.RecordCommand. If a handler that is not a
+// Reverter has changed something, a rollback is reported as incomplete.
 type Reverter interface {
 	// Reversible reports whether correcting the drift in r can be undone.
 	Reversible(params map[string]string, r drift.Report) bool
@@ -122,7 +124,8 @@ type Previewer interface {
 	Preview(ctx context.Context, req Request) (Preview, error)
 }
 
-// A DryRunner is a Handler that knows of refusals which Observe does not look for, because that takes too long.
+// A DryRunner is a Handler that can predict failures of Ensure with checks that are too slow for Observe. Only a dry
+// run calls it.
 type DryRunner interface {
 	// DryRun returns the error with which Ensure would certainly refuse now, or nil. It changes nothing.
 	DryRun(ctx context.Context, req Request) error
@@ -131,14 +134,14 @@ type DryRunner interface {
 // A Preview describes a planned change for a dry run, such as the diff of a file or the commands that would run. Each
 // of its fields is optional.
 type Preview struct {
-	// Texts has the file that is or contains the object, before and after the change. It stands for the
-	// handler's first field. Withhold text that not every user of the machine may read.
+	// Texts has the content of the object's file before and after the change. It is shown in place of the handler's
+	// first field. Withhold any text that not every user of the machine may read.
 	Texts drift.Texts
 	// Commands are the argument vectors of the programs that make the change.
 	Commands [][]string
 	// Effects are the changes to files. With Commands, they let a dry run foresee a lockout.
 	Effects []drift.Effect
-	// Loss says what pruning destroys for good, such as "its password is lost".
+	// Loss says what pruning would destroy permanently, such as "its password is lost".
 	Loss string
 }
 
@@ -148,7 +151,7 @@ type RebootRequiredError struct{ Reason string }
 
 func (e *RebootRequiredError) Error() string { return "reboot required: " + e.Reason }
 
-// OnlyNeedsReboot reports whether a run has failed with nothing but a *RebootRequiredError.
+// OnlyNeedsReboot reports whether a run has failed only because of a *RebootRequiredError.
 func OnlyNeedsReboot(res drift.Result) bool {
 	needsReboot := func(err error) bool { return errors.As(err, new(*RebootRequiredError)) }
 	failedOtherwise := func(o drift.Outcome) bool { return o.Failed() && !needsReboot(o.Err) }

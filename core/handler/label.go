@@ -15,9 +15,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// labels returns a function that looks up the SELinux label of a new file, which is ""
-// on a machine without SELinux. If the machine has no matchpathcon, it reports that
-// once for each Ensure.
+// labels returns a function that looks up the SELinux label for a new file. The label is "" on a machine without
+// SELinux. If matchpathcon is not installed, the label is "" too, and the function tells the operator so, once for each
+// Ensure.
 func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode) (string, error) {
 	reported := false
 	return func(path string, mode fs.FileMode) (string, error) {
@@ -62,7 +62,8 @@ func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode)
 // labelField is the field for the SELinux labels of a resource's own files.
 const labelField = "selinuxLabel"
 
-// ownFiles returns the existing files that the resource manages as a whole, on a machine with SELinux.
+// ownFiles returns the existing files that the resource manages as a whole, whose labels are to be compared. It returns
+// nil on a machine without SELinux, or if Spec.CompareLabels is off.
 func (t *target) ownFiles() (files []string) {
 	if !t.spec.CompareLabels || !t.executor.hasSELinux() {
 		return nil
@@ -87,7 +88,7 @@ func (t *target) ownFiles() (files []string) {
 	return files
 }
 
-// A relabeling is a file whose type differs from the policy.
+// A relabeling describes a file whose SELinux type differs from the policy, with its current and its correct label.
 type relabeling struct {
 	file string
 	from string
@@ -96,7 +97,8 @@ type relabeling struct {
 
 var wouldRelabel = regexp.MustCompile(`(?m)^Would relabel (.+) from (\S+) to (\S+)$`)
 
-// wrongLabels asks restorecon, which leaves the types alone that the policy lets users choose.
+// wrongLabels returns the resource's files whose label differs from the policy. It asks restorecon, which ignores the
+// types that the policy lets users choose.
 func (t *target) wrongLabels(ctx context.Context, run command.Runner) (wrong []relabeling, err error) {
 	files := t.ownFiles()
 	if len(files) == 0 {
@@ -112,7 +114,8 @@ func (t *target) wrongLabels(ctx context.Context, run command.Runner) (wrong []r
 	return wrong, err
 }
 
-// observeLabels returns a field for each wrong label, so that reports without SELinux stay as they are.
+// observeLabels returns a field for each wrong label. Correct labels get no field, so that reports look the same with
+// and without SELinux.
 func (t *target) observeLabels(ctx context.Context) (declared, observed drift.State) {
 	wrong, err := t.wrongLabels(ctx, t.executor.Query())
 
@@ -134,7 +137,7 @@ func (t *target) observeLabels(ctx context.Context) (declared, observed drift.St
 	return declared, observed
 }
 
-// relabel gives the resource's files the labels of the policy.
+// relabel corrects the SELinux labels of the resource's files to those of the policy.
 func (t *target) relabel(ctx context.Context) (changed bool, err error) {
 	wrong, err := t.wrongLabels(ctx, t.executor.run)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -142,7 +145,8 @@ func (t *target) relabel(ctx context.Context) (changed bool, err error) {
 	}
 
 	for _, w := range wrong {
-		// restorecon gives any file the label of its real path, but chcon would put this label on whatever it finds.
+		// The undo command is riskier than the change. restorecon gives any file the label of its real path, but chcon
+		// would put the old label on whatever it finds there. Paths makes a revert check the directory first.
 		undo := host.UndoRecord{Command: []string{"chcon", "-h", "--", w.from, w.file}, Paths: []string{path.Dir(w.file)}}
 		if err := t.Record(ctx, host.Change{UndoRecord: undo}); err != nil {
 			return changed, err

@@ -14,9 +14,8 @@ type Plain interface {
 	Ensure(ctx context.Context, root string, params map[string]string) (changed bool, err error)
 }
 
-// Adapt turns p into a Handler, which is Describer if p is. It has one field, "applied",
-// which is unknown until Ensure has succeeded in the same run. So every run that may
-// change something calls Ensure.
+// Adapt turns p into a Handler, which is also a Describer if p is one. The Handler has a single field, "applied", which
+// is unknown until Ensure has succeeded in the same run. As a result, every run that may change the host calls Ensure.
 func Adapt(p Plain) Handler {
 	if d, ok := p.(Describer); ok {
 		return struct {

@@ -13,23 +13,24 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// PruneVariable is in the environment of each Command.Undo that prunes.
+// PruneVariable is the environment variable that Keel sets for a Command.Undo when it runs the command for pruning.
 const PruneVariable = "KEEL_PRUNE"
 
-// An ObjectState is the state of an object, in a form that only its handler knows. It has "ensure": "absent" if
-// the object does not exist. It may hold secrets.
+// An ObjectState is the state of an object, in a form that only the object's handler understands. If the object does
+// not exist, the state has the entry "ensure": "absent". A state may hold secrets.
 type ObjectState map[string]string
 
 // Absent reports whether the object does not exist.
 func (s ObjectState) Absent() bool { return s["ensure"] == "absent" }
 
-// Digest returns a text that is the same only for equal states.
+// Digest returns a hash of the state, for comparing it with another state later.
 func (s ObjectState) Digest() string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q", s))
 	return hex.EncodeToString(sum[:16])
 }
 
-// HasStates reports whether h is a Restorer or an Editor.
+// HasStates reports whether h describes its objects with an ObjectState, that is, whether it is a Restorer or an
+// Editor.
 func HasStates(h Handler) bool {
 	_, restores := h.(Restorer)
 	_, edits := h.(Editor)
@@ -41,13 +42,13 @@ func HasStates(h Handler) bool {
 // users need that, because restoring files would not undo them. For a handler that is neither a Restorer nor an
 // Undoer, pruning reverts what Call.Tree and Call.RecordCommand have recorded.
 type Restorer interface {
-	// Capture returns the state of one object, or nil if the recorded changes suffice. The
-	// parameters are its Object.Params, or an earlier result.
+	// Capture returns the current state of one object. It returns nil if the recorded changes are enough to prune the
+	// object. req.Params is either the object's Object.Params or an earlier result of Capture.
 	Capture(ctx context.Context, req Request) (ObjectState, error)
 
-	// Restore returns an object to its state, or several with Object.PruneTogether. It may be repeated.
-	// It must record its changes as Ensure does. It must not give back access or privileges, but return a KeptError
-	// with WouldGrant.
+	// Restore returns an object to a captured state. With Object.PruneTogether, it receives the states of several
+	// objects. It must be safe to repeat, and must record its changes as Ensure does. It must never give back access or
+	// privileges, and returns a KeptError with the reason WouldGrant instead.
 	Restore(ctx context.Context, c Call, states []ObjectState) error
 
 	// PreviewPrune returns what Restore would do, and changes nothing. The preview may be zero, and may come together
@@ -58,11 +59,12 @@ type Restorer interface {
 // An Undoer is a Describer that prunes an object with code of its own, and needs only the object's parameters for
 // that. Ensure should still call Call.RecordCommand, or else the pruning cannot be undone.
 type Undoer interface {
-	// Undo reverts what Ensure has changed, in the place of Command.Undo. It gets the latest Object.Params, and runs
-	// once the files of its NodeConfig are pruned. It may be repeated. For a Script it must record its own change.
+	// Undo reverts what Ensure has changed. Pruning calls it instead of running Command.Undo, with the latest
+	// Object.Params, once the files of the NodeConfig are pruned. It must be safe to repeat. For a Script, Undo must
+	// record its own change.
 	Undo(ctx context.Context, c Call) error
 
-	// PreviewUndo is to Undo what Restorer.PreviewPrune is to Restore.
+	// PreviewUndo returns what Undo would do, and changes nothing. See Restorer.PreviewPrune.
 	PreviewUndo(ctx context.Context, req Request) (Preview, error)
 }
 
@@ -72,14 +74,15 @@ type Finder interface {
 	Exists(ctx context.Context, req Request, id Claim) (bool, error)
 }
 
-// A Checker is a Handler of files that can validate their restored content.
+// A Checker is a Handler of files that can validate a file's content before that content is restored.
 type Checker interface {
-	// Check returns an error if the command validator rejects the copy of a file at path.
+	// Check runs the command validator on the file at path, which is a temporary copy. It returns an error if the
+	// command rejects the file.
 	Check(ctx context.Context, c Call, validator, path string) error
 }
 
-// Validate has h check a private copy of the content for a file, if h is a Checker and validator is not empty. A dry
-// run may call it: it writes only to /run.
+// Validate checks the intended content of a file by running validator on a private copy. It does nothing if h is not a
+// Checker or validator is empty. A dry run may call Validate, because it writes only to /run.
 func (c Call) Validate(ctx context.Context, h Handler, validator, file string, content []byte) error {
 	checker, ok := h.(Checker)
 	if !ok || validator == "" {
@@ -97,39 +100,40 @@ func (c Call) Validate(ctx context.Context, h Handler, validator, file string, c
 	})
 }
 
-// An Editor is a Describer whose objects are parts of a file, such as keys. It only edits texts in memory: package
-// revert decides what goes back. Its parameters and states name the file in "path", and it writes with
-// host.Attr.Reversal.
+// An Editor is a Describer whose objects are parts of a file, such as keys. The methods of this interface only edit
+// text in memory, and package revert decides which parts are restored. The handler's parameters and states must name
+// the file under the key "path", and its Ensure must set host.Attr.Reversal when it writes the file.
 type Editor interface {
 	Checker
 
-	// Identify returns a state without its values, for host.Reversal.Objects.
+	// Identify returns the entries of a state that identify the part, without its values. The result is stored in
+	// host.Reversal.Objects.
 	Identify(state ObjectState) map[string]string
-	// PartIn returns the state of a part in a text, or nil if the changed lines suffice. part is its Object.Params,
-	// its identity, or an earlier result.
+	// PartIn returns the state of a part in a text. It returns nil if the changed lines are enough to revert the part.
+	// The argument part is the part's Object.Params, a result of Identify, or an earlier result of PartIn.
 	PartIn(part map[string]string, text []byte) (ObjectState, error)
-	// WithPart returns a text in which a part has that state, and all else is as it was.
+	// WithPart returns the text with one part changed to the given state. The rest of the text is unchanged.
 	WithPart(state ObjectState, text []byte) ([]byte, error)
-	// Overlaps reports whether other, a part of the same file, covers in other words the part own, which has added or
-	// removed the given lines.
+	// Overlaps reports whether two different claims in the same file refer to the same part. For example, own may claim
+	// a line literally, and other by a regular expression. lines are the lines that Keel has added or removed for own.
 	Overlaps(req Request, own, other Claim, lines []string) (bool, error)
 }
 
 // A Superseder is a Describer whose setting in the running system can also come from files that it does not manage.
 type Superseder interface {
-	// IsSuperseded reports whether such a file asks for what the parameters did. Pruning then leaves the running
-	// system alone. The object's own files are already restored.
+	// IsSuperseded reports whether such a file now asks for the same setting as the parameters did. If so, pruning does
+	// not change the running system. By the time of the call, the object's own files are already restored.
 	IsSuperseded(req Request) (bool, error)
 }
 
-// WouldGrant is the reason for not restoring something that would let someone in.
+// WouldGrant is the KeptError.Reason for not restoring something that would give someone access to the host.
 const WouldGrant = "pruning never gives back access or privileges"
 
-// KeptError is returned by Restore and Undo when they deliberately leave an object on the host. Pruning reports it,
-// and goes on.
+// KeptError is returned by Restore and Undo when they deliberately leave an object on the host. Pruning reports the
+// object as kept, and continues.
 type KeptError struct {
 	Reason string
-	// Only describes the objects that stay, if others were restored.
+	// Only names the objects that were kept, if the others were restored. If it is empty, all objects were kept.
 	Only []string
 }
 
@@ -149,7 +153,9 @@ type Tracking interface {
 	Done(ctx context.Context, changed bool, failure error) error
 }
 
-// ensureTracked calls Ensure, for one object at a time if its changes could not be told apart otherwise.
+// ensureTracked calls the handler's Ensure, and reports its changes to the Tracker. If the resource has several objects
+// and the handler captures no states, it calls Ensure once for each object. Otherwise a recorded change could not be
+// attributed to its object.
 func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 	if t.spec.Tracker == nil {
 		return t.spec.Handler.Ensure(ctx, t.call(ctx, nil))

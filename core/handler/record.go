@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// WithUndo returns a copy of e whose handlers tell a recorder, which may be nil, about their changes.
+// WithUndo returns a copy of e whose handlers report their changes to recorder, which may be nil.
 func (e *Executor) WithUndo(recorder host.Recorder) *Executor {
 	with := *e
 	with.undo = recorder
@@ -17,7 +17,8 @@ func (e *Executor) WithUndo(recorder host.Recorder) *Executor {
 	return &with
 }
 
-// Preserve records some of Keel's own files before they change, so that an undo or a rollback restores them too.
+// Preserve records the current state of some of Keel's own files before they change, so that an undo or a rollback can
+// restore them too.
 func (e *Executor) Preserve(ctx context.Context, paths ...string) error {
 	if e.undo == nil {
 		return nil
@@ -26,7 +27,8 @@ func (e *Executor) Preserve(ctx context.Context, paths ...string) error {
 	return e.tree.Preserve(ctx, e.undo, host.Replace, paths...)
 }
 
-// PreserveTracking is Preserve for a file that must outlast a rollback which leaves a new package on the host.
+// PreserveTracking is like Preserve, for a file that lists installed packages. If a rollback cannot remove a new
+// package, it does not restore this file, so that pruning can still find the package.
 func (e *Executor) PreserveTracking(ctx context.Context, path string) error {
 	if e.undo == nil {
 		return nil
@@ -38,7 +40,8 @@ func (e *Executor) PreserveTracking(ctx context.Context, path string) error {
 	})).Preserve(ctx, path)
 }
 
-// Record implements host.Recorder. It adds what the change belongs to.
+// Record implements host.Recorder. It labels the change with the resource that makes it, and passes it on to the
+// executor's recorder.
 func (t *target) Record(ctx context.Context, c host.Change) error {
 	if t.executor.undo == nil {
 		return nil
@@ -68,14 +71,14 @@ func (t *target) subject() string {
 
 // A Command is a change that a program makes, together with its reversal.
 type Command struct {
-	// Do makes the change. Keel does not run it now, but when a pruning or an undo of the change is reverted in turn.
-	// By then all files are in place again.
+	// Do is the command that makes the change. RecordCommand only stores it. Keel runs it later, if the change was
+	// pruned or undone and that is reverted in turn. By then all files are in place again.
 	Do []string
 	// Undo reverts the change, in a rollback, for keel undo, and for pruning, which sets PruneVariable. It must also
 	// succeed if the change was never made, or if a reboot has reverted it.
 	Undo []string
-	// Input, unless it is empty, is kept in a private file, whose path Undo gets as its last argument. Use it for
-	// data that may be secret.
+	// Input, unless it is empty, is stored in a private file. The path of that file is appended to Undo as the last
+	// argument. Use Input for data that may be secret.
 	Input string
 	// Paths are the host paths in the arguments. A revert may come months later, so it runs a command only if the paths
 	// still pass host.View.CheckFixedWhileMounted.
@@ -84,13 +87,14 @@ type Command struct {
 	// AfterFiles delays Undo until all files are restored and systemd has reloaded them. Otherwise commands and files
 	// are reverted in the reverse order of their changes.
 	AfterFiles bool
-	// Repeat replaces Undo for a command that derives something from files: Do runs again on the restored files. Such
-	// commands run last, in their original order. keel undo repeats one from Ensure only on request.
+	// Repeat is set instead of Undo for a command that derives something from files. To revert the change, Keel runs Do
+	// again on the restored files. Such commands run last, in their original order. If Ensure has recorded the command,
+	// keel undo repeats it only when the user asks for that.
 	Repeat bool
 }
 
 // RecordCommand records a change in the history and for pruning. Call it before you make the change, and do not make
-// the change if it fails.
+// the change if RecordCommand fails.
 func (c Call) RecordCommand(ctx context.Context, cmd Command) error {
 	record := host.UndoRecord{Command: cmd.Undo, Redo: cmd.Do, Paths: cmd.Paths, Deferred: cmd.AfterFiles}
 	if cmd.Repeat {
@@ -114,7 +118,7 @@ func (c Call) Record(ctx context.Context, change host.Change) error {
 	return c.undo.Record(ctx, change)
 }
 
-// effects returns what is known about the next Ensure.
+// effects returns what the next Ensure would change, as far as that is known beforehand.
 func (t *target) effects(ctx context.Context) (effects []drift.Effect) {
 	for _, o := range Describe(t.spec.Handler, t.spec.Params).Objects {
 		subject := o.ID.String()
@@ -139,7 +143,7 @@ func (t *target) effects(ctx context.Context) (effects []drift.Effect) {
 	return effects
 }
 
-// AllEffects returns the commands, and then Effects.
+// AllEffects returns an effect for each of the Commands, followed by Effects.
 func (p Preview) AllEffects() (all []drift.Effect) {
 	for _, argv := range p.Commands {
 		all = append(all, drift.Effect{Command: argv})

@@ -26,7 +26,7 @@ type Executor struct {
 	cache *command.Cache
 	undo  host.Recorder // may be nil
 
-	hasSELinux func() bool // turning it on takes a boot
+	hasSELinux func() bool // cached, because enabling SELinux requires a reboot
 }
 
 // NewExecutor returns an Executor for the machine at root, which uses tree for files and run for commands. The caller
@@ -51,18 +51,19 @@ func (e *Executor) Forget() {
 	e.tree.Forget()
 }
 
-// ForgetQueries drops only cached results of commands. It is enough under the machine's
-// lock: taking the lock drops what the Tree caches if another process had it.
+// ForgetQueries drops only the cached results of commands. That is enough while the machine's lock is held, because
+// taking the lock already drops the Tree's cache if another process has held the lock in between.
 func (e *Executor) ForgetQueries() { e.cache.Forget() }
 
 // Query returns a Runner for queries. It caches results until something changes.
 func (e *Executor) Query() command.Runner { return command.NewReadOnly(e.cache) }
 
 // A Spec is one resource to reconcile, such as a file: its handler, its parameters and the options of the run.
-// Executor.Target turns it into a drift.Target.
+// Executor.Target turns it into a drift.Target. Most fields are passed on to the fields of the same name in Request and
+// Call.
 type Spec struct {
 	ID             string
-	Subject        string // names it in the history; empty: its first claim
+	Subject        string // names the resource in the history; defaults to its first claim
 	Handler        Handler
 	Params         map[string]string
 	Sensitive      bool
@@ -74,7 +75,7 @@ type Spec struct {
 	Listed         func(files []string) (file, by string)
 	Settled        func() error          // nil: other claims do not change
 	Note           func(sentence string) // nil: notes are dropped
-	Tracker        Tracker               // nil: nothing is kept for pruning
+	Tracker        Tracker               // nil: nothing is recorded for pruning
 }
 
 // Target returns the drift.Target for a resource. Its plan is one step that calls Ensure.
@@ -102,8 +103,8 @@ func (e *Executor) target(s Spec) *target {
 type target struct {
 	executor *Executor
 	spec     Spec
-	// ensured: the next Observe follows a successful Ensure of a handler that cannot
-	// observe. It returns the declared side.
+	// ensured is set after a successful Ensure of a handler that cannot observe. The next Observe then returns the
+	// declared state as the observed state.
 	ensured bool
 }
 
@@ -142,7 +143,8 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, err
 }
 
-// Texts returns the preview of a file. It withholds everything if the parameters are sensitive.
+// Texts implements drift.Texter with the handler's preview of a file. It withholds the texts if the parameters are
+// sensitive.
 func (t *target) Texts(ctx context.Context) drift.Texts {
 	h, ok := t.spec.Handler.(Previewer)
 	isInFile := func(o Object) bool { return o.ID.Location() != "" }
@@ -220,7 +222,7 @@ func (t *target) ensure(ctx context.Context, irreversible bool) (bool, error) {
 	return changed, err
 }
 
-// call returns the access to the machine for one change. tracking may be nil.
+// call returns the Call that gives the handler write access to the machine for one change. tracking may be nil.
 func (t *target) call(ctx context.Context, tracking Tracking) Call {
 	c := Call{
 		Request: t.request(),
@@ -243,7 +245,7 @@ func (t *target) call(ctx context.Context, tracking Tracking) Call {
 	return c
 }
 
-// subject returns the first claim, or else the name of the handler.
+// subject returns a name for the resource: its first claim, or the name of the handler if it has no claim.
 func subject(s Spec) string {
 	if claims := Describe(s.Handler, s.Params).Claims(); len(claims) > 0 {
 		return claims[0].Short()
@@ -252,8 +254,8 @@ func subject(s Spec) string {
 	return s.Handler.Name()
 }
 
-// text describes the step: the first claim and the fields that differ. If nothing is
-// declared to exist, the step removes.
+// text returns the text of a resource's step, such as "ensure /etc/motd (content, mode)": a verb, the first claim and
+// the fields that differ. The verb is "remove" if nothing is declared to exist.
 func text(s Spec, r drift.Report) string {
 	described := Describe(s.Handler, s.Params)
 	if described.Step != "" && !s.Sensitive {

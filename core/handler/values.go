@@ -22,7 +22,7 @@ type Values struct {
 	errs []error
 }
 
-// Values returns a reader of the parameters.
+// Values returns a parser for the parameters of the request.
 func (r Request) Values() *Values {
 	return &Values{Params: r.Params, Sensitive: r.Sensitive}
 }
@@ -37,7 +37,8 @@ func (e *ParamError) Error() string { return e.Key + ": " + e.Err.Error() }
 
 func (e *ParamError) Unwrap() error { return e.Err }
 
-// Get returns a parameter that is set and not a template.
+// Get returns the value of a parameter. ok is false if the parameter is not set, or if Raw is set and the value is a
+// template.
 func (v *Values) Get(key string) (value string, ok bool) {
 	value, ok = v.Params[key]
 	if !ok || (v.Raw && strings.Contains(value, "{{")) {
@@ -57,7 +58,8 @@ func (v *Values) Required(key, example string) (value string, ok bool) {
 	return v.Get(key)
 }
 
-// Absent reads the parameter "ensure", which is present or absent.
+// Absent reports whether the parameter "ensure" is "absent". It records an error for any value other than "present" and
+// "absent".
 func (v *Values) Absent() bool {
 	value, ok := v.Get("ensure")
 	if ok && value != "present" && value != "absent" {
@@ -77,8 +79,7 @@ func (v *Values) Flag(key string) bool {
 	return value == "true"
 }
 
-// List splits a parameter of kind list at commas and white space. A template stays in one
-// piece.
+// List splits a parameter of kind list at commas and white space. A value that contains a template is not split.
 func List(value string) []string {
 	if strings.Contains(value, "{{") {
 		return []string{value}
@@ -86,7 +87,8 @@ func List(value string) []string {
 	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
-// Path reads a clean absolute path below the root directory. It is "" if it is not set.
+// Path reads a parameter that must be a clean absolute path other than "/", and outside Keel's own files. It returns ""
+// if the parameter is not set.
 func (v *Values) Path(key string) string {
 	value, ok := v.Get(key)
 	if !ok {
@@ -106,7 +108,8 @@ func (v *Values) Path(key string) string {
 	return value
 }
 
-// Duration reads a positive duration up to limit, or returns fallback if it is not set.
+// Duration reads a parameter that must be a positive duration of at most limit. It returns fallback if the parameter is
+// not set.
 func (v *Values) Duration(key string, fallback, limit time.Duration) time.Duration {
 	value, ok := v.Get(key)
 	if !ok {
@@ -121,7 +124,7 @@ func (v *Values) Duration(key string, fallback, limit time.Duration) time.Durati
 	return d
 }
 
-// Format reads the parameter "format", which names a syntax. It is "" if it is not set.
+// Format reads the parameter "format", which must be toml, yaml or json. It returns "" if the parameter is not set.
 func (v *Values) Format() structured.Format {
 	value, ok := v.Get("format")
 
@@ -133,7 +136,8 @@ func (v *Values) Format() structured.Format {
 	return format
 }
 
-// Show formats a value for an error, and shortens a long one.
+// Show formats a value for an error message. It quotes the value, shortens it if it is long, and withholds it if
+// Sensitive is set.
 func (v *Values) Show(value string) string {
 	const most = 128
 	switch {
@@ -154,7 +158,7 @@ func (v *Values) Fail(key, format string, args ...any) {
 // Err returns all errors so far, each a *ParamError, or nil.
 func (v *Values) Err() error { return errors.Join(v.errs...) }
 
-// Listed joins words for a message. It shows the first ten, and counts the rest.
+// Listed joins words for a message. It shows the first ten, followed by the number of the remaining words.
 func Listed(words []string) string {
 	const most = 10
 	text := strings.Join(words[:min(len(words), most)], ", ")

@@ -10,8 +10,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// RequireRoot returns an error if this machine would be changed without root. It compares
-// the root, given by setting, with / by device and inode, so symlinks to / count.
+// RequireRoot returns an error if e.Root is the running system and the user is not root. It compares e.Root with / by
+// device and inode, so a symlink to / is detected too. setting is the name of the setting that e.Root came from, for
+// the error message.
 func (e Env) RequireRoot(setting string) error {
 	if e.UID == 0 {
 		return nil
@@ -38,9 +39,9 @@ func (e Env) RequireRoot(setting string) error {
 	}
 }
 
-// Lock takes the machine's lock for one run of a target; who is named as its holder. It
-// waits at most LockTimeout; if that is 0, it tries once. If tree is no longer at the
-// root's path, that is an error: the run would change another directory.
+// Lock takes the machine's lock for one run of a target, and records who as its holder. It waits at most LockTimeout,
+// or tries once if that is 0. Lock also fails if the root directory was replaced or mounted over since tree was opened,
+// because the run would then change the wrong directory.
 func (e Env) Lock(ctx context.Context, tree *host.Tree, who string) (unlock func(), err error) {
 	waiting, cancel := context.WithTimeout(ctx, e.LockTimeout)
 	defer cancel()

@@ -26,31 +26,31 @@ type Doc struct {
 // validate and apply it.
 type Kind struct {
 	Name string // "NodeConfig", "Jail", "Instance"
-	// APIVersion is only set for a kind whose name is also in the Data of another. It then gets the
-	// documents that have this apiVersion.
+	// APIVersion is set only if another Kind lists the same name in its Data, as NodeConfig does with Secret. This kind
+	// then gets only the documents with this apiVersion.
 	APIVersion string
 	// Plural names the objects of this kind for get and delete: "jails".
 	Plural string
 	// ManagedBy is the hint that get and delete print for a kind that another tool manages,
 	// such as "in a cluster: use kubectl".
 	ManagedBy string
-	// Data names kinds of document that this kind refers to. They are passed along;
-	// Targets returns a target only for invalid ones.
+	// Data names the kinds of document that this kind refers to, such as ConfigMap. Those documents are passed to
+	// Validate and Targets too. Targets returns a target for such a document only if it is invalid.
 	Data []string
-	// Order sorts the documents of the kinds that have Apply, the lowest first. Those with the same
-	// Order are applied in the order of the input.
+	// Order determines in which order documents are sent to Apply, the lowest first. Documents with the same Order are
+	// applied in the order of the input.
 	Order int
-	// Settings returns a pointer to a struct as that of Command.Settings. Its fields become
-	// flags of the subcommands in their tag for:"apply|diff|validate|get|delete".
-	// Kinds share a setting of the same name and type. Env.Settings has the struct, filled
-	// in. Nil: the kind has no settings.
+	// Settings returns a pointer to a struct with the defaults, like Command.Settings. Each field becomes a flag of the
+	// subcommands that its tag lists, as in for:"apply|diff|validate|get|delete". If several kinds have a setting with
+	// the same name and type, they share one flag. The filled-in struct is passed in Env.Settings. Settings is nil if
+	// the kind has no settings.
 	Settings func() any
 	// BindingFlags lists the flags that name a place or a safeguard, such as root or confirm-within, and that this kind
 	// honours. If the user gives another such flag, apply, diff and delete refuse to run on a document of this kind.
 	BindingFlags []string
-	// Validate checks documents without access to a machine. It returns one entry for
-	// each document, nil if it is valid; an entry may join several errors. Warnings go
-	// to env.Log. Nil: the kind has no documents, only objects to get.
+	// Validate checks documents without access to a machine. It returns one error for each document, which is nil if
+	// the document is valid, and may join several errors. Warnings go to env.Log. Validate is nil for a kind that has
+	// no documents, only objects for keel get.
 	Validate func(ctx context.Context, env Env, docs []Doc) []error
 	// Targets returns the targets of all documents on this machine, in document order.
 	// An invalid document becomes a target whose Observe returns the error, so that the
@@ -61,13 +61,14 @@ type Kind struct {
 	Itemized bool
 	// ApplyTargets, if set, replaces Targets in keel apply.
 	ApplyTargets func(ctx context.Context, env Env, docs []Doc) ([]drift.Target, error)
-	// Apply, if set, sends valid documents to an agent or server, and this machine is not
-	// changed. It is called once, on the kind of the first, with those of all kinds of its backend,
-	// which refer to each other. It adds a result for each, and changes nothing if results.DryRun
-	// is set. Targets is then only used to compare.
+	// Apply, if set, sends valid documents to an agent or server instead of changing this machine. Targets is then used
+	// only to compare.
+	//
+	// Documents of one backend may refer to each other, so Apply is called only once: on the kind of the first
+	// document, with the documents of all kinds of that backend. It adds a result for each document, and changes
+	// nothing if results.DryRun is set.
 	Apply func(ctx context.Context, env Env, docs []Doc, results *report.Results)
-	// Get returns the objects of an agent or server, or only the one with the name if it
-	// is not empty.
+	// Get returns the objects of an agent or server. If name is not empty, it returns only the object with that name.
 	Get func(ctx context.Context, env Env, name string) (Listing, error)
 	// DeletedBy is the command that deletes these objects instead of keel delete: "volume rm".
 	DeletedBy string
@@ -87,13 +88,13 @@ type Schema struct {
 type Listing struct {
 	// Rows is the table. The first row is the heading, the first column the name.
 	Rows [][]string
-	// Wide has the headings of columns that only the wide format shows.
+	// Wide lists the headings of the columns that only the wide format shows.
 	Wide []string
 	// Object is the requested object or list. Both JSON and YAML are made from its json struct tags.
 	Object any
 }
 
-// Names returns the first column.
+// Names returns the names of the listed objects, which are the first column without its heading.
 func (l Listing) Names() []string {
 	var names []string
 	for _, row := range l.Rows[1:] {
@@ -103,18 +104,18 @@ func (l Listing) Names() []string {
 	return names
 }
 
-// A Command is a subcommand of a backend, as typed: "node-agent", "spec apply". If two
-// backends have the same Command, --backend selects one before flags are parsed.
+// A Command is a subcommand that a backend provides. Name is what the user types, such as "node-agent" or "spec apply".
+// If two backends have a Command of the same name, --backend selects one of them before the other flags are parsed.
 type Command struct {
 	Name string
 	// Hidden leaves a command that only Keel itself runs out of help, completion and the reference.
 	Hidden bool
-	// DefaultBackend is the default of --backend; one of the backends with this Command sets
-	// it. If the binary does not have the Command of that backend, --backend must be given.
-	// Empty: the first by name, and no flag if there is no other.
+	// DefaultBackend is the default of --backend. Only one of the backends that have this Command sets it. If the
+	// binary lacks the named backend's Command, the user must give --backend. If DefaultBackend is empty, the default
+	// is the first backend by name, and the flag exists only if there are several.
 	DefaultBackend string
-	// IsInUse, if set, reports whether the environment points to this backend. It is then chosen before the default,
-	// as it is for a flag that only it has.
+	// IsInUse, if set, reports whether the environment indicates that this backend is the one in use. The backend is
+	// then chosen instead of the default. The same happens if the user gives a flag that only this backend has.
 	IsInUse func() bool
 
 	Summary string // one line of help, in lower case, without a full stop
@@ -124,10 +125,10 @@ type Command struct {
 	// Env.Args. If it is empty, arguments are an error. The argument "-" is an error unless the
 	// description offers it, as in "FILE|-".
 	Args string
-	// FlagsFirst ends the flags at the first argument, because the rest is another program's.
+	// FlagsFirst stops the parsing of flags at the first argument, because the remaining arguments belong to another
+	// program.
 	FlagsFirst bool
-	// Complete returns the values of the first argument for a shell that completes it.
-	// Nil: none are known.
+	// Complete returns the possible values of the first argument, for shell completion. It may be nil.
 	Complete func(ctx context.Context, env Env, settings any) []string
 	// LogFormat is the default of --log-format; empty: text.
 	LogFormat string
@@ -140,14 +141,13 @@ type Command struct {
 	// Embedded structs are included. Commands that act on a host implement HostSettings on
 	// this struct. Settings may be nil.
 	Settings func() any
-	// Run does the work with the settings from Settings, filled in. When ctx is done,
-	// because the program was asked to stop, Run finishes its current write and returns
-	// nil if there was no error.
+	// Run executes the command. settings is the struct from Settings, filled in. When ctx is done because the program
+	// was asked to stop, Run finishes its current write, and returns nil if there was no error.
 	Run func(ctx context.Context, env Env, settings any) error
 }
 
-// HostSettings is implemented by the settings of a Command that works on a machine. Env.Root,
-// Env.Run and Env.Handlers follow from what it returns. An empty execMode means "auto".
+// HostSettings is implemented by the settings of a Command that works on a machine. Env.Root, Env.Run and Env.Handlers
+// are set up according to what Host returns. An empty execMode means "auto".
 type HostSettings interface {
 	Host() (root, execMode string)
 }
@@ -158,16 +158,17 @@ type HostSettings interface {
 type Backend struct {
 	Name    string
 	Summary string
-	// Title heads the backend's commands in keel --help. It defaults to Name.
+	// Title is the heading above the backend's commands in keel --help. It defaults to Name.
 	Title    string
 	Kinds    []Kind
 	Commands []Command
 	Schemas  []Schema
 	// Rollouts are the kinds that keel rollout addresses.
 	Rollouts []RolloutKind
-	// Groups has the summary of each word that only groups commands, such as "spec" in "spec apply".
+	// Groups maps each word that only groups commands, such as "spec" in "spec apply", to its line of help.
 	Groups map[string]string
-	// GroupFlags has, for such a word, the short flags that may precede its subcommand, with their long names.
+	// GroupFlags lists, for each such word, the short flags that may precede the subcommand, as in keel compose -f FILE
+	// up. It maps each short flag to its long name.
 	GroupFlags map[string]map[string]string
 }
 
@@ -179,24 +180,24 @@ type Env struct {
 	ReadOnly bool           // the command changes nothing on that machine
 	Handlers *Registry[handler.Handler]
 	In       io.Reader
-	// Out is standard output. Callers may ignore write errors: the first one ends the
-	// program with the exit code for lost output, after Run.
+	// Out is standard output. Commands may ignore write errors: Out remembers the first error, and after Run the
+	// program exits with the code for lost output.
 	Out      io.Writer
 	Err      io.Writer
 	Args     []string // arguments after the flags
-	Settings any      // of the Kind, from Kind.Settings
+	Settings any      // the struct from Kind.Settings, filled in
 	Version  string   // of the program
 	Now      func() time.Time
 	Log      *slog.Logger
-	// Note receives one sentence on a target or a document that an operator should know
-	// but that is not an error. If it is nil, notes are dropped.
+	// Note receives one sentence about a target or a document that an operator should know but that is not an error. If
+	// Note is nil, notes are dropped.
 	Note        func(target, sentence string)
 	UID         int           // effective user
-	User        string        // the person or account behind it, for the history
+	User        string        // the person or account that runs the command, for the history
 	LockTimeout time.Duration // maximum wait for the machine's lock
 	// Recorder, if set, must be told about each change to the machine before it is made.
 	Recorder host.Recorder
-	// AllowLockout is set if a change may end the administrators' access.
+	// AllowLockout is set if the user permits changes that lock the administrators out.
 	AllowLockout bool
 	// ReadErr is set if some input could not be read, in which case the list of documents
 	// is incomplete.

@@ -1,5 +1,7 @@
-// Package plugin defines how backends register their commands and kinds of document with the keel binary, and the
-// environment in which they run.
+// Package plugin defines how backends add their commands and kinds of document to the keel binary.
+//
+// A [Backend] lists each [Command] and [Kind] that it provides, and both run in an [Env]. Package plugins/all registers
+// the backends and handlers in a [Set], from which the command line builds its commands.
 package plugin
 
 import (
@@ -18,7 +20,7 @@ type Registry[T any] struct {
 	items map[string]T
 }
 
-// NewRegistry returns an empty registry. kind is the noun for errors.
+// NewRegistry returns an empty registry. kind is the noun by which errors refer to an item, such as "handler".
 func NewRegistry[T any](kind string) *Registry[T] {
 	return &Registry[T]{kind: kind, items: map[string]T{}}
 }
@@ -51,8 +53,8 @@ func (r *Registry[T]) Names() []string {
 	return slices.Sorted(maps.Keys(r.items))
 }
 
-// Unknown returns the error for a name that is not in names, with the valid ones:
-// `unknown handler "fiel": use file or package`.
+// Unknown returns the error for a name that is not in names. The error lists the valid names, as in `unknown handler
+// "fiel": use file or package`.
 func Unknown(kind, name string, names []string) error {
 	if len(names) == 0 {
 		return fmt.Errorf("unknown %s %s: this binary has none", kind, document.Quote(name))

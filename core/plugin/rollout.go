@@ -5,7 +5,7 @@ import "context"
 // A RolloutVerb is a subcommand of keel rollout.
 type RolloutVerb string
 
-// The subcommands of keel rollout. One exists only if some RolloutKind serves it.
+// The subcommands of keel rollout. A subcommand exists only if some RolloutKind has an action for it.
 const (
 	RolloutStatus  RolloutVerb = "status"
 	RolloutHistory RolloutVerb = "history"
@@ -22,7 +22,7 @@ const (
 type RolloutKind struct {
 	Name    string   // in lower case: "nodeconfig"
 	Aliases []string // "nodeconfigs", "nc"
-	// Default makes this the kind of a NAME that is given alone. At most one kind sets it.
+	// Default makes this the kind that is assumed when the user gives a NAME without a KIND. At most one kind sets it.
 	Default bool
 	Actions map[RolloutVerb]RolloutAction
 }
@@ -33,10 +33,10 @@ type RolloutAction struct {
 	Long string
 	// Example has command lines, each indented by two spaces.
 	Example string
-	// Settings is as Command.Settings. The subcommand has the flags of all kinds, which share
-	// those of the same name and type, with the default of the Default kind.
-	// Its section, for the "for" tag, is "rollout-VERB".
+	// Settings works like Command.Settings. The subcommand has the flags of all kinds. Kinds share a flag that has the
+	// same name and type, and its default comes from the Default kind. In a "for" tag, the subcommand is called
+	// "rollout-VERB".
 	Settings func() any
-	// Run acts on the object with the name, which is not empty.
+	// Run performs the action on the named object. name is never empty.
 	Run func(ctx context.Context, env Env, name string, settings any) error
 }

@@ -47,8 +47,8 @@ func Exitf(code int, format string, args ...any) error {
 	return &ExitError{Code: code, Err: fmt.Errorf(format, args...)}
 }
 
-// Invalid returns err with the exit code for an invalid document, or for an unreadable one
-// if a key is repeated. Nil stays nil.
+// Invalid returns err with the exit code ExitInvalid, or with ExitUnreadable if the document repeats a key. It returns
+// nil if err is nil.
 func Invalid(err error) error {
 	switch {
 	case err == nil:

@@ -22,7 +22,8 @@ type Item struct {
 	Details string
 }
 
-// Items returns the indented lines of items. A diff has no header if the title names its file, and it is the only one.
+// Items formats items as indented lines. It omits the header of a diff if that is the item's only diff and the title
+// already names the file.
 func (p Painter) Items(items ...Item) string {
 	var text strings.Builder
 
@@ -46,14 +47,16 @@ func (i Item) withoutHeader() string {
 	return strings.Replace(i.Details, headers[0][0], "", 1)
 }
 
-// Differences are the fields of a target that are not as declared.
+// Differences holds the fields of a target that are not as declared, while they are being turned into items. Call Take
+// for each step, and then Rest.
 type Differences struct {
 	Findings drift.Report
-	// Diffs has the unified diffs that stand for some of them, by the path of the field.
+	// Diffs maps the path of a field to the unified diff that is shown for that field. Not every field has a diff.
 	Diffs map[string]string
 }
 
-// Take returns the item for a step, and removes the findings that it corrects. found is false if there are none.
+// Take returns the item for a step, and removes the findings that the step corrects from d. found is false if there are
+// no such findings.
 func (d *Differences) Take(s drift.Step) (item Item, found bool) {
 	var fields, diffs string
 
@@ -71,7 +74,7 @@ func (d *Differences) Take(s drift.Step) (item Item, found bool) {
 			f.Path = f.Path[len(resource):]
 		}
 
-		// The title of a step that removes an object, as pruning does, says all about that.
+		// If the step removes an object, as pruning does, its title already says so, and the field needs no line.
 		isRemoved := f.Declared == nil && len(f.Path) > 1 && strings.Contains(s.Text, f.Path[len(f.Path)-1])
 
 		isExplained := f.Explained || strings.HasPrefix(diff, "---") || isRemoved
@@ -85,7 +88,7 @@ func (d *Differences) Take(s drift.Step) (item Item, found bool) {
 	return Item{Title: cmp.Or(s.Title, s.Text), Details: fields + diffs + StepTexts(s)}, found
 }
 
-// Rest returns an item for each finding that is left and deserves attention.
+// Rest returns an item for each finding that Take has not removed, except for fields that are the same or not declared.
 func (d *Differences) Rest() (items []Item) {
 	for _, f := range d.Findings {
 		if f.Verdict != drift.Same && f.Verdict != drift.NotDeclared {
@@ -112,7 +115,8 @@ func difference(f drift.Finding) string {
 	return f.Path.String() + ": " + JoinMessages(text, f.Note, f.Hint)
 }
 
-// ItemsOf returns what a run has changed, or in a dry run what it would change. diffs is as in Differences.
+// ItemsOf returns the items for what a run has changed, or in a dry run for what it would change. For diffs, see
+// Differences.Diffs.
 func ItemsOf(r drift.Result, dryRun bool, diffs map[string]string) (items []Item) {
 	differences := Differences{Findings: r.Before, Diffs: diffs}
 

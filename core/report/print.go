@@ -29,7 +29,7 @@ func WriteJSON(w io.Writer, v any) error {
 	return err
 }
 
-// ascii escapes what is not ASCII in a JSON text.
+// ascii replaces the non-ASCII characters in a JSON text with \u escapes.
 func ascii(text []byte) []byte {
 	var b []byte
 	for len(text) > 0 {
@@ -60,7 +60,8 @@ func WriteTable(w io.Writer, rows [][]string) error {
 			row[i] = document.Printable(cell)
 		}
 
-		// A row without its empty cells would end their columns, and the rows below would get other widths.
+		// Empty cells are written too. Otherwise tabwriter would end their columns at this row, and the rows below
+		// would get different widths.
 		_, _ = fmt.Fprintln(t, strings.Join(row, "\t")) // a Builder does not fail
 	}
 

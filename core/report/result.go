@@ -1,4 +1,8 @@
-// Package report formats the results of commands and defines their exit codes.
+// Package report formats the output of Keel's commands, and defines their exit codes. The command line and the
+// backends' commands use it.
+//
+// [Results] collects and prints the outcome of each target, an [Item] is one entry in a list of changes, and an
+// [ExitError] attaches an exit code to an error. The package also writes tables, JSON, YAML and diffs.
 package report
 
 import (
@@ -34,7 +38,7 @@ type Result struct {
 	Steps   []Step `json:"steps"`
 	Error   string `json:"error"`
 	Reason  string `json:"reason"`         // why nothing was compared, or empty
-	Text    string `json:"text,omitempty"` // in a dry run: how text would change
+	Text    string `json:"text,omitempty"` // in a dry run, the diffs of the files that would change
 }
 
 // A Step is one step of a plan. Result is "changed", "unchanged", "would change",
@@ -48,9 +52,9 @@ type Step struct {
 
 // Results collects the results of the targets of one command, in printed order.
 type Results struct {
-	Out      io.Writer // for the lines; nil: none
+	Out      io.Writer // receives a line for each result; if nil, nothing is printed
 	DryRun   bool
-	Deleting bool // a changed target was deleted
+	Deleting bool // report a changed target as deleted
 	List     []Result
 
 	codes map[int]bool
@@ -66,14 +70,15 @@ func (r *Results) Add(all ...drift.Result) {
 	r.add(results...)
 }
 
-// AddText is Add with a printable text, which follows the steps.
+// AddText is like Add for one result, and prints text below the steps. The text must already be printable.
 func (r *Results) AddText(res drift.Result, text string) {
 	result := r.result(res)
 	result.Text = text
 	r.add(result)
 }
 
-// AddItems is AddText for a target that prints items instead of its steps and the text, and a line for each problem.
+// AddItems is like AddText, but prints the items instead of the steps and the text. It also prints each problem in the
+// result's error on a line of its own.
 func (r *Results) AddItems(res drift.Result, text string, items []Item) {
 	result := r.result(res)
 	result.Text = text
@@ -102,7 +107,8 @@ func (r *Results) AddItems(res drift.Result, text string, items []Item) {
 	_, _ = io.WriteString(r.Out, result.heading(p)+more+p.Items(items...)) // Env.Out records the error
 }
 
-// Revoke turns the last result of a target into an error, and prints its new line.
+// Revoke replaces the last result of a target with a failure, and prints a new line for the target. It is for a success
+// that turns out later to be wrong.
 func (r *Results) Revoke(target string, err error) {
 	failed := r.result(drift.Result{Target: target, Err: err})
 	for i, old := range slices.Backward(r.List) {
@@ -156,7 +162,7 @@ func (r *Results) add(results ...Result) {
 	_, _ = io.WriteString(r.Out, lines.String()) // Env.Out records the error
 }
 
-// Count returns the number of targets with a result, one of the constants.
+// Count returns the number of targets that have the given result, such as Changed.
 func (r *Results) Count(result string) (n int) {
 	for _, one := range r.List {
 		if one.Result == result {
@@ -216,7 +222,8 @@ func resultOf(r drift.Result, dryRun bool) Result {
 	return result
 }
 
-// notCompared returns the reason why no declared field was compared, or "" if one was.
+// notCompared returns the reasons why none of the declared fields was compared. It returns "" if at least one field was
+// compared.
 func notCompared(r drift.Report) string {
 	var reasons []string
 	for _, f := range r {
@@ -282,8 +289,8 @@ func (r Result) heading(p Painter) string {
 	return fmt.Sprintf("%s %s\n", verdict, document.Printable(strings.Join(about, ": ")))
 }
 
-// lines formats the result as text: one line, one more for each note, and in a dry run for
-// each step.
+// lines formats the result as text: a heading, a line for each note, and in a dry run a line for each step, followed by
+// the diffs.
 func (r Result) lines(p Painter) string {
 	var b strings.Builder
 	b.WriteString(r.heading(p))

@@ -36,7 +36,7 @@ func JoinMessages(messages ...string) string {
 	return strings.Join(slices.DeleteFunc(slices.Clone(messages), isEmpty), "; ")
 }
 
-// Named adds a name to the start of each line of an error, unless it is there already.
+// Named prefixes each line of an error with a name, unless the line already starts with that name.
 func Named(name string, err error) error {
 	lines := Lines(err)
 	for i, line := range lines {
@@ -50,7 +50,7 @@ func Named(name string, err error) error {
 
 // A DocumentError is an error in a document.
 type DocumentError struct {
-	Source string // as in Doc
+	Source string // names the document, as plugin.Doc.Source does
 	Err    error
 }
 
@@ -59,7 +59,7 @@ func (e *DocumentError) Error() string { return e.Source + ": " + e.Err.Error() 
 // Unwrap returns the error without the name of the document.
 func (e *DocumentError) Unwrap() error { return e.Err }
 
-// ShortDigests abbreviates the SHA-256 digests in text to 12 digits, like container tools.
+// ShortDigests abbreviates the SHA-256 digests in text to 12 digits, as container tools do.
 func ShortDigests(text string) string {
 	const (
 		prefix = "sha256:"

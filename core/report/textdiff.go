@@ -13,13 +13,13 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Size limits, because the diff algorithm is quadratic.
+// Texts above these limits get no diff, because the diff algorithm is quadratic.
 const (
 	maxDiffBytes = 256 << 10
 	maxDiffLines = 5000
 )
 
-// diffHeader matches the first two lines of a diff, and the name of its file.
+// diffHeader matches the first two lines of a diff, and captures the name of the file.
 var diffHeader = regexp.MustCompile(`(?m)^--- (.*) \(\w+\)\n\+\+\+ .*\n`)
 
 // TextDiff returns the lines of a printable unified diff, or one line with the reason why there is none.
@@ -54,7 +54,7 @@ func PlannedTexts(r drift.Result) string {
 	return all.String()
 }
 
-// incomparable returns why two texts are not compared line by line, or "".
+// incomparable returns the reason why the texts cannot be compared line by line, or "" if they can.
 func incomparable(texts ...[]byte) string {
 	for _, text := range texts {
 		switch {
@@ -91,8 +91,8 @@ func unified(t drift.Texts) []string {
 	return lines
 }
 
-// linesOf splits a string. A last line without a newline gets the mark of diff(1), so that
-// it differs from one with a newline.
+// linesOf splits a text into lines. If the last line has no newline, linesOf adds the marker that diff(1) prints, so
+// that the line differs from the same line with a newline.
 func linesOf(text []byte) []string {
 	lines := strings.SplitAfter(string(text), "\n")
 	last := len(lines) - 1

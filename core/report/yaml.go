@@ -20,8 +20,8 @@ func WriteYAML(w io.Writer, v any) error {
 
 	converter := yamlConverter{
 		tokens: json.NewDecoder(bytes.NewReader(data)),
-		// YAML 1.1 reads some words as booleans and 1:30 as a number. yaml.v3 cannot read back
-		// some of its own block scalars.
+		// These strings must be quoted. YAML 1.1 reads words such as "on" as booleans, and 1:30 as a number. Strings
+		// with newlines would become block scalars, some of which yaml.v3 cannot read back.
 		needsQuotes: regexp.MustCompile(`^(?i:y|n|yes|no|on|off|<<|[-+]?[0-9_]+(:[0-5]?[0-9])+(\.[0-9_]*)?)$|[^ -~]`),
 	}
 	converter.tokens.UseNumber()

@@ -16,7 +16,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Try returns the error with which the real run would refuse a step, as far as that is certain. It then adds the step.
+// Try checks a step and adds it to the forecast. It returns the error with which the real run would refuse the step, or
+// nil if a refusal is not certain. The step is added in either case.
 func (f *Forecast) Try(ctx context.Context, s Step) error {
 	found := s.observe(ctx, f.draft)
 	effects, isKnown := s.effects(ctx, f.draft)
@@ -31,7 +32,8 @@ func (f *Forecast) Try(ctx context.Context, s Step) error {
 	return f.checkEarlier(ctx, s)
 }
 
-// checkEarlier fails if a step has removed an account that an earlier one needs, which the real run would verify.
+// checkEarlier returns an error if s removes a user or a group that an earlier step needs. The real run would fail when
+// it verifies that earlier step.
 func (f *Forecast) checkEarlier(ctx context.Context, s Step) error {
 	earlier := f.passed
 	f.passed = append(f.passed, s)
@@ -75,8 +77,9 @@ func (f *Forecast) check(ctx context.Context, s Step, found observation, effects
 	return nil
 }
 
-// Recheck is for a step that is in sync on the real host. It marks the observed fields that the steps so far make drift,
-// or returns the reason for which the step will then be refused.
+// Recheck handles a step that is in sync on the real host, but that the earlier steps may affect. It marks the fields
+// in observed that would drift after those steps. If the step would then be refused, Recheck returns the reason
+// instead.
 func (f *Forecast) Recheck(ctx context.Context, s Step, observed drift.State) error {
 	found := s.observe(ctx, f.draft)
 	if found.obstacle != nil {
@@ -92,13 +95,14 @@ func (f *Forecast) Recheck(ctx context.Context, s Step, observed drift.State) er
 	return nil
 }
 
-// lasting returns the part of what a step has found that the real run will meet too.
+// lasting returns the obstacle that a step found in the draft, if the real run is certain to meet that obstacle too. If
+// an earlier step may provide what is missing, it returns only the conflicts.
 func (f *Forecast) lasting(ctx context.Context, s Step, found observation) error {
 	if found.obstacle == nil || f.did.anyOf(ranScript) {
 		return nil
 	}
 
-	probe := f.draft.Clone() // to learn what the obstacle depends on
+	probe := f.draft.Clone() // a clone shows whether this observation alone reads uncertain paths
 	s.observe(ctx, probe)
 
 	mayBeGone := f.did.anyOf(uninstalled) || (s.managesAccounts() && f.did.anyOf(prunedAccounts))
@@ -113,7 +117,8 @@ func (f *Forecast) lasting(ctx context.Context, s Step, found observation) error
 	}
 }
 
-// mayResolve reports whether the steps so far may provide what a step lacks, although the draft does not have it.
+// mayResolve reports whether the earlier steps may provide what a step lacks, even though the draft does not show it.
+// For example, a newly installed package may bring a unit or a user.
 func (f *Forecast) mayResolve(s Step, found observation) bool {
 	switch {
 	case f.did.anyOf(installed):
@@ -127,8 +132,9 @@ func (f *Forecast) mayResolve(s Step, found observation) bool {
 	}
 }
 
-// Revise removes the obstacles that the steps so far resolve from an observation of the real host. Their remedy would
-// be what the user has already declared.
+// Revise edits observed, an observation of the real host, to remove the obstacles that the earlier steps resolve.
+// Otherwise the dry run would advise the user to do something that the document already declares, such as creating a
+// group.
 func (f *Forecast) Revise(ctx context.Context, s Step, observed drift.State) {
 	later := s.observe(ctx, f.draft).report
 	isUnit := s.manages(handler.KindUnit)
@@ -149,7 +155,8 @@ func (f *Forecast) Revise(ctx context.Context, s Step, observed drift.State) {
 	}
 }
 
-// checkOwners applies the ownership rule of host.View to a path that the step manages.
+// checkOwners returns an error if the ownership rule of host.View is certain to refuse the effect e on a path that the
+// step manages.
 func (f *Forecast) checkOwners(s Step, e drift.Effect) error {
 	isOfFile := e.Path != "" && len(s.Objects) > 0 && s.Objects[0].ID.Location() != ""
 	if !isOfFile || f.did.anyOf(ranScript) || f.draft.CheckOwners(e.Path, lastOf(e)) == nil {
@@ -166,8 +173,8 @@ func (f *Forecast) checkOwners(s Step, e drift.Effect) error {
 	return fmt.Errorf("change %s: %w", e.Path, err)
 }
 
-// Validate runs the validate command of an effect on its content. That command sees the host as it is, so its verdict is
-// only a warning if an earlier step may change it.
+// Validate runs the validate command of an effect on the new content. The command sees the real host and not the draft.
+// So if an earlier step could change its verdict, Validate reports a rejection as a note and returns nil.
 func (f *Forecast) Validate(ctx context.Context, s Step, e drift.Effect) error {
 	if e.Validator == "" || e.Absent || e.Content == nil {
 		return nil
@@ -192,8 +199,8 @@ func (f *Forecast) Validate(ctx context.Context, s Step, e drift.Effect) error {
 	return fmt.Errorf("write %s: %w", e.Path, err)
 }
 
-// mayChangeVerdict reports whether a validate command may need something from the steps so far. What it reads is not
-// known, so this goes by the names in the content, the command and its output.
+// mayChangeVerdict reports whether the earlier steps could change the verdict of a validate command. Keel does not know
+// which files the command reads, so it looks for the names of changed files in the content, the command and its output.
 func (f *Forecast) mayChangeVerdict(e drift.Effect, verdict error) bool {
 	probe := f.draft.Clone()
 	own := PathOf(probe, e)
@@ -206,7 +213,8 @@ func (f *Forecast) mayChangeVerdict(e drift.Effect, verdict error) bool {
 	return f.did != 0 || probe.IsUncertain() || slices.ContainsFunc(f.written, isNamed)
 }
 
-// askHandler calls a handler.DryRunner, unless the steps so far may change its answer.
+// askHandler calls the DryRun method of the step's handler, if it has one. It skips the call if the earlier steps may
+// change the answer.
 func (f *Forecast) askHandler(ctx context.Context, s Step) error {
 	dryRunner, ok := s.Handler.(handler.DryRunner)
 	if !ok || f.did.anyOf(ranScript|uninstalled) || slices.ContainsFunc(f.written, s.isConfiguredBy) {
@@ -216,7 +224,8 @@ func (f *Forecast) askHandler(ctx context.Context, s Step) error {
 	return dryRunner.DryRun(ctx, s.Call.Request)
 }
 
-// tryRemoval asks the package manager whether the packages of a step can go, with those of the steps so far.
+// tryRemoval asks the package manager whether it can remove the packages that s removes, together with those that the
+// earlier steps remove.
 func (f *Forecast) tryRemoval(ctx context.Context, s Step) error {
 	var labels []string
 

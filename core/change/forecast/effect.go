@@ -10,10 +10,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxText limits a file that is edited or validated, in bytes.
+// maxText is the size of the largest file that is edited or validated, in bytes.
 const maxText = 16 << 20
 
-// PathOf returns the path without symlinks that an effect changes in a draft.
+// PathOf returns the path that an effect changes in a draft, with symlinks resolved.
 func PathOf(files *host.Draft, e drift.Effect) string { return files.Resolve(e.Path, lastOf(e)) }
 
 func lastOf(e drift.Effect) host.Link {
@@ -24,13 +24,14 @@ func lastOf(e drift.Effect) host.Link {
 	return host.Replace
 }
 
-// Stage adds an effect on a path to a draft.
+// Stage applies an effect on a path to a draft.
 func Stage(files *host.Draft, e drift.Effect) {
 	path := PathOf(files, e)
 	files.Stage(path, stateAfter(files, path, e), contentAfter(files, path, e))
 }
 
-// contentAfter returns the content of a file after an effect, with the edits of earlier ones.
+// contentAfter returns the content of a file after an effect. If the effect is an edit, the result keeps the edits that
+// earlier effects made to the same file.
 func contentAfter(files *host.Draft, path string, e drift.Effect) []byte {
 	if e.Base == nil {
 		return e.Content
@@ -41,7 +42,8 @@ func contentAfter(files *host.Draft, path string, e drift.Effect) []byte {
 		return e.Content
 	}
 
-	return []byte(host.RevertEdit(string(e.Content), string(e.Base), string(current))) // the reverse of its reverse
+	// Apply the edit to the current text, by reverting the opposite edit.
+	return []byte(host.RevertEdit(string(e.Content), string(e.Base), string(current)))
 }
 
 // stateAfter returns the state of a path after an effect.
@@ -77,7 +79,7 @@ func stateAfter(files *host.Draft, path string, e drift.Effect) host.Fingerprint
 // unitDir is where systemctl puts its symlinks.
 const unitDir = "/etc/systemd/system/"
 
-// linksOf returns the masks and aliases that a command of systemctl creates or removes.
+// linksOf returns the symlinks for masks and aliases that a systemctl command creates or removes.
 func linksOf(files *host.Draft, argv []string) []drift.Effect {
 	const mask = "/dev/null"
 
@@ -104,7 +106,7 @@ var aliasLine = regexp.MustCompile(`(?m)^Alias\s*=(.*)`)
 
 func aliasesOf(files *host.Draft, unit string) (links []drift.Effect) {
 	for _, file := range []string{unitDir + unit, "/lib/systemd/system/" + unit} {
-		text, _ := files.Read(file, maxText) // usually only one exists
+		text, _ := files.Read(file, maxText) // usually only one of the two files exists
 
 		for _, match := range aliasLine.FindAllSubmatch(text, -1) {
 			for alias := range strings.FieldsSeq(string(match[1])) {

@@ -1,8 +1,10 @@
-// Package forecast follows the steps of a dry run, so that it refuses what the real run would, and nothing else.
+// Package forecast simulates the steps of a dry run, so that the dry run refuses the steps that the real run would
+// refuse, and no others. The nodeconfig backend passes each resource as a Step to a Forecast.
 //
-// The effects of each step go into a draft of the host, which the handler of the next step observes. So it finds a new
-// group, and misses a removed one, as it would in the real run. Some steps, such as a script, have effects that nobody
-// can list. After those, an obstacle counts only if they cannot have removed it.
+// The Forecast applies the effects of each step to a draft of the host, and the handler of the next step observes that
+// draft. For example, a step sees a group that an earlier step created, just as it would in the real run. Some steps,
+// such as scripts, have effects that Keel cannot predict. After such a step, an obstacle is reported only if the step
+// cannot have removed it.
 package forecast
 
 import (
@@ -19,30 +21,31 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// A Forecast is a host as the steps so far would leave it. It is not safe for concurrent use, except for Clone.
+// A Forecast is the predicted state of a host after the steps that were added so far. It is not safe for concurrent
+// use, except for Clone.
 type Forecast struct {
 	files *host.View
 	draft *host.Draft
 
 	steps   int
-	passed  []Step                // those without an obstacle
-	written []string              // paths without symlinks
-	removed []handler.ObjectState // packages
+	passed  []Step                // the steps that met no obstacle
+	written []string              // the paths that the steps changed, with symlinks resolved
+	removed []handler.ObjectState // the packages that the steps removed
 	did     activity
 }
 
-// An activity is a set of things that the steps have done besides changing files.
+// An activity is a bit set of the things that the steps have done besides changing files.
 type activity uint
 
 const (
-	ranScript       activity = 1 << iota // which can do anything
-	installed                            // which can add files, accounts and units
-	uninstalled                          // which can remove them
-	started                              // a service, a module or a mount, which can add files
-	changedUnits                         // their state, and that of those that they need
-	changedAccounts                      // which programs do not see
-	prunedAccounts                       // which may stay, if they are in use by then
-	prunedPackages                       // likewise
+	ranScript       activity = 1 << iota // a script ran, which can do anything
+	installed                            // a package or an archive may have added files, accounts and units
+	uninstalled                          // a package or an archive was removed, perhaps with accounts and units
+	started                              // a service, a module or a mount was started, and may have added files
+	changedUnits                         // the state of units changed, and perhaps that of their dependencies
+	changedAccounts                      // accounts changed in the draft, which programs cannot see
+	prunedAccounts                       // accounts were pruned, but the real run keeps any that are in use
+	prunedPackages                       // packages were pruned, but the real run keeps any that are in use
 )
 
 func (a activity) anyOf(these activity) bool { return a&these != 0 }
@@ -73,8 +76,9 @@ func (f *Forecast) Add(ctx context.Context, s Step) {
 	f.add(s, effects, isKnown && s.observe(ctx, f.draft).obstacle == nil)
 }
 
-// add adds the effects of a step. They are not exact if the step meets an obstacle in the draft: it then finds something
-// else on the host, if it succeeds at all.
+// add applies the effects of a step to the forecast. isExact is false if the effects are unknown, or if the step met an
+// obstacle in the draft. If such a step succeeds in the real run at all, the host must differ from the draft, so add
+// marks the step's paths as unknown.
 func (f *Forecast) add(s Step, effects []drift.Effect, isExact bool) {
 	f.steps++
 
@@ -99,13 +103,14 @@ func (f *Forecast) add(s Step, effects []drift.Effect, isExact bool) {
 	}
 }
 
-// AddPruning adds a step that prunes an object, as it was declared, and may change some files.
+// AddPruning adds a step that prunes the object o, which is described as it was last declared. files are the paths that
+// the pruning may change, and effects are its known effects.
 func (f *Forecast) AddPruning(o handler.Object, files []string, effects []drift.Effect) {
 	f.steps++
 
 	switch {
 	case o.Absent && o.ID.Location() == "":
-		f.did |= installed // it may come back
+		f.did |= installed // pruning may reinstall an object that was declared absent
 	case isAccount(o):
 		f.did |= prunedAccounts
 	case activityOf(o) == installed:
@@ -184,8 +189,8 @@ func activityOf(o handler.Object) activity {
 	}
 }
 
-// pathsOf returns the paths that an object names, such as its file or its mount point. A pattern is cut before its first
-// wildcard.
+// pathsOf returns the paths that an object names, such as its file or its mount point. For a pattern, it returns the
+// directory above the first wildcard.
 func pathsOf(o handler.Object) (paths []string) {
 	for _, claim := range append([]handler.Claim{o.ID}, o.Also...) {
 		name := claim.Location()
@@ -219,7 +224,7 @@ func (f *Forecast) MayChangeUnit(name string, exists bool) bool {
 	})
 }
 
-// isFileOfUnit reports whether a file has the name of a unit, of its template, or of its rc script.
+// isFileOfUnit reports whether a file is named like the unit, like the unit's template, or like its rc.d script.
 func isFileOfUnit(file, unit string) bool {
 	unit = systemd.FullName(unit)
 	name := systemd.FullName(path.Base(file))

@@ -14,13 +14,13 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Step is one resource of a dry run. The errors about it may quote its parameters.
+// A Step is one resource of a dry run. Errors about a step may quote the resource's parameters.
 type Step struct {
 	// Resource is the handler's description of the step's parameters.
 	handler.Resource
 
 	Handler handler.Handler
-	// Call is for the real host. Nothing but a validate command is run with it.
+	// Call gives access to the real host. The forecast only reads through it, and runs validate commands.
 	Call handler.Call
 }
 
@@ -35,18 +35,20 @@ func isAccount(o handler.Object) bool {
 	return slices.Contains([]handler.Kind{tools.User, tools.Group, handler.KindMembership, handler.KindKeys}, o.ID.Kind)
 }
 
-// canObserveDraft reports whether what a step finds depends on files, and not on a script or a package manager.
+// canObserveDraft reports whether the step's handler can observe a draft. It cannot if its observation depends on a
+// script or a package manager, and not on files.
 func (s Step) canObserveDraft() bool {
 	return len(s.Objects) > 0 && s.Objects[0].Script == nil && !s.manages(handler.KindPackage) && !handler.IsPlain(s.Handler)
 }
 
-// An observation is what a step finds in a draft.
+// An observation is the result of observing a step's resource in a draft.
 type observation struct {
 	report drift.Report
-	// obstacle is why the step would be refused, and conflict the part of that which drift.Field.Conflict marks.
+	// obstacle is the reason why the step would be refused, or nil. conflict is the same reason, limited to the fields
+	// with drift.Field.Conflict.
 	obstacle error
 	conflict error
-	// ranProgram is set if the handler has asked a program, which sees the host as it is.
+	// ranProgram is set if the handler ran a program, which sees the real host and not the draft.
 	ranProgram bool
 }
 
@@ -74,7 +76,7 @@ func (s Step) observe(ctx context.Context, draft *host.Draft) (o observation) {
 	return o
 }
 
-// effects returns what the step would do to a draft, if its handler can tell.
+// effects returns the effects that the step would have on a draft. isKnown is false if the handler cannot predict them.
 func (s Step) effects(ctx context.Context, draft *host.Draft) (_ []drift.Effect, isKnown bool) {
 	previewer, ok := s.Handler.(handler.Previewer)
 	if !ok {

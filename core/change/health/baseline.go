@@ -18,8 +18,11 @@ type Baseline struct {
 	Deferred []string `json:"deferred,omitempty"`
 }
 
-// TakeBaseline runs the checks before a change, and records which fail. isOwed, which may be nil, selects the checks
-// that an earlier change has broken: those must pass after this change.
+// TakeBaseline runs the checks before a change, and records which of them fail. A check that fails BaselineAttempts
+// times is skipped for this change. A check whose command is not found is deferred, because the change may install it.
+//
+// isOwed, which may be nil, reports whether an earlier change broke the named check. Such a check is deferred too, so
+// it must pass after this change.
 func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) bool, log *slog.Logger) (b Baseline) {
 	checks = slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.PassedBefore })
 
@@ -50,7 +53,8 @@ func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) 
 	return b
 }
 
-// Select returns the checks that a change must pass, given which were failing before it.
+// Select returns the checks that a change must pass. It omits the Skipped checks, and makes the Deferred checks pass
+// until the change is complete.
 func (b Baseline) Select(checks []Check) (selected []Check) {
 	for _, c := range checks {
 		if run := c.Run; slices.Contains(b.Deferred, c.Name) {

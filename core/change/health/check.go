@@ -1,5 +1,6 @@
-// Package health runs the health checks that decide whether a change to a host is kept or rolled back, such as
-// whether a restarted unit stays up. Both the agents and keel apply use it.
+// Package health runs the health checks that decide whether a change to a host is kept or rolled back, such as whether
+// a restarted unit stays up. A Check is one such test, a Baseline lists the checks that were failing before the change,
+// and a Watch repeats the checks afterwards. Both the node agent and keel apply use this package.
 package health
 
 import (
@@ -18,11 +19,12 @@ import (
 const (
 	// Timeout bounds one check.
 	Timeout = 10 * time.Second
-	// slowCheckTimeout allows for a pod on a busy node.
+	// slowCheckTimeout bounds one Slow check. It is long enough to start a pod on a busy node.
 	slowCheckTimeout = 30 * time.Second
 	// Interval is the pause between two rounds of checks.
 	Interval = time.Second
-	// BaselineAttempts keeps one unlucky attempt from disabling a check for a whole update.
+	// BaselineAttempts is how often TakeBaseline tries a failing check, so that one unlucky failure does not disable
+	// the check for a whole update.
 	BaselineAttempts = 3
 	// recoveryTimeout is how long checks may keep failing after a rollback.
 	recoveryTimeout = time.Minute
@@ -31,22 +33,26 @@ const (
 // A Check verifies one aspect of a host's health during an update.
 type Check struct {
 	Name string
-	// Run is never called concurrently. applied is true once the change is complete.
+	// Run performs the check, and is never called concurrently. applied is true once the change is complete.
 	Run func(ctx context.Context, applied bool) error
-	// Explain, if set, looks for the cause of a failure in the log of a unit of the update.
+	// Explain, if set, searches the log of one of the update's units for the cause of a failure. It returns "" if it
+	// finds none.
 	Explain func(ctx context.Context, client systemd.Client, unit string) string
-	// Restarting, if set, reports whether the subject of the check restarts as expected. Any check may fail meanwhile.
+	// Restarting, if set, reports whether the checked component, such as the API server, is going through an expected
+	// restart. During that time, failures of any check are tolerated unless they are decisive.
 	Restarting func() bool
 
 	// Slow checks run before and after the change, but not every second.
 	Slow bool
-	// Optional checks may fail on a healthy node. They are required if they passed before the change.
+	// Optional checks may fail on a healthy node. They must pass only if they passed before the change.
 	Optional bool
 	// PassedBefore is set for a check that is known to have passed before the change. TakeBaseline does not run it.
 	PassedBefore bool
-	// Remote checks depend on a server elsewhere, such as a registry, whose outage is no fault of the change.
+	// Remote checks depend on another server, such as a registry. An outage of that server is not the fault of the
+	// change.
 	Remote bool
-	// QuotesConfig withholds the check's error from the report of a sensitive update.
+	// QuotesConfig is set if the check's error may quote configuration files. The report of a sensitive update then
+	// omits the error.
 	QuotesConfig bool
 }
 
@@ -56,20 +62,20 @@ type DecisiveError struct{ Err error }
 
 func (e *DecisiveError) Error() string { return e.Err.Error() }
 
-// IsDecisive reports whether a failed check rolls back at once. Between its crashes, a unit would
-// keep resetting the timer.
+// IsDecisive reports whether the failure of a check causes a rollback at once. That is the case for a DecisiveError,
+// and for a crashed unit: such a unit looks healthy between its crashes, and would keep resetting the watchdog's timer.
 func IsDecisive(err error) bool {
 	return errors.As(err, new(*DecisiveError)) || errors.As(err, new(*systemd.UnitError))
 }
 
-// ScriptPrefix begins the names of the checks in spec.rollout.healthChecks.
+// ScriptPrefix is the prefix of the names of the checks from spec.rollout.healthChecks, as in "healthChecks[0]".
 const ScriptPrefix = "healthChecks["
 
-// ErrUnconfirmed is returned by a Check that has no evidence either way yet. It delays the
-// commit, but does not count as unhealthy.
+// ErrUnconfirmed is returned by a Check that cannot tell yet whether the host is healthy. It delays the commit, but is
+// not treated as a failure.
 var ErrUnconfirmed = errors.New("not confirmed yet")
 
-// ErrUnusable is returned by a Slow check that can say nothing about this host. It is skipped without a retry.
+// ErrUnusable is returned by a Slow check that cannot work on this host. The check is then skipped without a retry.
 var ErrUnusable = errors.New("it cannot be used on this node")
 
 // An UnusableError is ErrUnusable with an explanation for the user.
@@ -78,13 +84,15 @@ type UnusableError string
 func (e UnusableError) Error() string { return string(e) }
 func (e UnusableError) Unwrap() error { return ErrUnusable }
 
-// errCannotRun is either a typo in a check, or a program that the update has yet to install.
+// errCannotRun is the error of a script whose command cannot be run. The cause is either a typo in the script, or a
+// program that the update has not installed yet.
 var errCannotRun = errors.New("command not found or not executable")
 
-// ErrUnitInactive is the failure of a unit that has stopped without an error.
+// ErrUnitInactive is returned by the check of a unit that has stopped without an error.
 var ErrUnitInactive = errors.New("unit is inactive")
 
-// RunAll returns the result of each check.
+// RunAll runs the checks in parallel, and returns their errors in the same order. The error of a check that passed is
+// nil.
 func RunAll(ctx context.Context, checks []Check, applied bool) []error {
 	errs := make([]error, len(checks))
 
@@ -140,7 +148,7 @@ func FirstFailure(ctx context.Context, checks []Check) error {
 	return cmp.Or(slices.DeleteFunc(RunAll(ctx, slow, false), isUnusable)...)
 }
 
-// Describe returns the text of a failed check, shortened so that its cause fits in a status.
+// Describe returns the error of a failed check as one line, shortened so that the cause fits in a status message.
 func Describe(err error) string {
 	if failure, ok := errors.AsType[*systemd.UnitError](err); ok {
 		return failure.Unit + ": " + failure.Error()

@@ -12,7 +12,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// Scripts returns the checks of spec.rollout.healthChecks. If sensitive is set, their errors omit the output.
+// Scripts returns one check for each script in spec.rollout.healthChecks. If sensitive is set, the errors of the checks
+// omit the output of the scripts.
 func Scripts(runner command.Runner, scripts []string, sensitive bool) (checks []Check) {
 	for i, script := range scripts {
 		checks = append(checks, Check{
@@ -55,7 +56,8 @@ func runScript(ctx context.Context, runner command.Runner, script string, sensit
 	return command.Diagnosed(err, exit.Stderr, fmt.Sprintf("exit status %d", exit.Code))
 }
 
-// unitCheck fails while a unit is down, and each time that systemd has had to restart it.
+// unitCheck returns a check that fails while a unit is down, and if systemd has restarted the unit automatically since
+// the previous run of the check.
 func unitCheck(runner command.Runner, unit string, verifier systemd.Verifier) Check {
 	client := command.Systemd(runner)
 	restarts := math.MaxInt

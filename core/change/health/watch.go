@@ -15,8 +15,9 @@ type Watchdog interface {
 	Heartbeat(ctx context.Context, failure error) error
 }
 
-// Probe runs the checks once and passes the result to the watchdog. It returns the first
-// failure, and whether all checks have positive evidence.
+// Probe runs the checks once and passes the result to the watchdog. confirmed is true if every check passed, without
+// any ErrUnconfirmed. failure is the first decisive failure, or else the first other failure, or else the error from
+// the watchdog.
 func Probe(ctx context.Context, w Watchdog, checks []Check, applied bool) (confirmed bool, failure error) {
 	errs := RunAll(ctx, checks, applied)
 	for _, err := range errs {
@@ -48,7 +49,8 @@ type Watch struct {
 	Pause func(context.Context) error
 }
 
-// Until returns nil once all checks have passed without a break for MinReady.
+// Until repeats the checks, and returns nil once all of them have passed without a break for MinReady. It returns an
+// error after a decisive failure, or if Pause fails.
 func (w Watch) Until(ctx context.Context, checks []Check) error {
 	var healthySince time.Time
 
@@ -75,8 +77,9 @@ func (w Watch) Until(ctx context.Context, checks []Check) error {
 	}
 }
 
-// AwaitRecovery verifies the effect of a rollback: the checks must pass again within a minute, and within limit.
-// That time begins after any restart. It calls progress before each round.
+// AwaitRecovery verifies a rollback by repeating the checks until they pass. It returns the last failure after one
+// minute, or after limit if that is shorter. The time starts again while a check reports an expected restart.
+// AwaitRecovery calls progress before each round.
 func AwaitRecovery(
 	ctx context.Context,
 	checks []Check,

@@ -8,16 +8,17 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// An Attempt is a command that tried to change the host and left no entry, for example because it was refused.
+// An Attempt describes a command that tried to change the host but created no history entry, for example because the
+// change was refused.
 type Attempt struct {
-	// After is the number of the newest entry at that time.
+	// After is the number of the entry that was newest when the command ran.
 	After int `json:"after"`
-	// Continues is the number of the change that it tried to complete or to undo, or 0.
+	// Continues is the number of the change that the command tried to complete or to undo, or 0.
 	Continues int `json:"continues,omitempty"`
 }
 
-// NoteAttempt records an Attempt, so that keel undo does not take an older change for the newest. It writes nothing
-// on a host without a history.
+// NoteAttempt records an Attempt. Without that record, keel undo after a refused command would revert the change before
+// it, which is not what the user means. NoteAttempt writes nothing on a host without a history.
 func (s *Store) NoteAttempt(ctx context.Context, continues int) error {
 	newest := s.Newest()
 	if newest == 0 {
@@ -27,8 +28,8 @@ func (s *Store) NoteAttempt(ctx context.Context, continues int) error {
 	return s.editIndex(ctx, func(i *index) { i.Attempt = Attempt{After: newest, Continues: continues} })
 }
 
-// NoteUnchanged records a command that found its documents in sync as an Attempt, unless it only repeats the newest
-// change.
+// NoteUnchanged records an Attempt for a command that found the named documents already in sync. It records nothing if
+// one of the documents is part of the newest entry, because the command then only repeated that change.
 func (s *Store) NoteUnchanged(ctx context.Context, documents []string) error {
 	if len(documents) == 0 || s.Newest() == 0 {
 		return nil
@@ -42,20 +43,22 @@ func (s *Store) NoteUnchanged(ctx context.Context, documents []string) error {
 	return s.NoteAttempt(ctx, 0)
 }
 
-// LastAttempt returns the latest Attempt. It is zero if there was none.
+// LastAttempt returns the latest Attempt, or the zero value if there was none.
 func (s *Store) LastAttempt() (Attempt, error) {
 	i, err := s.loadIndex()
 	return i.Attempt, err
 }
 
-// Unresolved returns the names of the documents that have a change which went wrong, and no successful run since.
+// Unresolved returns the names of the documents whose change went wrong (see Result.WentWrong), and that have had no
+// successful run since. Changes by agents, and undos, are not included.
 func (s *Store) Unresolved() ([]string, error) {
 	i, err := s.loadIndex()
 	return i.Unresolved, err
 }
 
-// Resolve records that the host matches some documents. Such a run may have changed nothing, and have no entry.
-// If the newest change was interrupted, it has then completed that one.
+// Resolve records that the host now matches the named documents, and removes them from Unresolved. This needs its own
+// call because a successful run may have changed nothing, and then has no entry. If the newest change of such a
+// document was interrupted, Resolve marks that change as Applied.
 func (s *Store) Resolve(ctx context.Context, documents []string) error {
 	if completed := s.interrupted(documents); len(completed) > 0 {
 		if err := s.SetResults(ctx, completed); err != nil {
@@ -68,14 +71,15 @@ func (s *Store) Resolve(ctx context.Context, documents []string) error {
 	})
 }
 
-// interrupted returns the result Applied for those of the documents that the newest entry did not finish.
+// interrupted finds the named documents whose change in the newest entry was interrupted, and maps each of them to the
+// result Applied. It skips documents that a watchdog still supervises.
 func (s *Store) interrupted(documents []string) map[Part]Result {
 	newest := s.Newest()
-	if i, err := s.loadIndex(); err != nil || i.Last == newest { // it has ended
+	if i, err := s.loadIndex(); err != nil || i.Last == newest { // the newest entry was closed normally
 		return nil
 	}
 
-	e, _ := s.Load(newest) // it is empty after an error
+	e, _ := s.Load(newest) // after an error, e has no documents
 	results := map[Part]Result{}
 
 	for _, d := range e.Documents {
@@ -87,7 +91,8 @@ func (s *Store) interrupted(documents []string) map[Part]Result {
 	return results
 }
 
-// noteUnresolved adds the documents of an entry that went wrong to the index. The caller holds the history's lock.
+// noteUnresolved adds the documents of e whose change went wrong to index.Unresolved. The caller must hold the
+// history's lock.
 func (s *Store) noteUnresolved(ctx context.Context, e *Entry) error {
 	i, changed, err := s.editedIndex(func(i *index) {
 		for _, d := range e.Documents {
@@ -103,7 +108,8 @@ func (s *Store) noteUnresolved(ctx context.Context, e *Entry) error {
 	return format().Save(ctx, s.tree, indexFile, i, host.Attr{})
 }
 
-// editIndex takes the history's lock only if there is something to write.
+// editIndex applies edit to the index and saves the result. It takes the history's lock only if the edit changes
+// something, so edit may be called twice.
 func (s *Store) editIndex(ctx context.Context, edit func(*index)) error {
 	if _, changed, err := s.editedIndex(edit); !changed {
 		return err

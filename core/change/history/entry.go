@@ -1,10 +1,15 @@
-// Package history stores the numbered changes that Keel has made to a host. Only root can read Dir:
+// Package history stores the numbered changes that Keel has made to a host. A Store reads and updates the history, a
+// Writer adds one Entry to it, and each Entry lists the Documents that were changed. The transaction and watchdog
+// packages write the history; keel history and keel undo read it.
+//
+// The files are in Dir, which only root can read:
 //
 //	index.json      the last number, and the paths that hold Secrets
-//	N/entry.json    the Entry
-//	N/records, …    its host.UndoLog
+//	N/entry.json    the Entry with the number N
+//	N/records, …    the host.UndoLog of that entry
 //
-// An entry is written before its first change, and its process holds a lock on the directory until it ends.
+// An entry is stored before its first change is made. The process that writes the entry locks the entry's directory
+// until it has finished, so readers can tell a running change from an interrupted one.
 package history
 
 import (
@@ -23,53 +28,57 @@ type Entry struct {
 	Time    time.Time `json:"time"`
 	User    string    `json:"user"`
 	Command string    `json:"command"` // such as "keel apply"
-	// Agent is set for a pass of an agent, whose documents only happen to run together.
+	// Agent is set for a pass of an agent. The documents of such an entry are unrelated, and only happened to run in
+	// the same pass.
 	Agent bool `json:"agent,omitempty"`
-	// Records is the length of its log, once it has ended.
+	// Records is the number of records in the entry's undo log. It is set when the entry is closed.
 	Records int `json:"records,omitempty"`
-	// Live is set if the host was running, and not an image.
+	// Live is set if the change was made to a running host, and not to an image.
 	Live bool `json:"live,omitempty"`
 	// Undoes is the number of the change that this one reverts, or 0.
 	Undoes int `json:"undoes,omitempty"`
-	// Retries counts the later attempts that failed in the same way, and have no entry of their own.
+	// Retries counts the later attempts that failed in the same way. Those attempts get no entry of their own.
 	Retries int `json:"retries,omitempty"`
 
 	Documents []*Document `json:"documents,omitempty"`
 }
 
-// A Document is the part of an Entry that concerns one NodeConfig, or one part of an instance spec. It holds the
-// result, and what an undo needs, such as the units to restart.
+// A Document is the part of an Entry that concerns one NodeConfig, or one part of an instance spec. It holds the result
+// of the change and the information that an undo needs, such as the units to restart.
 type Document struct {
 	Name   string `json:"name"`
-	Source string `json:"source,omitempty"` // such as its file
-	// Digest is the same as long as it declares the same. It may depend on Secrets, so it is never shown.
+	Source string `json:"source,omitempty"` // where the document came from, such as a file name
+	// Digest identifies what the document declares: two versions that declare the same have the same digest. The digest
+	// may be derived from Secrets, so it is never shown.
 	Digest string `json:"digest,omitempty"`
-	// Sensitive is set if it has Secrets. Its texts and commands are then withheld.
+	// Sensitive is set if the document uses Secrets. The content of its files and its commands are then never shown.
 	Sensitive bool `json:"sensitive,omitempty"`
-	// Redacted is set if its files are shown without the values that look like secrets.
+	// Redacted is set if values that look like secrets must be removed before the document's files are shown.
 	Redacted bool `json:"redacted,omitempty"`
-	// AllowLockout is set if it may end the administrators' access.
+	// AllowLockout is set if the document is allowed to lock the administrators out.
 	AllowLockout bool `json:"allowLockout,omitempty"`
-	// AffectsAccess is set if any change of it could keep them out, whichever files that concerns.
+	// AffectsAccess is set if any change of this document could lock the administrators out, whichever files it writes.
 	AffectsAccess bool `json:"affectsAccess,omitempty"`
 
-	// Units read its files, and are restarted or reloaded after an undo or a rollback.
+	// Units are the units that read the document's files. They are restarted or reloaded after an undo or a rollback.
 	Units restart.Units `json:"units,omitzero"`
-	// Running are the units that ran before, with their full names. It is only set for rc.d, which cannot tell a service
-	// that has failed from one that was stopped.
+	// Running holds the full names of the units that were running before the change. It is only set on hosts with rc.d,
+	// which cannot tell a service that has failed from a service that was stopped on purpose.
 	Running []string `json:"running,omitempty"`
-	// QuietUnits is set if their logs may quote the Secrets of another document.
+	// QuietUnits is set if the logs of Units may quote the Secrets of another document.
 	QuietUnits bool `json:"quietUnits,omitempty"`
-	// Journals are the files in which it leaves unfinished work.
+	// Journals are the paths of the files in which the change records unfinished work, such as pending restarts.
 	Journals []string `json:"journals,omitempty"`
 	// HealthChecks is set if the document has spec.rollout.
 	HealthChecks *HealthChecks `json:"healthChecks,omitempty"`
 
 	Result Result `json:"result,omitempty"`
 	Error  string `json:"error,omitempty"`
-	// Watchdog names the one that has yet to decide whether the change stays.
+	// Watchdog is the name of the watchdog that may still roll the change back. It is empty once the outcome is
+	// decided.
 	Watchdog string `json:"watchdog,omitempty"`
-	// Repair is set if the host had matched it before.
+	// Repair is set if the same version of the document had been applied before, so that this change only corrected
+	// drift.
 	Repair bool `json:"repair,omitempty"`
 	// RetryOf is the number of the unfinished change that this one continues, or 0.
 	RetryOf int `json:"retryOf,omitempty"`
@@ -79,14 +88,15 @@ type Document struct {
 type HealthChecks struct {
 	// Checks are shell commands.
 	Checks []string `json:"checks,omitempty"`
-	// Required are the units that must stay up, if they are.
+	// Required lists the units that must stay up if they are running.
 	Required []string `json:"required,omitempty"`
 
 	MinReady         time.Duration `json:"minReady"`
 	UnhealthyTimeout time.Duration `json:"unhealthyTimeout"`
 	Deadline         time.Duration `json:"deadline"`
 
-	// Paused and Drains keep a command from making the change.
+	// Paused and Drains are set if spec.rollout is paused, or asks to drain the node. A command such as keel apply then
+	// refuses to make the change.
 	Paused bool `json:"paused,omitempty"`
 	Drains bool `json:"drains,omitempty"`
 }
@@ -94,7 +104,7 @@ type HealthChecks struct {
 // A Result is the state of a change as keel history shows it, such as "applied" or "rolled back".
 type Result string
 
-// The results.
+// The possible results of a change.
 const (
 	Running      Result = "running"
 	Interrupted  Result = "interrupted"
@@ -106,7 +116,7 @@ const (
 	Undone       Result = "undone"
 )
 
-// InEffect reports whether something of the change may still be on the host.
+// InEffect reports whether any part of the change may still be on the host.
 func (r Result) InEffect() bool { return r != RolledBack && r != Undone }
 
 // Unfinished reports whether the change has stopped halfway.
@@ -118,7 +128,7 @@ func (r Result) WentWrong() bool { return r.Unfinished() || r == RolledBack || r
 // UndoneByHand is the cause of a rollback that keel undo has asked for.
 const UndoneByHand = "keel undo was run"
 
-// HidesOutput reports whether errors must not quote a command or the log of a unit.
+// HidesOutput reports whether errors about this document must not quote a command or the log of a unit.
 func (d *Document) HidesOutput() bool { return d.Sensitive || d.QuietUnits }
 
 // State returns Result, or Unconfirmed while a watchdog may roll the change back.
@@ -141,14 +151,16 @@ func (e *Entry) Document(name string) *Document {
 	return nil
 }
 
-// repairs reports whether one of its records has only corrected drift.
+// repairs reports whether the record r belongs to a document of e that only corrected drift.
 func (e *Entry) repairs(r *host.UndoRecord) bool {
 	d := e.Document(r.Document)
 	return d != nil && d.Repair
 }
 
-// Follow marks d as a repair or a retry, by comparing it with the previous change of the same document, which has the
-// given number.
+// Follow sets d.Repair and d.RetryOf by comparing d with latest, the previous change of the same document. number is
+// the number of the entry that contains latest, and latest may be nil.
+//
+// If both declare the same, d is a repair if latest was applied, and a retry if latest stopped halfway.
 func (d *Document) Follow(latest *Document, number int) {
 	if latest == nil || d.Digest == "" || d.Digest != latest.Digest {
 		return
@@ -163,7 +175,8 @@ func (d *Document) Follow(latest *Document, number int) {
 	}
 }
 
-// isRoutine reports whether the entry only has repairs, retries that failed again, and what was rolled back.
+// isRoutine reports whether every document of the entry is a repair, a retry that failed again, or a change that was
+// rolled back. Such entries have their own limit; see Limits.
 func (e *Entry) isRoutine() bool {
 	return !slices.ContainsFunc(e.Documents, func(d *Document) bool {
 		failedAgain := d.RetryOf != 0 && d.Result != Applied
@@ -171,7 +184,9 @@ func (e *Entry) isRoutine() bool {
 	})
 }
 
-// DocumentsOf returns the documents that records describe, as they were known before their changes.
+// DocumentsOf returns the documents that are described in the records of an undo log. Each description was stored
+// before the document's first change, so it has no result. A document whose description is unreadable is treated as
+// sensitive.
 func DocumentsOf(records []*host.UndoRecord) (all []*Document) {
 	for _, r := range records {
 		if r.Source == nil {

@@ -12,11 +12,13 @@ import (
 // Limits bound the number and total size of the entries in a history. The newest entry is always kept, and so are
 // those that are still running or unconfirmed.
 type Limits struct {
-	// Changes counts the entries that are not routine.
+	// Changes is the maximum number of entries that are not routine.
 	Changes int
-	// Routine counts the others: repairs, retries that failed again, and what was rolled back.
+	// Routine is the maximum number of routine entries: repairs, retries that failed again, and changes that were
+	// rolled back.
 	Routine int
-	// Bytes limits the size of all entries. Routine ones give way first, and never push out others.
+	// Bytes limits the total size of the entries. Routine entries are removed first, so they never displace other
+	// entries.
 	Bytes int64
 }
 
@@ -24,7 +26,7 @@ type Limits struct {
 type candidate struct {
 	number   int
 	size     int64
-	document string // its first
+	document string // the name of the entry's first document
 }
 
 // trim removes entries until the history is within its limits.
@@ -55,7 +57,8 @@ func (s *Store) trim() error {
 	}
 }
 
-// candidates returns the entries that may be removed, oldest first, and their size.
+// candidates returns the entries that may be removed, oldest first, split into normal and routine entries. size is
+// their total size in bytes.
 func (s *Store) candidates() (changes, routine []candidate, size int64) {
 	isUndecided := func(d *Document) bool { return d.Watchdog != "" }
 
@@ -89,14 +92,15 @@ func (s *Store) sizeOf(number int) (size int64) {
 	files, _ := s.Log(number).Files()
 
 	for _, file := range files {
-		info, _ := s.tree.Lstat(file) // what is unreadable counts as empty
+		info, _ := s.tree.Lstat(file) // an unreadable file adds 0 bytes
 		size += info.Size()
 	}
 
 	return size
 }
 
-// oldestOfMostFrequent lets a document that is repaired all the time push out only its own entries.
+// oldestOfMostFrequent returns the index of the oldest candidate of the document with the most candidates. That way, a
+// document that is repaired all the time displaces only its own entries.
 func oldestOfMostFrequent(all []candidate) (at int) {
 	counts := map[string]int{}
 	for _, c := range all {
@@ -112,16 +116,18 @@ func oldestOfMostFrequent(all []candidate) (at int) {
 	return at
 }
 
-// eraseSecrets keeps only the latest copy of each file with a Secret that a new entry has changed, and none once
-// that file is removed. A repair leaves the copy from the last rotation, which its undo needs.
-// It adds new such paths to the index.
+// eraseSecrets erases outdated copies of Secrets from the history, after the new entry e has changed files that hold a
+// Secret. For each such file it keeps only the latest copy, and no copy if e removed the file. If e only repaired the
+// file, the copy from the last rotation of the Secret is kept too, because an undo of that rotation needs it.
+//
+// eraseSecrets also updates i.Secrets, the list of paths that hold a Secret.
 func (s *Store) eraseSecrets(ctx context.Context, e *Entry, records []*host.UndoRecord, i *index) (err error) {
 	isSensitive := map[string]bool{}
 	for _, d := range DocumentsOf(records) {
 		isSensitive[d.Name] = d.Sensitive
 	}
 
-	isRemoved := map[string]bool{} // by path; has all that were changed
+	isRemoved := map[string]bool{} // has a key for each changed path that may hold a Secret
 	isRotated := map[string]bool{}
 
 	for _, r := range records {
@@ -146,11 +152,11 @@ func (s *Store) eraseSecrets(ctx context.Context, e *Entry, records []*host.Undo
 		return nil
 	}
 
-	// A file that takes the place of a removed one is no Secret.
+	// Forget the removed paths, because a later file at the same path does not hold that Secret.
 	i.Secrets = slices.DeleteFunc(i.Secrets, func(path string) bool { return isRemoved[path] })
 
 	for other := range s.All() {
-		copies, _ := s.Log(other.Number).Records() // as many as are readable
+		copies, _ := s.Log(other.Number).Records() // after an error, use the readable records
 
 		for _, r := range copies {
 			removed, changed := isRemoved[r.Path()]

@@ -18,7 +18,7 @@ import (
 // Dir is the directory of the history, below the host's root.
 const Dir = "/var/lib/keel/history"
 
-// MaxBackup is the size of the largest file of which the history keeps a copy, in bytes.
+// MaxBackup is the size limit, in bytes, for a file's copy in the history. Larger files are not copied.
 const MaxBackup = 64 << 20
 
 const (
@@ -33,11 +33,12 @@ func format() statefile.Format { return statefile.Format{Version: 1, MaxSize: 64
 
 // index is the content of indexFile.
 type index struct {
-	// Last is the highest number that was shown to anyone.
+	// Last is the number of the newest entry that was closed and kept. Users may have seen that number, so it is never
+	// reused.
 	Last int `json:"last"`
 	// Secrets are the paths to which Keel has written the data of a Secret.
 	Secrets []string `json:"secrets,omitempty"`
-	// Attempt and Unresolved are the results of LastAttempt and Unresolved.
+	// Attempt and Unresolved hold the values that Store.LastAttempt and Store.Unresolved return.
 	Attempt    Attempt  `json:"attempt,omitzero"`
 	Unresolved []string `json:"unresolved,omitempty"`
 }
@@ -60,17 +61,20 @@ func dirOf(number int) string { return fmt.Sprintf("%s/%08d", Dir, number) }
 func (s *Store) Log(number int) *host.UndoLog {
 	log := s.tree.UndoLog(dirOf(number))
 	log.Limits = host.UndoLimits{Backup: MaxBackup, Total: s.Limits.Bytes / 2, Result: 256 << 10}
-	log.LazyOwn = true // with a newer inventory, pruning only keeps more
+	// A power cut may lose the records of Keel's own files. An undo then leaves a newer inventory in place, which only
+	// makes pruning keep more.
+	log.LazyOwn = true
 
 	return log
 }
 
-// Records returns the records of a change. Unlike its log, it fails if the last ones are missing.
+// Records returns the records of a change's undo log. Unlike UndoLog.Records, it also returns an error if records are
+// missing at the end of the log. After an error, it still returns the readable records.
 func (s *Store) Records(number int) ([]*host.UndoRecord, error) {
 	records, err := s.Log(number).Records()
 
 	var e Entry
-	_ = format().Load(s.tree, dirOf(number)+entryFile, &e) // Load reports the error
+	_ = format().Load(s.tree, dirOf(number)+entryFile, &e) // Store.Load reports this error
 
 	if err == nil && len(records) < max(e.Records, 1) {
 		err = fmt.Errorf("%s has no records after number %d", dirOf(number), len(records))
@@ -83,7 +87,8 @@ func (s *Store) Records(number int) ([]*host.UndoRecord, error) {
 	return records, nil
 }
 
-// loadIndex takes a damaged index for an empty one, so that it cannot stop all changes.
+// loadIndex reads the index. It treats a missing or damaged index as empty, so that such an index cannot block all
+// changes.
 func (s *Store) loadIndex() (i index, err error) {
 	err = format().Load(s.tree, indexFile, &i)
 	if statefile.IsMissing(err) || statefile.IsCorrupt(err) {
@@ -93,7 +98,8 @@ func (s *Store) loadIndex() (i index, err error) {
 	return i, err
 }
 
-// numbers returns the numbers of the changes, newest first. They include the last one, even if it is missing.
+// numbers returns the numbers of the changes, newest first. The result includes index.Last even if the directory of
+// that entry is missing.
 func (s *Store) numbers() (numbers []int, err error) {
 	names, err := s.tree.List(Dir)
 	if err != nil && !host.IsMissing(err) {
@@ -114,14 +120,14 @@ func (s *Store) numbers() (numbers []int, err error) {
 	return slices.Compact(numbers), err
 }
 
-// Newest returns the number of the newest entry. It is 0 if there is none, or if the history is unreadable.
+// Newest returns the number of the newest entry, or 0 if the history is empty or unreadable.
 func (s *Store) Newest() int {
 	numbers, _ := s.numbers()
 	return slices.Max(append(numbers, 0))
 }
 
-// All yields the entries, newest first. One that is unreadable comes with its error, and has only its Number.
-// That is 0 if the whole history is unreadable.
+// All yields the entries, newest first. For an unreadable entry, it yields the error and an Entry in which only Number
+// is set. If the whole history is unreadable, that Number is 0.
 func (s *Store) All() iter.Seq2[*Entry, error] {
 	return func(yield func(*Entry, error) bool) {
 		numbers, err := s.numbers()
@@ -138,7 +144,8 @@ func (s *Store) All() iter.Seq2[*Entry, error] {
 	}
 }
 
-// Load returns an entry. After an error, it has only its Number.
+// Load returns the entry with the given number. After an error, it returns an Entry in which only Number is set. The
+// error wraps fs.ErrNotExist if there is no such entry.
 func (s *Store) Load(number int) (*Entry, error) {
 	e := new(Entry)
 
@@ -160,7 +167,8 @@ func (s *Store) Load(number int) (*Entry, error) {
 	return e, nil
 }
 
-// completeUnfinished takes the documents of an entry that has not ended from its log.
+// completeUnfinished fills in the documents of an entry that was never closed, by reading them from its undo log. Their
+// result is Running if a process still holds the entry's lock, and otherwise Interrupted.
 func (s *Store) completeUnfinished(e *Entry) error {
 	result := Interrupted
 	if s.isRunning(e.Number) {
@@ -201,7 +209,8 @@ func (s *Store) save(ctx context.Context, e *Entry) error {
 	return s.noteUnresolved(ctx, e)
 }
 
-// update calls edit for each readable entry, newest first, and stores those for which it returns true.
+// update calls edit for each entry that is readable and not running, newest first. It saves an entry if edit returns
+// true.
 func (s *Store) update(ctx context.Context, edit func(*Entry) (changed bool)) error {
 	if _, err := s.tree.Stat(Dir); host.IsMissing(err) {
 		return nil
@@ -218,8 +227,9 @@ func (s *Store) update(ctx context.Context, edit func(*Entry) (changed bool)) er
 	})
 }
 
-// Settle records the outcome of the changes that a watchdog supervised. If result is empty, each keeps its own
-// result.
+// Settle records the outcome of the changes that the named watchdog supervised, and clears their Document.Watchdog. If
+// result is empty, the changes keep their results. Otherwise they get result, with cause as their error, and if one of
+// them was an undo, Settle reopens the change that it had undone.
 func (s *Store) Settle(ctx context.Context, watchdog string, result Result, cause string) error {
 	undone := 0
 
@@ -265,7 +275,8 @@ func (s *Store) SetResults(ctx context.Context, results map[Part]Result) error {
 	})
 }
 
-// Reopen records that a change and its retries are in effect again, because their undo was itself reverted.
+// Reopen records that a change and its retries are in effect again, because their undo was itself reverted. It does
+// nothing if number is 0.
 func (s *Store) Reopen(ctx context.Context, number int) (errs error) {
 	if number == 0 {
 		return nil
@@ -318,12 +329,12 @@ func (s *Store) Latest() map[string]Version {
 	return latest
 }
 
-// SecretPaths returns the paths whose content must not be shown.
+// SecretPaths returns the paths to which Keel has written a Secret. The content of those files must not be shown.
 func (s *Store) SecretPaths() ([]string, error) {
 	i, err := s.loadIndex()
 
-	for e := range s.All() { // in case the index was lost
-		records, _ := s.Log(e.Number).Records() // as many as are readable
+	for e := range s.All() { // search the logs too, in case the index was lost
+		records, _ := s.Log(e.Number).Records() // after an error, use the readable records
 
 		for _, r := range records {
 			if r.Secret && r.File != nil && !slices.Contains(i.Secrets, r.Path()) {
@@ -335,7 +346,7 @@ func (s *Store) SecretPaths() ([]string, error) {
 	return i.Secrets, err
 }
 
-// create makes the history's directory. Other users must be able to enter its parent.
+// create makes the history's directory, for root only. The parent directory must remain accessible to other users.
 func (s *Store) create() error {
 	if _, err := s.tree.Mkdir(path.Dir(Dir), 0o755); err != nil {
 		return err
@@ -346,7 +357,7 @@ func (s *Store) create() error {
 	return err
 }
 
-// remove deletes a change in one step.
+// remove deletes an entry. It first renames the entry's directory, so that a crash cannot leave a partly deleted entry.
 func (s *Store) remove(number int) error {
 	const trash = Dir + "/trash"
 

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// A Writer adds one entry to the history. The entry gets its number with the first record.
+// A Writer adds one entry to the history. The entry is created, and gets its number, when the first change is recorded.
 type Writer struct {
 	Entry
 
@@ -21,7 +21,8 @@ type Writer struct {
 	unlock func()
 }
 
-// Write begins an entry, which has no documents yet. Call Close afterwards.
+// Write returns a Writer for a new entry. e must have no documents yet: pass those to Writer.Close, which must be
+// called afterwards.
 func (s *Store) Write(e Entry) *Writer { return &Writer{Entry: e, store: s} }
 
 // Record implements host.Recorder.
@@ -83,7 +84,7 @@ func (w *Writer) Seal(ctx context.Context) error {
 	return w.log.Seal(ctx)
 }
 
-// Records returns the records so far.
+// Records returns the records that were written so far.
 func (w *Writer) Records() ([]*host.UndoRecord, error) {
 	if w.log == nil {
 		return nil, nil
@@ -92,8 +93,9 @@ func (w *Writer) Records() ([]*host.UndoRecord, error) {
 	return w.log.Records()
 }
 
-// Close stores the documents that have changed something, and keeps the history within its limits. If there are
-// none, or if they have only failed as before, it leaves no entry, and Number is 0.
+// Close completes the entry with those of the documents that changed something, and removes old entries that exceed the
+// history's limits. If no document changed anything, or if the documents only repeated an earlier failure, Close
+// removes the entry and sets Number to 0.
 func (w *Writer) Close(ctx context.Context, documents ...*Document) error {
 	if w.log == nil {
 		return nil
@@ -123,8 +125,9 @@ func (w *Writer) Close(ctx context.Context, documents ...*Document) error {
 	}))
 }
 
-// addFailures adds the documents that failed before they changed anything, if others have left the host half
-// changed. Their next attempt then continues this change.
+// addFailures adds the documents that failed before they changed anything, if other documents of the same command did
+// change the host. The command is then half done, and the next attempt at a failed document is recorded as a retry of
+// this change.
 func (w *Writer) addFailures(documents []*Document, effects map[string][]*host.UndoRecord) {
 	if w.Agent || !slices.ContainsFunc(w.Documents, func(d *Document) bool { return d.Result.InEffect() }) {
 		return
@@ -158,14 +161,16 @@ func (w *Writer) keep(ctx context.Context, records []*host.UndoRecord) error {
 	return errors.Join(eraseErr, format().Save(ctx, s.tree, indexFile, i, host.Attr{}), s.trim())
 }
 
-// countAsRetry adds the entry to the retries of an earlier one, if it has only run the same commands in vain.
+// countAsRetry reports whether the entry only repeats an earlier failure, and if so increments Retries of the earlier
+// entry. That is the case if all documents failed again, changed no file or account, and only ran commands that the
+// earlier attempt had run too.
 func (w *Writer) countAsRetry(ctx context.Context, effects map[string][]*host.UndoRecord) bool {
 	first, err := w.store.Load(w.Documents[0].RetryOf)
 	if err != nil {
 		return false
 	}
 
-	earlier, _ := w.store.Records(first.Number) // what is unreadable is no repetition
+	earlier, _ := w.store.Records(first.Number) // unreadable records match nothing
 
 	isNew := func(r *host.UndoRecord) bool {
 		return r.File != nil || r.Account != nil || !slices.ContainsFunc(earlier, func(other *host.UndoRecord) bool {
@@ -185,8 +190,8 @@ func (w *Writer) countAsRetry(ctx context.Context, effects map[string][]*host.Un
 	return w.store.save(ctx, first) == nil
 }
 
-// Effects returns the records that stand for a change to the host, by document. It leaves out bookkeeping,
-// and what ended as it began.
+// Effects returns the records that describe a real change to the host, by the name of their document. It omits void
+// records, Keel's own bookkeeping files, and files or accounts that ended in the same state in which they began.
 func Effects(records []*host.UndoRecord) map[string][]*host.UndoRecord {
 	first := map[string]*host.UndoRecord{}
 	last := map[string]*host.UndoRecord{}
@@ -216,7 +221,8 @@ func Effects(records []*host.UndoRecord) map[string][]*host.UndoRecord {
 	return effects
 }
 
-// ObjectOf returns the path or the account of a record, or "".
+// ObjectOf returns the path or the account that a record is about, as in "/etc/motd" or "user alice". It returns "" for
+// any other record.
 func ObjectOf(r *host.UndoRecord) string {
 	if r.Account != nil {
 		return r.Account.Kind + " " + r.Account.Name

@@ -1,4 +1,5 @@
-// Package historycmd provides keel history, keel undo and keel confirm, for all kinds of document.
+// Package historycmd implements keel history, keel undo and keel confirm, for all kinds of document. Package
+// plugins/all registers the Commands, and passes in the backend-specific logic as Backends.
 package historycmd
 
 import (
@@ -24,15 +25,17 @@ const defaultLockTimeout = 5 * time.Minute
 type Backends struct {
 	// Redact returns the text of a file without the values that look like secrets.
 	Redact func(path, text string) []byte
-	// CheckFirewall returns an error if SSH could not be reached with these texts of files.
+	// CheckFirewall returns an error if the firewall would block SSH once the given files are written. files maps each
+	// path to its text.
 	CheckFirewall func(ctx context.Context, env plugin.Env, files map[string]string) error
-	// Needed, if set, returns revert.Options.Needed for the undo of some documents.
+	// Needed, if set, returns the revert.Options.Needed function for an undo of the named documents.
 	Needed func(tree *host.Tree, documents []string) func(*host.UndoRecord) string
-	// MergeOwn is revert.Options.MergeOwn.
+	// MergeOwn is passed on as revert.Options.MergeOwn.
 	MergeOwn func(path string, earlier, now []byte) []byte
-	// Overwritten, if set, is told that an undo has replaced someone's later version of a file.
+	// Overwritten, if set, is called after an undo has overwritten someone's later version of a file. lost describes
+	// that version.
 	Overwritten func(ctx context.Context, tree *host.Tree, path string, lost host.Fingerprint) error
-	// IsEnforced reports whether an agent on the host has a document.
+	// IsEnforced reports whether an agent on the host manages the document, and would apply it again after an undo.
 	IsEnforced func(files *host.View, d *history.Document) bool
 }
 
@@ -41,7 +44,8 @@ func Commands(b Backends) []plugin.Command {
 	return []plugin.Command{historyCommand(b), undoCommand(b), confirmCommand()}
 }
 
-// withHost opens the host, whose history only root can read.
+// withHost opens the host's root and calls f with it. It returns an error if this user may not read the history, which
+// requires root.
 func withHost(env plugin.Env, f func(*host.Tree) error) error {
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
@@ -56,7 +60,7 @@ func withHost(env plugin.Env, f func(*host.Tree) error) error {
 	return f(tree)
 }
 
-// unreadable gives an error of the history its exit code.
+// unreadable adds the matching exit code to an error from reading the history.
 func unreadable(err error) error {
 	if host.IsMissing(err) {
 		return report.Exitf(report.ExitNotFound, "%w; keel history lists the changes", err)

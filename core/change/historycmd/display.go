@@ -22,7 +22,7 @@ type displaySettings struct {
 	ShowPrivate bool `flag:"show-private" usage:"also show the text of files that not every user may read; never that of a Secret"`
 }
 
-// A display describes changes without their secrets.
+// A display formats changes for output, and withholds their secrets.
 type display struct {
 	displaySettings
 	files    *host.View
@@ -36,13 +36,13 @@ func (s displaySettings) newDisplay(b Backends, tree *host.Tree) (display, error
 	return display{displaySettings: s, files: &tree.View, secrets: secrets, redact: b.Redact}, err
 }
 
-// A version is a path on one side of a change. text is nil if it is not at hand.
+// A version is the state of a path before or after a change. text is nil if the content is not available.
 type version struct {
 	host.Fingerprint
 	text []byte
 }
 
-// file returns the lines that show how the path of a record changes.
+// file returns the lines that show how the path of a record changes: its metadata, and a diff of its text.
 func (d display) file(doc *history.Document, r *host.UndoRecord, before, after version) string {
 	var lines strings.Builder
 
@@ -111,7 +111,7 @@ func (d display) texts(doc *history.Document, r *host.UndoRecord, before, after 
 	return texts
 }
 
-// isPublic reports whether every user can read the versions of a file.
+// isPublic reports whether every user can read all the given versions of a file, and can enter its parent directories.
 func (d display) isPublic(name string, versions ...version) bool {
 	const (
 		readable   = 0o004

@@ -76,10 +76,11 @@ type shownStep struct {
 	Diff string `json:"diff,omitempty"`
 }
 
-// A query selects what keel history shows. If it is zero, that is the list.
+// A query selects the changes that keel history shows, by number or by path. The zero value selects the list of all
+// changes.
 type query struct {
 	number int
-	paths  []string // the one that was named, and where it leads
+	paths  []string // the path that the user gave, and its target if it is a symlink
 }
 
 func parseQuery(env plugin.Env, tree *host.Tree) (q query, err error) {
@@ -158,7 +159,8 @@ func (s *historySettings) run(ctx context.Context, env plugin.Env, b Backends, t
 	return nil
 }
 
-// find returns the readable changes that the query selects, oldest first, and an error for the others.
+// find returns the readable changes that the query selects, oldest first. The error describes the entries that were
+// unreadable.
 func (q query) find(ctx context.Context, store *history.Store, d display) (changes []shownChange, errs error) {
 	entries := store.All()
 	if q.number != 0 {
@@ -217,7 +219,8 @@ func (q query) show(d display, e *history.Entry, effects map[string][]*host.Undo
 	return c
 }
 
-// steps describes the records of a document. An account appears once, with all its changes.
+// steps describes the records of a document as steps for display. All changes to one account are combined into one
+// step.
 func (d display) steps(doc *history.Document, records []*host.UndoRecord) (steps []shownStep) {
 	accounts := map[string][]*host.AccountState{}
 
@@ -249,7 +252,7 @@ func (d display) steps(doc *history.Document, records []*host.UndoRecord) (steps
 
 // objectSteps names the objects that a handler has changed, such as packages.
 func (d display) objectSteps(r *host.UndoRecord) (steps []shownStep) {
-	h, _ := d.handlers.Lookup(r.Reversal.Handler) // an unknown one describes nothing
+	h, _ := d.handlers.Lookup(r.Reversal.Handler) // an unknown handler yields no steps
 
 	for _, earlier := range r.Reversal.Objects {
 		for _, o := range handler.Describe(h, earlier).Objects {
@@ -273,7 +276,7 @@ func (d display) fileStep(doc *history.Document, r *host.UndoRecord) shownStep {
 	before := version{Fingerprint: r.File.Fingerprint()}
 	after := version{Fingerprint: *r.After}
 
-	// The display says so if a text is missing.
+	// Ignore the errors: display.texts reports a missing text.
 	before.text, _ = r.Log().TextBefore(r)
 	after.text, _ = r.Log().TextAfter(r)
 

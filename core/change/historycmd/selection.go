@@ -11,11 +11,13 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// newestAttempt returns the number of the change that the newest attempt made, continued or began to undo. For a
-// retry it returns the first attempt, unless other changes lie in between. If that leaves nothing to undo, it
-// returns 0 and the reason.
+// newestAttempt returns the number of the change that keel undo reverts if no number is given. That is the change that
+// the most recent command made, continued or began to undo. For a retry, it is the first attempt, unless other changes
+// were made in between.
+//
+// If there is nothing to undo, newestAttempt returns 0 and the reason.
 func newestAttempt(store *history.Store) (number int, reason string, _ error) {
-	attempt, _ := store.LastAttempt() // All reports the error
+	attempt, _ := store.LastAttempt() // store.All reports the same error
 	firstAttempt := 0
 
 	for e, err := range store.All() {
@@ -51,7 +53,7 @@ func newestAttempt(store *history.Store) (number int, reason string, _ error) {
 	return number, "the history is empty", nil
 }
 
-// newestInEffect returns the newest change that could be undone and is no undo itself, or nil.
+// newestInEffect returns the newest change that is still in effect and is not itself an undo, or nil.
 func newestInEffect(store *history.Store) *history.Entry {
 	for e := range store.All() {
 		if e.Undoes == 0 && len(inEffect(e, nil)) > 0 {
@@ -62,24 +64,27 @@ func newestInEffect(store *history.Store) *history.Entry {
 	return nil
 }
 
-// inEffect returns the documents of an entry that can be undone. only, unless it is empty, limits their names.
+// inEffect returns the documents of an entry that are still in effect, and so can be undone. If only is not empty, the
+// result is limited to the documents with those names.
 func inEffect(e *history.Entry, only []string) []*history.Document {
 	return slices.DeleteFunc(slices.Clone(e.Documents), func(d *history.Document) bool {
 		return !d.Result.InEffect() || (len(only) > 0 && !slices.Contains(only, d.Name))
 	})
 }
 
-// A selection is what one keel undo reverts: documents of a change, and their retries.
+// A selection is what one keel undo reverts: some or all documents of a change, together with their retries.
 type selection struct {
 	store *history.Store
 	entry *history.Entry
 
 	versions []history.Version // oldest first
-	// superseded says for each subject that a later change has set it too.
+	// superseded holds each subject, such as a sysctl, that a later change has set too. The value is a message that
+	// names that change.
 	superseded map[string]string
 }
 
-// selectChange selects what is in effect, and with again also what is undone.
+// selectChange selects the documents of a change that are still in effect, and their retries. If only is not empty, it
+// selects only the documents with those names. If again is set, it also selects documents that are already undone.
 func selectChange(store *history.Store, number int, only []string, again bool) (*selection, error) {
 	entry, err := store.Load(number)
 	if err != nil {
@@ -94,7 +99,8 @@ func selectChange(store *history.Store, number int, only []string, again bool) (
 
 	s := &selection{store: store, entry: entry, superseded: map[string]string{}}
 
-	for e := range store.All() { // the files show what an unreadable entry has changed
+	// Unreadable entries are skipped. The plan still notices their changes, by comparing the files.
+	for e := range store.All() {
 		if e.Number < number {
 			break
 		}
@@ -111,7 +117,8 @@ func selectChange(store *history.Store, number int, only []string, again bool) (
 	return s, nil
 }
 
-// add takes in an entry that is older than all so far.
+// add adds the selected documents of e to the selection. If e is a later change, add notes the subjects that it
+// supersedes. Call add with the newest entry first.
 func (s *selection) add(e *history.Entry, only []string) {
 	var versions []history.Version
 
@@ -127,7 +134,7 @@ func (s *selection) add(e *history.Entry, only []string) {
 		return
 	}
 
-	records, _ := s.store.Records(e.Number) // as many as are readable
+	records, _ := s.store.Records(e.Number) // after an error, use the readable records
 
 	for _, r := range records {
 		if r.Command == nil || r.Subject == "" || r.Done {
@@ -140,7 +147,7 @@ func (s *selection) add(e *history.Entry, only []string) {
 	}
 }
 
-// records reads what the selection has changed, oldest first. The caller holds the host lock.
+// records returns the undo records of the selected documents, oldest first. The caller must hold the host lock.
 func (s *selection) records() (selected []*host.UndoRecord, errs error) {
 	isSelected := map[history.Part]bool{}
 	var numbers []int
@@ -164,7 +171,8 @@ func (s *selection) records() (selected []*host.UndoRecord, errs error) {
 	return selected, errs
 }
 
-// Document implements transaction.Documented. The undo has the units and the health checks of all documents.
+// Document implements transaction.Documented. It returns one document for the undo itself, which combines the units and
+// the health checks of all selected documents.
 func (s *selection) Document() *history.Document {
 	sum := new(history.Document)
 
@@ -190,7 +198,8 @@ func (s *selection) Document() *history.Document {
 	return sum
 }
 
-// interruptedUnits returns the services of rc.d that a failed change may have left down.
+// interruptedUnits returns the rc.d services that were running before a change that failed. The change may have left
+// them stopped, so the undo must start them.
 func (s *selection) interruptedUnits() (units []string) {
 	for _, v := range s.versions {
 		if v.Result != history.Applied {

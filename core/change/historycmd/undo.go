@@ -114,19 +114,20 @@ func parseNumber(args []string) (int, error) {
 	return number, nil
 }
 
-// meansUndecided reports whether the command is about a change that a watchdog still has. That rollback does not
-// need the history.
+// meansUndecided reports whether the user wants to undo a change that a watchdog still supervises. Such a change is
+// rolled back from the watchdog's own log, which does not need the history.
 func (s *undoSettings) meansUndecided(env plugin.Env, tree *host.Tree, number int) bool {
 	if transaction.CheckIdle(env, tree) == nil || len(s.Only) > 0 || !transaction.Booted(&tree.View) || !s.mayRunPrograms(env) {
 		return false
 	}
 
-	e, _ := history.Open(tree).Load(number) // it is empty after an error
+	e, _ := history.Open(tree).Load(number) // after an error, e has no documents
 
 	return number == 0 || slices.ContainsFunc(e.Documents, func(d *history.Document) bool { return d.Watchdog != "" })
 }
 
-// mayRunPrograms is false for a tree that may come from anywhere.
+// mayRunPrograms reports whether the undo may run programs from the root. A root other than / may come from an
+// untrusted source, so it requires --run-root-tools.
 func (s *undoSettings) mayRunPrograms(env plugin.Env) bool { return s.RunRootTools || env.Root == "/" }
 
 func abort(ctx context.Context, env plugin.Env, tree *host.Tree) error {
@@ -144,7 +145,8 @@ func abort(ctx context.Context, env plugin.Env, tree *host.Tree) error {
 	return nil
 }
 
-// selectChange returns nil if there is nothing to undo, and prints why.
+// selectChange selects what to undo: the change with the given number, or the newest attempt if number is 0. If there
+// is nothing to undo, it prints the reason and returns nil.
 func (s *undoSettings) selectChange(env plugin.Env, store *history.Store, number int) (selected *selection, err error) {
 	var reason string
 
@@ -213,7 +215,8 @@ func (u *undo) run(ctx context.Context) error {
 		res.Err = fmt.Errorf("%w; to return to the state before, run %s", res.Err, transaction.UndoCommand(u.env, summary.Number))
 	}
 
-	defer func() { _, _ = io.WriteString(u.env.Out, summary.Notice()) }() // as the last lines
+	// Defer the notice, so that it is printed last.
+	defer func() { _, _ = io.WriteString(u.env.Out, summary.Notice()) }()
 
 	if err := errors.Join(res.Err, err); err != nil {
 		return report.Exitf(report.ExitFailed, "%s is not undone: %w", u.ID(), err)
@@ -222,7 +225,8 @@ func (u *undo) run(ctx context.Context) error {
 	return u.summarize()
 }
 
-// checkDecided refuses a change that its process or a watchdog may still work on.
+// checkDecided returns an error if the process that makes a selected change is still running, or if a watchdog may
+// still roll that change back.
 func (u *undo) checkDecided() error {
 	for _, v := range u.versions {
 		isWatched := false

@@ -20,7 +20,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// An undo is the target of keel undo. It has one field and one step.
+// An undo is the drift.Target of keel undo, so that an undo runs in a transaction like any other change. The target has
+// one field, "undone", and one step, which applies a revert.Plan.
 type undo struct {
 	*undoSettings
 	*selection
@@ -31,7 +32,7 @@ type undo struct {
 	transaction *transaction.Transaction
 
 	plan *revert.Plan
-	// units is nil if no unit has anything new to read.
+	// units is nil if no units are restarted, because no init system is running or because the undo restores nothing.
 	units *revert.Units
 	ran   bool
 }
@@ -43,7 +44,8 @@ func (u *undo) Observe(context.Context) (declared, observed drift.State, err err
 	return drift.State{{Path: field, Value: true}}, drift.State{{Path: field, Value: u.ran}}, nil
 }
 
-// Plan shows the undo, and refuses it before anything changes if it is not safe.
+// Plan prints what the undo will do, and returns its single step. If the undo is not safe, Plan returns an error before
+// anything is changed.
 func (u *undo) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	records, err := u.records()
 	if err != nil && (!u.Force || len(records) == 0) {
@@ -96,7 +98,8 @@ func (u *undo) prepare(ctx context.Context, records []*host.UndoRecord) {
 		options.Mode = revert.Overwrite
 	}
 
-	// Even the plan asks the package manager, and a file may have a validate command.
+	// Block all programs of an untrusted root. Even planning would run its package manager, and a file may have a
+	// validate command.
 	if !u.mayRunPrograms(u.env) {
 		options.Run = command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return nil, errUntrusted(u.env.Root) })
 	}
@@ -117,7 +120,8 @@ func (u *undo) prepare(ctx context.Context, records []*host.UndoRecord) {
 
 	u.plan = revert.New(ctx, options, records)
 
-	// If nothing is left to do, an earlier undo may have been killed before its restarts.
+	// Skip the restarts only if the plan keeps something and restores nothing. A plan with nothing left to do still
+	// restarts the units, because an earlier undo may have been killed before its restarts.
 	onlyKeeps := len(u.plan.Problems()) > 0 && !slices.ContainsFunc(u.plan.Actions(), (*revert.Action).Acts)
 
 	if transaction.RunsServices(u.env, &u.tree.View) && !onlyKeeps {
@@ -193,7 +197,8 @@ func errUntrusted(root string) error {
 	return fmt.Errorf("this would run programs from %s as root: if you trust that tree, add --run-root-tools", root)
 }
 
-// checkPrograms refuses commands that must not run, or that could not be undone as promised.
+// checkPrograms returns an error if the undo would run programs from an untrusted root, would run a command that
+// --confirm-within could not revert, or has to restart units on a host without systemd or rc.d.
 func (u *undo) checkPrograms() error {
 	runsPrograms := u.units != nil
 
@@ -218,7 +223,9 @@ func (u *undo) checkPrograms() error {
 	return nil
 }
 
-// checkAccess evaluates the final state. Others may have relied on the change since.
+// checkAccess returns an error if the administrators would be locked out after the undo. That can happen although they
+// could log in before the change, because later changes may rely on it. If a lockout is allowed, checkAccess only
+// warns.
 func (u *undo) checkAccess(ctx context.Context) error {
 	err := errors.Join(
 		access.CheckDraft(&u.tree.View, u.plan.Draft(), u.env.Now()),
@@ -249,7 +256,8 @@ func (u *undo) effects(context.Context) (effects []drift.Effect) {
 	return effects
 }
 
-// do does not fail because something stays. That is no reason to roll back the rest of an undo.
+// do applies the plan. Objects that are kept or cannot be undone cause no error here, because an error could roll back
+// the rest of the undo. summarize reports them.
 func (u *undo) do(ctx context.Context) error {
 	u.ran = true
 	errs := u.plan.Apply(ctx, u.units)
@@ -269,9 +277,10 @@ func (u *undo) mayForce() bool {
 	})
 }
 
-// recordOutcome tells the history what is left of the change. number is that of the undo.
+// recordOutcome updates the results of the selected changes in the history, to Undone or PartlyUndone. If the undo was
+// itself rolled back, it reopens the change instead. number is the number of the undo's own entry.
 func (u *undo) recordOutcome(ctx context.Context, res drift.Result, number int) (err error) {
-	own, _ := u.store.Load(number) // it is empty if nothing was changed
+	own, _ := u.store.Load(number) // has no documents if the undo changed nothing
 	isPartlyBack := len(own.Documents) > 0 && own.Documents[0].Result == history.PartlyUndone
 
 	if wasRolledBack := !res.Changed; wasRolledBack || isPartlyBack {

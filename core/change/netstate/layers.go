@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// Sysctls is an extended regular expression for the sysctls that decide whether a host can be reached.
+// Sysctls is an extended regular expression that matches the sysctls that decide whether a host can be reached.
 const Sysctls = `net[./]ipv[46][./](conf[./]|ip_default_ttl)`
 
 var (
@@ -19,15 +19,17 @@ var (
 	iptablesTable = regexp.MustCompile(`(?ms)^\*(\w+)\n.*?^COMMIT\n`)
 	builtInChain  = regexp.MustCompile(`(?m)^:(\w+) (ACCEPT|DROP)`)
 	counters      = regexp.MustCompile(`(?m) \[\d+:\d+\]$`)
-	// iptablesChain tells a table of iptables-nft from a native one of the same name.
+	// iptablesChain matches a chain name in upper case, such as INPUT. That distinguishes a table of iptables-nft from
+	// a native nftables table with the same name.
 	iptablesChain = regexp.MustCompile(`chain [A-Z]`)
-	// guardedTable matches the tables that their programs keep in order.
+	// guardedTable matches the tables that another program maintains, such as firewalld. A snapshot omits them.
 	guardedTable = regexp.MustCompile(`^table \S+ (keel|firewalld)|flags owner`)
 
-	// dynamic matches the devices of containers and guests, and the routes that the kernel or a daemon derives.
+	// dynamic matches the devices of containers and virtual machines, and the routes that the kernel or a routing
+	// daemon creates. A snapshot omits them.
 	dynamic = regexp.MustCompile(`\b(veth|docker|br-[0-9a-f]{12}|podman|cni|cali|flannel|lxc|vnet|keel)` +
 		`|proto (kernel|ra|bird|bgp|ospf|zebra)\b`)
-	// routeStatus matches what ip prints about a route, but does not accept.
+	// routeStatus matches the words that ip prints about a route, but does not accept as input.
 	routeStatus = regexp.MustCompile(` (linkdown|dead|(rt_)?offload|(expires|nhid|error) \S+)|\\`)
 )
 
@@ -51,7 +53,8 @@ func networkLayers() []layer {
 	}
 }
 
-// readFirewall leaves the tables of iptables to that program: nft lists them, but cannot load them again.
+// readFirewall returns the tables of nftables and iptables, by the name of their layer. A table that belongs to
+// iptables appears only in the iptables layer, because nft lists such a table but cannot load it again.
 func readFirewall(ctx context.Context, run command.Runner) (map[string]settings, error) {
 	all, err := readAll(ctx, run, firewallLayers())
 
@@ -95,7 +98,7 @@ func parseIPTables(output string) (settings, error) {
 	return tables, nil
 }
 
-// A link is a device in the JSON of ip(8).
+// A link is a network device in the JSON output of ip(8).
 type link struct {
 	Name      string `json:"ifname"`
 	Flags     []string
@@ -149,7 +152,7 @@ func parseAddresses(output string) (settings, error) {
 
 			switch {
 			case a.Scope != "global":
-			case a.Dynamic: // a newer lease stays
+			case a.Dynamic: // no Remove, so that a restore keeps a newer lease
 				found[key] = setting{Add: fmt.Sprintf("address replace %s valid_lft %d preferred_lft %[2]d", key, a.Lifetime)}
 			default:
 				found[key] = setting{Add: "address replace " + key, Remove: "address delete " + key}
@@ -160,7 +163,7 @@ func parseAddresses(output string) (settings, error) {
 	return found, err
 }
 
-// staticLines returns the lines that are not dynamic, with single spaces.
+// staticLines returns the lines of output that do not match dynamic, with their words separated by single spaces.
 func staticLines(output string) (lines []string) {
 	for line := range strings.Lines(output) {
 		if !dynamic.MatchString(line) {
@@ -186,7 +189,7 @@ func parseRoutes(output string) (settings, error) {
 	for _, route := range staticLines(routeStatus.ReplaceAllString(output, "")) {
 		key := "direct " + route
 		if strings.Contains(route, " via ") {
-			key = "indirect " + route // sorts after the route to its gateway
+			key = "indirect " + route // sorts after "direct", so the route to the gateway is added first
 		}
 
 		found[key] = setting{Add: "route replace " + route, Remove: "route delete " + route}

@@ -1,5 +1,8 @@
 // Package netstate saves and restores the firewall and the network configuration of a running Linux kernel. Restoring
-// files does not do that: rules stay loaded when their file is gone, and addresses outlive the daemon that set them.
+// files is not enough for that: rules remain loaded after their file is removed, and addresses outlive the daemon that
+// set them.
+//
+// A transaction takes a Snapshot before a change. The transaction or the watchdog restores the snapshot in a rollback.
 package netstate
 
 import (
@@ -15,8 +18,10 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// A Snapshot is the state of the kernel before a change. It is valid until the next boot. Each map has the settings
-// of some layers, by their names. A layer that could not be read is missing, and is never restored.
+// A Snapshot is the firewall and network state of the kernel before a change. It is valid until the next boot.
+//
+// Each map holds settings by the name of their layer, such as "nftables" or "routes". A layer that could not be read is
+// missing from the map, and is never restored.
 type Snapshot struct {
 	Firewall map[string]settings `json:"firewall,omitempty"`
 	Network  map[string]settings `json:"network,omitempty"`
@@ -24,16 +29,18 @@ type Snapshot struct {
 	Left map[string]settings `json:"left,omitempty"`
 }
 
-// settings are the tables, addresses or routes of a layer, by a text that identifies each.
+// settings are the tables, addresses or routes of one layer. Each key is a text that identifies the setting.
 type settings map[string]setting
 
-// A setting has the input with which the program of its layer makes it, and takes it away. Either may be empty.
+// A setting is one table, address or route. Add and Remove are the input for the layer's load command that creates the
+// setting and that deletes it. Either may be empty.
 type setting struct {
 	Add    string `json:"add,omitempty"`
 	Remove string `json:"remove,omitempty"`
 }
 
-// A layer is one kind of setting, with the commands that print all of them, and that read changes from their input.
+// A layer is one kind of setting, such as IPv4 routes. The command list prints all settings of the layer, and the
+// command load reads changes from its standard input.
 type layer struct {
 	name  string
 	list  string
@@ -41,7 +48,7 @@ type layer struct {
 	load  string
 }
 
-// SaveFirewall adds the tables of nftables and iptables, unless s has them already.
+// SaveFirewall reads the tables of nftables and iptables into s, unless an earlier call has done so.
 func (s *Snapshot) SaveFirewall(ctx context.Context, run command.Runner) (err error) {
 	if s.Firewall == nil {
 		s.Firewall, err = readFirewall(ctx, run)
@@ -50,7 +57,7 @@ func (s *Snapshot) SaveFirewall(ctx context.Context, run command.Runner) (err er
 	return err
 }
 
-// SaveNetwork adds the links with their sysctls, addresses and routes, unless s has them already.
+// SaveNetwork reads the links, sysctls, addresses, routing rules and routes into s, unless an earlier call has done so.
 func (s *Snapshot) SaveNetwork(ctx context.Context, run command.Runner) (err error) {
 	if s.Network == nil {
 		s.Network, err = readAll(ctx, run, networkLayers())
@@ -59,7 +66,8 @@ func (s *Snapshot) SaveNetwork(ctx context.Context, run command.Runner) (err err
 	return err
 }
 
-// Or returns a snapshot with what s has, and the rest from a later one. s may be nil.
+// Or returns a copy of s. If s has no network settings, the copy gets them from the later snapshot. If s is nil, Or
+// returns a copy of later.
 func (s *Snapshot) Or(later *Snapshot) *Snapshot {
 	both := *cmp.Or(s, later)
 	if both.Network == nil {
@@ -69,19 +77,22 @@ func (s *Snapshot) Or(later *Snapshot) *Snapshot {
 	return &both
 }
 
-// Seal notes which tables the change has touched. The others then keep what programs such as Docker add later.
+// Seal records the firewall as the change left it. A rollback can then tell which tables the change did not touch, and
+// keeps the rules that programs such as Docker add to those tables later.
 func (s *Snapshot) Seal(ctx context.Context, run command.Runner) {
-	s.Left, _ = readFirewall(ctx, run) // all tables of an unreadable layer count as touched
+	s.Left, _ = readFirewall(ctx, run) // if a layer is unreadable, a rollback restores all its tables
 }
 
-// Around calls rollBack, which restores files, packages and units, and returns the kernel to the snapshot. s may be nil.
+// Around calls rollBack, which restores files, packages and units, and restores the kernel's state from the snapshot.
+// If s is nil, it only calls rollBack.
 func (s *Snapshot) Around(ctx context.Context, run command.Runner, rollBack func()) error {
 	if s == nil {
 		rollBack()
 		return nil
 	}
 
-	// The rollback may remove nft with its package, or load rules again. The second attempt reports errors.
+	// Restore the firewall twice: first because rollBack may uninstall nft, and again because rollBack may load rules.
+	// Only the second attempt reports errors.
 	_ = s.restoreFirewall(ctx, run)
 
 	rollBack()
@@ -113,7 +124,8 @@ func (s *Snapshot) restoreFirewall(ctx context.Context, run command.Runner) erro
 	return err
 }
 
-// restoreNetwork reads each layer only once the one below is restored, because routes go with their addresses.
+// restoreNetwork restores the network layers in order. It reads each layer only after the previous layer is restored,
+// because removing an address also removes the routes that use it.
 func (s *Snapshot) restoreNetwork(ctx context.Context, run command.Runner) (errs error) {
 	for _, l := range networkLayers() {
 		before := s.Network[l.name]
@@ -125,7 +137,7 @@ func (s *Snapshot) restoreNetwork(ctx context.Context, run command.Runner) (errs
 		errs = errors.Join(errs, err)
 
 		for _, extra := range now.without(before) {
-			_ = l.write(ctx, run, extra.Remove) // it may have gone with another
+			_ = l.write(ctx, run, extra.Remove) // an earlier removal may have removed this setting too
 		}
 
 		now, err = l.read(ctx, run)
@@ -139,7 +151,7 @@ func (s *Snapshot) restoreNetwork(ctx context.Context, run command.Runner) (errs
 	return errs
 }
 
-// without returns the settings that others lacks, in the order of their keys.
+// without returns the settings of s that are not in others, sorted by key.
 func (s settings) without(others settings) (rest []setting) {
 	for _, key := range keysOf(s, nil) {
 		if _, exists := others[key]; !exists {
@@ -172,7 +184,7 @@ func readAll(ctx context.Context, run command.Runner, layers []layer) (all map[s
 	return all, errs
 }
 
-// read returns no settings if the program is not installed.
+// read returns the current settings of the layer. The result is empty if the layer's program is not installed.
 func (l layer) read(ctx context.Context, run command.Runner) (settings, error) {
 	const maxOutput = 16 << 20
 
@@ -196,7 +208,8 @@ func (l layer) write(ctx context.Context, run command.Runner, input string) (err
 	return err
 }
 
-// plainArguments matches the rest of a shell command that starts no other, and writes no file.
+// plainArguments matches the arguments of a shell command, as long as they start no other command and redirect no
+// output to a file.
 const plainArguments = `( ([\w ./:,=@!<{}+-]|'[^']*'|"[^"$\x60\\]*"|\\.)*)?`
 
 var (
@@ -204,7 +217,8 @@ var (
 	networkCommand  = regexp.MustCompile(`(/usr)?(/s?bin/)?ip( -[46])? (address|addr|route|rule)` + plainArguments)
 )
 
-// Covers reports whether a shell script only runs commands such as nft -f, whose whole effect s reverts. s may be nil.
+// Covers reports whether restoring s reverts the whole effect of a shell script. That is the case if the script only
+// runs commands such as nft -f or ip route add, and s has all layers that those commands can change. s may be nil.
 func (s *Snapshot) Covers(script string) bool {
 	if s == nil || script == "" {
 		return false

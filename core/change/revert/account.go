@@ -43,7 +43,8 @@ func (d *decider) decideAccount() error {
 	return nil
 }
 
-// withholdAccess keeps the fields whose earlier values would give a user more than she has now.
+// withholdAccess limits the reversal of a user so that it grants no access. A field whose earlier value would give the
+// user more access keeps its current value, and a removed user is not created again.
 func (d *decider) withholdAccess() {
 	r := d.Account
 
@@ -73,7 +74,7 @@ func (d *decider) decideRemoval() error {
 	case !d.hasReservedHome():
 		d.Reason = "only if it owns no other files"
 		d.mustOwnNothing = true
-	case d.mode == Prune: // an undo has an action for the home
+	case d.mode == Prune: // an undo has a separate action for the home directory
 		d.Only = []string{"/home/" + r.Name}
 		d.Reason = "the files of the removed user still have UID " + r.Now.UID()
 	}
@@ -81,15 +82,18 @@ func (d *decider) decideRemoval() error {
 	return nil
 }
 
-// hasReservedHome reports whether a home stays in /home, whose UID the user handler gives to nobody else.
+// hasReservedHome reports whether the user owns a directory of the same name in /home. The user handler never assigns
+// the UID of such a directory to another user, so the account can be removed safely.
 func (d *decider) hasReservedHome() bool {
 	home, err := d.files.Fingerprint("/home/" + d.Account.Name)
 
 	return err == nil && home.Mode.IsDir() && tools.IsPerson(home.UID) && strconv.Itoa(home.UID) == d.Account.Now.UID()
 }
 
-// SearchFiles completes a decision to remove an account. If that still owns files it is only locked, because the next
-// new account would get its ID. This searches the real host, so call it once the files that go have gone.
+// SearchFiles completes a decision to remove an account, by searching the host for files that the account owns. If
+// there are any, the account is only locked, because the next new account would get its ID and so own those files.
+//
+// The search reads the real host, so call SearchFiles after the files that are to be removed are gone.
 func (d *Decision) SearchFiles(ctx context.Context, run command.Runner) {
 	if !d.mustOwnNothing {
 		return
@@ -101,7 +105,8 @@ func (d *Decision) SearchFiles(ctx context.Context, run command.Runner) {
 	}
 }
 
-// OnlyLock changes a decision to remove an account: it stays, and a user loses her groups and her password login.
+// OnlyLock turns a decision to remove an account into a decision to lock it. The account remains, but a user loses all
+// group memberships and can no longer log in with a password.
 func (d *Decision) OnlyLock(reason string) {
 	d.Account.Lock()
 	d.Partial = true

@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// maxCopy limits a file in a Checkpoint, in bytes.
+// maxCopy is the size of the largest file that a Checkpoint copies, in bytes.
 const maxCopy = 1 << 20
 
 // A Checkpoint is a copy of the accounts and files that let the administrators log in, including their password
@@ -26,10 +26,11 @@ const maxCopy = 1 << 20
 type Checkpoint struct {
 	Accounts []host.AccountState `json:"accounts,omitempty"`
 	Files    []FileCopy          `json:"files,omitempty"`
-	// Visited are all paths that had a say, and Listed the directories in which a new file would.
+	// Visited lists all paths that were read to find out who can log in. Listed holds the directories whose entries
+	// were listed for that, so a new file in one of them may affect logins.
 	Visited []string `json:"visited,omitempty"`
 	Listed  []string `json:"listed,omitempty"`
-	// Active and Enabled are the units that served SSH.
+	// Active and Enabled are the SSH server units that were running, and that were enabled at boot.
 	Active  []string `json:"active,omitempty"`
 	Enabled []string `json:"enabled,omitempty"`
 }
@@ -40,8 +41,9 @@ type FileCopy struct {
 	Content []byte         `json:"content,omitempty"`
 }
 
-// NewCheckpoint copies the accounts of the administrators, and the files in /etc and in their homes that
-// access.Read has consulted. What is unreadable gave no access, and is left out.
+// NewCheckpoint copies the accounts of the administrators, and the files that access.Read has read through consulted.
+// It copies only files in /etc, /usr/local/etc and the administrators' homes. It omits unreadable files, which cannot
+// have granted access.
 func NewCheckpoint(ctx context.Context, tree *host.Tree, administrators []access.Account, consulted *host.Draft) *Checkpoint {
 	c := new(Checkpoint)
 	places := []string{"/etc/", "/usr/local/etc/"}
@@ -90,18 +92,19 @@ func (c *Checkpoint) addFile(_ context.Context, change host.Change) error {
 	return err
 }
 
-// Unrecorded returns the changes to accounts and files since the checkpoint that records do not explain. A Plan
-// reverts them once they are in its log.
+// Unrecorded returns the changes to accounts and files that were made since the checkpoint, but are missing from
+// records. The caller adds them to the undo log, so that a Plan reverts them too.
 func (c *Checkpoint) Unrecorded(tree *host.Tree, records []*host.UndoRecord, now time.Time) []host.Change {
 	files := slices.Concat(c.Files, c.newFiles(tree, now))
 
 	return slices.Concat(changedFiles(tree, files, records), c.changedAccounts(tree))
 }
 
-// newFiles returns the files that have a say now, such as a new drop-in of sshd.
+// newFiles returns the files that affect logins now but did not exist at the checkpoint, such as a new drop-in of sshd.
+// Each copy describes its file as absent.
 func (c *Checkpoint) newFiles(tree *host.Tree, now time.Time) (absent []FileCopy) {
 	consulted := host.NewDraft(&tree.View)
-	_, _ = access.Read(access.Source{Files: consulted, OnlyLogins: true, Now: now}) // a broken file is visited too
+	_, _ = access.Read(access.Source{Files: consulted, OnlyLogins: true, Now: now}) // only the visited paths matter
 
 	for _, name := range consulted.Visited() {
 		if slices.Contains(c.Listed, path.Dir(name)) && !slices.Contains(c.Visited, name) {
@@ -112,7 +115,8 @@ func (c *Checkpoint) newFiles(tree *host.Tree, now time.Time) (absent []FileCopy
 	return absent
 }
 
-// changedFiles returns its changes in the reverse order of their restoration.
+// changedFiles returns a change for each file that differs from its copy, unless a record explains the difference. The
+// changes are in the reverse order of files, because a Plan reverts the last change first.
 func changedFiles(tree *host.Tree, files []FileCopy, records []*host.UndoRecord) (changes []host.Change) {
 	for _, file := range slices.Backward(files) {
 		change := file.change()
@@ -151,9 +155,10 @@ func (c *Checkpoint) changedAccounts(tree *host.Tree) (changes []host.Change) {
 	return changes
 }
 
-// ServerCommands returns the commands that make the SSH servers read the restored files, and start at the next boot.
+// ServerCommands returns records with the commands that make the SSH servers read the restored files, and start at the
+// next boot. The caller adds the records to the undo log.
 func (c *Checkpoint) ServerCommands(files *host.View) (changes []host.Change) {
-	// There, the files also say what starts.
+	// With rc.d, the restored files also decide which services start at boot, so a reload is enough.
 	if usesRC, _ := rcd.Installed(files); usesRC {
 		for _, unit := range c.Active {
 			changes = append(changes, host.Change{UndoRecord: host.UndoRecord{Command: rcd.Command("reload", unit), Deferred: true}})

@@ -12,30 +12,33 @@ import (
 
 const changedSince = "it has changed since"
 
-// A Change is what Keel has done to one path or account. The history has one for each write, and the inventory one for all
-// writes together.
+// A Change describes what Keel has done to one path or account. The history has one Change for each write, whereas the
+// inventory has one for all writes together.
 type Change struct {
-	// Record has the states in which Keel found and left it. Older are its earlier records, oldest first.
+	// Record holds the states in which Keel found and left the object. Older are the earlier records of the same
+	// object, oldest first.
 	Record *host.UndoRecord
 	Older  []*host.UndoRecord
-	// Editor is the handler of the parts that Record names, or nil if this build lacks it.
+	// Editor is the handler for the parts of the file that Record names, such as keys. It is nil if this build of Keel
+	// lacks that handler.
 	Editor handler.Editor
-	// Obsolete, unless it is empty, says why the content that Keel found must not return.
+	// Obsolete, unless it is empty, is the reason why the content that Keel found must not be restored.
 	Obsolete string
 
 	// Edit is set instead of all other fields if only the texts or the parts of a shared file are known.
 	Edit *Edit
 }
 
-// A Decision says how an object goes back.
+// A Decision says whether and how a path, an account or another object is reverted.
 type Decision struct {
 	Verb Verb
 	// Reason explains the verb, if that is needed.
 	Reason string
-	// Overwrites is set if a later change is lost, and Partial if a part stays because of one.
+	// Overwrites is set if the reversal destroys a change that someone made after Keel's. Partial is set if only a part
+	// of the object is reverted, for example to keep such a change.
 	Overwrites bool
 	Partial    bool
-	// Only names what Reason is about, if that is not the whole object.
+	// Only names the parts that Reason is about. It is empty if Reason is about the whole object.
 	Only []string
 
 	// Condition and File are set for a path.
@@ -56,8 +59,8 @@ func (d *Decision) decline(verb Verb, reason string) {
 	d.Reason = reason
 }
 
-// Decide says how a file, a symlink, a directory, a part of a file or an account goes back, for an undo, a rollback
-// and pruning. It changes nothing.
+// Decide works out how to revert the change c to a file, a symlink, a directory, a part of a file or an account. It
+// reads the current state from files, and changes nothing. Undos, rollbacks and pruning all use it.
 func Decide(mode Mode, files *host.Draft, c Change) (Decision, error) {
 	d := decider{Change: c, mode: mode, files: files}
 
@@ -95,7 +98,7 @@ func Decide(mode Mode, files *host.Draft, c Change) (Decision, error) {
 	return d.Decision, nil
 }
 
-// A decider is one call of Decide.
+// A decider holds the state of one call of Decide.
 type decider struct {
 	Change
 	Decision
@@ -104,7 +107,8 @@ type decider struct {
 	files *host.Draft
 }
 
-// decide sets the verb of an action, for the given files.
+// decide sets the Decision, Object and Err of an action, based on the state of the host in files. It discards any
+// earlier decision.
 func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 	*a = Action{Record: a.Record, later: a.later, older: a.older, blocked: a.blocked}
 
@@ -112,7 +116,7 @@ func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 	case r.File != nil:
 		change := Change{Record: r, Older: a.older}
 		if r.Reversal != nil && len(r.Reversal.Objects) > 0 {
-			change.Editor, _ = handlerOf[handler.Editor](p, r) // Decide reports that, if it needs the handler
+			change.Editor, _ = handlerOf[handler.Editor](p, r) // Decide reports a missing handler if it needs one
 		}
 
 		a.Object = r.Path()
@@ -126,7 +130,7 @@ func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 		a.Object = tools.AccountOf(r.Account).String()
 		a.Decision, a.Err = Decide(p.Mode, files, Change{Record: &host.UndoRecord{Account: tools.Combine(changes)}})
 	case r.InSnapshot && p.Mode == Rollback:
-		// The snapshot reverts it, unless a boot has.
+		// Nothing to do: restoring the netstate.Snapshot reverts this script, unless a reboot already has.
 	case r.IsOfObjects():
 		a.Err = p.decideObjects(ctx, a)
 	case r.Irreversible != "":
@@ -136,7 +140,8 @@ func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 		p.decideCommand(a)
 	}
 
-	destroys := (a.Verb == Remove || a.Verb == Run) && !a.Record.IsOfObjects() // which are asked about one by one
+	// For a handler's objects, Plan.objection asks Needed about each object instead.
+	destroys := (a.Verb == Remove || a.Verb == Run) && !a.Record.IsOfObjects()
 	if destroys && p.Needed != nil && p.Mode == KeepLater {
 		a.blocked = cmp.Or(a.blocked, p.Needed(a.Record))
 	}
@@ -150,7 +155,9 @@ func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 	}
 }
 
-// decideOwnFile lets Keel's records cover both what stays and what returns.
+// decideOwnFile handles one of Keel's own files, such as the inventory, that would otherwise be kept as it is. The file
+// must describe both the objects that are kept and those that are restored, so its earlier and current versions are
+// merged. If the file is missing now, the earlier version is restored.
 func (p *Plan) decideOwnFile(a *Action) {
 	f := a.File
 
@@ -168,7 +175,8 @@ func (p *Plan) decideCommand(a *Action) {
 	a.Verb = Run
 	a.Object = DescribeCommand(r, p.Sensitive)
 
-	// In a chroot, any other could change the name, the kernel or the firewall of this machine.
+	// In a chroot, only systemctl enable and disable are safe. Any other command could change the host name, the kernel
+	// or the firewall of the machine that Keel runs on.
 	argv := r.Command
 	onlyChangesLinks := len(argv) > 1 && argv[0] == "systemctl" && (argv[1] == "enable" || argv[1] == "disable")
 
@@ -183,13 +191,14 @@ func (p *Plan) decideCommand(a *Action) {
 	}
 }
 
-// DescribeCommand returns the command of a record, or what it is for if it may be secret or is a long script.
+// DescribeCommand returns the command line of a record for display. If the command may contain a secret or is a long
+// script, it returns the command's purpose instead, as in "the undo of sysctl vm.swappiness".
 func DescribeCommand(r *host.UndoRecord, sensitive bool) string {
 	const maxLength = 100
 
 	text := command.Cmd{Argv: r.Command}.String()
 	for _, unit := range startedBy(r) {
-		text = "systemctl stop -- " + unit // without the script around it
+		text = "systemctl stop -- " + unit // omit the script that wraps this command
 	}
 
 	if !sensitive && !r.Secret && (len(text) <= maxLength || r.Subject == "") {

@@ -11,14 +11,16 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxText limits the files that are merged or previewed, and MaxShared those of which only an Edit is known, in bytes.
+// maxText is the size of the largest file that is merged or previewed. MaxShared is the limit for a shared file of
+// which only an Edit is known. Both are in bytes.
 const (
 	maxText   = 4 << 20
 	MaxShared = 64 << 20
 )
 
-// checkOrigin returns an error if the decision would act on another file than Keel changed. The write checks that again
-// on the open file. Checking here too lets a dry run show the refusal, and lets pruning go on with other objects.
+// checkOrigin returns an error if the path now leads to a different file than the one that Keel changed. The write
+// checks that again on the open file. Checking here too lets a dry run show the refusal, and lets pruning continue with
+// other objects.
 func (d *decider) checkOrigin() error {
 	switch {
 	case !d.Acts():
@@ -53,7 +55,7 @@ func (d *decider) checkFstab() error {
 	return d.files.View().CheckFstab(string(d.File.NowText), string(d.File.WantText))
 }
 
-// Compare returns the condition of the path of Record, which is in the state now.
+// Compare returns the condition of the path of c.Record, given that now is the path's current state.
 func (c Change) Compare(now host.Fingerprint) Condition {
 	wasEarlier := func(older *host.UndoRecord) bool { return now.Equal(older.File.Fingerprint()) }
 
@@ -88,7 +90,8 @@ func (d *decider) decidePath() error {
 	case r.File.Absent && now.Mode.IsDir():
 		return d.decideNewDirectory()
 	case now.Mode.IsDir() && len(d.Older) > 0 && d.Older[0].File.Absent && hasEntries(d.files, r.Path()):
-		// It stays, and so does the owner of its data.
+		// Keel created this directory, but it is kept because it has entries. Keep its current owner too, who owns that
+		// data.
 	case r.File.OnlyMetadata() && !now.Mode.IsRegular():
 		d.decline(Leave, "it is no longer a file")
 	case d.Obsolete != "":
@@ -117,12 +120,13 @@ func (d *decider) decideNewDirectory() error {
 	return nil
 }
 
-// decideWithoutDirectory deals with a file whose directory someone has removed. Keel knows neither the owner nor the
-// mode that protected the file.
+// decideWithoutDirectory handles a file whose directory someone has removed. It does not create the directory again,
+// because Keel knows neither the owner nor the mode with which the directory protected the file.
 func (d *decider) decideWithoutDirectory() error {
 	switch {
 	case d.Record.IsOwn():
-		// One file of a forgotten object would refer to the others.
+		// Keel has removed its own files for this object. Restore nothing: a single restored file would refer to the
+		// missing ones.
 	case d.mode == Prune, d.mode == KeepLater && d.Condition == Modified:
 		d.Condition = Modified
 		d.decline(Keep, changedSince)
@@ -166,7 +170,8 @@ func (d *decider) decideContent() error {
 	return nil
 }
 
-// recordedEdit fails unless Keel's part of a file can be told from the rest.
+// recordedEdit returns Keel's change to a shared text file as an Edit. It returns an error if that change cannot be
+// separated from the rest of the file, for example because the file is binary or the log lacks one of its texts.
 func (d *decider) recordedEdit() (Edit, error) {
 	r := d.Record
 	f := d.File
@@ -197,7 +202,7 @@ func (d *decider) decideShared() (err error) {
 	case err != nil && !host.IsMissing(err):
 		return err
 	case err != nil, len(d.File.NowText) == 0 && len(d.Edit.After) > 0:
-		// The lines are gone with their file.
+		// Nothing to revert: the file was removed or emptied, and Keel's lines with it.
 	default:
 		d.decideEdit(*d.Edit)
 	}
@@ -205,7 +210,7 @@ func (d *decider) decideShared() (err error) {
 	return nil
 }
 
-// decideEdit deals with Keel's part of a file in which others may have changed something.
+// decideEdit decides how to remove Keel's edit from a file that others may have edited since.
 func (d *decider) decideEdit(edit Edit) {
 	reversal, err := edit.Revert(d.File.NowText)
 	hasParts := edit.Editor != nil
@@ -214,7 +219,7 @@ func (d *decider) decideEdit(edit Edit) {
 	switch {
 	case err != nil:
 		d.decideConflict(err.Error())
-	case d.mode == Prune && bytes.Equal(reversal.Forced, d.File.NowText): // nothing of Keel's is left
+	case d.mode == Prune && bytes.Equal(reversal.Forced, d.File.NowText): // nothing of Keel's edit is left
 		d.Condition = Reverted
 	case d.Condition == Reverted:
 		d.Verb = Nothing
@@ -232,7 +237,8 @@ func (d *decider) decideEdit(edit Edit) {
 	}
 }
 
-// decideConflict deals with a path that can only stay, or return as a whole.
+// decideConflict handles a path that someone has changed since, and that cannot be merged. Depending on the mode, the
+// path is either kept as it is or restored as a whole.
 func (d *decider) decideConflict(reason string) {
 	r := d.Record
 	d.Condition = Modified
@@ -245,26 +251,28 @@ func (d *decider) decideConflict(reason string) {
 	d.Overwrites = !r.IsOwn() && (d.mode == Overwrite || !r.File.OnlyMetadata())
 }
 
-// merge decides on a text that has the later changes of others.
+// merge decides to write text, which is the file without Keel's edit but with the later edits of others.
 func (d *decider) merge(text []byte) {
 	d.Verb = Restore
 	d.Reason = "the lines that have changed since stay"
 
 	d.File.merges = true
 	d.File.Want = d.File.Now
-	d.File.WantText = append([]byte{}, text...) // nil would mean that the content stays
+	d.File.WantText = append([]byte{}, text...) // never nil, which would mean that the content is unchanged
 }
 
-// grantsAccess reports whether the decision would let someone in.
+// grantsAccess reports whether carrying out the decision may give someone access to the host, or more privileges.
 func (d *decider) grantsAccess() bool {
 	f := d.File
 
 	switch r := d.Record; {
-	case r == nil && d.Edit.onlyAdds(): // a line that loses a word is no new line
+	// Reverting this edit only removes parts. A line that loses a word must not look like a newly added line, so the
+	// wanted lines are passed as current lines too.
+	case r == nil && d.Edit.onlyAdds():
 		return accounts.Grants(d.Edit.Path, string(f.NowText)+"\n"+string(f.WantText), string(f.WantText))
 	case r == nil:
 		return accounts.Grants(d.Edit.Path, string(f.NowText), string(f.WantText))
-	case !f.Want.Absent && f.Want.Link == nil && r.File.SHA256 == "": // only attributes return
+	case !f.Want.Absent && f.Want.Link == nil && r.File.SHA256 == "": // only attributes are restored
 		return false
 	case f.HasTexts(), r.File.Absent:
 		return accounts.Grants(r.Path(), string(f.NowText), string(f.WantText))
@@ -273,8 +281,8 @@ func (d *decider) grantsAccess() bool {
 	}
 }
 
-// A FileReversal holds the current state of a file and the state that a Decision restores. A text is nil if the
-// content is large, or stays as it is.
+// A FileReversal holds the current state of a file, and the state that a Decision restores. NowText and WantText are
+// nil if the content is too large or does not change.
 type FileReversal struct {
 	Now      host.Fingerprint
 	NowText  []byte
@@ -285,7 +293,7 @@ type FileReversal struct {
 	merged []byte // see Options.MergeOwn
 }
 
-// HasTexts reports whether the two texts show all of the change. That of a missing file is empty.
+// HasTexts reports whether NowText and WantText are enough to show the whole change. A missing file needs no text.
 func (f *FileReversal) HasTexts() bool {
 	return (f.NowText != nil || f.Now.SHA256 == "") && (f.WantText != nil || f.Want.Absent)
 }
@@ -301,11 +309,11 @@ func (f *FileReversal) readTexts(r *host.UndoRecord, files *host.Draft) {
 	}
 
 	if r.Backup != nil && r.Backup.Size <= maxText {
-		f.WantText, _ = r.Log().TextBefore(r) // it was checked
+		f.WantText, _ = r.Log().TextBefore(r) // the caller has checked the backup
 	}
 }
 
-// isAsLeft reports whether nobody has changed a path since its record.
+// isAsLeft reports whether a path, whose current state is now, is still as the change in r left it.
 func isAsLeft(r *host.UndoRecord, now host.Fingerprint) bool {
 	switch {
 	case r.IsOwn() && (r.After == nil || now.Absent):

@@ -12,9 +12,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// handlerOf returns the handler that a record names, as the interface T.
+// handlerOf returns the handler that a record names, as the interface T. It returns an error if this build has no such
+// handler, or if the handler does not implement T.
 func handlerOf[T any](p *Plan, r *host.UndoRecord) (T, error) {
-	h, _ := p.Handlers.Lookup(r.Reversal.Handler) // nil is no T
+	h, _ := p.Handlers.Lookup(r.Reversal.Handler) // if the handler is unknown, the type assertion fails
 
 	capable, ok := h.(T)
 	if !ok {
@@ -28,8 +29,8 @@ func errNoHandler(r *host.UndoRecord) error {
 	return fmt.Errorf("this build of Keel cannot revert a change of the handler %s", r.Reversal.Handler)
 }
 
-// ValidateFirst runs the validate command of the first file to restore, for a dry run. That of a later one may need
-// the actions before it.
+// ValidateFirst runs the validate command of the plan's first change, if that restores a file. It is for a dry run.
+// Later files are not validated, because their commands may depend on the actions before them.
 func (p *Plan) ValidateFirst(ctx context.Context) error {
 	actions := p.Actions()
 	if at := slices.IndexFunc(actions, (*Action).Acts); at >= 0 && actions[at].File != nil {
@@ -39,15 +40,16 @@ func (p *Plan) ValidateFirst(ctx context.Context) error {
 	return nil
 }
 
-// call returns a handler's access to the host for an action.
+// call returns the handler.Call through which a handler accesses the host during an action.
 func (p *Plan) call(ctx context.Context, a *Action) handler.Call {
 	spec := handler.Spec{ID: a.Record.Document, Subject: a.Object, WithholdOutput: p.Sensitive || a.Record.Secret}
 
 	return handler.NewExecutor(p.Root, p.Tree.Foreign(), p.Run).WithUndo(p.recorder(a)).Call(ctx, spec)
 }
 
-// validate runs the validate command of a file on the text that it is about to get. A rollback must not depend on a
-// program, and the original configuration of a package that goes away does not have to work.
+// validate runs a file's validate command on the text that is about to be restored. It does so only in mode KeepLater,
+// because a rollback must not depend on a program. It also skips the original configuration of a package that the plan
+// removes, which does not have to work.
 func (p *Plan) validate(ctx context.Context, a *Action) error {
 	r := a.Record
 
@@ -72,17 +74,17 @@ func (p *Plan) validate(ctx context.Context, a *Action) error {
 	return nil
 }
 
-// A restorer returns objects that are not files, such as packages, to an earlier state.
+// A restorer is a handler that can return objects other than files, such as packages, to an earlier state.
 type restorer interface {
 	handler.Handler
 	handler.Restorer
 }
 
-// An object is one of those, with the state to which it returns.
+// An object is something that a restorer manages, such as a package, together with the state to restore.
 type object struct {
 	id    handler.Claim
 	state handler.ObjectState
-	// isMissing is set if it does not exist now.
+	// isMissing is set if the object does not exist now.
 	isMissing bool
 	condition Condition
 }
@@ -104,7 +106,8 @@ func labelOf(objects []object) string {
 	return handler.Listed(labels)
 }
 
-// decideObjects asks a handler which of its objects can go back, as pruning does.
+// decideObjects decides an action on the objects of a handler, such as packages. It selects the objects that may be
+// reverted, and then asks the handler whether it can revert them, in the same way as pruning does.
 func (p *Plan) decideObjects(ctx context.Context, a *Action) error {
 	a.Object = a.Record.Subject
 
@@ -154,7 +157,7 @@ func (p *Plan) decideObjects(ctx context.Context, a *Action) error {
 	return err
 }
 
-// objection returns why an object must not go back, or "".
+// objection returns the reason why an object must not be reverted, or "".
 func (p *Plan) objection(o object) string {
 	switch {
 	case o.condition == Modified && p.Mode.keepsLater():
@@ -225,7 +228,8 @@ func (a *Action) RemovedPackages() (names []string) {
 	return names
 }
 
-// leavesNewPackage reports whether the action has yet to remove a package that the change installed, or cannot.
+// leavesNewPackage reports whether a package that the change installed is still there, because the action has not
+// removed it yet or cannot remove it.
 func (a *Action) leavesNewPackage() bool {
 	wasAbsent := func(state map[string]string) bool { return handler.ObjectState(state).Absent() }
 	installs := func(r *host.UndoRecord) bool {

@@ -1,6 +1,9 @@
-// Package revert undoes the changes that an undo log records, for example by restoring files and removing new users.
-// It starts from the present state of the host, and changes accounts only with their tools. keel undo, the lockout
-// guard and the watchdog all use it, and pruning uses Decide.
+// Package revert undoes the changes that an undo log records, for example by restoring files and removing new users. It
+// starts from the current state of the host, so it notices what others have changed since. It changes accounts only
+// through the host's account tools.
+//
+// New builds a Plan, which is a list of Actions, each with a Decision. keel undo, the lockout guard and the watchdog
+// apply such plans. Pruning calls Decide for single objects.
 package revert
 
 import (
@@ -21,13 +24,13 @@ type Mode int
 
 // The modes. All of them keep later edits to other lines of a shared file.
 const (
-	// KeepLater leaves it alone.
+	// KeepLater leaves the edited object unchanged.
 	KeepLater Mode = iota
-	// Overwrite restores it.
+	// Overwrite restores the object, and discards the later edit.
 	Overwrite
-	// Rollback restores it, but takes only Keel's lines out of a shared file.
+	// Rollback restores the object like Overwrite. From a shared file, however, it only removes Keel's own lines.
 	Rollback
-	// Prune leaves it alone, and never gives back access. It is only for Decide.
+	// Prune leaves the edited object unchanged, and never restores anyone's access. It can only be passed to Decide.
 	Prune
 )
 
@@ -43,41 +46,44 @@ type Options struct {
 	Handlers *plugin.Registry[handler.Handler]
 	Root     string
 
-	// Recorder, if set, is told about each change. With OnlyOverwritten it gets only those that overwrite a
-	// later one, and its errors do not stop them.
+	// Recorder, if set, records each change that the plan makes. With OnlyOverwritten, it gets only the changes that
+	// overwrite someone's later edit, and an error from Recorder does not stop the change.
 	Recorder        host.Recorder
 	OnlyOverwritten bool
 
-	// HasUnits is set if the changes came with units to restart or reload.
+	// HasUnits is set if the recorded changes list units to restart or reload.
 	HasUnits bool
-	// Offline is set for a root that was running when the changes were made, and no longer is.
+	// Offline is set if the root was a running system when the changes were made, but is not running now.
 	Offline bool
-	// Sensitive withholds commands and their output.
+	// Sensitive keeps commands and their output out of descriptions and errors.
 	Sensitive bool
-	// Needed, if set, returns why something must be neither removed nor undone by a command, or "".
+	// Needed, if set, returns the reason why the object of a record is still needed, or "". In mode KeepLater, a needed
+	// object is neither removed nor undone by a command.
 	Needed func(*host.UndoRecord) string
-	// MergeOwn, if set, combines two versions of one of Keel's own files, or returns nil if the present one stays.
+	// MergeOwn, if set, merges the earlier and the current version of one of Keel's own files. It returns nil to keep
+	// the current version.
 	MergeOwn func(path string, earlier, now []byte) []byte
 	// NoReruns, unless it is empty, is the reason not to run the commands with UndoRecord.Rerun.
 	NoReruns string
-	// Superseded has the subjects whose commands must not run, each with the reason.
+	// Superseded maps each subject whose undo commands must not run to the reason, such as that a later change has set
+	// the same sysctl.
 	Superseded map[string]string
 }
 
 // A Verb is the kind of an Action, such as "restore", "remove" or "keep".
 type Verb string
 
-// The verbs.
+// The kinds of actions.
 const (
 	Nothing Verb = ""
 	Restore Verb = "restore"
 	Remove  Verb = "remove"
 	Run     Verb = "run"
-	// Leave is for a directory that has other files.
+	// Leave means that there is nothing left to revert at the path, as for a new directory that now holds other files.
 	Leave Verb = "leave"
-	// Keep is for what someone has changed since.
+	// Keep means that the object is not reverted, usually because someone has changed it since.
 	Keep Verb = "keep"
-	// Impossible is for what cannot be undone.
+	// Impossible means that the change cannot be undone.
 	Impossible Verb = "impossible"
 )
 
@@ -85,26 +91,26 @@ const (
 type Action struct {
 	Decision
 
-	// Object is a path, an account or a command.
+	// Object names what the action is about: a path, an account or a command.
 	Object string
-	// Err is the result of the last attempt.
+	// Err is the error from the last attempt to decide or perform the action.
 	Err error
 
-	// Record is the change.
+	// Record describes the change that the action undoes.
 	Record *host.UndoRecord
 
-	// later are the other records of an account, or of the objects of a handler.
+	// later are the further records of the same account, or of the same handler's objects. One action reverts them all.
 	later []*host.UndoRecord
-	// objects are those of a handler that go back.
+	// objects are the handler's objects that the action reverts.
 	objects []object
-	// older are the earlier records of a path.
+	// older are the earlier records of the same path.
 	older []*host.UndoRecord
-	// blocked is the reason why it must not be made, because of another action.
+	// blocked is the reason why the action must not be performed because of another action, or "".
 	blocked  string
 	finished bool
 }
 
-// Stays reports whether something stays that a later attempt could undo.
+// Stays reports whether the action leaves a part of the change in place that a later attempt could still undo.
 func (a *Action) Stays() bool { return a.Verb == Keep || a.Partial || a.Err != nil }
 
 // A Plan is the list of actions that undo recorded changes. It can be interrupted at any point: a new Plan for the
@@ -114,11 +120,11 @@ type Plan struct {
 
 	actions []*Action
 	draft   *host.Draft
-	started []string // units
+	started []string // the units that the recorded changes started
 }
 
-// New plans how to revert records, which are in the order of their changes. It changes nothing. The caller
-// must hold the host lock until the plan has run.
+// New plans how to revert records, which must be in the order in which the changes were made. It changes nothing. The
+// caller must hold the host lock until the plan has been applied.
 func New(ctx context.Context, o Options, records []*host.UndoRecord) *Plan {
 	p := &Plan{Options: o, actions: actionsFor(records), started: startedBy(records...)}
 
@@ -130,8 +136,8 @@ func New(ctx context.Context, o Options, records []*host.UndoRecord) *Plan {
 	return p
 }
 
-// actionsFor returns the actions in their order: newest first, then the deferred ones, and then the commands
-// to repeat, oldest first.
+// actionsFor returns the undecided actions for records, in the order in which they run: first the normal actions,
+// newest first; then the deferred actions, newest first; and then the commands to repeat, oldest first.
 func actionsFor(records []*host.UndoRecord) []*Action {
 	var immediate, deferred, repeated []*Action
 
@@ -162,31 +168,34 @@ func actionsFor(records []*host.UndoRecord) []*Action {
 	slices.Reverse(immediate)
 	slices.Reverse(deferred)
 
-	// Each attempt at a change has recorded its command.
+	// A change that was retried has recorded the same command once for each attempt. Run it only once.
 	isRepetition := func(a, b *Action) bool { return slices.Equal(a.Record.Command, b.Record.Command) }
 
 	return slices.Concat(immediate, slices.CompactFunc(deferred, isRepetition), slices.CompactFunc(repeated, isRepetition))
 }
 
-// groupOf returns the same text for the records that one action reverts together, and "" for the others.
+// groupOf returns a key that is equal for records that one action reverts together, such as all records of one user. It
+// returns "" for a record that gets its own action.
 func groupOf(r *host.UndoRecord) string {
 	switch {
 	case r.Account != nil:
 		return r.Account.Kind + " " + r.Account.Name
-	case r.IsOfObjects(): // packages may need each other
+	case r.IsOfObjects(): // packages may depend on each other, so they are reverted together
 		return r.Reversal.Handler
 	default:
 		return ""
 	}
 }
 
-// simulate decides each action on the files as the earlier ones would leave them.
+// simulate decides all actions without changing the host. It stages each result in p.draft, so that every action sees
+// the files as the earlier actions would leave them.
 func (p *Plan) simulate(ctx context.Context) {
 	p.draft = host.NewDraft(&p.Tree.View)
 	followsProgram := false
 
 	for _, a := range p.actions {
-		// A package or a command may bring back the directory of a file.
+		// An earlier action on a package, or an earlier command, may recreate the file's directory. Assume that it
+		// does.
 		if file := a.Record.File; followsProgram && file != nil && !file.Absent {
 			p.draft.Mkdir(path.Dir(a.Record.Path()))
 		}
@@ -195,7 +204,8 @@ func (p *Plan) simulate(ctx context.Context) {
 
 		switch {
 		case a.isSwapped:
-			// An earlier action may take the directory back from the user, and so hide that a swap was possible.
+			// Block the action for good. When the plan runs, an earlier action may restore the directory's owner, and a
+			// new check would no longer see that the user could have swapped the file.
 			a.blocked = a.Reason
 		case !a.Acts(), a.Err != nil:
 		case a.File != nil:
@@ -214,9 +224,10 @@ func (p *Plan) simulate(ctx context.Context) {
 	}
 }
 
-// holdDependents keeps together what belongs together, and reports whether there is such a thing. The commands
-// of a setting stay with its file, a new home with its user, configuration with its package,
-// and Keel's records with what they describe.
+// holdDependents blocks the actions that depend on a change which is not reverted, and reports whether it blocked any.
+// For example, if the file of a setting is kept, the command that undoes the setting must not run. In the same way, a
+// new home directory is kept with its user, a configuration with its package, and Keel's own files with the objects
+// that they describe.
 func (p *Plan) holdDependents() (found bool) {
 	if p.Mode == Rollback {
 		return false
@@ -243,7 +254,7 @@ func (p *Plan) holdDependents() (found bool) {
 	return found
 }
 
-// mayProtect reports whether an action could take away the configuration of a service, such as its password.
+// mayProtect reports whether an action may remove configuration that protects a service, such as its password.
 func (p *Plan) mayProtect(a *Action) bool {
 	return p.Mode == KeepLater && (p.HasUnits || a.Verb == Restore)
 }
@@ -265,7 +276,8 @@ func (a *Action) dependsOn(kept *Action) bool {
 	}
 }
 
-// Actions returns what the plan does or has done, in order, without Keel's own files.
+// Actions returns the plan's actions in order. It omits actions that do nothing and actions on Keel's own files, unless
+// they have an error.
 func (p *Plan) Actions() []*Action {
 	return slices.DeleteFunc(slices.Clone(p.actions), func(a *Action) bool {
 		return a.Err == nil && (a.Verb == Nothing || a.Record.IsOwn())

@@ -14,19 +14,22 @@ import (
 // or was modified by someone else.
 type Condition int
 
-// The conditions. That of an object is the highest among its parts.
+// The conditions, in ascending order. An object with several parts has the highest condition of its parts.
 const (
 	// Reverted objects are as they were before.
 	Reverted Condition = iota
 	// Intact objects are as Keel left them.
 	Intact
-	// Modified objects have a later change, which going back would destroy.
+	// Modified objects were changed after Keel's change. Reverting them would destroy that later change.
 	Modified
 )
 
-// isIntact reports whether a path may return to the state in which Keel found it. That is so if it is now as Keel
-// left it. If Keel has only changed its attributes, it may also have other content, unless those attributes would
-// expose that content, or vouch for it with another owner.
+// isIntact reports whether a path can safely be restored to found, the state before Keel's change. Normally the current
+// state must equal left, the state after that change.
+//
+// If Keel changed only the attributes, the content may have changed since, as long as the earlier attributes have the
+// same owner and group and add no permissions. Otherwise the restore could expose the new content, or make it look as
+// if another owner had written it.
 func isIntact(found *host.FileState, left, now host.Fingerprint) bool {
 	onlyRestricts := found.UID == now.UID && found.GID == now.GID && found.Mode&^now.Mode == 0
 
@@ -37,14 +40,14 @@ func isIntact(found *host.FileState, left, now host.Fingerprint) bool {
 	return now.Equal(left)
 }
 
-// An Object is a key, a package or the like, whose states only its handler can read.
+// An Object is something whose state only its handler can interpret, such as a key in a file or a package.
 type Object struct {
-	// Before is the state in which Keel found it, and Left the digest of the one in which Keel left it.
+	// Before is the state in which Keel found the object. Left is the digest of the state in which Keel left it.
 	Before handler.ObjectState
 	Left   string
 }
 
-// Compare returns the condition of an object that is in the state now.
+// Compare returns the condition of the object, given that now is its current state.
 func (o Object) Compare(now handler.ObjectState) Condition {
 	switch {
 	case maps.Equal(now, o.Before):
@@ -59,12 +62,12 @@ func (o Object) Compare(now handler.ObjectState) Condition {
 // An Edit is a change to a part of a file that others edit too.
 type Edit struct {
 	Path string
-	// Before and After are the whole text of the file. With an Editor, both may be nil.
+	// Before and After are the whole text of the file before and after the edit. If Editor is set, both may be nil.
 	Before []byte
 	After  []byte
 
-	// Parts are the keys, words or blocks that have changed, and Editor is their handler. Without one, the
-	// edit consists of the lines that differ.
+	// Parts are the keys, words or blocks that have changed, and Editor is their handler. If Editor is nil, the edit
+	// consists of the lines that differ between Before and After.
 	Parts  []Object
 	Editor handler.Editor
 
@@ -72,16 +75,17 @@ type Edit struct {
 	Origin *host.Origin
 }
 
-// An EditReversal has the texts of a file without an Edit. Both keep what others have changed elsewhere in it.
+// An EditReversal is the result of removing an Edit from a file. Both of its texts keep what others have changed
+// elsewhere in the file.
 type EditReversal struct {
 	Condition Condition
-	// Text keeps the parts of the edit that someone has modified since, and Forced reverts those too.
+	// Text keeps the parts of the edit that someone has modified since. Forced reverts those parts too.
 	Text   []byte
 	Forced []byte
 }
 
-// Revert takes the edit out of the current text of its file. It fails if the handler cannot read that text, or if a
-// YAML, TOML or JSON file would be damaged.
+// Revert removes the edit from current, the current text of the file. It returns an error if the handler cannot parse
+// that text, or if the result would be a damaged YAML, TOML or JSON file.
 func (e Edit) Revert(current []byte) (r EditReversal, err error) {
 	hasTexts := e.Editor == nil || e.After != nil
 
@@ -101,7 +105,7 @@ func (e Edit) Revert(current []byte) (r EditReversal, err error) {
 	}
 
 	if !hasTexts && !e.onlyAdds() {
-		e.Before = r.Forced // any key may be one that returns
+		e.Before = r.Forced // the earlier text is unknown, so accept every key as a restored one
 	}
 
 	return r, structured.CheckMerge(e.Path, e.Before, current, r.Forced)
@@ -148,7 +152,8 @@ func (e Edit) revertParts(current []byte) (EditReversal, error) {
 	return r, nil
 }
 
-// withParts returns the edit with those of the identified parts that differ between its texts.
+// withParts returns a copy of e with Parts filled in. It adds each of the identified parts that differs between
+// e.Before and e.After.
 func (e Edit) withParts(identities []map[string]string) (Edit, error) {
 	for _, identity := range identities {
 		before, err := e.Editor.PartIn(identity, e.Before)

@@ -19,27 +19,27 @@ import (
 // Timeout bounds one recorded command, and one job of systemd.
 const Timeout = 90 * time.Second
 
-// ErrUnconfigured is among the errors of Plan.Apply if a package could not be removed after its configuration was. No
-// unit has then been restarted.
+// ErrUnconfigured is among the errors of Plan.Apply if the configuration of a package was removed, but the package
+// itself could not be. In that case Apply restarts no units.
 var ErrUnconfigured = errors.New("its services would run without their configuration")
 
-// ApplyEarly restores only files and accounts, which is possible early in a boot.
+// ApplyEarly performs only the actions on files and accounts. Unlike the other actions, those work early in a boot.
 func (p *Plan) ApplyEarly(ctx context.Context) {
 	p.pass(ctx, func(a *Action) bool { return a.File != nil || a.Account != nil })
 }
 
-// Apply performs the actions, and then restarts or reloads the units. units is nil if no init system runs. It returns
-// the errors of the units only; each Action has its own Err.
+// Apply performs the actions, and then restarts or reloads the units. units is nil if no init system is running. Apply
+// returns only the errors of the units, and ErrUnconfigured; see Problems for the errors of the actions.
 func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	p.pass(ctx, func(a *Action) bool { return !a.Record.Deferred })
 
 	if units != nil {
 		units.stopped = p.started
-		units.usesRC, _ = rcd.Installed(&p.Tree.View) // if that is unreadable, systemctl gives the error
+		units.usesRC, _ = rcd.Installed(&p.Tree.View) // after an error, assume systemd, whose commands then fail
 		errs = append(errs, units.reload(ctx))
 	}
 
-	p.pass(ctx, func(*Action) bool { return true }) // also retries failures
+	p.pass(ctx, func(*Action) bool { return true }) // the deferred actions, and a retry of those that failed
 
 	if p.Mode == KeepLater && slices.ContainsFunc(p.actions, func(a *Action) bool { return a.Err != nil && a.RemovedPackages() != nil }) {
 		return append(errs, errors.Join(append(p.Problems(), ErrUnconfigured)...))
@@ -48,15 +48,17 @@ func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	if units != nil {
 		errs = append(errs, units.restore(ctx)...)
 
-		// A service may have run as a new user until now.
+		// Retry the accounts, because a service may have been running as a new user until its restart.
 		p.pass(ctx, func(a *Action) bool { return a.Account != nil })
 	}
 
 	return errs
 }
 
-// pass attempts the selected actions that are left. After a failure it skips the older records of the same
-// file, which a retry would otherwise overwrite with newer content, and those of its directories.
+// pass attempts the unfinished actions for which selected returns true.
+//
+// If the action on a file fails, pass skips the actions on the file's parent directories and on its older records. If
+// an older record were restored, a retry of the failed action would overwrite it with newer content.
 func (p *Plan) pass(ctx context.Context, selected func(*Action) bool) {
 	failed := map[string]bool{}
 
@@ -65,7 +67,8 @@ func (p *Plan) pass(ctx context.Context, selected func(*Action) bool) {
 			continue
 		}
 
-		// Pruning must still find a package that the rollback cannot remove.
+		// If the rollback cannot remove a new package, keep the file that lists it, so that pruning can find the
+		// package.
 		if a.Record.TracksPackages && p.Mode == Rollback && slices.ContainsFunc(p.actions, (*Action).leavesNewPackage) {
 			failed[a.Record.Path()] = true
 		}
@@ -83,7 +86,8 @@ func (p *Plan) pass(ctx context.Context, selected func(*Action) bool) {
 	}
 }
 
-// attempt decides an action once more, because a command may have changed its object, and makes it.
+// attempt performs one action. It decides the action again first, because an earlier command may have changed the
+// object.
 func (p *Plan) attempt(ctx context.Context, a *Action) {
 	p.decide(ctx, a, host.NewDraft(&p.Tree.View))
 
@@ -107,14 +111,16 @@ func (p *Plan) attempt(ctx context.Context, a *Action) {
 
 	a.finished = a.Err == nil
 
-	// An account or a package shows by itself that it is restored. A rerun is due after each attempt.
+	// Mark the record as done, so that a later plan skips it. Accounts and packages need no mark, because their state
+	// shows that they are restored. A rerun gets none, because it must run after every attempt.
 	isComplete := a.finished && !a.Partial && (a.File == nil || a.File.merged == nil)
 	if isComplete && groupOf(r) == "" && !r.Rerun {
-		_ = r.Log().SetDone(context.WithoutCancel(ctx), true, r) // on a full disk, the next plan may repeat it
+		_ = r.Log().SetDone(context.WithoutCancel(ctx), true, r) // on a full disk, the next plan may repeat the action
 	}
 }
 
-// recorder returns where the changes of an action are recorded.
+// recorder returns the host.Recorder for the changes that an action makes. It labels each change like the record that
+// is being reverted, and passes it on to Options.Recorder.
 func (p *Plan) recorder(a *Action) host.Recorder {
 	return host.RecorderFunc(func(ctx context.Context, c host.Change) error {
 		if p.Recorder == nil || (p.OnlyOverwritten && !a.Overwrites) {
@@ -234,7 +240,7 @@ func (p *Plan) Problems() (errs []error) {
 	return errs
 }
 
-// Overwritten returns the objects whose later changes the plan replaces.
+// Overwritten returns the objects for which the plan overwrites a change that someone made after Keel's.
 func (p *Plan) Overwritten() (objects []string) {
 	for _, a := range p.Actions() {
 		if a.Overwrites {

@@ -18,26 +18,29 @@ import (
 // Units are the systemd units or rc.d services that depend on the restored files.
 type Units struct {
 	Run command.Runner
-	// Listed are restarted or reloaded, unless they were stopped on purpose.
+	// Listed are the units to restart or reload. Units that were stopped on purpose are skipped.
 	Listed restart.Units
-	// Active must run afterwards. They have their full names.
+	// Active holds the full names of the units that must be running afterwards.
 	Active   []string
 	Verifier systemd.Verifier
-	// BeforeRestart, if set, is called once everything else is restored.
+	// BeforeRestart, if set, is called after everything else is restored, and before the first restart.
 	BeforeRestart func(context.Context) error
-	// Strict adds the listed units that were restarted to Active.
+	// Strict adds each listed unit that is restarted or reloaded to Active, so that its failure is an error. Oneshot
+	// units are not added.
 	Strict bool
 
-	// Note, if set, is told about a listed service of rc.d that stays down. It may have crashed.
+	// Note, if set, receives a message for each listed rc.d service that is left stopped, because the service may have
+	// crashed.
 	Note func(text string)
 
 	usesRC bool
 	errs   []error
-	// stopped are the units that the change had started. Unlike others, a oneshot or a failed one stays down.
+	// stopped are the units that the change had started, and that the plan therefore stops. If such a unit is down it
+	// is not restarted, even if it is a oneshot or has failed.
 	stopped []string
 }
 
-// startedBy returns the full names of the units that changes have started.
+// startedBy returns the full names of the units that the recorded changes started.
 func startedBy(records ...*host.UndoRecord) (units []string) {
 	for _, r := range records {
 		if unit, ok := strings.CutPrefix(strings.Join(r.Redo, " "), "systemctl start -- "); ok {
@@ -48,7 +51,7 @@ func startedBy(records ...*host.UndoRecord) (units []string) {
 	return units
 }
 
-// WithoutStopped returns those of the listed units that the plan does not stop.
+// WithoutStopped returns listed without the units that the plan stops.
 func (p *Plan) WithoutStopped(listed restart.Units) restart.Units {
 	isStopped := func(unit string) bool {
 		return slices.ContainsFunc(p.actions, func(a *Action) bool {
@@ -78,8 +81,8 @@ func (u *Units) note(err error) {
 	}
 }
 
-// restore makes the listed units read the restored files, and then starts those that
-// went down with them.
+// restore restarts or reloads the listed units, so that they read the restored files. It then starts the Active units
+// that are down, and verifies that they stay up.
 func (u *Units) restore(ctx context.Context) []error {
 	defer wait.Announce(ctx, cmp.Or(u.Listed.String(), "start the units again"))()
 
@@ -100,8 +103,8 @@ func (u *Units) restore(ctx context.Context) []error {
 	return u.errs
 }
 
-// restartListedUnits restarts or reloads the listed units, and returns their full names.
-// It leaves out those that were stopped on purpose.
+// restartListedUnits restarts or reloads the listed units, and returns their full names. It skips units that were
+// stopped on purpose.
 func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
 	client := u.manager()
 	units := u.Listed
@@ -131,15 +134,15 @@ func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
 		}
 
 		if slices.Contains(u.Active, systemd.FullName(unit)) || s.Type == "oneshot" {
-			u.note(err) // any other unit was already broken
+			u.note(err) // any other unit was broken before the change, so its error is ignored
 		}
 	}
 
 	return touched
 }
 
-// startActiveUnits starts the units that ran before the update and no longer do. It returns
-// the invocations to verify, which include those of the touched units.
+// startActiveUnits starts the Active units that are down or crash-looping. It returns the invocations to verify: those
+// of the units that it started, and those of the Active units in touched.
 func (u *Units) startActiveUnits(ctx context.Context, touched []string) (started []*systemd.Invocation) {
 	client := u.manager()
 	verifier := u.Verifier
@@ -148,7 +151,7 @@ func (u *Units) startActiveUnits(ctx context.Context, touched []string) (started
 		s, err := client.State(ctx, unit)
 		switch {
 		case err != nil:
-			// Noted below.
+			// The error is recorded after the switch.
 		case !s.Active() || verifier.CrashLooping(s):
 			u.note(client.ResetFailed(ctx, unit))
 			if s.AutoRestarting() { // a start would wait for RestartSec

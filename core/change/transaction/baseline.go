@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// A baseline says who could log in before a change.
+// A baseline records who could log in before a change, and the state of the SSH servers. The guard compares the host
+// with it afterwards.
 type baseline struct {
 	env  plugin.Env
 	tree *host.Tree
@@ -21,7 +22,7 @@ type baseline struct {
 	who     access.LoginPolicy
 	server  servers
 	hadSudo bool
-	// checkpoint is nil if nobody could, and no SSH server ran.
+	// checkpoint is nil if no administrator could log in and no SSH server was running.
 	checkpoint *revert.Checkpoint
 }
 
@@ -44,7 +45,7 @@ func newBaseline(ctx context.Context, env plugin.Env, tree *host.Tree, who acces
 	return b
 }
 
-// servers returns the units that served SSH. b may be nil.
+// servers returns the SSH server units that were running. b may be nil.
 func (b *baseline) servers() []string {
 	if b == nil {
 		return nil
@@ -53,13 +54,15 @@ func (b *baseline) servers() []string {
 	return b.server.active
 }
 
-// check compares the host with the baseline.
+// check compares the host with the baseline, and returns an error if the administrators have lost access. If sensitive
+// is set, the error omits the output of sshd.
 func (b *baseline) check(ctx context.Context, sensitive bool) error {
 	if b.checkpoint == nil {
 		return nil
 	}
 
-	// Someone may log in by means that the files do not show. sshd can still check its own configuration.
+	// The files show no administrator, but someone may log in by other means, such as SSH certificates. At least check
+	// that sshd accepts its configuration.
 	if len(b.who.Administrators()) == 0 {
 		return b.server.checkBecoming(servers{invalid: readServers(ctx, b.env, b.tree).invalid}, sensitive)
 	}
@@ -68,7 +71,8 @@ func (b *baseline) check(ctx context.Context, sensitive bool) error {
 		return err
 	}
 
-	now, _ := access.Read(access.Source{Files: b.tree.Inspecting(), OnlyLogins: true, Now: b.env.Now()}) // CheckFiles has read it
+	// Ignore the error: checkFiles has just read the same files.
+	now, _ := access.Read(access.Source{Files: b.tree.Inspecting(), OnlyLogins: true, Now: b.env.Now()})
 	if b.hadSudo && !b.sudoAgrees(ctx, now) {
 		return &access.LockoutError{Reason: "sudo would let no administrator become root: check its rules with visudo -c"}
 	}
@@ -78,7 +82,8 @@ func (b *baseline) check(ctx context.Context, sensitive bool) error {
 
 func (b *baseline) checkFiles() error { return b.who.CheckFiles(host.NewDraft(&b.tree.View)) }
 
-// sudoAgrees asks sudo itself, which knows its syntax best, whether one of the accounts can become root.
+// sudoAgrees reports whether at least one administrator can become root. For an account that needs sudo, it asks sudo
+// itself, which knows the syntax of its rules best.
 func (b *baseline) sudoAgrees(ctx context.Context, who access.LoginPolicy) bool {
 	return slices.ContainsFunc(who.Administrators(), func(a access.Account) bool {
 		sudo, needed := who.NeedsSudo(a)
@@ -93,7 +98,8 @@ func (b *baseline) sudoAgrees(ctx context.Context, who access.LoginPolicy) bool 
 	})
 }
 
-// recordDifferences makes up for the records that the entry lacks, so that a rollback restores access.
+// recordDifferences compares the host with the checkpoint, and records the differences that entry has no record of,
+// such as a script's changes. A rollback then restores the administrators' access too.
 func (b *baseline) recordDifferences(ctx context.Context, entry *history.Writer, to host.Recorder) error {
 	records, err := entry.Records()
 	errs := []error{err}

@@ -16,9 +16,10 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// HasHealthChecks reports whether a target must run through Ensure, and not together with others in a pass.
+// HasHealthChecks reports whether the target's document has health checks that apply. Such a target must run alone
+// through Ensure, and not together with other targets in a pass.
 func (t *Transaction) HasHealthChecks(target drift.Target) bool {
-	// Describing a document reads files, which is too slow for hundreds of documents without a rollout.
+	// Avoid DocumentOf if possible. It reads files, which is too slow for hundreds of documents without a rollout.
 	if document, ok := target.(interface{ HasRollout() bool }); ok && !document.HasRollout() {
 		return false
 	}
@@ -26,13 +27,13 @@ func (t *Transaction) HasHealthChecks(target drift.Target) bool {
 	return !t.SkipRollout && DocumentOf(target).HealthChecks != nil
 }
 
-// EngineOptions returns the options for the runs of a command.
+// EngineOptions returns the drift.Options with which a command runs its targets under this transaction.
 func (t *Transaction) EngineOptions() drift.Options {
 	return drift.Options{DryRun: t.DryRun, Lock: t.Lock, Supervisor: t}
 }
 
-// Ensure runs one target of a command. If its document has health checks, the change stays only if they pass.
-// The caller must not hold the host lock.
+// Ensure reconciles one target of a command. If the target's document has health checks, the change is rolled back
+// unless they pass. The caller must not hold the host lock.
 func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Result {
 	if !t.HasHealthChecks(target) {
 		return drift.Ensure(ctx, target, t.EngineOptions())
@@ -49,7 +50,7 @@ func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Re
 			return errors.New("the host has changed meanwhile: run again")
 		}
 
-		return drift.Ensure(ctx, target, options) // which may have to update its records
+		return drift.Ensure(ctx, target, options) // the target may still have to update Keel's own records
 	}
 
 	a := &checkedApply{Transaction: t, target: target, change: t.changeOf(target)}
@@ -132,7 +133,7 @@ func (a *checkedApply) run(ctx context.Context, res drift.Result) drift.Result {
 	return res
 }
 
-// prepare finds the checks that count, and arms the watchdog.
+// prepare finds out which health checks and units must work after the change, and arms the watchdog.
 func (a *checkedApply) prepare(ctx context.Context) (err error) {
 	if err := a.CheckIdle(); err != nil {
 		return err
@@ -146,7 +147,7 @@ func (a *checkedApply) prepare(ctx context.Context) (err error) {
 		spec.MinReady = 0
 		spec.Checks = nil
 
-		return nil // an image has no health, but a failure is rolled back
+		return nil // an image runs no health checks, but a failed change is still rolled back
 	}
 
 	if !Booted(&a.tree.View) {
@@ -183,7 +184,8 @@ func (a *checkedApply) prepare(ctx context.Context) (err error) {
 	return nil
 }
 
-// takeBaseline runs the checks before the change. The history gets those that pass: they must after an undo too.
+// takeBaseline runs the health check scripts before the change, and selects those that the change must pass. The
+// history stores only the scripts that pass now, because they must also pass after an undo.
 func (a *checkedApply) takeBaseline(ctx context.Context) {
 	spec := a.change.HealthChecks
 	scripts := health.Scripts(a.env.Run, spec.Checks, a.change.HidesOutput())
@@ -197,7 +199,7 @@ func (a *checkedApply) takeBaseline(ctx context.Context) {
 	spec.Checks = before.PassedScripts(spec.Checks)
 }
 
-// interrupted returns an error once the change must not continue.
+// interrupted returns an error if the change must stop, because ctx is done or the watchdog has aborted the change.
 func (a *checkedApply) interrupted(ctx context.Context) error {
 	if a.Watchdog == nil || ctx.Err() != nil {
 		return ctx.Err()
@@ -220,7 +222,7 @@ func (a *checkedApply) pause(ctx context.Context) error {
 func (a *checkedApply) apply(ctx context.Context) drift.Result {
 	if w := a.Watchdog; w != nil {
 		stop := every(ctx, health.Interval, func(ctx context.Context) {
-			_, _ = health.Probe(ctx, w, a.checks, false) // the watchdog gets the result
+			_, _ = health.Probe(ctx, w, a.checks, false) // Probe passes the result to the watchdog
 		})
 		defer stop()
 	}
@@ -233,7 +235,7 @@ func (a *checkedApply) apply(ctx context.Context) drift.Result {
 	for {
 		res := drift.Ensure(ctx, a.target, options)
 
-		mustWait := errors.As(res.Err, new(*drift.Wait)) && a.Watchdog != nil // which has a deadline
+		mustWait := errors.As(res.Err, new(*drift.Wait)) && a.Watchdog != nil // its deadline ends the waiting
 		if !mustWait || a.pause(ctx) != nil {
 			return res
 		}

@@ -16,17 +16,18 @@ import (
 )
 
 const (
-	// finishedFile holds a finishedRecord in the directory of the watchdog.
+	// finishedFile is the name of the file in the Confirm watchdog's directory that holds a finishedRecord.
 	finishedFile = "finished"
-	// longestChange is how long the watchdog lets a command run before the time to confirm begins.
+	// longestChange is how long the watchdog lets a command run, in addition to the time allowed for the confirmation.
 	longestChange = time.Hour
 )
 
 var errTooLate = errors.New("too late: the last change is being reverted")
 
-// A finishedRecord tells when a command that awaits its confirmation made its last change.
+// A finishedRecord stores when a command that awaits confirmation finished its changes. Only a login after that moment
+// proves that the host can still be reached.
 type finishedRecord struct {
-	At session.Moment `json:"at"` // 0 while it runs, or if it was killed
+	At session.Moment `json:"at"` // 0 while the command runs, or if it was killed
 }
 
 // CheckIdle returns an error while an earlier command's change awaits its health checks or a confirmation, or is
@@ -52,7 +53,8 @@ func checkDecided(w *watchdog.Watchdog) error {
 	}
 }
 
-// arm starts a watchdog whose last update is decided. The caller holds the host lock.
+// arm starts the watchdog w for a new update. It returns an error if the previous update of w is still pending or being
+// rolled back. The caller must hold the host lock.
 func arm(ctx context.Context, w *watchdog.Watchdog, u watchdog.Update) error {
 	if err := errors.Join(w.CheckFormat(), checkDecided(w)); err != nil {
 		return err
@@ -69,7 +71,7 @@ func arm(ctx context.Context, w *watchdog.Watchdog, u watchdog.Update) error {
 	return nil
 }
 
-// disarm removes a watchdog with its copies of files.
+// disarm uninstalls a watchdog and deletes its directory, including the undo log.
 func disarm(ctx context.Context, w *watchdog.Watchdog) error {
 	if err := w.Close(context.WithoutCancel(ctx)); err != nil {
 		return err
@@ -96,7 +98,8 @@ func every(ctx context.Context, interval time.Duration, f func(context.Context))
 	}
 }
 
-// A confirmation has the changes of a command reverted unless someone runs keel confirm.
+// A confirmation controls the Confirm watchdog, which reverts the changes of a command unless someone runs keel confirm
+// in time.
 type confirmation struct {
 	env           plugin.Env
 	watchdog      *watchdog.Watchdog
@@ -117,13 +120,14 @@ func armConfirmation(ctx context.Context, env plugin.Env, tree *host.Tree, withi
 
 	c := &confirmation{env: env, watchdog: w, log: w.Log()}
 	c.stopHeartbeat = every(ctx, min(within/4, time.Second), func(ctx context.Context) {
-		_ = c.beat(ctx) // without heartbeats the watchdog reverts, which checkPending reports
+		_ = c.beat(ctx) // if heartbeats fail, the watchdog reverts, and checkPending reports that
 	})
 
 	return c, nil
 }
 
-// beat starts the time to confirm again, and tells the watchdog what it means if that runs out.
+// beat restarts the time allowed for the confirmation. Its second heartbeat stores the text that the watchdog reports
+// as the cause if that time runs out.
 func (c *confirmation) beat(ctx context.Context) error {
 	if err := c.watchdog.Heartbeat(ctx, nil); err != nil {
 		return err
@@ -140,7 +144,8 @@ func (c *confirmation) checkPending() error {
 	return nil
 }
 
-// start begins the time to confirm.
+// start is called when the command has finished. It stops the heartbeats, so that the time allowed for the confirmation
+// begins to run.
 func (c *confirmation) start(ctx context.Context) error {
 	c.stopHeartbeat()
 
@@ -156,14 +161,14 @@ func (c *confirmation) start(ctx context.Context) error {
 	return c.watchdog.Save(ctx, finishedFile, finishedRecord{At: now})
 }
 
-// cancel is for a command that has changed nothing after all.
+// cancel removes the watchdog without a confirmation. It is for a command that has left no change in effect.
 func (c *confirmation) cancel(ctx context.Context) error {
 	c.stopHeartbeat()
 	return disarm(ctx, c.watchdog)
 }
 
-// Confirm keeps the changes of the last command, if the caller's login proves that the host can still be
-// reached. It reports whether there was something to confirm. The caller holds the host lock.
+// Confirm keeps the changes of the last command, if the caller's login proves that the host can still be reached. It
+// reports whether there was something to confirm. The caller must hold the host lock.
 func Confirm(ctx context.Context, env plugin.Env, tree *host.Tree) (confirmed bool, err error) {
 	w := watchdog.Open(tree, env, watchdog.Confirm)
 	if err := w.CheckFormat(); err != nil {
@@ -213,7 +218,8 @@ func commit(tree *host.Tree, w *watchdog.Watchdog) error {
 	return err
 }
 
-// Abort reverts the undecided change of a command at once. The caller must not hold the host lock.
+// Abort immediately rolls back a command's change that still awaits its health checks or a confirmation. The caller
+// must not hold the host lock.
 func Abort(ctx context.Context, env plugin.Env, tree *host.Tree, cause string) (result watchdog.Result, err error) {
 	result.Cause = cause
 
@@ -239,7 +245,8 @@ func Abort(ctx context.Context, env plugin.Env, tree *host.Tree, cause string) (
 	return result, nil
 }
 
-// abort rolls an update back. This process and the watchdog both try; the one that gets the lock does it.
+// abort aborts the update of w and rolls it back. This process and the watchdog's process both attempt the rollback,
+// and whichever gets the host lock first performs it.
 func abort(ctx context.Context, w *watchdog.Watchdog, cause string) (watchdog.Result, error) {
 	ctx = context.WithoutCancel(ctx)
 

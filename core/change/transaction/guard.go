@@ -17,28 +17,32 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// maxPolicyFile limits a file that decides who can log in, in bytes.
+// maxPolicyFile is the size limit, in bytes, for a file that decides who can log in.
 const maxPolicyFile = 16 << 20
 
-// errForGood marks a lockout that no watchdog could end.
+// errForGood marks a lockout that is caused by removing a package. A watchdog cannot revert that, because a rollback
+// installs nothing.
 var errForGood = errors.New("the removal of a package cannot be reverted")
 
-// errPossibleLockout marks a lockout that an earlier step may prevent. The check of the change itself decides.
+// errPossibleLockout marks a predicted lockout that an earlier step with unknown effects, such as a script, may
+// prevent. The plan is not refused: guard.check decides when the change is made.
 var errPossibleLockout = errors.New("this will be refused, unless an earlier command or package provides an administrator")
 
-// A guard keeps one administrator able to log in after every single change, so that it does not matter when Keel
-// is killed. It looks three times: at the plan, at each change before it is made, and at the host afterwards.
+// A guard prevents lockouts. It ensures that at least one administrator can log in after every single change, so that
+// it does not matter when Keel is killed. It checks three times: the plan (foresee), each change before it is made
+// (check), and the host afterwards (review).
 type guard struct {
 	env  plugin.Env
 	tree *host.Tree
 
-	// planned has the effects of the plans of a dry run.
+	// planned is the host with the effects of all plans of a dry run so far.
 	planned *host.Draft
-	// consulted knows which files decide who can log in. It is nil if that may have changed.
+	// consulted is the draft through which the login policy was last read, so it knows which files decide who can log
+	// in. It is nil if that set of files may have changed.
 	consulted *host.Draft
-	// before is set from the first change that may concern access until the review.
+	// before is the baseline from before the first change that may affect access. review resets it to nil.
 	before *baseline
-	// unchecked is set after a command, until the next look at the files.
+	// unchecked is set after a command has been recorded, until recheck has checked the files again.
 	unchecked bool
 }
 
@@ -48,8 +52,8 @@ func newGuard(env plugin.Env, tree *host.Tree) *guard {
 
 func (g *guard) forget() { g.consulted = nil }
 
-// read returns who can log in with the files of a draft. If that is unknown, there is nobody to protect: the
-// change may be the repair.
+// read returns who can log in, according to the files of a draft. If the files cannot be evaluated, it returns an empty
+// policy, so the guard refuses nothing: the change may be what repairs them.
 func (g *guard) read(files *host.Draft) access.LoginPolicy {
 	g.consulted = files.Clone()
 
@@ -61,7 +65,7 @@ func (g *guard) read(files *host.Draft) access.LoginPolicy {
 	return h
 }
 
-// concerns reports whether a path without symlinks has a say in who can log in.
+// concerns reports whether a change to path may affect who can log in. path must contain no symlinks.
 func (g *guard) concerns(files *host.Draft, path string) bool {
 	if g.consulted == nil {
 		g.read(files)
@@ -70,19 +74,21 @@ func (g *guard) concerns(files *host.Draft, path string) bool {
 	return g.consulted.DependsOn(path)
 }
 
-// try makes one change in a draft, and returns an error if that locks the administrators out.
+// try calls stage to make one change in the draft files, and returns an error if that change locks the administrators
+// out.
 func (g *guard) try(files *host.Draft, stage func() error) error {
 	before := g.read(files)
 	defer g.forget()
 
 	if err := stage(); err != nil {
-		return nil //nolint:nilerr // the files are unreadable, so before has nobody
+		return nil //nolint:nilerr // the files are unreadable, so there is no known administrator to protect
 	}
 
 	return before.CheckFiles(files)
 }
 
-// foresee checks the known effects of a plan. Those of a dry run count for the later plans.
+// foresee returns an error if the known effects of a plan would lock the administrators out at any point. In a dry run,
+// the effects are kept in g.planned, so that later plans are checked on top of them.
 func (g *guard) foresee(ctx context.Context, effects []drift.Effect, dryRun bool) error {
 	files := g.planned
 	if !dryRun {
@@ -90,11 +96,11 @@ func (g *guard) foresee(ctx context.Context, effects []drift.Effect, dryRun bool
 	}
 
 	var commands [][]string
-	var intact *host.Draft // before the first effect on access
+	var intact *host.Draft // a copy of files from before the first effect on access
 
 	defer func() {
 		if intact != nil {
-			g.forget() // it has read a draft
+			g.forget() // g.consulted describes a draft, and not the real host
 		}
 	}()
 
@@ -143,7 +149,8 @@ func (g *guard) foreseeServers(ctx context.Context, files *host.Draft, commands 
 	return now.checkBecoming(now.after(commands), false)
 }
 
-// foreseeSyntax has sshd read each of its files as a dry run leaves it. The real run asks sshd after the change.
+// foreseeSyntax asks sshd to check each of its configuration files as a dry run would leave it. It is only for a dry
+// run: the real run asks sshd after the change.
 func (g *guard) foreseeSyntax(ctx context.Context, effects []drift.Effect, sensitive bool) error {
 	var files []string
 
@@ -158,7 +165,7 @@ func (g *guard) foreseeSyntax(ctx context.Context, effects []drift.Effect, sensi
 	}
 
 	for _, file := range files {
-		text, _ := g.planned.Read(file, maxPolicyFile) // one that goes has no errors
+		text, _ := g.planned.Read(file, maxPolicyFile) // a removed file is checked as an empty one
 
 		if invalid := syntaxError(ctx, g.env, g.tree, file, text); invalid != "" {
 			return readServers(ctx, g.env, g.tree).checkBecoming(servers{invalid: invalid}, sensitive)
@@ -168,7 +175,8 @@ func (g *guard) foreseeSyntax(ctx context.Context, effects []drift.Effect, sensi
 	return nil
 }
 
-// staging returns the function that adds an effect to a draft.
+// staging returns a function that applies an effect to a draft, and reports whether the effect may change who can log
+// in.
 func (g *guard) staging(files *host.Draft, e drift.Effect) (stage func() error, concernsAccess bool) {
 	if account, _ := tools.Predict(files, e.Command); account != nil {
 		return func() error { return tools.AccountOf(account).Stage(files, account.After) }, true
@@ -187,7 +195,8 @@ func (g *guard) staging(files *host.Draft, e drift.Effect) (stage func() error, 
 	return stage, g.concerns(files, forecast.PathOf(files, e))
 }
 
-// check is called before each change.
+// check is called before each change, and returns an error if the change would lock the administrators out. If the
+// change may affect access, check also takes the baseline for the review.
 func (g *guard) check(ctx context.Context, c host.Change) error {
 	files := host.NewDraft(&g.tree.View)
 	if c.File != nil && !g.concerns(files, c.Path()) && !isServerFile(c.Path()) {
@@ -205,7 +214,7 @@ func (g *guard) check(ctx context.Context, c host.Change) error {
 	case c.After != nil:
 		return g.try(files, func() error { return stageChange(files, c) })
 	default:
-		return nil // the review will tell
+		return nil // the outcome is unknown, so review checks it afterwards
 	}
 }
 
@@ -216,7 +225,7 @@ func stageChange(files *host.Draft, c host.Change) error {
 	return err
 }
 
-// readAtMost returns the beginning of r, or nil if r is nil.
+// readAtMost returns up to limit bytes from the beginning of r, or nil if r is nil.
 func readAtMost(r io.ReadSeeker, limit int64) ([]byte, error) {
 	if r == nil {
 		return nil, nil
@@ -229,7 +238,7 @@ func readAtMost(r io.ReadSeeker, limit int64) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(r, limit))
 }
 
-// remember takes the baseline for the next review, unless there is one.
+// remember takes the baseline for the next review, unless that has been done already.
 func (g *guard) remember(ctx context.Context) {
 	if g.before == nil {
 		who := g.read(host.NewDraft(&g.tree.View))
@@ -237,7 +246,7 @@ func (g *guard) remember(ctx context.Context) {
 	}
 }
 
-// recheck returns an error if the last command has ended access through the files.
+// recheck returns an error if the last command has changed the files so that no administrator can log in.
 func (g *guard) recheck() error {
 	if g.before == nil || !g.unchecked {
 		return nil
@@ -248,7 +257,8 @@ func (g *guard) recheck() error {
 	return g.before.checkFiles()
 }
 
-// review returns the baseline, which may be nil, and an error if the administrators have lost access since.
+// review compares the host with the baseline, and returns an error if the administrators have lost access. It also
+// returns the baseline, which is nil if no change could affect access, and resets the guard for the next changes.
 func (g *guard) review(ctx context.Context, sensitive bool) (before *baseline, err error) {
 	before = g.before
 	if before == nil {

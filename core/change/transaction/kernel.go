@@ -12,13 +12,15 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// storesSettings matches the commands that can end access and write that to files of their own. Even with the kernel
-// restored, the lockout would return at the next boot.
+// storesSettings matches commands that can block remote access and that save their settings in their own files, such as
+// ufw enable. Even if a rollback restores the kernel's state, such a lockout would return at the next boot.
 var storesSettings = regexp.MustCompile(`\b(ufw (--force )?(enable|default|deny|reject|delete|insert|prepend)` +
 	`|firewall-cmd [^;&|\n]*--(remove|set|change|panic|add-rich)[\w-]*|nmcli c\w* (add|mod|del)\w*|netplan set|netfilter-persistent save` +
 	`|systemctl (--now )?(enable (--now )?(` + firewalls + `|` + networkServices + `)|(disable|mask) (--now )?(` + networkServices + `)))\b`)
 
-// checkRevertible refuses a script whose lockout would outlast the revert that Keel is about to promise.
+// checkRevertible returns an error if the change will wait for keel confirm, but includes a script that matches
+// storesSettings and has no undo. Keel would promise to revert the change, and could not end a lockout that the script
+// causes.
 func (t *Transaction) checkRevertible(c *change, effects []drift.Effect) error {
 	waits := t.ConfirmWithin > 0 || (t.DryRun && t.ConfirmAtTerminal && t.atRemoteTerminal())
 
@@ -39,8 +41,9 @@ func (t *Transaction) checkRevertible(c *change, effects []drift.Effect) error {
 	return nil
 }
 
-// saveKernel takes the snapshots for the rollback of a document, and for that of the whole command. An agent takes
-// none: on its host, programs such as kube-proxy change rules and routes all the time.
+// saveKernel takes a snapshot of the running firewall and network if the effects may change them. It keeps one snapshot
+// for a rollback of the document, and one for a rollback of the whole command. An agent takes no snapshots, because on
+// its host programs such as kube-proxy change rules and routes all the time.
 func (t *Transaction) saveKernel(ctx context.Context, c *change, effects []drift.Effect) error {
 	isNeedless := t.DryRun && t.ConfirmWithin == 0
 	if t.Agent || isNeedless || t.env.Root != "/" || !Booted(&t.tree.View) {
@@ -64,7 +67,7 @@ func (t *Transaction) saveKernel(ctx context.Context, c *change, effects []drift
 	}
 
 	if t.DryRun {
-		return nil // it only needs to know what the snapshot covers
+		return nil // a dry run only needs to know which scripts the snapshot covers
 	}
 
 	if err != nil {
@@ -80,7 +83,7 @@ func (t *Transaction) saveKernel(ctx context.Context, c *change, effects []drift
 	}
 
 	if t.confirmation == nil {
-		return nil // it gets the snapshot when it is armed
+		return nil // record passes the snapshot to the Confirm watchdog when it arms that watchdog
 	}
 
 	return t.confirmation.watchdog.SetKernel(ctx, t.kernel)

@@ -12,17 +12,18 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// runsRC reports whether a root is that of a running FreeBSD.
+// runsRC reports whether the root belongs to a running FreeBSD host.
 func runsRC(env plugin.Env, files *host.View) bool {
-	installed, _ := rcd.Installed(files) // if that is unreadable, no script can run
+	installed, _ := rcd.Installed(files) // if rc.subr is unreadable, no rc.d script can run
 
 	return installed && path.Clean(env.Root) == "/"
 }
 
-// RunsServices reports whether systemd or rc.d has started the services of a root.
+// RunsServices reports whether the root belongs to a running host whose services are managed by systemd or rc.d.
 func RunsServices(env plugin.Env, files *host.View) bool { return Booted(files) || runsRC(env, files) }
 
-// noteRunning fills history.Document.Running, before the first step of a change.
+// noteRunning records in history.Document.Running which of the document's rc.d services are running. It must be called
+// before the first step of the change.
 func (t *Transaction) noteRunning(ctx context.Context, c *change) {
 	if c.touched || len(c.Units.All()) == 0 || !runsRC(t.env, &t.tree.View) {
 		return
@@ -31,7 +32,7 @@ func (t *Transaction) noteRunning(ctx context.Context, c *change) {
 	c.Running = nil
 
 	for _, unit := range c.Units.All() {
-		// The restart reports an error.
+		// Ignore an error here, because the restart reports it later.
 		if state, _ := (rcd.Client{Run: t.env.Run}).State(ctx, unit); state.Active() {
 			c.Running = append(c.Running, systemd.FullName(unit))
 		}
@@ -42,7 +43,8 @@ func (t *Transaction) noteRunning(ctx context.Context, c *change) {
 func readRCServer(ctx context.Context, run command.Runner) (s servers) {
 	const unit = "sshd.service"
 
-	// A script that fails, as for a broken rc.conf, would start nothing at the next boot either.
+	// If the script fails, for example because rc.conf is broken, sshd is treated as disabled: it would not start at
+	// the next boot either.
 	_, err := run.Run(ctx, command.Cmd{Argv: []string{"service", "sshd", "enabled"}, Query: true})
 	s.known = err == nil || errors.As(err, new(*command.ExitError))
 

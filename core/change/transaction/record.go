@@ -18,7 +18,8 @@ type log interface {
 	Seal(ctx context.Context) error
 }
 
-// Record implements host.Recorder.
+// Record implements host.Recorder. It is called before each change, and returns an error if the lockout guard refuses
+// the change. Otherwise it writes the change to the history and to the logs of the watchdogs.
 func (t *Transaction) Record(ctx context.Context, change host.Change) error {
 	c := t.current
 
@@ -47,7 +48,7 @@ func (t *Transaction) Record(ctx context.Context, change host.Change) error {
 	return nil
 }
 
-// setCheckpoint gives the watchdogs a checkpoint, or takes it away if it is nil.
+// setCheckpoint stores a checkpoint with the armed watchdogs, or removes their checkpoint if c is nil.
 func (t *Transaction) setCheckpoint(ctx context.Context, c *revert.Checkpoint) (err error) {
 	if c == t.checkpoint {
 		return nil
@@ -68,8 +69,9 @@ func (t *Transaction) setCheckpoint(ctx context.Context, c *revert.Checkpoint) (
 	return err
 }
 
-// guardChange looks at what the last command has done, and at the next change. A lockout that is allowed still
-// needs its watchdog.
+// guardChange checks whether the previous command has caused a lockout, and whether the next change would. If lockouts
+// are allowed it refuses nothing, but still records what the command has changed, so that a watchdog can restore
+// access.
 func (t *Transaction) guardChange(ctx context.Context, change host.Change) error {
 	c := t.current
 	past := t.guard.recheck()
@@ -86,7 +88,8 @@ func (t *Transaction) guardChange(ctx context.Context, change host.Change) error
 	}
 }
 
-// record passes a change on to the history and to the watchdogs.
+// record writes a change to the history and to the logs of the watchdogs. If a confirmation is required, the first call
+// arms the Confirm watchdog.
 func (t *Transaction) record(ctx context.Context, change host.Change) (err error) {
 	if t.ConfirmWithin > 0 && t.confirmation == nil {
 		t.confirmation, err = armConfirmation(ctx, t.env, t.tree, t.ConfirmWithin)
@@ -98,7 +101,8 @@ func (t *Transaction) record(ctx context.Context, change host.Change) (err error
 		}
 	}
 
-	// Its owner and other programs add keys, whoever has written the file.
+	// Always treat authorized_keys as a shared file. Its owner and other programs add keys to it, even if Keel wrote
+	// the whole file.
 	if strings.HasPrefix(path.Base(change.Path()), "authorized_keys") && !change.Secret {
 		change = change.AsShared()
 	}
@@ -118,7 +122,7 @@ func (t *Transaction) record(ctx context.Context, change host.Change) (err error
 	for _, log := range t.logs() {
 		change.Source = nil
 		if !c.described[log] {
-			change.Source, _ = json.Marshal(c.Document) // it has only plain fields
+			change.Source, _ = json.Marshal(c.Document) // cannot fail for a Document
 		}
 
 		if err := log.Record(ctx, change); err != nil {

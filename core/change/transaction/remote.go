@@ -18,21 +18,23 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// defaultConfirmWithin is enough to find another terminal and a second factor.
+// defaultConfirmWithin is the default time allowed for keel confirm. It is long enough to open another terminal and to
+// find a second factor for the login.
 const defaultConfirmWithin = 5 * time.Minute
 
-// The units and packages of SSH servers, firewalls and the network.
+// Regular expressions for the names of the units and packages of SSH servers, firewalls and the network.
 const (
 	sshServers      = `sshd?|openssh-server|dropbear`
 	firewalls       = `nftables|ip6?tables|(iptables|netfilter)-persistent|ufw|firewalld|pf`
 	networkServices = `networking|network|systemd-networkd|NetworkManager|network-manager|wg-quick|openvpn(-server|-client)?|tailscaled?`
 )
 
-// commandStart matches what precedes a program in a script.
+// commandStart matches the text that precedes the name of a program in a shell script.
 const commandStart = `(^|[\s;&|(]|bin/)`
 
-// These match the files, objects and commands that decide whether an SSH connection reaches the host and is accepted.
-// Keel does not predict what a change to them does: a new login shows that.
+// These expressions match the files, objects and commands that decide whether an SSH connection reaches the host and is
+// accepted. Keel does not try to predict the effect of changing them. Only a new login shows whether access still
+// works.
 var (
 	ofSSH = regexp.MustCompile(patternOf(sshServers,
 		`/etc/(ssh/(sshd_config|ssh_host_|[\w-]*(principals|ca|keys|revoked))|dropbear/|pam\.d/sshd|security/access\.|hosts\.(allow|deny))`))
@@ -46,7 +48,8 @@ var (
 		commandStart+`ip (-\S+ )*(link|addr|address|route|rule) (add|del|set|flush|replace|change)`))
 )
 
-// patternOf returns an expression for the files, units and packages of services, and for the further alternatives.
+// patternOf returns a regular expression that matches the configuration files, units, packages and service commands of
+// the given services, or any of the further expressions.
 func patternOf(services string, further ...string) string {
 	return strings.Join(append(further,
 		`/(etc|etc/default|etc/sysconfig|systemd/system)/(`+services+`)([.@]|$)`,
@@ -55,10 +58,10 @@ func patternOf(services string, further ...string) string {
 	), "|")
 }
 
-// credentials matches the files with which an account logs in and becomes root.
+// credentials matches the files that let an account log in or become root.
 var credentials = regexp.MustCompile(`/(authorized_keys2?|sudoers(\.d/.*)?)$`)
 
-// affectsRemoteAccess reports whether a document that has these effects changes sshd, a firewall or the network.
+// affectsRemoteAccess reports whether the document d, with the given effects, changes sshd, a firewall or the network.
 func affectsRemoteAccess(d *history.Document, effects []drift.Effect) bool {
 	return d.AffectsAccess || affects(ofSSH, d, effects) || affects(ofFirewall, d, effects) || affects(ofNetwork, d, effects)
 }
@@ -80,7 +83,7 @@ func affects(area *regexp.Regexp, d *history.Document, effects []drift.Effect) b
 	return slices.ContainsFunc(slices.Compact(texts), area.MatchString)
 }
 
-// addedSettings returns the lines that an effect writes, without comments.
+// addedSettings returns the lines that an effect adds to a file, except for comment lines.
 func addedSettings(e drift.Effect) []string {
 	earlier := strings.Split(string(e.Base), "\n")
 
@@ -93,14 +96,15 @@ func isRemoteEffect(e drift.Effect) bool {
 	return affectsRemoteAccess(new(history.Document), []drift.Effect{e})
 }
 
-// touchesAccess reports whether a recorded change has a part in how administrators get in.
+// touchesAccess reports whether a recorded change concerns how administrators log in: sshd, a firewall, the network,
+// SSH keys or the rules of sudo.
 func touchesAccess(c host.Change) bool {
 	effect := drift.Effect{Path: c.Path(), Subject: c.Subject, Command: c.Command}
 	return !c.IsOwn() && (credentials.MatchString(c.Path()) || isRemoteEffect(effect))
 }
 
-// Anticipate looks at the plans of a command's targets before the first of them runs. If one of them needs a
-// confirmation, the whole command then waits for it.
+// Anticipate examines the plans of all targets of a command before the first target runs. If any plan needs keel
+// confirm, all changes of the command then wait for that confirmation.
 func (t *Transaction) Anticipate(ctx context.Context, targets ...drift.Target) {
 	if !t.mayAskForConfirmation() {
 		return
@@ -114,7 +118,7 @@ func (t *Transaction) Anticipate(ctx context.Context, targets ...drift.Target) {
 			continue
 		}
 
-		// The run reports an error.
+		// Ignore an error here, because the real run of the target reports it.
 		if steps, _ := planner.Plan(ctx, res.Before); drift.Acts(steps) {
 			t.anticipateEffects(DocumentOf(target), drift.EffectsOf(ctx, steps))
 		}
@@ -153,8 +157,8 @@ func (t *Transaction) isRemoteTerminal() bool {
 		return false
 	}
 
-	login, _ := session.Of(t.tree, os.Getpid()) // the ancestors that could be read
+	login, _ := session.Of(t.tree, os.Getpid()) // after an error, use the parent processes that were readable
 
-	// A script that captures the output would hide the notice.
+	// Require a person at the terminal. A script that captures the output would hide the request to run keel confirm.
 	return login.OverSSH() && (report.IsTerminal(t.env.Out) || login.IsTyped())
 }

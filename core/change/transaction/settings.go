@@ -16,7 +16,8 @@ type Settings struct {
 	SkipRollout   bool   `flag:"skip-rollout" usage:"ignore spec.rollout, with its health checks and its rollback; for the first boot"`
 }
 
-// Options returns the options for a command on a host. The error has the exit code for wrong usage.
+// Options converts the flags to the Options for a command on the host in files. If a flag is invalid, the error carries
+// the exit code report.ExitUsage.
 func (s Settings) Options(files *host.View, command string, dryRun bool) (o Options, err error) {
 	within, err := time.ParseDuration(cmp.Or(s.ConfirmWithin, "0"))
 

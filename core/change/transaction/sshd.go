@@ -23,7 +23,8 @@ func serverUnits() []string {
 	return []string{"ssh.service", "ssh.socket", "sshd.service", "sshd.socket", "dropbear.service"}
 }
 
-// isServerFile reports whether only the server itself can tell what a change to a path does, as for its own keys.
+// isServerFile reports whether a path belongs to the SSH server, like a host key or a unit file. Only the server itself
+// can tell what a change to such a path does.
 func isServerFile(path string) bool {
 	if strings.HasPrefix(path, "/etc/ssh/") || path == "/etc/rc.d/sshd" {
 		return true
@@ -32,16 +33,17 @@ func isServerFile(path string) bool {
 	return slices.ContainsFunc(serverUnits(), func(unit string) bool { return strings.Contains(path, "/"+unit) })
 }
 
-// servers is the state of SSH on a running host. It is zero on any other, and if systemd does not answer.
+// servers is the state of the SSH servers on a running host. It is the zero value if the host is not running or has no
+// sshd. known is false if the init system did not answer.
 type servers struct {
 	known   bool
 	active  []string
 	enabled []string
-	// invalid is why sshd would not start again, or "".
+	// invalid is the error with which sshd -t rejects the configuration, or "".
 	invalid string
 }
 
-// errRejected marks a lockout that sshd -t has found.
+// errRejected marks a lockout that sshd -t has found: sshd would not start again.
 var errRejected = &access.LockoutError{Reason: "sshd rejects its configuration"}
 
 // hasServer reports whether sshd is installed on a running host.
@@ -61,7 +63,8 @@ func readServers(ctx context.Context, env plugin.Env, tree *host.Tree) (s server
 		s = readServerUnits(ctx, env.Run)
 	}
 
-	// A dry run cannot create the directory for privilege separation. sshd misses it only after all other checks.
+	// Ignore an error about the privilege separation directory, which a dry run cannot create. sshd looks for that
+	// directory last, so all other checks have passed.
 	_, err := access.WithPrivsepDir(env.Run).Run(ctx, command.Cmd{Argv: []string{access.SSHDProgram, "-t"}, Query: true})
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && !strings.Contains(exit.Stderr, "privilege separation directory") {
 		s.invalid = command.Diagnosed(err, exit.Stderr, "sshd -t").Error()
@@ -75,8 +78,8 @@ func isServerConfig(file string) bool {
 	return file == accounts.SSHDConfigFile || (path.Dir(file) == accounts.SSHDConfigFile+".d" && path.Ext(file) == ".conf")
 }
 
-// syntaxError returns what sshd has against a line of a file with that text, or "". Its other objections do not count,
-// because it sees the rest of the host as it is.
+// syntaxError asks sshd to check text as the content of file, and returns the error that sshd reports about a line of
+// that text, or "". Other errors are ignored, because sshd sees the rest of the host without the planned changes.
 func syntaxError(ctx context.Context, env plugin.Env, tree *host.Tree, file string, text []byte) (invalid string) {
 	if !hasServer(env, tree) {
 		return ""
@@ -98,7 +101,8 @@ func syntaxError(ctx context.Context, env plugin.Env, tree *host.Tree, file stri
 		return nil
 	}
 
-	_ = tree.Own().Check(ctx, path.Base(file), bytes.NewReader(text), check) // only root can make the copy
+	// Ignore the error: only root can create the copy, so other users skip this check.
+	_ = tree.Own().Check(ctx, path.Base(file), bytes.NewReader(text), check)
 
 	return invalid
 }
@@ -108,7 +112,7 @@ func readServerUnits(ctx context.Context, run command.Runner) (s servers) {
 	s.known = err == nil
 
 	for _, name := range serverUnits() {
-		unit, exists := units[name] // an alias is listed under its unit
+		unit, exists := units[name] // an alias is listed under the name of its real unit
 
 		isDown := !exists || unit["ActiveState"] == "inactive" || unit["ActiveState"] == "failed"
 		if !isDown && !strings.HasPrefix(unit["SubState"], "auto-restart") {
@@ -123,7 +127,9 @@ func readServerUnits(ctx context.Context, run command.Runner) (s servers) {
 	return s
 }
 
-// checkBecoming returns an *access.LockoutError if SSH no longer works, or would not after a boot.
+// checkBecoming compares the state s before a change with the state after it. It returns an *access.LockoutError if SSH
+// worked before but no longer does, or would not work after the next boot. If sensitive is set, the error omits the
+// output of sshd.
 func (s servers) checkBecoming(after servers, sensitive bool) error {
 	rejects := s.invalid == "" && after.invalid != ""
 
@@ -145,7 +151,8 @@ func (s servers) checkBecoming(after servers, sensitive bool) error {
 	}
 }
 
-// serverOf returns the verb and the unit of a command of systemctl or service(8) if that serves SSH, or "".
+// serverOf parses a systemctl or service(8) command, and returns its verb and the full name of its unit. Both are ""
+// unless the unit is an SSH server.
 func serverOf(argv []string) (verb, unit string) {
 	verb, unit = rcd.ParseCommand(argv)
 
@@ -168,7 +175,8 @@ func concernServers(commands [][]string) bool {
 	})
 }
 
-// after predicts the state after all commands. A switch from the service to the socket has a gap in between.
+// after predicts the state of the servers once all commands have run. Only the final state matters, because a switch
+// from the service to the socket briefly leaves neither running.
 func (s servers) after(commands [][]string) servers {
 	for _, argv := range commands {
 		verb, unit := serverOf(argv)
@@ -176,7 +184,7 @@ func (s servers) after(commands [][]string) servers {
 			continue
 		}
 
-		// On Debian, sshd.service is an alias.
+		// On Debian, sshd.service is an alias of ssh.service.
 		isUnit := func(name string) bool {
 			return strings.Replace(name, "sshd", "ssh", 1) == strings.Replace(unit, "sshd", "ssh", 1)
 		}

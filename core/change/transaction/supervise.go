@@ -22,7 +22,9 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// Admit implements drift.Supervisor. It refuses a plan that would end the administrators' access.
+// Admit implements drift.Supervisor. It refuses a plan that would lock the administrators out, and any plan while an
+// earlier change may still be rolled back. For an admitted plan, it warns about steps that cannot be undone, and saves
+// the kernel's network state if needed.
 func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []drift.Step) error {
 	c := t.changeOf(target)
 
@@ -82,7 +84,8 @@ func restartsAtOnce(s drift.Step) bool {
 	return !s.Deferred && !s.Internal && slices.ContainsFunc(s.Writes, drift.Path{restart.Field}.Covers)
 }
 
-// warnIfBlind says that the guard cannot protect a change to a running sshd, if it knows no administrator.
+// warnIfBlind warns if the effects change the configuration of a running sshd, but the guard knows of no administrator.
+// The guard then cannot detect a lockout.
 func (t *Transaction) warnIfBlind(c *change, effects []drift.Effect) {
 	isOfLogins := func(e drift.Effect) bool { return strings.Contains(e.Path, "/sshd_config") }
 
@@ -98,7 +101,7 @@ func (t *Transaction) warnIfBlind(c *change, effects []drift.Effect) {
 	}
 }
 
-// warnOfFinalSteps says beforehand what cannot be undone.
+// warnOfFinalSteps warns about the steps and effects that cannot be undone, before any of them runs.
 func (t *Transaction) warnOfFinalSteps(ctx context.Context, c *change, steps []drift.Step, effects []drift.Effect) {
 	isInSnapshot := func(e drift.Effect) bool { return c.kernel.Covers(e.Subject) }
 
@@ -124,12 +127,13 @@ func (t *Transaction) warnOfFinalSteps(ctx context.Context, c *change, steps []d
 			continue
 		}
 
-		info, _ := t.tree.Lstat(e.Path) // zero if it is missing
+		info, _ := t.tree.Lstat(e.Path) // the size is 0 if the file is missing
 		t.warnOfSize(c, e.Path, info.Size())
 	}
 }
 
-// warnOfLoss refuses nothing, or users could block a change, such as the removal of a key, by enlarging their files.
+// warnOfLoss warns that a file is too large to copy. The change is not refused, because users could otherwise block a
+// change, such as the removal of a key, by enlarging their own files.
 func (t *Transaction) warnOfLoss(c *change, path string) {
 	t.env.Note(c.Name, path+" is too large to copy, so neither a rollback nor keel undo can restore it")
 }
@@ -140,7 +144,8 @@ func (t *Transaction) warnOfSize(c *change, path string, size int64) {
 	}
 }
 
-// CheckIdle keeps a command from building on a change that may yet be rolled back.
+// CheckIdle returns an error if an earlier change may still be rolled back, so that a command does not build on that
+// change.
 func (t *Transaction) CheckIdle() error {
 	switch {
 	case t.DryRun && (t.Undoes != 0 || t.env.UID != 0): // only root can see a watchdog
@@ -156,26 +161,30 @@ func (t *Transaction) CheckIdle() error {
 	}
 }
 
-// WithRemedy adds a hint on how to override the lockout guard to an error from that guard.
+// WithRemedy takes an error from the lockout guard, and adds a hint on how to override the guard.
 func (t *Transaction) WithRemedy(lockout error) error {
 	switch {
-	case errors.Is(lockout, errRejected): // nobody wants to go ahead with a typo
+	case errors.Is(lockout, errRejected): // no hint, because nobody wants to apply a broken sshd_config
 		return lockout
 	case t.Agent:
 		return fmt.Errorf("%w; to go ahead, set spec.allowLockout", lockout)
-	case runsRC(t.env, &t.tree.View): // it has no watchdog
+	case runsRC(t.env, &t.tree.View): // FreeBSD has no watchdog, and so no --confirm-within
 		return fmt.Errorf("%w\nto go ahead, use --allow-lockout", lockout)
 	default:
 		return fmt.Errorf("%w\nto go ahead, use --confirm-within or --allow-lockout", lockout)
 	}
 }
 
-// IsLockout reports whether the guard has refused a change.
+// IsLockout reports whether err means that the lockout guard has refused a change.
 func IsLockout(err error) bool { return errors.As(err, new(*access.LockoutError)) }
 
-// Supervise implements drift.Supervisor. If part has ended the administrators' access in a way that could not be
-// foreseen, such as by a command, it rolls back all changes of the document. So it does if part fails after a change
-// to access, whose other half may be missing.
+// Supervise implements drift.Supervisor. It calls part, and then checks that the administrators can still log in. It
+// rolls back all changes of the document in two cases:
+//
+//   - part has caused a lockout that could not be predicted, for example through a script.
+//   - part has failed after it changed something that concerns access, so that change may be only half complete.
+//
+// If Options.Watchdog is set, Supervise leaves the rollback to that watchdog.
 func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part func() error) (reverted bool, err error) {
 	t.current = t.changes[target.ID()]
 	defer func() { t.current = nil }()
@@ -232,7 +241,8 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 	return reverted, err
 }
 
-// mustNotStayHalfway reports whether a failure has to be rolled back here, although the document does not ask for that.
+// mustNotStayHalfway reports whether the failed change c must be rolled back at once, even though its document does not
+// ask for rollbacks.
 func (t *Transaction) mustNotStayHalfway(c *change, failure error) bool {
 	waits := errors.As(failure, new(*drift.Wait)) || errors.As(failure, new(*handler.RebootRequiredError))
 	resumes := t.Agent && errors.Is(failure, context.Canceled)
@@ -241,12 +251,13 @@ func (t *Transaction) mustNotStayHalfway(c *change, failure error) bool {
 		return false
 	}
 
-	// To roll back a repair would bring back the drift, such as a key that someone has planted.
+	// A failed repair is not rolled back, because that would bring back the drift, such as a key that someone has
+	// planted.
 	return (c.touchedAccess && !c.Repair) || errors.Is(failure, revert.ErrUnconfigured)
 }
 
-// rollBack reverts the changes of a document in this process, and adds the outcome to their cause. active are
-// the units that must run afterwards.
+// rollBack reverts the changes of a document in this process, without a watchdog. active are the units that must be
+// running afterwards. It returns cause, wrapped in an error that describes the outcome of the rollback.
 func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, cause error) (complete bool, _ error) {
 	records, err := t.writer.Records()
 	records = slices.DeleteFunc(records, func(r *host.UndoRecord) bool { return r.Document != c.Name })
@@ -273,7 +284,8 @@ func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, 
 
 	plan := revert.New(ctx, options, records)
 
-	// A script may have retired the administrators that the rollback would fall back on.
+	// The rollback must not cause a lockout itself. A script may have disabled the earlier administrators, so that
+	// access now depends on the new ones.
 	if err := access.CheckDraft(&t.tree.View, plan.Draft(), t.env.Now()); IsLockout(err) {
 		return false, fmt.Errorf("not rolled back, because access now depends on the earlier steps: %w", cause)
 	}
@@ -298,7 +310,8 @@ func verifier(sensitive bool) systemd.Verifier {
 	return systemd.Verifier{Window: time.Second, Sensitive: func(string) bool { return sensitive }}
 }
 
-// RemoveJournals drops the unfinished work of a change that was rolled back.
+// RemoveJournals removes the journals of a change that was rolled back, so that no later run resumes the change's
+// unfinished work. It ignores paths that are not among Keel's own files.
 func RemoveJournals(tree *host.Tree, journals []string) (errs error) {
 	for _, journal := range journals {
 		if host.OwnPath(path.Clean(journal)) {
@@ -310,7 +323,8 @@ func RemoveJournals(tree *host.Tree, journals []string) (errs error) {
 	return errs
 }
 
-// Conclude implements drift.Supervisor. If a command's run has failed halfway, the error names the undo command.
+// Conclude implements drift.Supervisor. It records the result of a target's run for the history. If a command has
+// failed halfway, Conclude adds the matching keel undo command to the error.
 func (t *Transaction) Conclude(target drift.Target, err error) error {
 	if err == nil && !t.Agent && !t.DryRun {
 		t.succeeded = append(t.succeeded, target.ID())

@@ -1,9 +1,10 @@
 // Package transaction wraps every change that Keel makes to a host. It refuses changes that would lock the
-// administrators out, records the others in the history, and has them rolled back if health checks fail or a required
-// confirmation does not arrive.
+// administrators out, and records the others in the history. It also arranges a rollback if health checks fail or a
+// required confirmation does not arrive.
 //
-// A Transaction is the drift.Supervisor of the runs of a command or an agent, and the host.Recorder of their
-// handlers. So it sees each plan before its first step, and each change before it is made.
+// Commands such as keel apply and keel undo, and the node agent, create a Transaction from Options, run their targets,
+// and call Finish to get a Summary. The Transaction is the drift.Supervisor of those runs and the host.Recorder of
+// their handlers, so it sees each plan before its first step, and each change before it is made.
 package transaction
 
 import (
@@ -28,35 +29,39 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// lockoutPause is how long an agent does not repeat a change that it had to roll back.
+// lockoutPause is how long an agent waits before it retries a change that it rolled back because of a lockout.
 const lockoutPause = time.Hour
 
 // Options configure a Transaction.
 type Options struct {
-	// Command is what the history and the host lock show, such as "keel apply".
+	// Command is the name shown in the history and for the holder of the host lock, such as "keel apply".
 	Command string
-	// Agent is set for a command that keeps enforcing its documents.
+	// Agent is set for a long-running process that keeps enforcing its documents, such as the node agent.
 	Agent  bool
 	DryRun bool
 	// Undoes is the number of the change that is being undone, or 0.
 	Undoes int
-	// Watchdog, if set, is armed already, and rolls back what fails.
+	// Watchdog, if set, is a watchdog that the caller has already armed. The transaction records all changes in its
+	// log, and leaves any rollback to it.
 	Watchdog *watchdog.Watchdog
 
-	// AllowLockout makes the guard only warn. OnlyUntilReverted limits that to what a watchdog can roll back.
+	// AllowLockout makes the guard warn about a lockout instead of refusing it. If OnlyUntilReverted is set too, the
+	// guard still refuses a lockout that a watchdog could not roll back, such as the removal of a package.
 	AllowLockout      bool
 	OnlyUntilReverted bool
-	// ConfirmWithin, unless it is 0, has all changes reverted if keel confirm does not follow in that time.
+	// ConfirmWithin, unless it is 0, is the time within which keel confirm must run. Otherwise all changes are
+	// reverted.
 	ConfirmWithin time.Duration
-	// ConfirmAtTerminal sets ConfirmWithin for a change to remote access at an SSH terminal.
+	// ConfirmAtTerminal sets ConfirmWithin to a default if a person at an SSH terminal changes sshd, a firewall or the
+	// network.
 	ConfirmAtTerminal bool
 	// SkipRollout applies a document without its health checks.
 	SkipRollout bool
 }
 
 // A Transaction guards the changes of one command, or one pass of an agent, and records them as one history entry.
-// After Finish it can be used for the next entry. It reads and writes nothing until a target has something to change.
-// Use it on one goroutine.
+// After Finish it can be reused for the next entry. It reads and writes nothing until a target has something to change.
+// It is not safe for concurrent use.
 type Transaction struct {
 	Options
 
@@ -71,48 +76,51 @@ type Transaction struct {
 	paused      map[string]pausedChange // by the name of the document
 }
 
-// pass is the state of a Transaction until Finish.
+// pass is the part of a Transaction's state that Finish resets.
 type pass struct {
 	writer       *history.Writer
 	guard        *guard
 	confirmation *confirmation      // nil until it is armed
-	checkpoint   *revert.Checkpoint // the one that the watchdogs have
+	checkpoint   *revert.Checkpoint // the checkpoint that is stored with the watchdogs
 	kernel       *netstate.Snapshot // from before the first change to the firewall or the network, or nil
 
 	changes   map[string]*change // by the ID of the target
 	documents []*history.Document
 	current   *change // nil outside Supervise, and before Admit
 	latest    map[string]history.Version
-	succeeded []string // the names of documents, with or without a change
+	succeeded []string // the documents whose run succeeded, even without a change
 }
 
-// A change is the part of one document in a Transaction.
+// A change holds the state of one document within a Transaction.
 type change struct {
 	*history.Document
 
-	// described has the recorders that know the document.
+	// described is the set of logs that already contain the description of the document.
 	described map[host.Recorder]bool
-	// preserved has those of Keel's own files that the current part has recorded.
+	// preserved is the set of Keel's own files that were already recorded during the current call of Supervise.
 	preserved  map[string]bool
 	refusal    error
 	withChecks bool
-	// touched is set after a change that is not to Keel's own files, and restarted once its units may have read it.
+	// touched is set after a change to anything but Keel's own files. restarted is set once the document's units may
+	// have been restarted, and so may have read the changed files.
 	touched   bool
 	restarted bool
 	// touchedAccess is set after a change to sshd, a firewall, the network, SSH keys or the rules of sudo.
 	touchedAccess bool
-	// kernel is nil unless the change may concern the firewall or the network.
+	// kernel is the snapshot from before this document's changes. It is nil unless they may affect the firewall or the
+	// network.
 	kernel *netstate.Snapshot
 }
 
-// A pausedChange had ended the administrators' access.
+// A pausedChange is a change that an agent rolled back because it locked the administrators out. Until the pause ends,
+// Admit refuses the same version of the document with err.
 type pausedChange struct {
 	digest string
 	until  time.Time
 	err    error
 }
 
-// New returns a Transaction on the host at env.Root, for which tree is open.
+// New returns a Transaction for the host at env.Root. tree must be open on that root.
 func New(env plugin.Env, tree *host.Tree, o Options) *Transaction {
 	if env.Note == nil {
 		env.Note = func(string, string) {}
@@ -134,7 +142,7 @@ func (t *Transaction) watchWith(w *watchdog.Watchdog) {
 	}
 }
 
-// Env returns the environment from which to build the targets.
+// Env returns a copy of env from which to build the targets, so that their handlers record changes in t.
 func (t *Transaction) Env(env plugin.Env) plugin.Env {
 	env.Recorder = t
 	env.AllowLockout = t.AllowLockout
@@ -175,7 +183,7 @@ func (t *Transaction) begin() {
 	}
 }
 
-// changeOf returns the change of a target, which it begins if need be.
+// changeOf returns the change of a target. It creates the change, and begins the pass, if that has not happened yet.
 func (t *Transaction) changeOf(target drift.Target) *change {
 	if t.writer == nil {
 		t.begin()
@@ -194,7 +202,7 @@ func (t *Transaction) changeOf(target drift.Target) *change {
 
 	d.Journals = slices.DeleteFunc(d.Journals, func(file string) bool {
 		_, err := t.tree.Lstat(file)
-		return !host.IsMissing(err) // its work is older than this change
+		return !host.IsMissing(err) // the journal holds work from before this change, so a rollback must keep it
 	})
 
 	if t.ConfirmWithin > 0 {
@@ -212,8 +220,8 @@ func (t *Transaction) changeOf(target drift.Target) *change {
 
 func (t *Transaction) guards(c *change) bool { return !t.AllowLockout && !c.AllowLockout }
 
-// UndoHint names the command that reverts the changes so far, with those of an attempt that they continue.
-// It is empty if there is nothing to undo.
+// UndoHint returns a sentence with the keel undo command that reverts the changes so far. If they continue an earlier
+// attempt, the command reverts that attempt too. The result is empty if there is nothing to undo.
 func (t *Transaction) UndoHint() string {
 	if t.writer == nil || t.DryRun {
 		return ""
@@ -237,7 +245,7 @@ func (t *Transaction) undoHint(documents ...*history.Document) string {
 
 	for _, d := range documents {
 		for _, number := range []int{d.RetryOf, t.writer.Number} {
-			records, _ := t.store.Records(number) // as many as are readable
+			records, _ := t.store.Records(number) // after an error, use the readable records
 
 			if d.Result.InEffect() && slices.ContainsFunc(history.Effects(records)[d.Name], isReversible) {
 				return undoHintFor(t.env, cmp.Or(d.RetryOf, number))
@@ -262,13 +270,14 @@ func UndoCommand(env plugin.Env, number int) string {
 type Summary struct {
 	// Number is the number of the change in the history, or 0 if nothing was changed.
 	Number int `json:"change,omitempty"`
-	// ConfirmWithin is set if the change is reverted without keel confirm, as in "5m0s".
+	// ConfirmWithin is the time after which the change is reverted unless keel confirm runs, as in "5m0s". It is empty
+	// if no confirmation is required.
 	ConfirmWithin string `json:"confirm_within,omitempty"`
-	// Irreversible names the steps that would stay even then.
+	// Irreversible names the steps that cannot be reverted if the confirmation does not arrive.
 	Irreversible string `json:"irreversible,omitempty"`
 }
 
-// Recorded returns the line that names the change, or "".
+// Recorded returns the output line with the number of the change, or "" if nothing was changed.
 func (s Summary) Recorded() string {
 	if s.Number == 0 {
 		return ""
@@ -277,7 +286,7 @@ func (s Summary) Recorded() string {
 	return fmt.Sprintf("recorded as change %d\n", s.Number)
 }
 
-// Notice returns the lines that ask for a confirmation, or "".
+// Notice returns the output lines that ask the user to run keel confirm, or "" if no confirmation is required.
 func (s Summary) Notice() string {
 	if s.ConfirmWithin == "" {
 		return ""
@@ -292,7 +301,8 @@ func (s Summary) Notice() string {
 		"To keep them, run keel confirm in a new SSH connection or on the console.\n"
 }
 
-// Finish completes the entry in the history, and starts the time to confirm it. It does so even if ctx is done.
+// Finish completes the entry in the history. If the change requires keel confirm, the time allowed for that starts now.
+// Finish does its work even if ctx is done.
 func (t *Transaction) Finish(ctx context.Context) (s Summary, err error) {
 	finished := t.pass
 	t.pass = pass{}
@@ -300,11 +310,12 @@ func (t *Transaction) Finish(ctx context.Context) (s Summary, err error) {
 	ctx = context.WithoutCancel(ctx)
 
 	if len(finished.succeeded) > 0 {
-		defer func() { _ = t.store.Resolve(ctx, finished.succeeded) }() // keel status would only report too much
+		// Ignore the error: at worst, keel status keeps reporting a failure that is resolved.
+		defer func() { _ = t.store.Resolve(ctx, finished.succeeded) }()
 	}
 
 	if finished.writer == nil {
-		_ = t.store.NoteUnchanged(ctx, finished.succeeded) // without a history, keel undo fails too
+		_ = t.store.NoteUnchanged(ctx, finished.succeeded) // if the history is unusable, keel undo fails anyway
 		return s, nil
 	}
 
@@ -346,7 +357,7 @@ func (t *Transaction) Finish(ctx context.Context) (s Summary, err error) {
 func irreversibleIn(entry *history.Writer) string {
 	var names []string
 
-	records, _ := entry.Records() // as many as are readable
+	records, _ := entry.Records() // after an error, use the readable records
 	for _, r := range records {
 		if r.Irreversible != "" && !r.Void && !r.InSnapshot {
 			names = append(names, r.Irreversible)
@@ -356,24 +367,26 @@ func irreversibleIn(entry *history.Writer) string {
 	return handler.Listed(names)
 }
 
-// noteAttempt tells the history about an undo or a failed command that has left no entry.
+// noteAttempt records a history.Attempt for an undo or a failed command that created no entry.
 func (t *Transaction) noteAttempt(ctx context.Context, documents []*history.Document) {
 	at := slices.IndexFunc(documents, func(d *history.Document) bool { return d.Result != history.Applied || t.Undoes != 0 })
 	if at >= 0 {
-		_ = t.store.NoteAttempt(ctx, cmp.Or(t.Undoes, documents[at].RetryOf)) // without a history, keel undo fails too
+		// Ignore the error: if the history is unusable, keel undo fails anyway.
+		_ = t.store.NoteAttempt(ctx, cmp.Or(t.Undoes, documents[at].RetryOf))
 	}
 }
 
-// NoteRefusal tells the history of the host at root about a command that has failed before it had a target to run,
-// as with an invalid document. keel undo then does not take the change before it for the newest attempt.
+// NoteRefusal records a history.Attempt on the host at root, for a command that failed before it had a target to run,
+// for example because of an invalid document. A following keel undo then does not mistake the previous change for that
+// command's.
 func NoteRefusal(ctx context.Context, root string) {
 	if tree, err := host.OpenTree(root); err == nil {
-		_ = history.Open(tree).NoteAttempt(ctx, 0) // who cannot write the history cannot undo either
+		_ = history.Open(tree).NoteAttempt(ctx, 0) // a user who cannot write the history cannot undo either
 		_ = tree.Close()                           // all writes are synced
 	}
 }
 
-// FinishPass is Finish for an agent, which logs the outcome.
+// FinishPass calls Finish at the end of an agent's pass, and logs the outcome instead of returning it.
 func (t *Transaction) FinishPass(ctx context.Context) {
 	summary, err := t.Finish(ctx)
 

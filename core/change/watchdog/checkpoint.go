@@ -12,11 +12,12 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// checkpointFile holds a revert.Checkpoint from the start of a script until Keel has reviewed its effects.
+// checkpointFile holds a revert.Checkpoint from the start of a script until the lockout guard has reviewed the script's
+// effects.
 const checkpointFile = "checkpoint"
 
-// SetCheckpoint lets a rollback restore access if the process dies before it can review a script. nil removes
-// the checkpoint.
+// SetCheckpoint stores a checkpoint, from which a rollback can restore the administrators' access if Keel dies before
+// it has reviewed the effects of a script. A nil c removes the checkpoint.
 func (w *Watchdog) SetCheckpoint(ctx context.Context, c *revert.Checkpoint) error {
 	if c == nil {
 		return w.remove(checkpointFile)
@@ -31,7 +32,9 @@ func (w *Watchdog) isAdministered() bool {
 	return err == nil && len(who.Administrators()) > 0
 }
 
-// completeLog records what an unreviewed script has done to the administrators' access.
+// completeLog adds the records that are missing from log if Keel died during a script. It uses the stored checkpoint to
+// record the commands that refresh the SSH servers, and any changes that have locked the administrators out. Without a
+// checkpoint, it does nothing.
 func (w *Watchdog) completeLog(ctx context.Context, log *host.UndoLog) error {
 	var checkpoint revert.Checkpoint
 
@@ -50,7 +53,8 @@ func (w *Watchdog) completeLog(ctx context.Context, log *host.UndoLog) error {
 
 	missing := checkpoint.ServerCommands(&w.tree.View)
 
-	// As long as someone can log in, a difference may be their work, such as a revoked key.
+	// Restore files and accounts only after a lockout. As long as an administrator can log in, a difference from the
+	// checkpoint may be deliberate, such as a revoked key.
 	if !w.isAdministered() {
 		missing = slices.Concat(checkpoint.Unrecorded(w.tree, records, w.now()), missing)
 	}
@@ -67,10 +71,12 @@ func (w *Watchdog) completeLog(ctx context.Context, log *host.UndoLog) error {
 	return w.SetCheckpoint(ctx, nil)
 }
 
-// kernelFile holds a netstate.Snapshot. It is in /run, because a boot builds the kernel's state from the files.
+// kernelFile returns the path of the file that holds the netstate.Snapshot. The file is in /run because the snapshot is
+// obsolete after a boot, which rebuilds the kernel's state from the configuration files.
 func (w *Watchdog) kernelFile() string { return w.service().heartbeatFile() + ".kernel" }
 
-// SetKernel makes a rollback restore the running firewall and network too. nil removes the snapshot.
+// SetKernel stores a snapshot, so that a rollback also restores the running firewall and network. A nil s removes the
+// snapshot.
 func (w *Watchdog) SetKernel(ctx context.Context, s *netstate.Snapshot) error {
 	if s == nil {
 		return Format().Remove(w.tree, w.kernelFile())
@@ -79,7 +85,7 @@ func (w *Watchdog) SetKernel(ctx context.Context, s *netstate.Snapshot) error {
 	return w.save(ctx, w.kernelFile(), s)
 }
 
-// kernel returns nil if there is no snapshot.
+// kernel returns the stored snapshot, or nil if it is missing or unreadable.
 func (r *reverter) kernel() *netstate.Snapshot {
 	s := new(netstate.Snapshot)
 

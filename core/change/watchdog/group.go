@@ -7,7 +7,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A group is a watchdog, followed by those of its Update.With.
+// A group is the set of watchdogs that share the outcome of one update. The first is the watchdog that supervises the
+// update, and the others are named in Update.With.
 type group []*Watchdog
 
 func (w *Watchdog) group(u Update) group {
@@ -22,17 +23,18 @@ func (w *Watchdog) group(u Update) group {
 	return members
 }
 
-// storedGroup returns the group of an update that is decided.
+// storedGroup returns the group of the stored update, if that is committed or aborted. Otherwise the group contains
+// only w.
 func (w *Watchdog) storedGroup() group {
 	var u Update
 	if file, _ := w.first(string(Committed), string(Aborted)); file != "" {
-		_ = w.Load(file, &u) // a rollback has reported the error
+		_ = w.Load(file, &u) // a rollback reports this error itself
 	}
 
 	return w.group(u)
 }
 
-// records completes all logs, and returns their readable records.
+// records calls completeLog for each member, and returns the readable records of all their logs.
 func (g group) records(ctx context.Context) (all []*host.UndoRecord, errs []error) {
 	for _, w := range g {
 		log := w.Log()
@@ -55,7 +57,8 @@ func (g group) dropCheckpoints() (err error) {
 	return err
 }
 
-// shareReboot tells all members that the host has booted into their changes, so that their undo reboots too.
+// shareReboot copies the marker of a completed reboot from the first watchdog to the other members. A later undo of any
+// member then knows that it must reboot too.
 func (g group) shareReboot(ctx context.Context) error {
 	rebooted, err := g[0].Rebooted()
 	if !rebooted {

@@ -7,23 +7,24 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// The watchdog tells the history what it does, but never depends on it: all errors here are ignored.
+// The watchdog records its work in the history, but a rollback must never depend on the history. So this file ignores
+// all errors.
 
-// settle marks the changes that a rollback has reverted.
+// settle records the result of a rollback for the group's changes in the history.
 func (g group) settle(ctx context.Context, r Result) {
 	for _, w := range g {
 		_ = history.Open(w.tree).Settle(ctx, w.name, r.InHistory(), r.Cause)
 	}
 }
 
-// release marks the changes as no longer watched.
+// release records in the history that no watchdog supervises the group's changes any longer.
 func (g group) release(ctx context.Context) {
 	for _, w := range g {
 		_ = history.Open(w.tree).Settle(ctx, w.name, "", "")
 	}
 }
 
-// An entry records the changes of a rollback.
+// An entry is the history entry that records the changes made by a rollback.
 type entry struct {
 	store     *history.Store
 	writer    *history.Writer
@@ -47,7 +48,7 @@ func (e entry) Record(ctx context.Context, c host.Change) error {
 	return nil
 }
 
-// markUndone marks a committed update as undone.
+// markUndone records in the history that an update was undone after its commit.
 func (e entry) markUndone(ctx context.Context, r Result) {
 	result := history.Undone
 	if len(r.Problems) > 0 {

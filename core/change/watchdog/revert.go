@@ -22,17 +22,19 @@ import (
 const (
 	// AgentLockHolder is the name under which the node agent takes the host lock.
 	AgentLockHolder = "keel node-agent"
-	// ApplyLockHolder is that of a command during a health-checked apply.
+	// ApplyLockHolder is the name under which a command takes the host lock during a health-checked apply.
 	ApplyLockHolder = "keel, during a health-checked apply"
-	// watchdogLockHolder is that of a rollback.
+	// watchdogLockHolder is the name under which a rollback takes the host lock.
 	watchdogLockHolder = "keel rollback-watchdog"
-	// agentGracePeriod is how long either may keep that lock after an abort.
+	// agentGracePeriod is how long the agent or the command may keep the host lock after an abort, before it is killed.
 	agentGracePeriod = 10 * time.Second
 	// rebootTimeout is how long the host may take to begin shutting down.
 	rebootTimeout = 10 * time.Minute
 )
 
-// noteRunningState records the state that a rollback has to restore besides the undo log.
+// noteRunningState adds the current state of the host to u, as far as a rollback needs it and the undo log does not
+// record it: the units that are running, and whether an administrator can log in. It also removes the journals that
+// already exist from u.Journals.
 func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 	const properties = "ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires"
 
@@ -45,7 +47,8 @@ func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 
 	u.Active = slices.Clone(u.Active)
 	for _, name := range slices.Sorted(maps.Keys(units)) {
-		// Other units are started on demand, and may stop by themselves.
+		// Only enabled units, and units that depend on a listed unit, must run again after a rollback. Other units are
+		// started on demand, and may stop by themselves.
 		unit := units[name]
 		dependencies := strings.Fields(unit["PartOf"] + " " + unit["BindsTo"] + " " + unit["Requires"])
 		persistent := unit["UnitFileState"] == "enabled" || slices.ContainsFunc(dependencies, u.lists)
@@ -57,7 +60,7 @@ func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 		}
 	}
 
-	for _, name := range u.Units.All() { // may be aliases
+	for _, name := range u.Units.All() { // these may be aliases, which the loop above does not match
 		s, err := w.systemd().State(ctx, name)
 		if err != nil {
 			return err
@@ -71,7 +74,7 @@ func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 
 	u.Journals = slices.DeleteFunc(slices.Clone(u.Journals), func(file string) bool {
 		_, err := w.tree.Lstat(file)
-		return !host.IsMissing(err) // its work predates the update
+		return !host.IsMissing(err) // the journal holds work from before the update, so a rollback must keep it
 	})
 
 	return nil
@@ -79,12 +82,13 @@ func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 
 func (w *Watchdog) cause() string {
 	record := causeRecord{Cause: "the update was aborted"}
-	_ = w.Load(causeFile, &record) // see Abort
+	_ = w.Load(causeFile, &record) // Abort may have failed to store the cause
 
 	return record.Cause
 }
 
-// Revert rolls back an aborted update in this process, for when the watchdog cannot run.
+// Revert rolls back an aborted update in the calling process. It is for cases in which the watchdog's own process
+// cannot run.
 func (w *Watchdog) Revert(ctx context.Context) error { return w.revert(ctx, false) }
 
 // RevertAndClose calls Revert, Result and Close in that order. The watchdog process may be reverting at the same
@@ -109,8 +113,8 @@ func (w *Watchdog) RevertAndClose(ctx context.Context) (Result, error) {
 	return result, errors.Join(w.Close(ctx), w.Delete())
 }
 
-// revert restores as much as it can and stores the Result. It can be interrupted and repeated
-// at any point. With early, it stops before the steps that need a booted system.
+// revert rolls back an aborted update as far as it can, and stores the Result. It can be interrupted and repeated at
+// any point. If early is set, it only restores files and accounts, and skips the steps that need a booted system.
 func (w *Watchdog) revert(ctx context.Context, early bool) error {
 	unlock, err := w.lock(ctx)
 	if err != nil {
@@ -141,11 +145,13 @@ func (w *Watchdog) revert(ctx context.Context, early bool) error {
 		return err
 	}
 
-	// This needs no space. Repeating the rollback would restart the units for as long as the disk is full.
+	// The result could not be saved, probably because the disk is full. A rename needs no space, and still ends the
+	// rollback. Otherwise the rollback would repeat, and restart the units, for as long as the disk is full.
 	return w.tree.Rename(w.path(string(Aborted)), w.path(string(Reverted)))
 }
 
-// lock takes the host lock, and kills an agent that does not release it.
+// lock takes the host lock. If the update is aborted and the agent still holds the lock after agentGracePeriod, lock
+// kills the agent. The Apply watchdog kills the supervised command instead.
 func (w *Watchdog) lock(ctx context.Context) (unlock func(), err error) {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, agentGracePeriod)
@@ -158,7 +164,7 @@ func (w *Watchdog) lock(ctx context.Context) (unlock func(), err error) {
 		}
 
 		if phase, _ := w.Phase(); phase != Aborted {
-			continue // the holder has another update
+			continue // the lock holder is working on another update
 		}
 
 		agent, err := os.FindProcess(held.PID)
@@ -173,8 +179,8 @@ func (w *Watchdog) lock(ctx context.Context) (unlock func(), err error) {
 	}
 }
 
-// awaitTransactions waits for the package managers and other commands that outlive the agent
-// as transient units. systemd enforces their timeouts.
+// awaitTransactions waits for the commands that Keel started as transient units, such as package managers, because they
+// keep running after the agent has died. systemd enforces their timeouts.
 func (w *Watchdog) awaitTransactions(ctx context.Context) error {
 	return wait.Poll{Interval: time.Second}.Until(ctx, func() (bool, error) {
 		units, err := w.systemd().Show(ctx, "ActiveState,Transient,RuntimeMaxUSec", "keel-*.service")
@@ -189,7 +195,7 @@ func (w *Watchdog) awaitTransactions(ctx context.Context) error {
 	})
 }
 
-// reverter is one attempt at a rollback.
+// reverter holds the state of one attempt at a rollback.
 type reverter struct {
 	*Watchdog
 	update   Update
@@ -204,7 +210,7 @@ func (r *reverter) note(errs ...error) {
 	}
 }
 
-// revertLog reverts the log.
+// revertLog reverts the records in the undo logs of the update's group, and returns the result. See revert for early.
 func (r *reverter) revertLog(ctx context.Context, early bool) Result {
 	records, errs := r.Watchdog.group(r.update).records(ctx)
 	r.note(errs...)
@@ -238,7 +244,7 @@ func (r *reverter) revertLog(ctx context.Context, early bool) Result {
 	case early:
 		plan.ApplyEarly(ctx)
 	default:
-		if len(records)+len(r.problems) > 0 { // otherwise nothing was changed, and nothing restarted
+		if len(records)+len(r.problems) > 0 { // with an empty log, nothing was changed, so no unit needs a restart
 			r.note(r.kernel().Around(ctx, r.run, func() {
 				errs := plan.Apply(ctx, r.units())
 				r.note(append(plan.Problems(), errs...)...)
@@ -260,7 +266,8 @@ func (r *reverter) revertLog(ctx context.Context, early bool) Result {
 	return result
 }
 
-// guard refuses to undo an update if the administrators' access now depends on it.
+// guard returns an error if the rollback would lock the administrators out, because their access now depends on the
+// update.
 func (r *reverter) guard(plan *revert.Plan) error {
 	if !r.update.Administered || r.update.AllowLockout {
 		return nil
@@ -288,8 +295,8 @@ func (r *reverter) removeJournals(ctx context.Context) {
 	}
 }
 
-// undoReboot boots into the restored files if the update booted into the new ones. In that
-// case it blocks until the shutdown, and the rollback continues after the boot.
+// undoReboot reboots the host into the restored files, if the update had rebooted it into the new files. In that case
+// it blocks until the shutdown, and the rollback continues after the boot.
 func (r *reverter) undoReboot(ctx context.Context) error {
 	marker, err := r.first(rebootDone, rebootUndoing)
 	switch {
@@ -307,7 +314,7 @@ func (r *reverter) undoReboot(ctx context.Context) error {
 	}
 
 	if _, err := r.tree.Lstat(r.service().heartbeatFile()); host.IsMissing(err) {
-		return nil // this is the next boot
+		return nil // the heartbeat in /run is gone, so the reboot has happened
 	}
 
 	err = r.reboot(ctx) // the shutdown may kill the command

@@ -14,11 +14,12 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// heartbeat holds readings of CLOCK_MONOTONIC, which is immune to changes of the wall clock.
+// heartbeat is the content of the heartbeat file. Its times are readings of CLOCK_MONOTONIC, which is immune to changes
+// of the wall clock.
 type heartbeat struct {
 	Started time.Duration `json:"started"`
-	Healthy time.Duration `json:"healthy"` // 0 after a planned boot
-	Failure string        `json:"failure"` // of the latest checks
+	Healthy time.Duration `json:"healthy"` // when the checks last passed; 0 after a planned boot
+	Failure string        `json:"failure"` // the error of the latest checks, or ""
 }
 
 func (w *Watchdog) startTimer(ctx context.Context, booting bool) error {
@@ -30,7 +31,8 @@ func (w *Watchdog) startTimer(ctx context.Context, booting bool) error {
 	return w.save(ctx, w.service().heartbeatFile(), h)
 }
 
-// Heartbeat reports the result of the health checks. Only nil resets the watchdog's timer.
+// Heartbeat reports the result of the health checks to the watchdog. A nil failure resets the timer for
+// Update.UnhealthyTimeout.
 func (w *Watchdog) Heartbeat(ctx context.Context, failure error) error {
 	var h heartbeat
 	if err := w.load(w.service().heartbeatFile(), &h); err != nil {
@@ -39,7 +41,8 @@ func (w *Watchdog) Heartbeat(ctx context.Context, failure error) error {
 
 	h.Failure = report.OneLine(failure)
 
-	// After a boot, services come up one by one, for minutes. Only the deadline limits that.
+	// Healthy remains 0 after a planned boot, which disables UnhealthyTimeout. Services may then take minutes to come
+	// up one by one, so only the deadline applies.
 	if failure == nil && h.Healthy > 0 {
 		h.Healthy = w.systemd().Monotonic()
 	}
@@ -47,8 +50,8 @@ func (w *Watchdog) Heartbeat(ctx context.Context, failure error) error {
 	return w.save(ctx, w.service().heartbeatFile(), h)
 }
 
-// Reboot restarts the host without causing a rollback. It fails if this update has already
-// rebooted it.
+// Reboot restarts the host without causing a rollback. It returns an error if this update has already rebooted the
+// host.
 func (w *Watchdog) Reboot(ctx context.Context) error {
 	if done, err := w.first(rebootDone); done != "" {
 		return cmp.Or(err, errors.New("one reboot did not complete the change"))
@@ -92,7 +95,8 @@ func (w *Watchdog) Check(ctx context.Context) (Phase, error) {
 	return w.Phase()
 }
 
-// expired returns the reason to abort. An update that cannot be supervised is aborted too.
+// expired returns the reason to abort the pending update, or nil. An error from reading the watchdog's files is such a
+// reason too, because the update can then no longer be supervised. After a planned boot, expired restarts the timer.
 func (w *Watchdog) expired(ctx context.Context) error {
 	var u Update
 	var h heartbeat
@@ -130,7 +134,8 @@ func (w *Watchdog) expired(ctx context.Context) error {
 	return nil
 }
 
-// diagnose returns the error of a crashed unit, which a dead agent could not report.
+// diagnose returns the error of the first crashed unit of the update, or "". The watchdog looks for that itself,
+// because the agent may have died before it could report the error.
 func (w *Watchdog) diagnose(ctx context.Context, u Update) string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -145,14 +150,15 @@ func (w *Watchdog) diagnose(ctx context.Context, u Update) string {
 	return ""
 }
 
-// lists reports whether unit is one of Units.
+// lists reports whether unit is in u.Units.
 func (u Update) lists(unit string) bool {
 	return slices.ContainsFunc(u.Units.All(), func(name string) bool {
 		return systemd.FullName(name) == systemd.FullName(unit)
 	})
 }
 
-// verifier shows only the logs of listed units. Any other may log the Secrets of another NodeConfig.
+// verifier returns a Verifier whose errors quote only the logs of the update's own units. Any other unit may log the
+// Secrets of another NodeConfig.
 func (u Update) verifier() systemd.Verifier {
 	return systemd.Verifier{
 		Window:    u.Window,

@@ -20,21 +20,22 @@ import (
 )
 
 const (
-	// Unit is the watchdog's systemd unit. It exists only during an update.
+	// Unit is the systemd unit of an agent's watchdog. It exists only during an update.
 	Unit = "keel-rollback.service"
 
-	// ApplyUnit watches the health-checked apply of a command, which may run during a rollout.
+	// ApplyUnit is the unit of the Apply watchdog. It is separate from Unit, because a command may run a health-checked
+	// apply during a rollout.
 	ApplyUnit = "keel-apply-rollback.service"
 
-	// ConfirmUnit watches a change that waits for keel confirm.
+	// ConfirmUnit is the unit of the Confirm watchdog, which supervises a change that waits for keel confirm.
 	ConfirmUnit = "keel-confirm-rollback.service"
 
 	// PollInterval is how often the state of a watchdog is checked.
 	PollInterval = 250 * time.Millisecond
 )
 
-// unitTemplate restores files before any service reads them at boot, in ExecStartPre. Units
-// are restarted in ExecStart, because their jobs wait for the rest of the boot.
+// unitTemplate is the unit file of a watchdog. At boot, ExecStartPre restores the files before any service reads them.
+// Units are restarted only later, in ExecStart, because their jobs wait for the rest of the boot.
 const unitTemplate = `# Installed by keel for the duration of one update.
 [Unit]
 Description=Keel rollback watchdog
@@ -60,7 +61,7 @@ type service struct {
 	tree    *host.Tree
 	run     command.Runner
 	systemd systemd.Client
-	name    string // of the watchdog
+	name    string // the name of the watchdog
 }
 
 func (w *Watchdog) service() service {
@@ -101,7 +102,7 @@ func (s service) install(ctx context.Context) error {
 	defer self.Close() //nolint:errcheck // only read
 
 	tree := s.tree
-	if _, err := tree.Stat("/sys/fs/selinux/enforce"); err == nil { // systemd may not execute var_lib_t
+	if _, err := tree.Stat("/sys/fs/selinux/enforce"); err == nil { // SELinux does not let systemd execute var_lib_t
 		tree = tree.WithLabels(func(string, fs.FileMode) (string, error) {
 			return "system_u:object_r:bin_t:s0", nil
 		})

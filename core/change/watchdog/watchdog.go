@@ -1,19 +1,20 @@
-// Package watchdog undoes an update of a host unless it is confirmed in time.
+// Package watchdog rolls back an update of a host unless the update is committed in time. A Watchdog supervises one
+// Update, and produces a Result if it rolls back. The node agent uses it for rollouts, and package transaction for
+// commands.
 //
-// The agent arms a Watchdog, which installs a copy of the binary as keel-rollback.service.
-// That needs no pod, kubelet or network. The two processes share these files, in one
-// directory per NodeConfig:
+// When the agent arms a Watchdog, a copy of the binary is installed and started as keel-rollback.service. That process
+// needs no pod, kubelet or network. The agent and the watchdog share these files, in one directory per NodeConfig:
 //
 //	pending     the Update; one rename to committed or aborted decides the outcome
-//	undo/       the host.UndoLog, which stays until the next update
-//	checkpoint  what let the administrators log in before a script that is running
+//	undo/       the host.UndoLog, which is kept until the next update
+//	checkpoint  while a script runs: a copy of the accounts and files that let the administrators log in
 //	cause       why the update was aborted
 //	result      the Result of the rollback
 //	reboot-*    the progress of a reboot
 //
-// The agent's heartbeat is in /run, so its absence reveals a boot.
+// The agent's heartbeat file is in /run, so a missing heartbeat shows that the host has rebooted.
 //
-// Commands have two more watchdogs, Apply and Confirm, each with a directory and a unit of its own.
+// Commands such as keel apply use two more watchdogs, Apply and Confirm, each with its own directory and unit.
 package watchdog
 
 import (
@@ -39,7 +40,8 @@ import (
 // Dir holds a directory for each NodeConfig that has a rollout.
 const Dir = "/var/lib/keel/rollout"
 
-// The names of the watchdogs of commands. Neither is a valid name for a NodeConfig.
+// The names of the watchdogs that commands use. Neither is a valid name for a NodeConfig, so they cannot clash with an
+// agent's watchdog.
 const (
 	// Apply supervises the health-checked apply of a document with spec.rollout.
 	Apply = "_apply"
@@ -49,7 +51,7 @@ const (
 	commandDir = "/var/lib/keel/watchdog"
 )
 
-// maxFileSize limits the files of a watchdog, in bytes.
+// maxFileSize is the size limit for each file of a watchdog, in bytes.
 const maxFileSize = 64 << 20
 
 // Format returns the format of the files of a watchdog, and of the heartbeat.
@@ -79,35 +81,38 @@ const (
 
 // Update describes the change that a Watchdog supervises: its deadlines, and the units to restart after a rollback.
 type Update struct {
-	// UnhealthyTimeout is the longest time between two heartbeats that report health.
+	// UnhealthyTimeout is the longest allowed time between two heartbeats that report a healthy host.
 	UnhealthyTimeout time.Duration `json:"unhealthyTimeout"`
-	// Deadline limits the update. A planned boot starts it again.
+	// Deadline limits the duration of the whole update. After a planned boot, the time starts again.
 	Deadline time.Duration `json:"deadline"`
-	// Units read the changed files, and are restarted or reloaded after a rollback.
+	// Units are the units that read the changed files. They are restarted or reloaded after a rollback.
 	Units restart.Units `json:"units"`
-	// Active are the units that must run again after a rollback, by their full names. Begin adds
-	// those that are running.
+	// Active holds the full names of the units that must run again after a rollback. Begin adds the units that are
+	// running.
 	Active []string `json:"active"`
-	// Window is how long they must stay up.
+	// Window is how long the Active units must stay up after a rollback.
 	Window time.Duration `json:"window"`
 	// Sensitive keeps the logs of units and the output of commands out of the Result.
 	Sensitive bool `json:"sensitive"`
 	// MayReboot allows a rollback to reboot the host.
 	MayReboot bool `json:"mayReboot"`
-	// Journals are files in which the change leaves unfinished work. A rollback removes them.
+	// Journals are the files in which the change records unfinished work, such as pending restarts. A rollback removes
+	// them.
 	Journals []string `json:"journals"`
-	// Administered is set by Begin if an administrator could log in. A rollback then never ends that.
+	// Administered is set by Begin if an administrator could log in before the update. A rollback that would lock the
+	// administrators out is then refused.
 	Administered bool `json:"administered,omitempty"`
-	// Late is set if the update is undone after its commit. What has changed since then stays.
+	// Late is set if the update is undone after its commit. The undo then keeps what others have changed since.
 	Late bool `json:"late,omitempty"`
-	// AllowLockout overrides Administered.
+	// AllowLockout allows a rollback to lock the administrators out, even if Administered is set.
 	AllowLockout bool `json:"allowLockout,omitempty"`
-	// With names the watchdogs whose changes follow this one's, and share its outcome. They stay Idle, but have
-	// their own logs, so that each can be undone alone after the commit.
+	// With names other watchdogs whose changes are made after this watchdog's, and are committed or rolled back with
+	// them. Those watchdogs remain Idle, but have their own undo logs, so that each change can be undone separately
+	// after the commit.
 	With []string `json:"with,omitempty"`
 }
 
-// include adds what the documents in the undo log need.
+// include adds the units, journals and sensitivity of the documents in the undo log to u.
 func (u *Update) include(documents []*history.Document) {
 	for _, d := range documents {
 		u.Units = u.Units.With(d.Units)
@@ -160,7 +165,8 @@ type Watchdog struct {
 	handlers *plugin.Registry[handler.Handler]
 }
 
-// Open returns Apply, Confirm, or the watchdog in the subdirectory name of Dir.
+// Open returns the watchdog with the given name, which is Apply, Confirm, or the name of a subdirectory of Dir. It
+// reads nothing yet.
 func Open(tree *host.Tree, env plugin.Env, name string) *Watchdog {
 	return &Watchdog{tree: tree.Own(), run: env.Run, now: env.Now, name: name, root: env.Root, handlers: env.Handlers}
 }
@@ -180,10 +186,10 @@ func (w *Watchdog) systemd() systemd.Client {
 	return command.Systemd(w.run).WithTimeout(revert.Timeout)
 }
 
-// Log returns the undo log, which the change must write to.
+// Log returns the watchdog's undo log. A rollback reverts only the changes that were recorded there.
 func (w *Watchdog) Log() *host.UndoLog { return w.tree.UndoLog(w.path("undo")) }
 
-// Load reads a record in the watchdog's directory.
+// Load decodes the named file in the watchdog's directory.
 func (w *Watchdog) Load(file string, into any) error {
 	return w.load(w.path(file), into)
 }
@@ -192,7 +198,7 @@ func (w *Watchdog) load(path string, into any) error {
 	return Format().Load(w.tree, path, into)
 }
 
-// Save writes a record, which only root can read, to the watchdog's directory.
+// Save writes value to the named file in the watchdog's directory. Only root can read the file.
 func (w *Watchdog) Save(ctx context.Context, file string, value any) error {
 	return w.save(ctx, w.path(file), value)
 }
@@ -201,9 +207,9 @@ func (w *Watchdog) save(ctx context.Context, path string, value any) error {
 	return Format().Save(ctx, w.tree, path, value, host.Attr{Parents: 0o700})
 }
 
-// CheckFormats returns a *statefile.NewerError if a later release wrote a file of any watchdog.
-// Such a watchdog must not be resumed, aborted or removed, so call it before all other functions.
-// Other failures are left to those: an unreadable file must not prevent a rollback.
+// CheckFormats returns a *statefile.NewerError if a later release of Keel wrote a file of any watchdog in Dir. Such a
+// watchdog must not be resumed, aborted or removed, so call CheckFormats before all other functions. It ignores other
+// errors, because an unreadable file must not prevent a rollback.
 func CheckFormats(tree *host.Tree) error {
 	names, _ := tree.List(Dir)
 
@@ -262,13 +268,13 @@ func (w *Watchdog) remove(files ...string) error {
 
 // Phase returns the current phase.
 func (w *Watchdog) Phase() (Phase, error) {
-	// Pending comes first, so that a concurrent rename is not missed.
+	// Check Pending first. If it is renamed concurrently, one of the later checks finds the new name.
 	file, err := w.first(string(Pending), string(Committed), string(Reverted), string(Aborted))
 	return Phase(file), err
 }
 
-// Begin discards the previous undo log and starts the watchdog. Change the host only if it
-// succeeds, and call Close in either case.
+// Begin discards the previous undo log and starts the watchdog. Change the host only if Begin succeeds, and call Close
+// in either case.
 func (w *Watchdog) Begin(ctx context.Context, u Update) error {
 	if _, err := w.tree.Stat(rcd.Library); err == nil {
 		return errors.New("the rollback watchdog needs systemd, and this host is FreeBSD: remove spec.rollout")
@@ -284,7 +290,7 @@ func (w *Watchdog) Begin(ctx context.Context, u Update) error {
 		return err
 	}
 
-	if err := w.service().install(ctx); err != nil { // before the timer starts, because the copy may be slow
+	if err := w.service().install(ctx); err != nil { // before the timer starts, because copying may be slow
 		return err
 	}
 
@@ -309,14 +315,15 @@ func (w *Watchdog) reset() error {
 		return err
 	}
 
-	if _, err := w.tree.Mkdir(path.Dir(Dir), 0o755); err != nil { // keel diff needs no root
+	if _, err := w.tree.Mkdir(path.Dir(Dir), 0o755); err != nil { // readable, so that keel diff needs no root
 		return err
 	}
 
 	return w.Log().Create()
 }
 
-// BeginRevert aborts the previous update after it was committed.
+// BeginRevert starts to undo the previous update after it was committed, by putting the watchdog into phase Aborted. It
+// sets u.Late.
 func (w *Watchdog) BeginRevert(ctx context.Context, u Update, cause string) error {
 	u.Late = true
 
@@ -330,7 +337,7 @@ func (w *Watchdog) BeginRevert(ctx context.Context, u Update, cause string) erro
 	return cmp.Or(causeErr, abortErr)
 }
 
-// Commit makes the update permanent. It fails with fs.ErrNotExist if it was aborted.
+// Commit makes the update permanent. It returns fs.ErrNotExist if the update was aborted.
 func (w *Watchdog) Commit() error {
 	return w.tree.Rename(w.path(string(Pending)), w.path(string(Committed)))
 }
@@ -356,7 +363,7 @@ func (w *Watchdog) Result() (r Result) {
 		return Result{Cause: w.cause(), Problems: []string{err.Error()}}
 	}
 
-	if r.Cause == "" { // see revert
+	if r.Cause == "" { // revert could not save the result, and renamed the update's file instead
 		return Result{
 			Cause:    w.cause(),
 			Problems: []string{"its result could not be stored; check the free space in " + Dir},
@@ -366,9 +373,10 @@ func (w *Watchdog) Result() (r Result) {
 	return r
 }
 
-// Close removes the watchdog and returns to Idle. Store the outcome first.
+// Close stops and uninstalls the watchdog, and returns it to phase Idle. It deletes the Result, so the caller must
+// store the outcome first.
 func (w *Watchdog) Close(ctx context.Context) error {
-	_ = w.systemd().Do(ctx, "stop", w.service().unit()) // fails if it has removed itself
+	_ = w.systemd().Do(ctx, "stop", w.service().unit()) // fails if the watchdog has uninstalled itself
 
 	members := w.storedGroup()
 
@@ -378,7 +386,7 @@ func (w *Watchdog) Close(ctx context.Context) error {
 		members.release(ctx)
 	}
 
-	// The result goes last, or the rollback would appear unfinished.
+	// Remove the result after the other phase files. Otherwise the rollback would appear unfinished.
 	return errors.Join(
 		members.shareReboot(ctx),
 		members.dropCheckpoints(),
@@ -396,7 +404,8 @@ func (w *Watchdog) Delete() error {
 	return errors.Join(w.Log().Clear(), w.tree.RemoveFlat(w.path("")))
 }
 
-// MoveTo replaces the directory of another watchdog in Dir with that of w. Both must be Idle.
+// MoveTo moves the directory of w to the name of another watchdog in Dir, whose own files are deleted. Both watchdogs
+// must be Idle.
 func (w *Watchdog) MoveTo(other *Watchdog) error {
 	if err := other.Delete(); err != nil {
 		return err

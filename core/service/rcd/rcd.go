@@ -1,7 +1,8 @@
-// Package rcd reads the state of FreeBSD's rc.d services and controls them through service(8).
+// Package rcd reads the state of FreeBSD's rc.d services and controls them through service(8). The service handler,
+// restarts and rollbacks use its Client on FreeBSD, where they would use a systemd.Client on Linux.
 //
-// It describes them in systemd's terms, so that one mechanism restarts and verifies the services
-// of both systems. See rc.subr(8) for the commands that a script has.
+// The Client describes services in systemd's terms, so that one mechanism restarts and verifies the services of both
+// systems. See rc.subr(8) for the commands that an rc.d script supports.
 package rcd
 
 import (
@@ -38,22 +39,24 @@ func Name(unit string) string { return strings.TrimSuffix(unit, ".service") }
 // A Client runs service(8) on one host.
 type Client struct {
 	Run command.Runner
-	// Timeout limits each verb. Zero means the default of Run.
+	// Timeout limits each run of a script by Do. Zero means the default of Run.
 	Timeout time.Duration
 }
 
-// The SubStates of an active service without an InvocationID.
+// The values of systemd.State.SubState for an active service that has no InvocationID.
 const (
-	// NoProcess is that of a service that is in effect without a process, such as pf.
+	// NoProcess means that the service is in effect without a process, as pf is.
 	NoProcess = "no-process"
-	// NoStatus is that of a service whose script cannot say whether it runs.
+	// NoStatus means that the service's script cannot report whether the service is running.
 	NoStatus = "no-status"
 )
 
-// processIDs matches the status of rc.subr, "sshd is running as pid 17.", and that of pg_ctl.
+// processIDs matches the process IDs in the status output of rc.subr, such as "sshd is running as pid 17.", and of
+// pg_ctl.
 var processIDs = regexp.MustCompile(`(?i)\bpid:?((?: \d+)+)`)
 
-// State returns the state of a service. Its InvocationID consists of process IDs.
+// State returns the state of a service. The InvocationID of the result is a comma-separated list of the service's
+// process IDs.
 func (c Client) State(ctx context.Context, unit string) (systemd.State, error) {
 	out, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"service", Name(unit), "onestatus"}, Query: true, Live: true})
 
@@ -86,20 +89,21 @@ func (c Client) State(ctx context.Context, unit string) (systemd.State, error) {
 	return state, nil
 }
 
-// leavesNoProcess reports whether a script of the base system runs a command to its end at each boot.
-// Its status looks for that command, and so always calls it stopped.
+// leavesNoProcess reports whether unit is a script of the base system that only runs a short command at boot. The
+// script's status looks for a process of that command, and so always reports the service as stopped.
 func leavesNoProcess(unit string) bool { return Name(unit) == "sysctl" || Name(unit) == "iovctl" }
 
-// isStoppedStatus recognises the words of rc.subr, pg_ctl and the script of pf. Any other failure
-// of a script says nothing about its service.
+// isStoppedStatus reports whether the output of a failed status command says that the service is stopped. It recognises
+// the wording of rc.subr, pg_ctl and the script of pf. Any other failure of a script says nothing about its service.
 func isStoppedStatus(out string) bool {
 	phrases := []string{"is not running", "no server running", "is not loaded", "Status: Disabled"}
 
 	return slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(out, phrase) })
 }
 
-// running returns the state of a service with these processes. If daemon(8) supervises it, the
-// script knows only daemon, which stays while the program crashes again and again.
+// running returns the state of a service whose script has reported the given process IDs. If daemon(8) supervises the
+// service, the script reports only daemon's own process, which keeps running even if the program crashes again and
+// again. So running also looks for daemon's child.
 func (c Client) running(ctx context.Context, pids []string) (systemd.State, error) {
 	argv := []string{"ps", "-ax", "-o", "pid=", "-o", "ppid=", "-o", "etimes=", "-o", "comm="}
 
@@ -129,7 +133,7 @@ func (c Client) running(ctx context.Context, pids []string) (systemd.State, erro
 	case supervisor == nil:
 	case len(children) > 0:
 		state.InvocationID += "," + children[0]
-	case supervisor[2] == "0": // its age in seconds
+	case supervisor[2] == "0": // daemon started less than a second ago
 		state.ActiveState = "activating"
 	default:
 		state.ActiveState = "activating"
@@ -143,10 +147,12 @@ func (c Client) running(ctx context.Context, pids []string) (systemd.State, erro
 // pidfileTimeout is how long a daemon may take to write its process ID after its script has ended.
 const pidfileTimeout = 5 * time.Second
 
-// Do runs "start", "stop", "restart" or "reload", whether or not the service is enabled. Once begun,
-// the script is not cancelled, because a restart could end between stop and start.
+// Do runs "start", "stop", "restart" or "reload" on a service, whether or not the service is enabled. Except after
+// "stop", it then waits up to pidfileTimeout for the service to appear as running. Once the script has started, it is
+// not cancelled, because a cancelled restart could leave the service stopped.
 func (c Client) Do(ctx context.Context, verb, unit string, _ ...string) error {
-	// The script of pf flushes all rules first, and succeeds even if it cannot load the new ones.
+	// Check the rules of pf before a start. Its script first flushes all rules, and succeeds even if it cannot load the
+	// new ones.
 	if Name(unit) == "pf" && (verb == "start" || verb == "restart") {
 		if err := c.script(ctx, unit, "check"); err != nil {
 			return err
@@ -168,7 +174,7 @@ func (c Client) Do(ctx context.Context, verb, unit string, _ ...string) error {
 		return fmt.Errorf("check service %s: %w", Name(unit), err)
 	}
 
-	return nil // the caller sees if it has exited
+	return nil // after a timeout, the caller finds out from State that the service has exited
 }
 
 func (c Client) script(ctx context.Context, unit, verb string) error {

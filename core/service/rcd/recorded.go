@@ -7,7 +7,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// Command returns the command line for "start", "stop", "restart", "reload", "enable" or "disable".
+// Command returns the service(8) command line for the verb "start", "stop", "restart", "reload", "enable" or "disable".
+// It uses forms such as "onestart", which also work for a service that is not enabled.
 func Command(verb, unit string) []string {
 	if verb != "enable" && verb != "disable" {
 		verb = "one" + verb
@@ -25,8 +26,9 @@ func ParseCommand(argv []string) (verb, unit string) {
 	return strings.TrimPrefix(argv[2], "one"), argv[1]
 }
 
-// Replay runs a recorded command. If that is a Command, it does nothing where the script would fail because the
-// service already runs, or does not.
+// Replay runs a command from an undo log. If the command starts, stops or reloads an rc.d service, Replay first checks
+// the service's state. It skips the start of a running service, and the stop or reload of a stopped service, because
+// the script would fail.
 func Replay(ctx context.Context, run command.Runner, c command.Cmd) error {
 	verb, unit := ParseCommand(c.Argv)
 

@@ -9,12 +9,12 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// maxDependents bounds the search for dependent units. Nearly every unit depends on those
-// of early boot.
+// maxDependents bounds the search for dependent units. The limit is needed because nearly every unit depends on the
+// units of early boot.
 const maxDependents = 64
 
-// recordDependents saves the active units that systemd will stop along with a unit in
-// state s. If the restart fails, systemd leaves them stopped even after the unit recovers.
+// recordDependents saves in the journal which active units systemd will stop along with a unit in state s. If the
+// restart fails, systemd leaves those dependents stopped even after the unit recovers, so Keel must start them.
 func (r *restarter) recordDependents(ctx context.Context, s systemd.State) error {
 	if r.Plain {
 		return nil

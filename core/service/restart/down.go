@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// IsDown reports whether Keel's own restart or reload took a unit down.
+// IsDown reports whether a unit is down because of Keel's own restart or reload.
 func (r Record) IsDown(name string) bool {
 	return slices.Contains(r.Down, systemd.FullName(name))
 }
@@ -20,8 +20,8 @@ func (r *Record) setDown(name string, down bool) {
 	}
 }
 
-// recordDown saves whether a unit, now in state s, is down after its restart or reload. A
-// crash-looping unit is not: it becomes inactive only if an operator stops it.
+// recordDown saves in the journal whether a unit, now in state s, is down after its restart or reload. A crash-looping
+// unit is not recorded as down, because it becomes inactive only if an operator stops it.
 func (r *restarter) recordDown(ctx context.Context, name string, s systemd.State) error {
 	failed := s.ActiveState == "failed"
 	inactive := s.ActiveState == "inactive" && s.LoadState != "not-found"
@@ -33,8 +33,8 @@ func (r *restarter) recordDown(ctx context.Context, name string, s systemd.State
 		r.rec.Units[name] = s.InvocationID
 	}
 
-	// Failed units count because reset-failed makes them look stopped. A Plain journal
-	// cannot store that along with the InvocationID.
+	// Failed units are recorded as down too, because reset-failed makes them look as if an operator had stopped them.
+	// With Plain they are not, because that journal cannot store both the mark and the InvocationID.
 	r.rec.setDown(name, down && (!failed || !r.Plain))
 	return r.save(ctx)
 }
@@ -49,8 +49,9 @@ func (r *restarter) checkDown(ctx context.Context, name string) error {
 	return r.recordDown(ctx, name, s)
 }
 
-// unloaded handles a unit that systemd has unloaded right after its restart, which discards
-// the result. Unless a condition may have prevented the start, the unit has exited.
+// unloaded handles a unit that systemd has unloaded right after its restart, so that the result of the start is lost.
+// If the unit has no start conditions, it must have exited, which is a failure. Otherwise a condition may have
+// prevented the start, and the unit is dropped with a note.
 func (r *restarter) unloaded(ctx context.Context, name string, s systemd.State) error {
 	if !r.Plain {
 		conditional, err := r.manager().HasConditions(ctx, name)

@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// FileFormat returns the format of a File. It is strict, because a key that Keel does not
-// understand may be a pending restart.
+// FileFormat returns the format of a File. Unknown keys are errors, because a key that Keel does not understand may
+// describe a pending restart.
 func FileFormat() statefile.Format {
 	return statefile.Format{Version: 1, Strict: true, Indent: true}
 }
@@ -29,8 +29,8 @@ func NewFile(tree *host.Tree, path string) *File {
 	return &File{tree: tree.Own(), path: path}
 }
 
-// Load reads the record. An unreadable, invalid or newer file is an error that describes what to
-// do: an unknown restart may be pending.
+// Load reads the record, and reports whether the file exists. If the file is unreadable, invalid or from a later
+// release, a restart may be pending, so Load returns an error that says what to do.
 func (f *File) Load(context.Context) (Record, bool, error) {
 	var record Record
 
@@ -68,7 +68,7 @@ func (f *File) Save(ctx context.Context, r Record) error {
 		r.Units = map[string]string{} // Load refuses null
 	}
 
-	// Directories above the journal's own, such as /var/lib, are shared.
+	// Directories above the journal's own, such as /var/lib, are shared with others and must not get mode 0700.
 	if _, err := f.tree.Mkdir(path.Dir(path.Dir(f.path)), 0o755); err != nil {
 		return err
 	}
@@ -78,7 +78,8 @@ func (f *File) Save(ctx context.Context, r Record) error {
 	return FileFormat().Save(ctx, f.tree, f.path, r, attr)
 }
 
-// Clear removes the file, even an unreadable one, unless it is newer. A missing file is not an error.
+// Clear removes the file, even if it is unreadable. It refuses to remove a file from a later release of Keel. A missing
+// file is not an error.
 func (f *File) Clear(context.Context) error {
 	if err := FileFormat().CheckReplaceable(f.tree, f.path); statefile.IsNewer(err) {
 		return fmt.Errorf("restart journal %w", err)

@@ -14,7 +14,7 @@ import (
 // that could make another start succeed.
 const HealthField = "units"
 
-// health returns the HealthField entries of the unhealthy units.
+// health returns one field below HealthField for each unhealthy unit. It skips the units in p.Stops.
 func (p Pending) health(ctx context.Context, units Units) (declared, observed drift.State) {
 	if len(units.All()) == 0 || !booted(p.View) {
 		return nil, nil
@@ -46,8 +46,8 @@ func (p Pending) health(ctx context.Context, units Units) (declared, observed dr
 	return declared, observed
 }
 
-// healthSteps returns the steps that report the unhealthy units in r. They check again at
-// the end of the pass, because another target may be about to repair the unit.
+// healthSteps returns one step for each unhealthy unit in r. The step changes nothing, and fails if the unit is still
+// unhealthy at the end of the pass. It waits until then because another target may be about to repair the unit.
 func (p Pending) healthSteps(r drift.Report) (steps []drift.Step) {
 	for _, f := range r {
 		if !isHealthField(f) || f.Verdict != drift.Drift {
@@ -80,7 +80,8 @@ func isHealthField(f drift.Finding) bool {
 func (p Pending) CheckUnit(ctx context.Context, name string) error {
 	s, err := p.manager().State(ctx, name)
 	if p.Plain {
-		s.Restarts = min(s.Restarts, 1) // without reset-failed, the counter includes crashes before a repair
+		// Plain never runs reset-failed, so the counter includes crashes from before the unit was repaired.
+		s.Restarts = min(s.Restarts, 1)
 	}
 
 	crashed := s.ActiveState == "failed" || p.Verifier.CrashLooping(s)

@@ -14,14 +14,13 @@ import (
 // Record is empty.
 type Entry struct {
 	Name   string // file name without the suffix
-	Path   string // on the machine
+	Path   string // the path on the machine
 	Record Record
 	Err    error
 }
 
-// List reads the records in a directory of a machine: the files whose names end in
-// suffix, sorted by name. It changes nothing. A missing directory has no records; an
-// unreadable one is an error.
+// List reads the journals in a directory of a machine, sorted by name. A journal is any file whose name ends in suffix.
+// List changes nothing. It returns no entries if the directory is missing, and an error if the directory is unreadable.
 func List(ctx context.Context, tree *host.Tree, dir, suffix string) ([]Entry, error) {
 	files, err := tree.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {

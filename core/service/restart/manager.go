@@ -20,7 +20,8 @@ type Manager interface {
 	HasConditions(ctx context.Context, unit string) (bool, error)
 }
 
-// manager returns a client that bypasses cached results, because unit state changes on its own.
+// manager returns the client for the machine's init system. The client bypasses cached results, because the state of a
+// unit changes on its own.
 func (p Pending) manager() Manager {
 	uncached := command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
 		if cache, ok := p.Run.(*command.Cache); ok {
@@ -36,7 +37,8 @@ func (p Pending) manager() Manager {
 	return command.Systemd(uncached).WithTimeout(unitTimeout)
 }
 
-// usesRC reports whether the machine is FreeBSD. If that is unreadable, systemctl gives the error.
+// usesRC reports whether the machine uses FreeBSD's rc.d. If that cannot be read, it assumes systemd, and the following
+// systemctl command reports an error.
 func (p Pending) usesRC() bool {
 	if p.View == nil {
 		return false

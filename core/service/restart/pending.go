@@ -16,27 +16,28 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// Field names the field that lists units with a pending restart. Its declared value is
-// nil, so a pending restart is drift. Reload (a daemon-reload) and ReloadUnits are its
-// subfields for steps that restart nothing.
+// Field is the name of the drift field that lists the units with a pending restart. Its declared value is nil, so a
+// pending restart is drift. Reload and ReloadUnits are its subfields for steps that restart nothing, and only run a
+// daemon-reload or reload units.
 const (
 	Field       = "restart"
 	Reload      = "daemon-reload"
 	ReloadUnits = "reload"
 )
 
-// A Forecast follows the steps of a dry run.
+// A Forecast knows the earlier steps of a dry run. Package forecast implements it.
 type Forecast interface {
-	// MayChangeUnit reports whether the steps so far could add a unit or, if it exists, change its state.
+	// MayChangeUnit reports whether the earlier steps could create the named unit or, if it exists, change its state.
 	MayChangeUnit(name string, exists bool) bool
 	// AddRestart adds a restart to the steps.
 	AddRestart()
 }
 
 // Pending performs the service restarts that are due after a change, such as restarting sshd after a NodeConfig has
-// edited its configuration. It survives SIGKILL between any two steps, because the next run resumes from the journal.
+// edited its configuration. Keel may be killed between any two steps, because the next run resumes from the journal.
 type Pending struct {
-	// Forecast is nil unless a dry run knows the steps before the restart.
+	// Forecast holds the steps that precede the restart in a dry run. It is nil in a real run, and if those steps are
+	// unknown.
 	Forecast Forecast
 
 	Name       string // the object's name in messages; empty if keel node restarts does not list this journal
@@ -49,14 +50,14 @@ type Pending struct {
 	OnVerified func(units int) // receives the number of units whose restart or reload was verified
 	Note       func(sentence string)
 	Verifier   systemd.Verifier
-	// Confirm, if set, checks that the restarted units do their job, once they have stayed active.
-	// After an error the restart stays pending, and the next run calls it again without restarting.
+	// Confirm, if set, is called once the restarted units have stayed active, and checks that they really work. After
+	// an error the restart remains pending, and the next run calls Confirm again without restarting the units.
 	Confirm func(context.Context) error
-	// Plain restarts services with systemctl restart and systemctl show alone. systemd may
-	// then refuse a start because of the unit's start limit, which is an error.
+	// Plain restricts restarts to systemctl restart and systemctl show. Without reset-failed, systemd may refuse a
+	// start because of the unit's start limit, which is reported as an error.
 	Plain bool
-	// RemoveHint is the remedy that errors suggest to stop restarting a unit, and Reach the
-	// remedy when systemd is unreachable. Both default to advice for NodeConfigs.
+	// RemoveHint is the advice in errors on how to stop Keel from restarting a unit. UnreachableHint is the advice when
+	// systemd is unreachable. Both default to advice for NodeConfigs.
 	RemoveHint      string
 	UnreachableHint string
 	// Final marks the final run for a deleted object. Units that do not exist are dropped,
@@ -64,17 +65,18 @@ type Pending struct {
 	Final bool
 	// DeclaresReload is set if the change may give a unit the ExecReload that it lacks.
 	DeclaresReload bool
-	// Stops has the full names of the units that the change may stop. If one of them is down afterwards it stays so,
-	// even if it is a oneshot or has failed while it stopped.
+	// Stops holds the full names of the units that the change may stop. If such a unit is down after the change, it is
+	// not restarted, even if it is a oneshot or has failed while stopping.
 	Stops []string
 
-	// ordered repeats a restart that another record made ahead of this record's order. It
-	// is not set for retries, which must leave healthy units alone.
+	// ordered enforces the order of this record's units. If another record has already restarted a unit, but before the
+	// unit that should precede it, the unit is restarted again. ordered is not set for retries, which must leave
+	// healthy units alone.
 	ordered bool
 }
 
-// resuming returns p for a record that an earlier run left. Unless a unit went down, that run
-// was only interrupted, and the order still applies.
+// resuming returns a copy of p for resuming a record that an earlier run left behind. If no unit went down, that run
+// was only interrupted and did not fail, so the order of the units is still enforced.
 func (p Pending) resuming(rec Record) Pending {
 	p.ordered = len(rec.Down) == 0
 	return p
@@ -89,7 +91,8 @@ type Units struct {
 // All returns the units to restart, and then those to reload.
 func (u Units) All() []string { return slices.Concat(u.Restart, u.Reload) }
 
-// With returns u and the units of other that it lacks.
+// With returns u plus the units of other that u does not list at all. A unit that u only reloads is not added again as
+// a restart.
 func (u Units) With(other Units) Units {
 	known := u.All()
 	isKnown := func(unit string) bool { return slices.Contains(known, unit) }
@@ -100,7 +103,7 @@ func (u Units) With(other Units) Units {
 	}
 }
 
-// String is what happens to the units, such as "restart a.service, reload b.service".
+// String describes what happens to the units, as in "restart a.service, reload b.service".
 func (u Units) String() string {
 	var out []string
 	if len(u.Restart) > 0 {
@@ -148,7 +151,7 @@ func (l leftover) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error
 // dropUnknownUnits drops units that systemd does not know. An orphaned record cannot be edited, so
 // the restart of a misspelt unit would otherwise stay pending forever.
 func (l leftover) dropUnknownUnits(ctx context.Context, rec *Record) error {
-	rec.Down = nil // likewise for a unit that always exits
+	rec.Down = nil // a unit that always exits would also stay pending forever
 	for _, name := range rec.Names() {
 		s, err := l.pending.manager().State(ctx, name)
 		if err != nil {
@@ -162,8 +165,8 @@ func (l leftover) dropUnknownUnits(ctx context.Context, rec *Record) error {
 	return nil
 }
 
-// field returns both sides of Field: declared nil, and the units in the journal as
-// observed.
+// field returns the declared and the observed value of Field. The declared value is nil, and the observed value lists
+// the units in the journal.
 func (p Pending) field(ctx context.Context) (declared, observed drift.Field) {
 	declared.Path = drift.Path{Field}
 	observed.Path = drift.Path{Field}
@@ -182,8 +185,8 @@ func (p Pending) field(ctx context.Context) (declared, observed drift.Field) {
 	return declared, observed
 }
 
-// step returns the step that restarts and reloads units and verifies it. First it calls
-// update, which drops from the record what is no longer required.
+// step returns the step that restarts and reloads the units, and then verifies them. The step first calls update, which
+// adjusts the stored record to what is still required.
 func (p Pending) step(units Units, update func(context.Context, *Record) error) drift.Step {
 	step := drift.Step{
 		Text:     units.String(),
@@ -301,7 +304,8 @@ func (p Pending) dryRun(ctx context.Context, units Units) error {
 	return nil
 }
 
-// foresee reports a unit in state s that is stopped, masked or missing. That is only a note unless the restart is sure to fail.
+// foresee checks, for a dry run, whether a unit in state s is stopped, masked or missing. It returns an error if the
+// restart is certain to fail, and otherwise only emits a note.
 func (p Pending) foresee(name string, s systemd.State, reload bool) error {
 	exists := s.LoadState != "not-found"
 	isCertain := p.Forecast != nil && !p.Final
@@ -323,7 +327,7 @@ func (p Pending) foresee(name string, s systemd.State, reload bool) error {
 	return nil
 }
 
-// withRemedy adds a remedy to a fatal error.
+// withRemedy adds advice on what to do to a fatal error. It returns other errors unchanged.
 func (p Pending) withRemedy(err error) error {
 	if isFatal(err) {
 		return p.withDropHint(systemd.WithHint(err, cmp.Or(p.UnreachableHint, systemd.ExecModeHint)))
@@ -331,7 +335,7 @@ func (p Pending) withRemedy(err error) error {
 	return err
 }
 
-// removeHint returns the remedy for a unit that should not be restarted.
+// removeHint returns the advice on how to stop Keel from restarting a unit.
 func (p Pending) removeHint() string {
 	return cmp.Or(p.RemoveHint, "remove it from services")
 }
@@ -351,7 +355,7 @@ func (p Pending) withDropHint(err error) error {
 		err, command.Cmd{Argv: drop})
 }
 
-// notBooted is the note after a change of unit files that needs no reload.
+// notBooted is the note for unit files that were changed on a root where systemd is not running.
 const notBooted = "skipped daemon-reload because systemd is not running on this root"
 
 func (p Pending) noteNotBooted() {
@@ -360,8 +364,8 @@ func (p Pending) noteNotBooted() {
 	}
 }
 
-// refuse returns a step that changes nothing: with an unreadable journal, the pending
-// restarts are unknown.
+// refuse returns a step that refuses the whole change. It is used if the journal is unreadable, because the pending
+// restarts are then unknown.
 func (p Pending) refuse(report drift.Report, err error) drift.Step {
 	step := drift.Step{
 		Field:  StepField,

@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// StepField is the drift.Step.Field of a change and of the steps around it. Because they share the field, nothing is
-// restarted after the change has failed.
+// StepField is the drift.Step.Field of the steps of a change, and of the steps that Plan adds around them. Because the
+// steps share this field, the engine skips the restarts if the change has failed.
 const StepField = "change and restarts"
 
 // A Change describes a change to a host that requires restarts, such as the resources of a NodeConfig. The caller
@@ -28,18 +28,19 @@ const StepField = "change and restarts"
 //	  restarted after the new change.
 type Change struct {
 	Pending Pending
-	// Units are restarted and reloaded after the change. Without units, the restarts that an earlier change
-	// required are dropped.
+	// Units are restarted and reloaded after the change. If there are none, any restarts that are still pending from an
+	// earlier change are dropped.
 	Units Units
 	// Files are the files that the change writes. If systemd reads one of them, a daemon-reload follows the change
 	// even without units.
 	Files []string
-	// Observe observes what the change is about, to find out whether the change had any effect.
+	// Observe observes the resources of the change. It is called after the change, to find out whether the change had
+	// any effect.
 	Observe func(context.Context) (declared, observed drift.State, err error)
 }
 
-// WithUnits adds the state of the units to an observation of the change: Field, which has the pending restarts, and a
-// field below HealthField for each unhealthy unit.
+// WithUnits adds the state of the units to an observation of the change. It adds Field, which lists the pending
+// restarts, and one field below HealthField for each unhealthy unit.
 func (c *Change) WithUnits(ctx context.Context, declared, observed drift.State) (_, _ drift.State, _ error) {
 	if err := c.Pending.check(ctx, c.Units); err != nil {
 		return nil, nil, err
@@ -54,16 +55,17 @@ func (c *Change) WithUnits(ctx context.Context, declared, observed drift.State) 
 	return slices.Concat(declared, drift.State{none}, healthy), slices.Concat(observed, drift.State{units}, health), nil
 }
 
-// A Plan says what the journal requires of one run.
+// A Plan says what one run must do about a Change, given the drift and the state of the journal.
 type Plan struct {
-	// MustApply is set if the caller must apply the change: it has drift, or an earlier attempt was interrupted.
+	// MustApply is set if the caller must apply the change, because there is drift or an earlier attempt was
+	// interrupted.
 	MustApply bool
 	// Findings are what the change has to correct. After an interrupted attempt they include Field.
 	Findings drift.Report
 
 	change   *Change
-	found    drift.Report // without the unhealthy units
-	checks   []drift.Step // of the unhealthy units
+	found    drift.Report // the findings, without those about unhealthy units
+	checks   []drift.Step // the steps that check the unhealthy units
 	before   Record       // the existing record, if isOpen
 	isOpen   bool
 	loadErr  error
@@ -71,7 +73,8 @@ type Plan struct {
 	made     bool // a tracked step has changed something
 }
 
-// Plan reads the journal. The report found has the fields that WithUnits returns.
+// Plan reads the journal, and returns the Plan for this run. found must be the comparison of the fields that WithUnits
+// returns.
 func (c *Change) Plan(ctx context.Context, found drift.Report) *Plan {
 	p := &Plan{change: c, found: found}
 
@@ -105,8 +108,8 @@ func (c *Change) Plan(ctx context.Context, found drift.Report) *Plan {
 	return p
 }
 
-// Around returns the steps that must run before and after the given steps of the change. The last of them restarts the
-// units, and is deferred.
+// Around returns the steps that must run before and after the given steps of the change. If units must be restarted,
+// the last step restarts them, and is deferred to the end of the pass.
 func (p *Plan) Around(steps []drift.Step) (before, after []drift.Step) {
 	switch {
 	case p.loadErr != nil:
@@ -144,7 +147,8 @@ func (p *Plan) journaled(steps []drift.Step) (before, after []drift.Step) {
 		Do:           func(ctx context.Context) (bool, error) { return false, c.Pending.Journal.Save(ctx, rec) },
 	}
 
-	// If the change will be refused, so is the write of the journal: a change that is not attempted leaves no record.
+	// Let the save step declare the same writes as the change. If the engine refuses the change, it then refuses this
+	// step too, so a change that is never attempted leaves no record.
 	for _, s := range steps {
 		save.Writes = append(save.Writes, s.Writes...)
 		save.AllowUnknown = save.AllowUnknown && s.AllowUnknown
@@ -171,7 +175,7 @@ func (p *Plan) journaled(steps []drift.Step) (before, after []drift.Step) {
 			return false, p.restore(ctx) // the change had no effect
 		},
 	}
-	for _, check := range p.checks { // the recorded restart takes their place
+	for _, check := range p.checks { // the restart replaces the checks of the unhealthy units
 		settle.Writes = append(settle.Writes, check.Writes...)
 	}
 
@@ -184,8 +188,9 @@ func (p *Plan) journaled(steps []drift.Step) (before, after []drift.Step) {
 	return []drift.Step{save}, []drift.Step{settle, restart}
 }
 
-// Track must wrap every step of the change, so that the plan learns whether anything has changed. If a step has to
-// wait before anything was changed, Track restores the journal, whose record would cause a needless restart.
+// Track wraps a step so that the plan learns whether the step changed anything. Every step of the change must be
+// wrapped. If a step has to wait before anything was changed, the wrapper restores the journal, because the new record
+// would cause a needless restart.
 func (p *Plan) Track(step drift.Step) drift.Step {
 	do := step.Do
 	if do == nil || !p.restarts {
@@ -236,8 +241,8 @@ func (c *Change) resume(rec Record) drift.Step {
 	return c.Pending.resuming(rec).step(rec.units(), c.syncRecord)
 }
 
-// newRecord returns the record that precedes a change. It takes over what the existing one,
-// before, knows about the units.
+// newRecord returns the record to save before a change. It copies what the existing record, before, knows about the
+// units.
 func (c *Change) newRecord(before Record) Record {
 	rec := Record{
 		Phase:      Ensuring,
@@ -249,7 +254,7 @@ func (c *Change) newRecord(before Record) Record {
 
 	for _, unit := range rec.Order {
 		was, _ := before.name(unit)
-		rec.Units[unit] = before.Units[was] // a restart that began may have stopped it
+		rec.Units[unit] = before.Units[was] // keep the ID, because an interrupted restart may have stopped the unit
 		rec.setDown(unit, before.IsDown(unit))
 	}
 
@@ -265,9 +270,9 @@ func (c *Change) syncRecord(ctx context.Context, rec *Record) error {
 	return nil
 }
 
-// syncUnits drops units from the record that are no longer declared, and adds and returns
-// those that are new: they run with the configuration from before the change too. A unit
-// that has left the record stays out of it.
+// syncUnits updates the record to the units that are declared now. It drops units that are no longer declared. It adds
+// and returns the newly declared units, because they too still run with the old configuration. A unit that was already
+// handled, and so removed from rec.Units, is not added again.
 func (c *Change) syncUnits(rec *Record) (added []string) {
 	units := map[string]string{}
 	for _, unit := range c.Units.All() {
@@ -299,8 +304,8 @@ func (c *Change) setReloads(rec *Record) {
 	}
 }
 
-// hadNoEffect reports whether all drift is still there after the change, as with chmod on some
-// file systems. Such a change requires no restart.
+// hadNoEffect reports whether all drift is still there after the change, as happens with chmod on some file systems.
+// Such a change requires no restart.
 func (c *Change) hadNoEffect(ctx context.Context, before drift.Report) bool {
 	declared, observed, err := c.Observe(ctx)
 	if err != nil {

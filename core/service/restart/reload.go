@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// reload makes systemd read its unit files, once for each record. It reports whether it
-// did so now.
+// reload runs the daemon-reload if the record still requires one, and then marks it as done. It reports whether the
+// record required one.
 func (r *restarter) reload(ctx context.Context) (bool, error) {
 	if !r.rec.Reload {
 		return false, nil
@@ -33,12 +33,11 @@ func (r *restarter) reload(ctx context.Context) (bool, error) {
 	return true, r.save(ctx)
 }
 
-// readUnits runs a daemon-reload and verifies that it happened. It does nothing if
-// systemd has reloaded since the record was saved, as after a killed run or for another
-// record of the same pass.
+// readUnits runs a daemon-reload and verifies that it happened. It does nothing if systemd has reloaded since the
+// record was saved, for example in a run that was killed, or for another record of the same pass.
 //
-// NeedDaemonReload is not reliable: systemd 252 reports "no" after a unit's first drop-in
-// was added.
+// It compares the times of the reloads, because NeedDaemonReload is not reliable: systemd 252 reports "no" after a
+// unit's first drop-in was added.
 func (r *restarter) readUnits(ctx context.Context) error {
 	before, err := r.manager().UnitsLoadedAt(ctx)
 	if err != nil {
@@ -60,8 +59,8 @@ func (r *restarter) readUnits(ctx context.Context) error {
 	return err
 }
 
-// booted reports whether systemd runs on a machine, or may run. Otherwise, as on the
-// root of an image, systemd reads its unit files at the next boot.
+// booted reports whether systemd is running on a machine, and returns true if that cannot be determined. A root without
+// a running systemd, such as an image, needs no daemon-reload, because the next boot reads the unit files.
 func booted(machine *host.View) bool {
 	_, err := machine.Lstat("/run/systemd/system")
 	return !errors.Is(err, fs.ErrNotExist)

@@ -9,9 +9,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// check rejects a unit that is listed for both restart and reload, or that does not
-// support reloading. An unreachable systemd is reported later, when there is something to
-// restart.
+// check returns an error if a unit is listed for both restart and reload, or is listed for reload but does not support
+// it. It ignores an unreachable systemd, which is reported later, when there is something to restart.
 func (p Pending) check(ctx context.Context, units Units) error {
 	if len(units.Reload) == 0 {
 		return nil
@@ -49,9 +48,8 @@ func (p Pending) check(ctx context.Context, units Units) error {
 	return errors.Join(errs...)
 }
 
-// reloadUnit reloads a unit, unless it was started or reloaded since the change: by a
-// killed run, for another record of the same pass, or by hand. A failed reload stays
-// pending.
+// reloadUnit reloads a unit, unless the unit was already started or reloaded since the change. A killed run, another
+// record of the same pass, or an operator may have done that. A failed reload remains pending.
 func (r *restarter) reloadUnit(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()

@@ -1,5 +1,6 @@
-// Package restart restarts systemd units and rc.d services after a change and verifies the result. A
-// journal ensures that a crash neither loses a restart nor repeats it.
+// Package restart restarts systemd units and rc.d services after a change, and verifies the result. A Change plans the
+// steps around the change, Pending performs the restarts, and a Journal stores them as a Record, so that a crash
+// neither loses a restart nor repeats it. The nodeconfig backend and the kata agent are the main callers.
 package restart
 
 import (
@@ -19,62 +20,64 @@ const (
 	Restarting = "restarting"
 )
 
-// Record is the persistent state of pending restarts. Phase is "ensuring" before the
-// change and "restarting" after it. Units maps each unit to its InvocationID between the
-// change and the restart. A restarted unit is removed from Units if its InvocationID
-// cannot show the restart later.
+// Record is the persistent state of pending restarts. Phase is "ensuring" before the change and "restarting" after it.
 //
-// ReloadUnits are the Units to reload and not to restart, each with the time of its
-// last change of state, as systemd printed it after the change.
+// Units maps each unit to the InvocationID that it had after the change, so a different ID shows that the unit has been
+// restarted. If the ID cannot show that, as for a finished oneshot, the unit is removed from Units after its restart.
+//
+// ReloadUnits holds the Units that are reloaded instead of restarted. Each value is the time of the unit's last state
+// change, as systemd printed it after the change.
 type Record struct {
-	Phase  string            `json:"phase"`
-	Units  map[string]string `json:"units"`
-	Order  []string          `json:"order,omitempty"`  // names in Units in restart order; others follow by name
-	Reload bool              `json:"reload,omitempty"` // run daemon-reload before the first restart
-	Loaded string            `json:"loaded,omitempty"` // with Reload: when systemd last read its unit files, as printed after the change
+	Phase string            `json:"phase"`
+	Units map[string]string `json:"units"`
+	// Order is the restart order of Units. Units that it does not list follow, sorted by name.
+	Order  []string `json:"order,omitempty"`
+	Reload bool     `json:"reload,omitempty"` // run daemon-reload before the first restart
+	// Loaded is the time of the last daemon-reload, as systemd printed it after the change. It is set only with Reload.
+	Loaded string `json:"loaded,omitempty"`
 
 	ReloadUnits map[string]string `json:"reloadUnits,omitempty"`
-	// Dependents were active before the restart and must be active after it.
+	// Dependents are units that systemd stops along with the restarted units. They were active before the restart, and
+	// must be active again after it.
 	Dependents []string `json:"dependents,omitempty"`
-	// Down lists the units that Keel's own restart or reload took down. Unlike a unit that
-	// an operator stopped, they stay pending and are started by the next attempt.
+	// Down lists the units that are down because of Keel's own restart or reload. Unlike a unit that an operator
+	// stopped, they remain pending, and the next attempt starts them.
 	Down []string `json:"down,omitempty"`
 }
 
-// A Journal stores one Record durably: in a synced file, or in annotations of a Node
-// that one PATCH writes.
+// A Journal stores one Record durably, either in a synced file or in annotations of a Kubernetes Node that are written
+// with one PATCH.
 type Journal interface {
 	// Load returns ok=false if there is no record. An unreadable record is an error.
 	Load(ctx context.Context) (rec Record, ok bool, err error)
 	Save(ctx context.Context, r Record) error
-	// Clear records that all restarts are verified: a file is removed, kata writes
+	// Clear records that all restarts are verified. A File removes its file, and the kata agent's journal writes
 	// "done".
 	Clear(ctx context.Context) error
 }
 
-// Verify completes the restarts of a journal, then clears it. In phase "ensuring" the
-// change may have been made, so it reads the InvocationIDs first. Then it runs the
-// daemon-reload, if one is required, and handles each unit within 90 s:
+// Verify performs and verifies the restarts that are pending in the journal, and then clears the journal. Without a
+// record it does nothing. If the phase is still "ensuring", the change may have been made, so Verify first records the
+// units' InvocationIDs. It then runs the daemon-reload, if one is required, and handles each unit within 90 s:
 //
 //	InvocationID as recorded: restart the unit.
 //	InvocationID new, unit active for the stability window, or a successful oneshot:
 //	  the restart is verified.
 //	InvocationID new, unit crash-looping: return an error. systemd does the retrying.
-//	InvocationID new, unit failed: save the new id and return an error. The next
+//	InvocationID new, unit failed: save the new ID and return an error. The next
 //	  Verify restarts the unit again; the caller backs off.
 //
-// The restart's exit code is the proof for units that systemd has unloaded, such as a
-// finished oneshot. A note names each unit that is stopped, or that systemd did not start
-// again because of a condition.
+// A unit that systemd has unloaded, such as a finished oneshot, has no InvocationID, so Verify relies on the exit code
+// of the restart. It emits a note for each unit that is stopped, or that systemd did not start again because of a
+// condition.
 //
-// A unit to reload is reloaded unless it was started or reloaded since the change, and the
-// exit code is the proof. It is left alone if it does not run.
+// A unit that is listed for reload is reloaded unless it was started or reloaded since the change, or is not running.
+// Here too, Verify relies on the exit code.
 //
-// After an error with one unit Verify continues with the others; after a failed
-// daemon-reload it stops. A unit stays in the record as long as it may run with its
-// previous configuration, even if systemd refuses to restart it, as for a masked one. A
-// unit that exits at once stays in the record too. If systemctl is missing, or
-// responds as in a chroot, Verify returns an error. Without a record it does nothing.
+// After an error with one unit, Verify continues with the others, but after a failed daemon-reload it stops. A unit
+// remains in the record as long as it may be running with its previous configuration, even if systemd refuses to
+// restart it, for example because it is masked. A unit that exits right after its start remains in the record too. If
+// systemctl is missing, or responds as it does in a chroot, Verify returns an error.
 func (p Pending) Verify(ctx context.Context) error {
 	rec, ok, err := load(ctx, p.Journal)
 	if err != nil || !ok {
@@ -166,7 +169,8 @@ func (r *restarter) finish(ctx context.Context) error {
 	return r.close(ctx, err)
 }
 
-// close clears the journal unless something is left to retry after err.
+// close clears the journal, unless err is set and the record still has work to retry. It returns err, joined with any
+// error from clearing.
 func (r *restarter) close(ctx context.Context, err error) error {
 	if err == nil || r.rec.empty() {
 		return errors.Join(err, r.Journal.Clear(ctx))
@@ -211,8 +215,8 @@ func (r Record) Names() []string {
 	return names
 }
 
-// name returns the name that the record has, or had, for a unit: "ssh" and "ssh.service"
-// are the same.
+// name returns the spelling under which the record lists a unit, or listed it before the unit was handled. For example,
+// it may return "ssh" for "ssh.service".
 func (r Record) name(unit string) (name string, ok bool) {
 	for _, name := range append(r.Names(), r.Order...) {
 		if systemd.FullName(name) == systemd.FullName(unit) {
@@ -259,8 +263,9 @@ func (r Record) valid() error {
 	return nil
 }
 
-// readable rejects a record whose units are missing. An empty object is valid: the last
-// unit may have left the record.
+// readable checks a record that was loaded from a file. In addition to the checks of valid, it rejects a record in
+// phase "restarting" that has neither a units key nor a daemon-reload. An empty map of units is valid, because the last
+// unit may have been removed from the record.
 func (r Record) readable() error {
 	if r.Phase == Restarting && !r.Reload && r.Units == nil {
 		return errors.New("phase restarting without units")
@@ -268,10 +273,9 @@ func (r Record) readable() error {
 	return r.valid()
 }
 
-// recordChange records that the change was made: it reads the units' InvocationIDs and saves
-// the record as "restarting". It saves nothing if a read fails, because a missing ID
-// would look like a stopped unit. Stopped units are dropped, unless an interrupted
-// restart may have stopped them.
+// recordChange records that the change was made. It reads the InvocationIDs of the named units, and saves the record in
+// phase "restarting". It saves nothing if a read fails, because a missing ID would look like a stopped unit. Stopped
+// units are dropped from the record, unless Keel's own restart may have stopped them.
 func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) error {
 	var stopped []string
 	for _, name := range names {

@@ -28,12 +28,13 @@ func isFatal(err error) bool {
 	return errors.As(err, new(*fatalError)) || errors.As(err, new(*systemd.UnreachableError))
 }
 
-// skipReason is the reason why a unit was not restarted, which is not a failure.
+// skipReason explains why a unit was not restarted. It is returned as an error, but is reported as a note and not as a
+// failure.
 type skipReason string
 
 func (r skipReason) Error() string { return string(r) }
 
-// notRunning is the reason for a unit that is stopped.
+// notRunning returns the text of the note for a unit that is skipped because it is stopped.
 func notRunning(reload bool) string {
 	if reload {
 		return "is not running, so it is not reloaded"
@@ -48,10 +49,11 @@ type restarter struct {
 	Pending
 	rec     *Record
 	started []*systemd.Invocation // units in their stability window
-	// The unit before the current one, and when it started.
+	// previous is the unit that was handled before the current one. previousAt is the latest start time of the units so
+	// far.
 	previous   string
 	previousAt time.Duration
-	count      int // restarted and reloaded units
+	count      int // the number of restarted and reloaded units
 }
 
 // unit verifies the restart of one unit, and restarts it if that is still required.
@@ -61,8 +63,8 @@ func (r *restarter) unit(ctx context.Context, name string) error {
 
 	s, err := r.manager().State(ctx, name)
 
-	// A killed run may have queued the restart already. Wait for that job, so that the unit
-	// is not restarted twice. A start job of the old invocation is not ours, and may hang.
+	// A killed run may have queued the restart already. Wait for that job, so that the unit is not restarted twice. Do
+	// not wait while the old invocation is still starting: that job is not Keel's, and may hang.
 	awaitsRestart := func(s systemd.State) bool {
 		return s.HasJob && !s.StartedSince(r.rec.Units[name]) && s.ActiveState != "activating"
 	}
@@ -95,7 +97,7 @@ func (r *restarter) unit(ctx context.Context, name string) error {
 			return err
 		}
 		return r.restart(ctx, name)
-	case s.Active(): // it may have recovered
+	case s.Active(): // the unit may have recovered, so clear its entry in Down
 		if err := r.recordDown(ctx, name, s); err != nil {
 			return err
 		}
@@ -104,8 +106,9 @@ func (r *restarter) unit(ctx context.Context, name string) error {
 	return r.track(ctx, name, s, nil)
 }
 
-// outOfOrder reports whether a unit was last started before its predecessor in the record.
-// That is unavoidable if systemd restarts the predecessor along with it.
+// outOfOrder reports whether a unit in state s must be restarted again, because it was last started before the unit
+// that precedes it in the record. It returns false if systemd restarts that predecessor along with the unit, because
+// the wrong order is then unavoidable.
 func (r *restarter) outOfOrder(s systemd.State) bool {
 	startedEarlier := 0 < s.StartedAt && s.StartedAt < r.previousAt
 	restartsPrevious := slices.Contains(s.Dependents, systemd.FullName(r.previous))
@@ -121,7 +124,7 @@ func (r *restarter) restart(ctx context.Context, name string) error {
 	}
 
 	if reloaded && r.rec.Units[name] == "" && !r.rec.IsDown(name) {
-		// The change may have created the unit. Keel does not start it.
+		// The change may have created the unit. Keel does not start a unit that was not running.
 		s, err := r.manager().State(ctx, name)
 		if err != nil || s.Stopped() {
 			dropErr := r.drop(ctx, name, skipReason(notRunning(false)))
@@ -136,7 +139,7 @@ func (r *restarter) restart(ctx context.Context, name string) error {
 
 	failed := r.requestRestart(ctx, name, service)
 	if failed != nil && !errors.As(failed, new(*command.ExitError)) {
-		return failed // the next check shows whether it was restarted
+		return failed // the next check shows whether the unit was restarted
 	}
 
 	s, err := r.manager().State(ctx, name)
@@ -158,7 +161,8 @@ func (r *restarter) afterRestart(ctx context.Context, name string, s systemd.Sta
 	case s.StartedSince(old):
 		return r.track(ctx, name, s, nil)
 	case s.InvocationID == "" && s.Succeeded(), s.SubState == rcd.NoProcess, s.SubState == rcd.NoStatus:
-		// No InvocationID will verify it to the next Verify, so drop it now.
+		// The restart succeeded, but the unit has no InvocationID that could prove this to the next Verify. Drop the
+		// unit now, so that it is not restarted again.
 		return r.drop(ctx, name, nil)
 	case s.Skipped():
 		return r.drop(ctx, name, skipReason(inactiveAfterRestart))
@@ -211,8 +215,9 @@ func (r *restarter) afterFailedRestart(ctx context.Context, name, service string
 	return r.withDropHint(errors.New(refusal + ", or " + r.removeHint()))
 }
 
-// requestRestart makes systemd restart a unit. It resets the unit's start count first, unless Plain
-// is set: systemd stops a unit that hit its start limit, and does not start it again.
+// requestRestart makes systemd restart a unit. For a socket, service is the service that must be restarted with it, or
+// "". Unless Plain is set, requestRestart first resets the unit's start counter, because systemd would stop a unit that
+// has hit its start limit, and not start it again.
 func (r *restarter) requestRestart(ctx context.Context, name, service string) error {
 	if !r.Plain {
 		if err := r.manager().ResetFailed(ctx, name); err != nil {
@@ -234,8 +239,9 @@ func (r *restarter) requestRestart(ctx context.Context, name, service string) er
 	return err
 }
 
-// activated returns the service that a socket activates, if it runs or failed. It may have
-// failed at the last restart of both.
+// activated returns the service that must be restarted together with a socket unit, or "". That is the service which
+// the socket activates, if it is running or has failed. A failed service is included because the previous restart of
+// both may have caused the failure.
 func (r *restarter) activated(ctx context.Context, name string) (service string, err error) {
 	if !strings.HasSuffix(name, ".socket") {
 		return "", nil
@@ -252,7 +258,7 @@ func (r *restarter) activated(ctx context.Context, name string) (service string,
 		return "", err
 	case s.LoadState == "masked" && s.ActiveState == "failed":
 		return "", nil
-	case s.LoadState == "masked": // it could be stopped, but not started again
+	case s.LoadState == "masked": // the service could be stopped, but not started again
 		return "", r.withDropHint(fmt.Errorf(
 			"its service %s, which must be restarted with it, runs although it is masked: unmask or stop it, or remove the socket from services",
 			service))
@@ -261,7 +267,8 @@ func (r *restarter) activated(ctx context.Context, name string) (service string,
 	return service, nil
 }
 
-// track starts the stability window of a restarted unit. jobErr is the error of its restart.
+// track starts the stability window of a restarted unit, or returns an error if the unit has already failed. jobErr is
+// the error of the restart job, or nil.
 func (r *restarter) track(ctx context.Context, name string, s systemd.State, jobErr error) error {
 	if s.Skipped() && !s.Succeeded() {
 		return r.drop(ctx, name, skipReason(inactiveAfterRestart))
@@ -276,7 +283,7 @@ func (r *restarter) track(ctx context.Context, name string, s systemd.State, job
 
 	r.started = append(r.started, r.Verifier.Track(name, s))
 
-	if s.Restarts == 0 { // later units must not follow a crash loop
+	if s.Restarts == 0 { // ignore a crash-looping unit, or later units would be restarted after each crash
 		r.previous = name
 		r.previousAt = max(r.previousAt, s.StartedAt)
 	}
@@ -284,8 +291,8 @@ func (r *restarter) track(ctx context.Context, name string, s systemd.State, job
 	return nil
 }
 
-// recordFailure decides what the next run does with a unit that did not stay up. It restarts
-// a unit that is down, but only observes one that systemd is restarting anyway.
+// recordFailure records a unit that did not stay up, and returns the error to report. If the unit is down, the next run
+// restarts it. If systemd is restarting the unit anyway, the next run only observes it.
 func (r *restarter) recordFailure(ctx context.Context, failure *systemd.UnitError) error {
 	s := failure.State
 	if s.ActiveState != "inactive" || s.HasJob {
@@ -308,8 +315,8 @@ func (r *restarter) recordFailure(ctx context.Context, failure *systemd.UnitErro
 	return fmt.Errorf("%w; if it is meant to exit, %s", failure, r.removeHint())
 }
 
-// refused returns the reason why systemd restarts or reloads a running unit only after an operator
-// has acted, and what to do. It is "" for any other error.
+// refused recognizes the errors with which systemd refuses to restart or reload a running unit until an operator acts,
+// for example because the unit is masked. It returns the reason with advice on what to do, or "" for any other error.
 func refused(failed error) string {
 	exit := new(command.ExitError)
 	switch {
@@ -326,7 +333,8 @@ func refused(failed error) string {
 	return ""
 }
 
-// drop removes a unit from the record. It returns err, or the error of saving.
+// drop removes a unit from the record, and saves the record. It returns the error from saving, if any, and otherwise
+// err.
 func (r *restarter) drop(ctx context.Context, name string, err error) error {
 	delete(r.rec.Units, name)
 	delete(r.rec.ReloadUnits, name)
@@ -341,7 +349,7 @@ func (r *restarter) drop(ctx context.Context, name string, err error) error {
 
 func (r *restarter) save(ctx context.Context) error {
 	rec := *r.rec
-	rec.Units = maps.Clone(rec.Units) // the journal may retain it
+	rec.Units = maps.Clone(rec.Units) // the journal may keep a reference to the map
 	if err := r.Journal.Save(ctx, rec); err != nil {
 		return &fatalError{err}
 	}

@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// maxLogLines is the number of log lines in a UnitError.
+	// maxLogLines is the maximum number of log lines in a UnitError.
 	maxLogLines = 3
-	// A long log line keeps this many bytes of its start and its end, where wrapped errors
-	// have their cause. Together they fit into a status message.
+	// A long log line is shortened to its first lineHead and last lineTail bytes. The tail is longer because wrapped
+	// errors end with their cause. Together they fit into a status message.
 	lineHead = 40
 	lineTail = 140
 )
@@ -31,7 +31,8 @@ type UnitError struct {
 	noJournal bool
 }
 
-// Error omits the unit name, timestamps and counters, so the text is stable across retries.
+// Error returns the cause and the last log lines. It does not prefix the unit's name, and omits timestamps and
+// counters, so that the text is the same across retries.
 func (e *UnitError) Error() string {
 	if e.noJournal {
 		return "service failed (" + e.Cause + "): see its own log, or /var/log/messages"
@@ -45,8 +46,8 @@ func (e *UnitError) Error() string {
 	return text + strings.Join(e.Log, "; earlier: ")
 }
 
-// Diagnose explains the latest failure of a unit whose current state is s. The journal is
-// optional: without it, the error has only what systemd reports.
+// Diagnose explains the latest failure of a unit whose current state is s, with the last lines from the unit's journal.
+// If the journal is unavailable, the error contains only what systemd reports.
 func (v Verifier) Diagnose(ctx context.Context, m Manager, unit string, s State) *UnitError {
 	failure := &UnitError{Unit: unit, State: s, Cause: cmp.Or(s.Exit, s.Result)}
 
@@ -58,7 +59,7 @@ func (v Verifier) Diagnose(ctx context.Context, m Manager, unit string, s State)
 
 	invocation := s.InvocationID
 	if !s.Down() && !s.AutoRestarting() {
-		// s describes the next attempt
+		// systemd has already restarted the unit, so s describes the new invocation and not the failed one.
 		failure.Cause = "restarted by systemd"
 		invocation = ""
 	}
@@ -72,7 +73,8 @@ func (v Verifier) Diagnose(ctx context.Context, m Manager, unit string, s State)
 		failure.addJournal(entries, invocation)
 
 		if len(failure.Log) == 0 && invocation == "" {
-			failure.addJournal(entries, s.InvocationID) // after an instant restart, journald may attribute the lines to the next attempt
+			// After an instant restart, journald may attribute the lines to the next invocation.
+			failure.addJournal(entries, s.InvocationID)
 		}
 		if len(failure.Log) > 0 {
 			break
@@ -90,7 +92,8 @@ func (v Verifier) Diagnose(ctx context.Context, m Manager, unit string, s State)
 	return failure
 }
 
-// ExplainReload replaces the error of a failed reload with what the unit has logged since that began, if anything.
+// ExplainReload wraps the error of a failed reload in an error that quotes what the unit has logged since the reload
+// began. It returns failure unchanged if the unit logged nothing, or if its log is sensitive.
 func (v Verifier) ExplainReload(ctx context.Context, m Manager, unit string, failure error) error {
 	c, hasJournal := m.(Client)
 	if !hasJournal || (v.Sensitive != nil && v.Sensitive(unit)) {
@@ -119,7 +122,8 @@ func (v Verifier) ExplainReload(ctx context.Context, m Manager, unit string, fai
 	return &reloadError{log: log, failure: failure}
 }
 
-// A reloadError has the log of a unit, newest first, in the place of systemctl's "Job failed".
+// A reloadError is a failed reload. Its text quotes the unit's log, newest line first, instead of systemctl's unhelpful
+// "Job failed".
 type reloadError struct {
 	log     []string
 	failure error
@@ -133,7 +137,7 @@ func (e *reloadError) Unwrap() error { return e.failure }
 type journalEntry struct {
 	Message    string `json:"MESSAGE"`
 	Invocation string `json:"_SYSTEMD_INVOCATION_ID"` // may be missing if the process exited quickly
-	// Set on systemd's own messages about the unit.
+	// The remaining fields are set only on systemd's own messages about the unit.
 	Unit       string `json:"UNIT"`
 	Subject    string `json:"INVOCATION_ID"`
 	ExitCode   string `json:"EXIT_CODE"`
@@ -161,8 +165,8 @@ func (c Client) journalLines(ctx context.Context, unit string, lines int) ([]jou
 	return entries, err
 }
 
-// LastMatch returns the first group of the newest message that matches pattern, among the recent ones
-// of a unit's latest invocation. It returns "" if there is none, or if the journal cannot be read.
+// LastMatch searches the recent log messages of a unit's latest invocation for pattern, and returns the first capture
+// group of the newest match. It returns "" if nothing matches, or if the journal cannot be read.
 func (c Client) LastMatch(ctx context.Context, unit string, pattern *regexp.Regexp) string {
 	entries, _ := c.journalLines(ctx, unit, 500)
 	latest := ""
@@ -181,8 +185,8 @@ func (c Client) LastMatch(ctx context.Context, unit string, pattern *regexp.Rege
 	return ""
 }
 
-// addJournal sets the exit status and log of an invocation. An empty invocation selects
-// the last one that exited.
+// addJournal fills in e.Cause and e.Log from the journal entries of one invocation. entries must be sorted newest
+// first. If invocation is empty, it uses the last invocation that exited.
 func (e *UnitError) addJournal(entries []journalEntry, invocation string) {
 	for _, entry := range entries {
 		ofInvocation := invocation == "" || invocation == entry.Subject
@@ -194,19 +198,20 @@ func (e *UnitError) addJournal(entries []journalEntry, invocation string) {
 	}
 
 	reached := false
-	later := map[string]bool{} // the invocations that came after it
+	later := map[string]bool{} // the invocations that are newer than the failed one
 
 	for _, entry := range entries {
 		id := cmp.Or(entry.Subject, entry.Invocation)
 		if invocation == "" && id != e.State.InvocationID {
-			invocation = id // systemd itself does not log to the journal
+			invocation = id // systemd logged no exit here, so use the newest earlier invocation
 		}
 
 		if !reached && id != "" {
 			later[id] = true
 		}
 
-		// journald looks up the invocation when it reads a line, which may be after an instant restart.
+		// journald looks up the invocation only when it reads a line, which may be after an instant restart. So an
+		// older line with a newer ID really belongs to the failed invocation.
 		if reached && entry.Unit == "" && later[id] {
 			id = invocation
 		}

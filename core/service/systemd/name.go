@@ -11,9 +11,8 @@ import (
 // maxUnit is the maximum length of a unit name in systemd.
 const maxUnit = 255
 
-// ValidUnit returns an error unless name matches ^[A-Za-z0-9@._:\\][A-Za-z0-9@._:\\-]*$
-// and has at most 255 bytes. To systemctl a valid name is neither an option nor a
-// pattern nor a path.
+// ValidUnit returns an error unless name matches ^[A-Za-z0-9@._:\\][A-Za-z0-9@._:\\-]*$ and has at most 255 bytes.
+// systemctl cannot mistake such a name for an option, a pattern or a path.
 func ValidUnit(name string) error {
 	const others = `@._:\-`
 	bad := func(r rune) bool {
@@ -37,7 +36,8 @@ func ValidUnit(name string) error {
 	return nil
 }
 
-// FullName adds the default type to a unit's name, like systemctl.
+// FullName appends ".service" to a unit name that has no type suffix, as systemctl does. For example, "ssh" becomes
+// "ssh.service".
 func FullName(unit string) string {
 	types := []string{
 		"service", "socket", "timer", "path", "target", "mount", "automount", "swap", "slice", "scope", "device",
@@ -51,8 +51,8 @@ func FullName(unit string) string {
 	return unit + ".service"
 }
 
-// TemplateOf returns the template of an instance, as "getty@.service" for "getty@tty1.service". It returns any other full
-// name as it is.
+// TemplateOf returns the template of an instance unit, such as "getty@.service" for "getty@tty1.service". It returns
+// any other full name unchanged.
 func TemplateOf(unit string) string {
 	if prefix, _, isInstance := strings.Cut(unit, "@"); isInstance {
 		return prefix + "@" + path.Ext(unit)

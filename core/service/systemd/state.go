@@ -43,15 +43,17 @@ func (s State) AutoRestarting() bool {
 	return strings.Contains(s.SubState, "auto-restart")
 }
 
-// StartedSince reports whether the unit has a different invocation than the given one.
+// StartedSince reports whether the unit was started again after the invocation with the given ID.
 //
-// The ID of an rc.d service lists its processes, separated by commas. Workers and supervised
-// programs come and go without a restart, so none of the earlier processes may be left.
+// For an rc.d service, the ID is a list of process IDs, separated by commas. That list also changes without a restart,
+// as workers and supervised programs come and go. So the service has been restarted only if none of the earlier
+// processes is left.
 func (s State) StartedSince(invocationID string) bool {
 	return s.InvocationID != "" && len(s.LeftOver(invocationID)) == 0
 }
 
-// LeftOver returns the processes of an rc.d service that it had in the given invocation, and still has.
+// LeftOver returns the IDs of the processes that an rc.d service had in the given invocation, and that are still
+// running.
 func (s State) LeftOver(invocationID string) []string {
 	earlier := strings.Split(invocationID, ",")
 	isNew := func(pid string) bool { return !slices.Contains(earlier, pid) }
@@ -86,8 +88,9 @@ func (s State) Down() bool {
 // SSHSocket is the unit that listens for sshd on Ubuntu, and optionally on Debian.
 const SSHSocket = "ssh.socket"
 
-// DiesOnReload reports whether a unit in state s needs a restart in place of a reload. After SIGHUP, Debian's sshd
-// tries to bind the port that SSHSocket holds, and exits. A restart keeps both the port and the sessions open.
+// DiesOnReload reports whether a unit in state s must be restarted instead of reloaded. That is the case for a
+// socket-activated sshd: after SIGHUP, Debian's sshd tries to bind the port that SSHSocket holds, and exits. A restart
+// keeps both the port and the sessions open.
 func DiesOnReload(ctx context.Context, m Manager, s State) (bool, error) {
 	if !slices.Contains(strings.Fields(s.TriggeredBy), SSHSocket) {
 		return false, nil
@@ -127,7 +130,7 @@ func (c Client) ParseState(p map[string]string) State {
 		Dependents:      slices.Sorted(strings.FieldsSeq(p["RequiredBy"] + " " + p["BoundBy"] + " " + p["ConsistsOf"])),
 	}
 
-	s.Restarts, _ = strconv.Atoi(p["NRestarts"]) // only services have it
+	s.Restarts, _ = strconv.Atoi(p["NRestarts"]) // only services have this property
 	if started, _ := strconv.ParseInt(p["ExecMainStartTimestampMonotonic"], 10, 64); started > 0 {
 		s.StartedAt = time.Duration(started) * time.Microsecond
 		s.Uptime = c.Monotonic() - s.StartedAt
@@ -180,10 +183,11 @@ func (c Client) UnitsLoadedAt(ctx context.Context) (string, error) {
 	return p["UnitsLoadTimestampMonotonic"], err
 }
 
-// Show returns the given comma-separated properties by unit name. A glob pattern matches
-// only units that are not inactive.
+// Show returns properties of the units that match the patterns, as a map from unit name to property name to value.
+// properties is a comma-separated list. A glob pattern matches only units that are not inactive.
 func (c Client) Show(ctx context.Context, properties string, patterns ...string) (map[string]map[string]string, error) {
-	const rootSlice = "-.slice" // always active, so an empty list is never mistaken for a result
+	// The root slice is always active. If it is missing from the output, systemctl has not reached systemd.
+	const rootSlice = "-.slice"
 	args := append([]string{"show", "-p", "Id," + properties, "--", rootSlice}, patterns...)
 	out, err := c.query(ctx, args...)
 	if err != nil {
@@ -203,10 +207,10 @@ func (c Client) Show(ctx context.Context, properties string, patterns ...string)
 	return units, nil
 }
 
-// UnitFiles returns the enablement state of all unit files with a suffix such as
-// ".service". Listing one type saves about a millisecond for every other file.
+// UnitFiles returns the enablement state, such as "enabled", of all unit files with a suffix such as ".service". It
+// lists only one type of unit, because each listed file costs about a millisecond.
 func (c Client) UnitFiles(ctx context.Context, suffix string) (map[string]string, error) {
-	// systemctl fails on an empty list, and every system has basic.target.
+	// systemctl fails if nothing matches, so also ask for basic.target, which every system has.
 	out, err := c.query(ctx, "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*"+suffix)
 	if err != nil {
 		return nil, err
@@ -222,8 +226,8 @@ func (c Client) UnitFiles(ctx context.Context, suffix string) (map[string]string
 	return states, nil
 }
 
-// show runs systemctl show. In a chroot that prints nothing and exits with 0, so a missing
-// required property is an error.
+// show runs systemctl show and returns the properties. In a chroot, systemctl prints nothing and exits with 0, so show
+// returns an *UnreachableError if one of the required properties is missing.
 func (c Client) show(ctx context.Context, required []string, args ...string) (map[string]string, error) {
 	out, err := c.query(ctx, append([]string{"show", "-p"}, args...)...)
 	if err != nil {
@@ -252,7 +256,8 @@ func parseProperties(text string) map[string]string {
 	return p
 }
 
-// Listeners returns the addresses of a socket unit that is active or starts at boot.
+// Listeners returns the addresses on which a socket unit listens. It returns none unless the unit is active or starts
+// at boot.
 func (c Client) Listeners(ctx context.Context, socket string) (addresses []string, err error) {
 	out, err := c.query(ctx, "show", "-p", "ActiveState,UnitFileState,Listen", "--", socket)
 	p := parseProperties(out)

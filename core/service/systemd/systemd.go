@@ -1,7 +1,9 @@
-// Package systemd reads the state of units and controls them through systemctl.
+// Package systemd reads the state of units and controls them through systemctl. A Client runs systemctl, a State
+// describes one unit, and a Verifier checks that started units stay up. The service handler, restarts, health checks
+// and rollbacks all use this package. Get a Client from command.Systemd.
 //
-// It uses the host's own systemctl rather than D-Bus, so it works in every exec mode and
-// on roots that are not booted. Get a Client from command.Systemd.
+// The package uses the host's own systemctl rather than D-Bus, so it works in every exec mode and on roots that are not
+// booted.
 package systemd
 
 import (
@@ -22,11 +24,11 @@ type Client struct {
 	Change func(ctx context.Context, argv []string, timeout time.Duration) error
 	// Monotonic reads CLOCK_MONOTONIC, the clock of systemd's timestamps.
 	Monotonic func() time.Duration
-	// Timeout limits each verb. Zero means the default of Change.
+	// Timeout limits each command that modifies the host, such as a restart. Zero means the default of Change.
 	Timeout time.Duration
 }
 
-// WithTimeout returns a copy of c with the given timeout for verbs.
+// WithTimeout returns a copy of c whose Timeout is d.
 func (c Client) WithTimeout(d time.Duration) Client {
 	c.Timeout = d
 	return c
@@ -55,7 +57,8 @@ type exitError interface {
 	ErrorOutput() string
 }
 
-// classify converts err to an *UnreachableError where that applies.
+// classify returns an *UnreachableError if err shows that systemctl is missing or cannot reach systemd. It returns
+// other errors unchanged.
 func classify(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return &UnreachableError{"the machine's root has no systemctl"}

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// DefaultWindow is the default stability window.
+	// DefaultWindow is the usual value for Verifier.Window: how long a unit must stay up after its start.
 	DefaultWindow = 5 * time.Second
 	// pollInterval is how often a Verifier checks units and calls Interrupt.
 	pollInterval = 250 * time.Millisecond
@@ -41,12 +41,12 @@ type Verifier struct {
 	Sensitive func(unit string) bool
 }
 
-// RecoveryPeriod is how long a unit that has crashed repeatedly must stay up before it no
-// longer counts as crash-looping.
+// RecoveryPeriod returns how long a unit that has crashed repeatedly must stay up before CrashLooping stops reporting
+// it.
 func (v Verifier) RecoveryPeriod() time.Duration { return 6 * v.Window }
 
-// CrashLooping reports whether systemd keeps restarting a unit. Such a unit is often
-// active when sampled, so this also considers how recently it was restarted.
+// CrashLooping reports whether systemd keeps restarting a unit. Such a unit is often active at the moment when its
+// state is read, so CrashLooping also considers how recently the unit was restarted.
 func (v Verifier) CrashLooping(s State) bool {
 	switch {
 	case s.AutoRestarting():
@@ -68,8 +68,8 @@ type Invocation struct {
 	stable  bool
 }
 
-// Track starts the window of a unit whose current state is s. The windows of several
-// units run concurrently.
+// Track starts the stability window of a unit whose current state is s. Pass the result to Await. The windows of
+// several units run concurrently.
 func (v Verifier) Track(unit string, s State) *Invocation {
 	stable := s.Succeeded() || (s.Active() && v.Window == 0)
 
@@ -156,7 +156,8 @@ func (v Verifier) Pause(ctx context.Context) error {
 	return v.Interrupt()
 }
 
-// Do is Client.Do, but Interrupt can abort the wait for the job. The job itself continues.
+// Do runs a verb on a unit like Manager.Do, but lets Interrupt abort the wait for the job. The job itself then
+// continues.
 func (v Verifier) Do(ctx context.Context, manager Manager, verb, unit string) error {
 	if v.Interrupt == nil {
 		return manager.Do(ctx, verb, unit)
@@ -177,13 +178,14 @@ func (v Verifier) Do(ctx context.Context, manager Manager, verb, unit string) er
 
 		if err := v.Interrupt(); err != nil {
 			cancel()
-			<-done // only the cancellation
+			<-done // wait for the goroutine, whose error only reports the cancellation
 			return err
 		}
 	}
 }
 
-// Start starts a unit and returns its state for Track. A failed start is a *UnitError.
+// Start starts a unit and returns its state, which can be passed to Track. If the start fails because the unit has
+// crashed, the error is a *UnitError.
 func (v Verifier) Start(ctx context.Context, manager Manager, unit string) (State, error) {
 	failed := v.Do(ctx, manager, "start", unit)
 	if failed != nil && !errors.As(failed, new(exitError)) {
