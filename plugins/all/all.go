@@ -1,5 +1,7 @@
 // Package all registers the backends and handlers that are compiled into the keel binary. It is the only package that
 // imports both backends and plugins.
+//
+// The main package in cmd/keel, and the generator of the documentation, call [Set] to get the registries.
 package all
 
 import (

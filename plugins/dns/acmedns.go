@@ -57,5 +57,5 @@ func (p acmeDNS) Add(ctx context.Context, r dns01.Record) error {
 		r.Name)
 }
 
-// Remove does nothing: acme-dns cannot delete, and keeps the last two values.
+// Remove does nothing. acme-dns cannot delete a record, and keeps only the two most recent values.
 func (acmeDNS) Remove(context.Context, dns01.Record) error { return nil }

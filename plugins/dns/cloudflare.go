@@ -36,7 +36,8 @@ func (p cloudflareProvider) change(
 	r dns01.Record,
 	method func(*cloudflare.Provider, context.Context, string, []libdns.Record) ([]libdns.Record, error),
 ) error {
-	// The library takes a failed search for a missing record, so watch its requests.
+	// The library mistakes a failed search for a record that does not exist. Wrap its HTTP client to detect such
+	// failures.
 	var failed error
 	api := &cloudflare.Provider{
 		APIToken: p.token,

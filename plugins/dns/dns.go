@@ -1,5 +1,8 @@
-// Package dns contains the DNS providers for ACME challenges. docs/reference/ingress.md lists
-// their settings.
+// Package dns implements the DNS providers that publish the TXT records for ACME DNS-01 challenges: acme-dns,
+// Cloudflare, OVH, RFC 2136 and an external program. Each one is a dns01.Provider.
+//
+// Package plugins/all passes the registry from [Providers] to the jail agent. The settings of each provider are listed
+// in docs/reference/ingress.md.
 package dns
 
 import (

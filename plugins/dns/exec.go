@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/core/dns01"
 )
 
-// execProvider runs a program with the arguments of lego's exec provider.
+// execProvider changes records by running an external program. It passes the same arguments as lego's exec provider.
 type execProvider dns01.Settings
 
 func newExec(_ context.Context, s dns01.Settings) (dns01.Provider, error) {

@@ -40,7 +40,7 @@ func newOVH(_ context.Context, s dns01.Settings) (dns01.Provider, error) {
 		return nil, err
 	}
 
-	client.Timeout = 30 * time.Second // its query of the server's clock takes no context
+	client.Timeout = 30 * time.Second // the library queries the server's clock without a context
 	return ovhProvider{client}, nil
 }
 
@@ -86,6 +86,7 @@ func (p ovhProvider) Remove(ctx context.Context, r dns01.Record) error {
 		}
 	}
 
-	// An earlier process may have deleted the record without publishing the zone.
+	// Publish the zone even if nothing was deleted, because an earlier process may have deleted the record without
+	// publishing the change.
 	return p.client.PostWithContext(ctx, ovhZone(r)+"/refresh", nil, nil)
 }

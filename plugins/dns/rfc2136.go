@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/dns01"
 )
 
-// rfc2136 sends dynamic updates that are signed with TSIG.
+// rfc2136 changes records with dynamic DNS updates (RFC 2136), which it signs with TSIG.
 type rfc2136 struct {
 	server    string
 	key       string
@@ -59,7 +59,7 @@ func (p rfc2136) update(ctx context.Context, r dns01.Record, change func(*dns.Ms
 
 	msg := new(dns.Msg).SetUpdate(r.Zone)
 	change(msg, []dns.RR{record})
-	msg.SetTsig(p.key, p.algorithm, fudgeSeconds, 0) // 0: the time of sending
+	msg.SetTsig(p.key, p.algorithm, fudgeSeconds, 0) // 0 means the time of sending
 
 	client := dns.Client{Net: "tcp", Timeout: 15 * time.Second, TsigSecret: map[string]string{p.key: p.secret}}
 	res, _, err := client.ExchangeContext(ctx, msg, p.server)

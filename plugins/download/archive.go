@@ -26,11 +26,12 @@ type member struct {
 	content io.Reader
 }
 
-// walkArchive calls visit for each member. It detects the format from the content.
+// walkArchive calls visit for each member of a zip or tar archive. It detects the format and the compression from the
+// content.
 //
-// Jail images are unpacked with moby/go-archive, but that writes straight to a directory, reads
-// no zip and needs an xz program. These members replace live files, so they must go through
-// host.Tree, which makes each write atomic and records it for a rollback.
+// Keel unpacks jail images with moby/go-archive, but that library does not fit here: it writes directly to a directory,
+// cannot read zip, and needs an external xz program. The members of a download replace files that are in use, so they
+// must be written through host.Tree, which makes each write atomic and records it for a rollback.
 func walkArchive(f *os.File, visit func(member) error) error {
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
@@ -38,7 +39,7 @@ func walkArchive(f *os.File, visit func(member) error) error {
 	}
 
 	raw := bufio.NewReader(io.NewSectionReader(f, 0, size))
-	magic, _ := raw.Peek(6) // a shorter file fails as a tar archive
+	magic, _ := raw.Peek(6) // a shorter file is rejected later, as an invalid tar archive
 	var r io.Reader = raw
 	has := func(prefix string) bool { return bytes.HasPrefix(magic, []byte(prefix)) }
 
@@ -52,7 +53,7 @@ func walkArchive(f *os.File, visit func(member) error) error {
 	case has("\xfd7zXZ\x00"):
 		r, err = xz.NewReader(raw)
 	case has("\x28\xb5\x2f\xfd"):
-		// Without concurrency the decoder has no goroutines to close.
+		// With a concurrency of 1, the decoder starts no goroutines, so it does not need to be closed.
 		r, err = zstd.NewReader(raw, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(128<<20))
 	}
 

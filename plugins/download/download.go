@@ -1,4 +1,8 @@
-// Package download manages files that come from a URL and are identified by a checksum.
+// Package download implements the download handler, which fetches a file from a URL and verifies its SHA-256 checksum.
+// [Handler] either installs the file or unpacks it as an archive. For an archive, it stores a manifest of the unpacked
+// files on the host, so that it can detect drift without downloading again.
+//
+// Package plugins/all registers the handler, and package nodeconfig calls it for the resources of a NodeConfig.
 package download
 
 import (
@@ -26,15 +30,17 @@ func New() Handler { return Handler{stallTimeout: 30 * time.Second} }
 // Name returns "download".
 func (Handler) Name() string { return "download" }
 
-// Reversible implements handler.Reverter.
+// Reversible implements handler.Reverter. Every download can be undone.
 func (Handler) Reversible(map[string]string, drift.Report) bool { return true }
 
-// Describe returns the file, or the unpacked files in their directory, which several archives may use.
+// Describe returns one object. For a single file, the object claims the path. For an archive, it claims only the
+// unpacked files, so that several archives can share a directory.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	id := handler.Path(params["path"])
 
 	if unpack := params["unpack"]; unpack != "" && unpack != "false" {
-		// Invalid or unrendered parameters name a manifest that does not exist.
+		// The error is ignored, because invalid or unrendered parameters merely yield the path of a manifest that does
+		// not exist.
 		want, _ := read(&handler.Values{Params: params})
 		id = handler.Part(params["path"], handler.KindArchive, want.manifestFile())
 	}
@@ -42,14 +48,14 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{ID: id}).OwnedBy(params["owner"], params["group"])
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Handler) Validate(params map[string]string) error {
 	_, err := read(&handler.Values{Params: params, Raw: true})
 	return err
 }
 
-// Observe returns the fields "sha256", "mode" and "owner" for a file, and "files" for an archive. It
-// makes no request.
+// Observe returns the fields "sha256", "mode" and "owner" for a single file, and the field "files" for an archive. It
+// does not access the network.
 func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	want, err := read(req.Values())
 	if err != nil {
@@ -102,7 +108,8 @@ func (Handler) Observe(ctx context.Context, req handler.Request) (declared, obse
 	return declared, observed, nil
 }
 
-// Ensure downloads the source unless the result is in place.
+// Ensure downloads and installs the file or archive, unless the host already has the declared result. If only the mode
+// or owner of a single file differs, Ensure corrects them without a download.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	declared, observed, err := h.Observe(ctx, c.Request)
 	if err != nil {
@@ -114,7 +121,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		return false, err
 	}
 
-	want, _ := read(c.Values()) // Observe has validated them
+	want, _ := read(c.Values()) // Observe has validated the parameters
 
 	want.owner, err = lookUpOwner(c.Request)
 	if err != nil {
@@ -133,7 +140,8 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 
 func attr(mode fs.FileMode) host.Attr { return host.Attr{Mode: &mode, Parents: 0o755} }
 
-// A fingerprint describes a file, symlink or directory. Only files have permissions.
+// A fingerprint describes a file, symlink or directory for comparison. Mode includes permission bits only for a regular
+// file.
 type fingerprint struct {
 	Mode   fs.FileMode `json:"mode"`
 	Size   int64       `json:"size,omitempty"`
@@ -141,7 +149,8 @@ type fingerprint struct {
 	Target string      `json:"target,omitempty"`
 }
 
-// inspect describes a path. It does not read a file of more than limit bytes.
+// inspect returns the fingerprint and the owner of a path. A file of more than limit bytes is not read, so its
+// fingerprint has no checksum.
 func inspect(ctx context.Context, files *host.View, path string, limit int64) (fingerprint, owner, error) {
 	info, err := files.Lstat(path)
 	if err != nil {

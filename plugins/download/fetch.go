@@ -18,18 +18,18 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// source describes a transfer.
+// A source holds the parameters that say what to download, and how.
 type source struct {
 	url      *url.URL
 	proxy    *url.URL
-	proxySet bool // proxy overrides the environment, even if it is nil
+	proxySet bool // use proxy instead of the environment's proxy; a nil proxy then means a direct connection
 	sha256   string
 	ca       string
 	timeout  time.Duration
 	maxBytes int64
 }
 
-// fetch streams the source to path, which is replaced only if the checksum matches.
+// fetch downloads the source to path. It replaces the file at path only if the checksum matches.
 func (h Handler) fetch(
 	ctx context.Context,
 	s source,
@@ -100,7 +100,7 @@ func (s source) get(ctx context.Context, files *host.View) (io.ReadCloser, error
 	client := &http.Client{Transport: transport, CheckRedirect: checkRedirect}
 	response, err := client.Do(request)
 	if err != nil {
-		return nil, errors.Unwrap(err) // a *url.Error shows the URL with its query
+		return nil, errors.Unwrap(err) // strip the *url.Error, because it would show the URL with its query
 	}
 
 	if code := response.StatusCode; code != http.StatusOK {
@@ -110,7 +110,8 @@ func (s source) get(ctx context.Context, files *host.View) (io.ReadCloser, error
 	return response.Body, nil
 }
 
-// checkRedirect keeps the previous URL, whose query may hold a token, from the next server.
+// checkRedirect limits the number of redirects. It also removes the Referer header, so that the next server does not
+// see the previous URL, whose query may contain a token.
 func checkRedirect(next *http.Request, via []*http.Request) error {
 	next.Header.Del("Referer")
 	if len(via) > 10 {
@@ -120,8 +121,8 @@ func checkRedirect(next *http.Request, via []*http.Request) error {
 	return nil
 }
 
-// hostRoots returns the CAs that the host trusts. They are read for each transfer, because an
-// earlier resource may have added one. A root without any uses those of this process.
+// hostRoots returns the CA certificates that the host trusts. They are read again for each download, because an earlier
+// resource may have added a CA. If the host has no CA bundle, hostRoots returns the system pool of this process.
 func hostRoots(files *host.View) (*x509.CertPool, error) {
 	bundles := []string{
 		"/etc/ssl/certs/ca-certificates.crt",
@@ -140,7 +141,8 @@ func hostRoots(files *host.View) (*x509.CertPool, error) {
 	return x509.SystemCertPool()
 }
 
-// A verifier reads a response. It returns io.EOF only if the checksum matches.
+// A verifier reads a response body, and enforces the size limit, the stall timeout and the checksum. It returns io.EOF
+// only if the checksum matches.
 type verifier struct {
 	source
 	body         io.Reader
@@ -154,7 +156,7 @@ type verifier struct {
 func (v *verifier) Read(p []byte) (int, error) {
 	v.stall.Reset(v.stallTimeout)
 	n, err := v.body.Read(p)
-	v.stall.Stop() // a slow disk is not a stall
+	v.stall.Stop() // the time spent writing to a slow disk must not count as a stall
 	v.hash.Write(p[:n])
 
 	v.size += int64(n)

@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// An owner is the user and the group of downloaded files. A replaced file does not keep its own: whoever
-// owned the old program could change the new one.
+// An owner is the user and group that downloaded files get. A replaced file does not keep its previous owner, because
+// whoever owned the old program could then modify the new one.
 type owner struct {
 	uid int
 	gid int
@@ -28,7 +28,7 @@ func (o owner) attr(mode fs.FileMode) host.Attr {
 	return a
 }
 
-// lookUpOwner returns the declared owner, or else the one that Keel runs as.
+// lookUpOwner returns the IDs of the declared owner and group. They default to the user and group that Keel runs as.
 func lookUpOwner(req handler.Request) (owner, error) {
 	uid, err := lookUp(req, "owner", accounts.Users(), os.Geteuid())
 	if err != nil {
@@ -54,22 +54,23 @@ func lookUp(req handler.Request, key string, from accounts.Source, fallback int)
 	return id, nil
 }
 
-// isKeel reports whether new directories have this owner anyway.
+// isKeel reports whether o is the user and group that Keel runs as. New directories then need no change of owner.
 func (o owner) isKeel() bool { return o == owner{uid: os.Geteuid(), gid: os.Getegid()} }
 
-// take gives a directory to the owner.
+// take makes o the owner of a directory. It refuses a symlink.
 func (o owner) take(tree *host.Tree, dir string) (changed bool, err error) {
 	return tree.Chattr(dir, host.Attr{UID: &o.uid, GID: &o.gid, Last: host.Refuse})
 }
 
-// misowned returns the directories of an archive that have yet to get its owner, each after those in it. One
-// that holds anything else is not the archive's: its owner could replace that.
+// misowned returns the directories of an archive that do not have the declared owner yet, with subdirectories before
+// their parents. It omits a directory that contains anything besides the archive's members, because the new owner could
+// replace those other files.
 func (d desired) misowned(files *host.View, members manifest) []string {
 	if d.owner.isKeel() {
 		return nil
 	}
 
-	isDirectory := map[string]bool{} // by relative path, also for those that the archive only implies
+	isDirectory := map[string]bool{} // by relative path; includes parents that the archive does not list
 
 	for name, member := range members {
 		isDirectory[name] = member.Mode.IsDir()
@@ -84,7 +85,8 @@ func (d desired) misowned(files *host.View, members manifest) []string {
 	return dirs
 }
 
-// misownedIn searches one directory, and reports whether it holds only members.
+// misownedIn returns the misowned directories at and below dir. isOwn reports whether dir contains only members of the
+// archive. It is always false for the destination directory itself.
 func (d desired) misownedIn(files *host.View, isDirectory map[string]bool, dir string) (dirs []string, isOwn bool) {
 	info, statErr := files.Lstat(d.path + "/" + dir)
 
@@ -112,7 +114,7 @@ func (d desired) misownedIn(files *host.View, isDirectory map[string]bool, dir s
 	ofThirdUser := info.UID != d.owner.uid && info.UID != os.Geteuid()
 
 	switch {
-	case !isOwn && ofThirdUser: // Keel would not enter directories of another owner there
+	case !isOwn && ofThirdUser: // Keel's ownership rule would reject a subdirectory of another owner here
 		return nil, false
 	case isOwn && d.owner != owner{uid: info.UID, gid: info.GID}:
 		dirs = append(dirs, path.Join(d.path, dir))

@@ -17,7 +17,7 @@ import (
 
 const (
 	defaultTimeout = 10 * time.Minute
-	maxTimeout     = 50 * time.Minute // below the agent's limit for a run
+	maxTimeout     = 50 * time.Minute // below the agent's time limit for a run
 	defaultMaxMiB  = 2048
 )
 
@@ -196,7 +196,8 @@ func readSource(v *handler.Values) source {
 	return s
 }
 
-// readURL never shows the value, which may contain credentials.
+// readURL parses the parameter key as a URL with one of the given schemes. Its error never shows the value, which may
+// contain credentials.
 func readURL(v *handler.Values, key string, schemes ...string) *url.URL {
 	u, err := url.Parse(v.Params[key])
 	if err != nil || u.Hostname() == "" || !slices.Contains(schemes, u.Scheme) {

@@ -25,7 +25,8 @@ import (
 
 const (
 	stateDir = "/var/lib/keel/downloads"
-	// spoolFile holds the archive that is being unpacked. The host lock makes one name enough.
+	// spoolFile temporarily holds the downloaded archive. One fixed name is enough, because the host lock prevents
+	// concurrent downloads.
 	spoolFile = stateDir + "/archive"
 
 	maxMembers = 50_000
@@ -34,11 +35,11 @@ const (
 	unpacked = "unpacked"
 )
 
-// A manifest lists the unpacked members by relative path. It is stored on the host, so that
-// drift can be found without the archive.
+// A manifest maps the relative path of each unpacked member to its fingerprint. It is stored on the host, so that
+// Observe can detect drift without the archive.
 type manifest map[string]fingerprint
 
-// manifestRecord is a manifest as it is stored, in handler.ManifestFormat.
+// manifestRecord is the stored form of a manifest; see handler.ManifestFormat.
 type manifestRecord struct {
 	Files manifest `json:"files"`
 }
@@ -86,11 +87,12 @@ func (d desired) observeArchive(ctx context.Context, files *host.View) any {
 	return unpacked
 }
 
-// matches reports whether a member is in place.
+// matches reports whether the file on the host matches a member's fingerprint. A regular file must also have the
+// declared owner.
 func (d desired) matches(ctx context.Context, files *host.View, name string, want fingerprint) (bool, error) {
 	name = path.Join(d.path, name)
 	if want.Mode.IsDir() {
-		name += "/." // a symlink to a directory will do
+		name += "/." // also accept a symlink to a directory
 	}
 
 	found, owner, err := inspect(ctx, files, name, want.Size)
@@ -127,7 +129,7 @@ func (d desired) checkOverlap(ctx context.Context, req handler.Request, members 
 	return nil
 }
 
-// ensureArchive downloads and checks the whole archive before it writes the first member.
+// ensureArchive downloads and unpacks an archive. It checks the whole archive before it writes the first member.
 func (h Handler) ensureArchive(ctx context.Context, want desired, c handler.Call) (changed bool, err error) {
 	tree := c.Tree
 
@@ -165,7 +167,7 @@ func (h Handler) ensureArchive(ctx context.Context, want desired, c handler.Call
 	return want.extract(ctx, tree, archive, members)
 }
 
-// extract writes the members, and then gives their directories to the owner.
+// extract writes the members to the destination, and then sets the owner of their directories.
 func (d desired) extract(ctx context.Context, tree *host.Tree, archive *os.File, members manifest) (changed bool, err error) {
 	isNew, err := tree.Mkdir(d.path, 0o755)
 	if err == nil && isNew && !d.owner.isKeel() {
@@ -198,7 +200,8 @@ func (d desired) extract(ctx context.Context, tree *host.Tree, archive *os.File,
 	return changed || given, err
 }
 
-// selected returns a member's path relative to the destination, or "" if it is left out.
+// selected applies stripComponents and include to the name of a member. It returns the member's path relative to the
+// destination, or "" if the member is not unpacked.
 func (d desired) selected(name string) string {
 	parts := strings.Split(path.Clean(name), "/")
 	name = path.Join(parts[min(d.strip, len(parts)):]...)
@@ -243,7 +246,7 @@ func (d desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
 		if name == "" {
 			return ctx.Err()
 		}
-		if !utf8.ValidString(name + entry.link) { // the manifest is JSON
+		if !utf8.ValidString(name + entry.link) { // the manifest is JSON, which can only hold UTF-8
 			return fmt.Errorf("member %q has a name or target that is not UTF-8: leave it out with include", name)
 		}
 
@@ -274,13 +277,14 @@ func (d desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
 	return members, nil
 }
 
-// describe returns what a member becomes on the host.
+// describe returns the fingerprint that a member will have once it is unpacked. A hard link becomes a copy of the file
+// that it refers to, which must be among the earlier members.
 func (d desired) describe(ctx context.Context, name string, entry member, earlier manifest) (fingerprint, error) {
 	switch {
 	case entry.mode.IsDir():
 		return fingerprint{Mode: fs.ModeDir}, nil
 	case entry.mode.Type() == fs.ModeSymlink:
-		// Cleaning keeps ".." from following another symlink.
+		// The target is cleaned, because ".." after another symlink, as in "link/..", could lead out of the directory.
 		if path.IsAbs(entry.link) || !filepath.IsLocal(path.Join(path.Dir(name), entry.link)) {
 			return fingerprint{}, fmt.Errorf("symlink %q escapes the directory: leave it out with include", name)
 		}
@@ -300,8 +304,8 @@ func (d desired) describe(ctx context.Context, name string, entry member, earlie
 	return original, nil
 }
 
-// checkDestinations returns an error if a member cannot be written, or would be written
-// through a symlink that comes from the archive or leaves the directory.
+// checkDestinations returns an error if a member cannot be written. It also rejects a member whose path leads through a
+// symlink from the archive, or through an existing symlink that points outside the destination.
 func (d desired) checkDestinations(files *host.View, m manifest) error {
 	top, err := files.Resolve(d.path)
 	if err != nil && !host.IsMissing(err) {
@@ -311,7 +315,7 @@ func (d desired) checkDestinations(files *host.View, m manifest) error {
 	checked := map[string]bool{".": true}
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		if m[name].Mode.IsDir() {
-			name += "/.keel" // a directory must be able to hold a file
+			name += "/.keel" // check a directory by testing whether a file can be written in it
 		}
 
 		for dir := path.Dir(name); !checked[dir]; dir = path.Dir(dir) {
@@ -366,7 +370,8 @@ func (d desired) write(
 		}
 		defer original.Close() //nolint:errcheck // only read
 
-		// A user who can write to the directory may have renamed a private file to the name of the original.
+		// Verify the checksum while copying. A user who can write to the directory may have renamed a private file to
+		// the name of the original, and the copy would reveal that file.
 		entry.content = &checkedCopy{from: io.LimitReader(original, want.Size), sum: sha256.New(), want: want.SHA256}
 	}
 

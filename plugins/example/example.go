@@ -1,5 +1,5 @@
-// Package example is a handler to copy. It manages one symlink. It is compiled and
-// tested, but not part of any binary. docs/develop/adding-a-type.md explains it.
+// Package example is a template for writing a new handler. Its [Handler] manages one symlink. The package is compiled
+// and tested, but is not part of any binary. See docs/develop/adding-a-type.md for a guide.
 package example
 
 import (
@@ -35,8 +35,8 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{ID: handler.Path(params["path"])})
 }
 
-// Validate names missing and invalid parameters. It does not access the machine. Values
-// that are still templates are valid here; Observe and Ensure check them all.
+// Validate reports missing and invalid parameters. It does not access the machine. It accepts values that are still
+// templates, because Observe and Ensure validate all values again after rendering.
 func (Handler) Validate(params map[string]string) error {
 	return read(&handler.Values{Params: params, Raw: true})
 }
@@ -51,7 +51,7 @@ func read(v *handler.Values) error {
 	return v.Err()
 }
 
-// Observe reads the symlink and changes nothing. What cannot be read is unknown, not
+// Observe reads the symlink and changes nothing. If the symlink cannot be read, Observe reports it as unknown, not as
 // absent.
 func (Handler) Observe(_ context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	if err := read(req.Values()); err != nil {

@@ -20,8 +20,8 @@ type account struct {
 
 func (a account) named() bool { return a.text != "" }
 
-// id returns the account's ID on the machine, or nil if no account is given. A numeric
-// ID needs no account.
+// id looks up the account's ID on the machine. It returns nil if the parameter is not set. A numeric ID is accepted
+// even if no account has that ID.
 func (a account) id(files *host.View) (*int, error) {
 	if !a.named() {
 		return nil, nil
@@ -35,8 +35,9 @@ func (a account) id(files *host.View) (*int, error) {
 	return &id, nil
 }
 
-// observed returns the field for a file owned by id: the account as the parameter spells
-// it if it is the same, else the name or ID of the other.
+// observed returns the observed value of the owner or group field, for a file that belongs to id. If id is the declared
+// account, the result is the parameter's own text, so that "0" and "root" do not show as drift. Otherwise the result is
+// the name of the actual account, or its ID.
 func (a account) observed(files *host.View, id int) any {
 	want, err := a.id(files)
 	switch {
@@ -48,7 +49,7 @@ func (a account) observed(files *host.View, id int) any {
 
 	list, err := a.from.Load(files)
 	if err != nil {
-		return strconv.Itoa(id) // the parameter is numeric too
+		return strconv.Itoa(id) // without a readable list, the parameter must have been numeric too
 	}
 
 	return list.Name(id)

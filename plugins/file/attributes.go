@@ -20,7 +20,7 @@ func attributesOnly(params map[string]string) bool {
 	return params["ensure"] != "absent" && !has("content", "contentBase64") && has("mode", "owner", "group")
 }
 
-// attributes adds the fields of a file whose content is not managed.
+// attributes adds the fields "type", "mode", "owner" and "group" for a file whose content is not managed.
 func (o *observation) attributes() {
 	want := o.want
 	info, err := o.stat(want.link == host.Follow)

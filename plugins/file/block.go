@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// defaultMarker is a comment in most files.
+// defaultMarker begins with "#", because most configuration formats treat such a line as a comment.
 const defaultMarker = "# {mark} Keel"
 
 // Block is the handler for lines between two markers in a file.
@@ -50,7 +50,7 @@ func (Block) Params() []handler.Param {
 	}, partParams()...)
 }
 
-// Describe returns a part of the file: the block with this marker.
+// Describe returns one object: the block of the file that has this marker.
 func (Block) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{
 		ID:         handler.Part(params["path"], "block", cmp.Or(params["marker"], defaultMarker)),
@@ -60,7 +60,7 @@ func (Block) Describe(params map[string]string) handler.Resource {
 	})
 }
 
-// block is the declared block: its lines with both markers.
+// A block is a declared block. Its lines include the BEGIN and END markers.
 type block struct {
 	lines    []string
 	absent   bool

@@ -16,14 +16,15 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Directory is the handler for directories. It can remove files in them that nobody
-// manages.
+// Directory is the handler for directories. With the parameter purge, it also removes the files in a directory that no
+// NodeConfig manages and no package owns.
 type Directory struct{ unowned Unowned }
 
-// Unowned is a function that returns those of the given files that belong to no installed package.
+// Unowned is a function that filters files down to the ones that no installed package owns.
 type Unowned func(ctx context.Context, req handler.Request, files []string) ([]string, error)
 
-// NewDirectory returns the handler. It queries unowned before it removes a file.
+// NewDirectory returns the handler. Before a purge removes a file, the handler calls unowned to check that no package
+// owns the file.
 func NewDirectory(unowned Unowned) Directory { return Directory{unowned} }
 
 // Name returns "directory".
@@ -68,7 +69,7 @@ func (Directory) Params() []handler.Param {
 	}
 }
 
-// Describe returns the path and the directory that it leads to.
+// Describe returns one object, which claims both the path and the directory that the path leads to through symlinks.
 func (Directory) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{
 		ID:        handler.Path(params["path"]),
@@ -78,7 +79,7 @@ func (Directory) Describe(params map[string]string) handler.Resource {
 	}).OwnedBy(params["owner"], params["group"])
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Directory) Validate(values map[string]string) error {
 	_, _, err := readDirectory(&params{&handler.Values{Params: values, Raw: true}})
 	return err
@@ -106,7 +107,7 @@ func readDirectory(p *params) (want desired, purge bool, err error) {
 // that purging it would break the system.
 func purgeUnsafe(dir string) bool {
 	if dir == "" {
-		return false // a template
+		return false // the path is still an unrendered template
 	}
 
 	trees := []string{
@@ -123,16 +124,16 @@ func purgeUnsafe(dir string) bool {
 	case "/etc/alternatives", "/etc/apt", "/etc/default", "/etc/netplan", "/etc/network", "/etc/pam.d",
 		"/etc/security", "/etc/ssh", "/etc/ssl/certs", "/etc/ssl/private", "/etc/sysconfig", "/etc/systemd/system":
 		return true
-	case "/etc/cni/net.d", "/etc/containerd", "/opt/bin", "/opt/cni/bin": // of a node
+	case "/etc/cni/net.d", "/etc/containerd", "/opt/bin", "/opt/cni/bin": // needed by a Kubernetes node
 		return true
 	}
 
 	if boot, err := path.Match("/etc/rc?.d", dir); boot && err == nil {
-		return true // what starts at boot
+		return true // the links that start services at boot
 	}
 
 	if kind := path.Ext(dir); kind == ".wants" || kind == ".requires" {
-		return true // what systemctl enabled, also for the handler service
+		return true // the links that systemctl enable creates, also on behalf of the service handler
 	}
 
 	return slices.Contains([]string{"/", "/usr", "/usr/local", "/var"}, path.Dir(dir))
@@ -142,8 +143,8 @@ func purgeUnsafeReason(dir string) string {
 	return "is refused for " + dir + ": the system needs files there that no package owns: name a directory below it"
 }
 
-// Observe returns the field "type", and "mode", "owner" and "group" if they are declared.
-// With purge, "unmanaged" lists what would be removed.
+// Observe returns the field "type", and the fields "mode", "owner" and "group" if they are declared. With purge, the
+// field "unmanaged" lists the files that Ensure would remove.
 func (d Directory) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	w, purge, err := readDirectory(&params{req.Values()})
 	if err != nil {
@@ -193,7 +194,7 @@ func (d Directory) Observe(ctx context.Context, req handler.Request) (declared, 
 	return seen.declared, seen.observed, nil
 }
 
-// unmanaged adds the field that lists what a purge would remove. err is why that is unknown.
+// unmanaged adds the field that lists the files that a purge would remove. If err is set, the field is unknown.
 func (o *observation) unmanaged(strays []unmanagedFile, err error) {
 	if err != nil {
 		o.field("unmanaged", []string{}, drift.UnknownFrom(err))
@@ -207,11 +208,11 @@ func (o *observation) unmanaged(strays []unmanagedFile, err error) {
 
 	o.field("unmanaged", []string{}, paths)
 	if len(paths) > 0 {
-		o.declared[len(o.declared)-1].Display = "nothing" // so that a plan lists them
+		o.declared[len(o.declared)-1].Display = "nothing" // makes the plan list the files
 	}
 }
 
-// directory describes what is at the path.
+// directory returns the metadata of the path. It follows a symlink, unless the directory is declared absent.
 func (d desired) directory(files *host.View) (host.Info, error) {
 	if d.absent {
 		return files.Lstat(d.path)
@@ -219,12 +220,12 @@ func (d desired) directory(files *host.View) (host.Info, error) {
 	return files.Stat(d.path)
 }
 
-// attributes reports whether any is declared.
+// attributes reports whether a mode, owner or group is declared.
 func (d desired) attributes() bool {
 	return d.mode != nil || d.owner.named() || d.group.named()
 }
 
-// directoryRefusal returns the reason why the directory cannot be created, changed or removed.
+// directoryRefusal returns the reason why the directory cannot be created, changed or removed, or nil if it can.
 func (d desired) directoryRefusal(files *host.View) error {
 	info, err := d.directory(files)
 	switch {
@@ -260,14 +261,15 @@ func (d desired) directoryRefusal(files *host.View) error {
 	return files.CanChattr(d.path, attr)
 }
 
-// An unmanagedFile is an unmanaged file, with its metadata from before the ownership query.
+// An unmanagedFile is a file that a purge would remove. Its metadata is read before the package manager is queried, so
+// that removeStrays can detect a file that was replaced in the meantime.
 type unmanagedFile struct {
 	path string
 	host.Info
 }
 
-// unmanaged returns the regular files and symlinks directly in a directory that no
-// NodeConfig claims and no package owns. Mounts are not among them.
+// unmanaged returns the regular files and symlinks directly in dir that no NodeConfig claims and no package owns. It
+// skips files that are mount points.
 func (d Directory) unmanaged(ctx context.Context, req handler.Request, dir string) (strays []unmanagedFile, err error) {
 	dir, err = req.Files.Resolve(dir)
 	if host.IsMissing(err) {
@@ -309,7 +311,7 @@ func (d Directory) unmanaged(ctx context.Context, req handler.Request, dir strin
 		name := path.Base(file)
 
 		err := req.Files.Purging().CanRemove(path.Join(dir, name))
-		if host.IsBusy(err) { // a mount
+		if host.IsBusy(err) { // the file is a mount point
 			continue
 		}
 		if err != nil {
@@ -320,15 +322,15 @@ func (d Directory) unmanaged(ctx context.Context, req handler.Request, dir strin
 		strayNames = append(strayNames, name)
 	}
 
-	if claimsErr != nil && len(strays) > 0 { // it makes no difference where nothing would be removed
+	if claimsErr != nil && len(strays) > 0 { // unknown claims only matter if there is something to remove
 		return nil, fmt.Errorf("purge %s of %s: %w", dir, handler.Listed(strayNames), claimsErr)
 	}
 
 	return strays, nil
 }
 
-// filesAndSymlinks returns the paths of the regular files and symlinks among the entries of
-// dir, and their descriptions by name.
+// filesAndSymlinks selects the regular files and symlinks among the named entries of dir. It returns their paths, and
+// their metadata by base name.
 func filesAndSymlinks(view *host.View, dir string, names []string) ([]string, map[string]host.Info, error) {
 	paths := []string{}
 	infos := map[string]host.Info{}
@@ -351,8 +353,8 @@ func filesAndSymlinks(view *host.View, dir string, names []string) ([]string, ma
 	return paths, infos, nil
 }
 
-// unownedByAnyPath returns the files that no package owns. A package may know their
-// directory by any of its aliases.
+// unownedByAnyPath returns the files that no package owns. aliases are the paths that lead to the files' directory,
+// such as /lib/x and /usr/lib/x. A package may list a file under any of them, so each alias is queried.
 func (d Directory) unownedByAnyPath(
 	ctx context.Context,
 	req handler.Request,
@@ -376,8 +378,8 @@ func (d Directory) unownedByAnyPath(
 	return files, nil
 }
 
-// Ensure creates or removes the directory, or fixes its mode and owner. With purge it
-// then removes unmanaged files, and names them in a note.
+// Ensure creates or removes the directory, or corrects its mode and owner. With purge, it then removes the unmanaged
+// files, and reports each removal in a note.
 func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	want, purge, err := readDirectory(&params{c.Values()})
 	if err != nil {
@@ -398,7 +400,7 @@ func (d Directory) Ensure(ctx context.Context, c handler.Call) (changed bool, er
 	var strays []unmanagedFile
 	if purge {
 		req := c.Request
-		req.Query = c.Run // without a cache
+		req.Query = c.Run // bypass the query cache
 
 		strays, err = d.unmanaged(ctx, req, want.path)
 		if err != nil {
@@ -429,7 +431,7 @@ func removeStrays(ctx context.Context, c handler.Call, strays []unmanagedFile) (
 		now, err := c.Files.Lstat(stray.path)
 		untouched := err == nil && now.Inode() == stray.Inode() && now.ModTime().Equal(stray.ModTime())
 		if !untouched {
-			continue // someone has just replaced it, such as a package manager
+			continue // another program, such as a package manager, has just changed or removed the file
 		}
 
 		gone, err := c.Tree.Purging().Remove(stray.path)
@@ -475,5 +477,5 @@ func (d desired) makeDirectory(c handler.Call) (changed bool, err error) {
 	return changed || fixed, err
 }
 
-// Reversible returns true.
+// Reversible implements handler.Reverter. Every change to a directory can be undone.
 func (Directory) Reversible(map[string]string, drift.Report) bool { return true }

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// effect returns what the declared attributes do to a path.
+// effect describes, for a dry run, how the declared presence, mode, owner and group change the path.
 func (d desired) effect(files *host.View) drift.Effect {
 	uid, _ := d.owner.id(files) // the owner may not exist yet
 	gid, _ := d.group.id(files)
@@ -18,7 +18,7 @@ func (d desired) effect(files *host.View) drift.Effect {
 	return drift.Effect{Path: d.path, Follow: d.last() == host.Follow, Absent: d.absent, Mode: d.mode, UID: uid, GID: gid}
 }
 
-// Preview implements handler.Previewer, with the effect.
+// Preview implements handler.Previewer. It returns the new symlink as an effect.
 func (Link) Preview(_ context.Context, req handler.Request) (handler.Preview, error) {
 	want, err := readLink(&params{req.Values()})
 	if err != nil {
@@ -28,7 +28,8 @@ func (Link) Preview(_ context.Context, req handler.Request) (handler.Preview, er
 	return handler.Preview{Effects: []drift.Effect{{Path: want.path, Link: want.target}}}, nil
 }
 
-// Preview implements handler.Previewer, with the effects.
+// Preview implements handler.Previewer. It returns an effect for the directory, and one for each file that a purge
+// would remove.
 func (d Directory) Preview(ctx context.Context, req handler.Request) (p handler.Preview, err error) {
 	want, purge, err := readDirectory(&params{req.Values()})
 	if err != nil {
@@ -47,7 +48,7 @@ func (d Directory) Preview(ctx context.Context, req handler.Request) (p handler.
 	return p, nil
 }
 
-// Preview implements handler.Previewer, with the effects.
+// Preview implements handler.Previewer. It returns an effect for each file whose mode or owner would change.
 func (Permissions) Preview(ctx context.Context, req handler.Request) (p handler.Preview, err error) {
 	want, err := readPermissions(&params{req.Values()})
 	if err != nil {
@@ -62,7 +63,8 @@ func (Permissions) Preview(ctx context.Context, req handler.Request) (p handler.
 	return p, nil
 }
 
-// Preview implements handler.Previewer, with the effect. The fields show the change better than a text diff would.
+// Preview implements handler.Previewer. It returns the edit as an effect. It returns no text diff, because the fields
+// from Observe show the change better.
 func (Keys) Preview(_ context.Context, req handler.Request) (handler.Preview, error) {
 	p, err := readKeys(&params{req.Values()})
 	if err != nil {
@@ -72,7 +74,8 @@ func (Keys) Preview(_ context.Context, req handler.Request) (handler.Preview, er
 	return handler.Preview{Effects: p.effects(req.Files)}, nil
 }
 
-// effects returns the edit of the file, if there is one. A missing file is empty.
+// effects describes the edit for a dry run, or returns nil if the file would not change or cannot be edited. A file
+// that does not exist yet is treated as empty.
 func (p filePart) effects(files *host.View) []drift.Effect {
 	edit, err := p.load(files)
 	if err != nil || edit.same {

@@ -1,5 +1,10 @@
-// Package file manages files, symlinks, directories, and single lines and blocks in
-// files that others manage.
+// Package file implements the handlers that manage files, or parts of files.
+//
+// [Handler] manages a whole file, [Directory] a directory and [Link] a symlink. [Line], [Block] and [Keys] edit one
+// part of a file and preserve the rest, which may belong to a package or another program. [Permissions] sets the mode
+// and owner of all files that match a pattern.
+//
+// Package plugins/all registers the handlers, and package nodeconfig calls them for the resources of a NodeConfig.
 package file
 
 import (
@@ -18,8 +23,8 @@ const (
 	parentMode  fs.FileMode = 0o755 // for missing parent directories
 )
 
-// Handler manages one file. It runs only the command in validate, and keeps no state
-// between calls.
+// Handler manages one whole file. It keeps no state between calls. The only command that it runs is the one in the
+// parameter validate.
 type Handler struct {
 	handler.AlwaysReversible
 
@@ -84,12 +89,13 @@ func fileParams() []handler.Param {
 	}
 }
 
-// Describe returns the path. If symlinks are followed, it also claims the file that the
-// path leads to. A file without content can be shared with lines and blocks.
+// Describe returns one object for the path. If symlinks are followed, the object also claims the file that the path
+// leads to. A resource without content claims only the file's attributes, so that line and block resources can edit the
+// same file.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	name := params["path"]
 	o := handler.Object{ID: handler.Path(name), Absent: params["ensure"] == "absent"}
-	followsLinks := params["link"] != "replace" && params["link"] != "refuse" // even if it is unknown
+	followsLinks := params["link"] != "replace" && params["link"] != "refuse" // also true for an unrendered template
 
 	switch {
 	case attributesOnly(params):
@@ -102,16 +108,15 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 	return handler.Resource{Objects: []handler.Object{o}, Lenient: true}.OwnedBy(params["owner"], params["group"])
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Handler) Validate(values map[string]string) error {
 	p := &params{&handler.Values{Params: values, Raw: true}}
 	p.read()
 	return p.Err()
 }
 
-// Ensure writes or removes the file, or fixes its mode and owner. It also removes
-// temporary files of killed runs, which does not count as a change. After an error the
-// previous file is intact.
+// Ensure writes or removes the file, or corrects its mode and owner. It also removes temporary files that a killed run
+// left behind, but does not report that as a change. If Ensure fails, the previous file is intact.
 func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	want, err := parse(c.Request)
 	if err != nil {
@@ -152,7 +157,8 @@ func put(ctx context.Context, c handler.Call, want desired) (changed bool, err e
 	return changed, want.advise(c.Files, err)
 }
 
-// advise adds to an error which parameter can help.
+// advise extends the error for a symlink that leads to a read-only file system, with the advice to set link: replace.
+// It returns other errors unchanged.
 func (d desired) advise(files *host.View, err error) error {
 	if !host.IsReadOnly(err) || d.link != host.Follow {
 		return err
@@ -184,8 +190,8 @@ func (d desired) attr(files *host.View, sensitive bool) (a host.Attr, err error)
 	return a, err
 }
 
-// last returns how to treat a symlink as last path component. For ensure: absent it is
-// never followed.
+// last returns how to treat a symlink in the last component of the path. With ensure: absent, the symlink is never
+// followed.
 func (d desired) last() host.Link {
 	if d.absent {
 		return host.Replace
@@ -193,7 +199,7 @@ func (d desired) last() host.Link {
 	return d.link
 }
 
-// remove removes a regular file or a symlink, nothing else.
+// remove removes a regular file or a symlink. It returns an error for anything else, such as a directory.
 func remove(tree *host.Tree, want desired) (changed bool, err error) {
 	info, err := tree.Lstat(want.path)
 	switch {

@@ -47,7 +47,7 @@ func (Keys) Params() []handler.Param {
 	}
 }
 
-// keyLines returns the lines of set or remove that are not blank or comments.
+// keyLines splits the parameter set or remove into lines, and drops blank lines and comments.
 func keyLines(text string) (lines []string) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
@@ -59,7 +59,7 @@ func keyLines(text string) (lines []string) {
 	return lines
 }
 
-// Describe returns parts of the file: each key.
+// Describe returns one object for each key in the parameters set and remove.
 func (Keys) Describe(params map[string]string) handler.Resource {
 	var objects []handler.Object
 
@@ -69,7 +69,7 @@ func (Keys) Describe(params map[string]string) handler.Resource {
 		}
 	}
 
-	if len(objects) == 0 { // a purge must still spare the file
+	if len(objects) == 0 { // claim the file anyway, so that a purge of its directory does not remove it
 		return handler.Manages(handler.Object{Also: []handler.Claim{handler.Shared(params["path"])}})
 	}
 
@@ -78,7 +78,7 @@ func (Keys) Describe(params map[string]string) handler.Resource {
 
 // describeKey returns the object for one line of the parameter set or remove.
 func describeKey(params map[string]string, param, line string) handler.Object {
-	name := "" // unknown until its template is rendered
+	name := "" // a key with a template is unknown until it is rendered
 	if key, _, ok := structured.CutKey(line); ok {
 		name = key.String()
 	}
@@ -97,7 +97,7 @@ func describeKey(params map[string]string, param, line string) handler.Object {
 	}
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Keys) Validate(values map[string]string) error { return partHandler(readKeys).Validate(values) }
 
 // Ensure sets and removes the keys in one write.
@@ -145,7 +145,7 @@ func readKeys(p *params) (filePart, error) {
 		}
 	}
 
-	want.absent = p.Params["set"] == "" // a missing file has none of the keys
+	want.absent = p.Params["set"] == "" // if keys are only removed, a missing file is already as declared
 
 	return filePart{desired: want, part: s, sensitive: p.Sensitive, create: p.Flag("create")}, p.Err()
 }
@@ -170,8 +170,8 @@ func (s settings) edit(t text) (edited text, at []int, err error) {
 	return split(content), nil, nil
 }
 
-// Observe returns a field for each key, which is nil if the file does not have it. The values in a file
-// that not every user may read are withheld.
+// Observe returns a field for each key. The observed value is nil if the file does not contain the key. If the file is
+// not world-readable, values that differ from the declared ones are not shown.
 func (Keys) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	p, err := readKeys(&params{req.Values()})
 	if err != nil {
@@ -217,7 +217,8 @@ func (Keys) Observe(ctx context.Context, req handler.Request) (declared, observe
 	return seen.declared, seen.observed, nil
 }
 
-// literal returns a value of a key, to compare.
+// literal converts the value of a key to the form in which it is compared. In a sensitive call, that form is a
+// drift.Secret.
 func (o *observation) literal(value any) any {
 	if o.sensitive {
 		return drift.NewSecret([]byte(structured.Literal(value)))
@@ -226,7 +227,7 @@ func (o *observation) literal(value any) any {
 	return structured.Literal(value)
 }
 
-// setting adds the field of a key.
+// setting adds the field for one key. It hides an observed value that differs, unless every user can read the file.
 func (o *observation) setting(s setting, found any) {
 	var declared any
 	if s.value != nil {

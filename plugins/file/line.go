@@ -70,7 +70,7 @@ const (
 	kindWord handler.Kind = "word"
 )
 
-// Describe returns a part of the file: the lines that match, or a word in them.
+// Describe returns one object: the matching lines of the file or, with the parameter word, one word in those lines.
 func (Line) Describe(params map[string]string) handler.Resource {
 	id := handler.Part(params["path"], kindLine, cmp.Or(params["match"], params["line"]))
 	if text, ok := params["word"]; ok {
@@ -85,12 +85,12 @@ func (Line) Describe(params map[string]string) handler.Resource {
 	})
 }
 
-// line is the declared line.
+// A line is a declared line.
 type line struct {
 	text     string
 	match    *regexp.Regexp // nil: not declared
 	position position
-	replace  bool // text replaces only what matches
+	replace  bool // text replaces only the matching part of a line, not the whole line
 	all      bool
 	absent   bool
 }
@@ -140,7 +140,7 @@ var (
 	groupReference = regexp.MustCompile(`\$(?:\$|\{?(\w+))`)
 	// foreignReference matches the \1 of sed and the \g<1> of Python.
 	foreignReference = regexp.MustCompile(`\\(?:[1-9]|g<)`)
-	// foreignEscape matches what those tools turn into white space.
+	// foreignEscape matches \t, \n and \r, which sed and Python turn into white space, but Go does not.
 	foreignEscape = regexp.MustCompile(`\\[tnr]`)
 )
 
@@ -159,7 +159,7 @@ func (p *params) replacement(l line) string {
 		return text
 	}
 
-	// Go expands an unknown group to nothing, and copies the \1 of other tools.
+	// Go would silently expand an unknown group to nothing, and copy a sed-style \1 literally, so reject both.
 	valid := !foreignReference.MatchString(text)
 	for _, ref := range groupReference.FindAllStringSubmatch(text, -1) {
 		n, err := strconv.Atoi(ref[1])
@@ -178,7 +178,8 @@ func (p *params) replacement(l line) string {
 	return text
 }
 
-// text returns a parameter that becomes a part of a text file.
+// text reads a parameter whose value is written into a text file. It rejects NUL bytes and carriage returns, and allows
+// newlines only in the parameter content.
 func (p *params) text(key string) string {
 	value, _ := p.Get(key)
 	switch {
@@ -192,7 +193,7 @@ func (p *params) text(key string) string {
 	return value
 }
 
-// pattern returns a regular expression, or nil.
+// pattern compiles the parameter key as a regular expression. It returns nil if the parameter is not set or invalid.
 func (p *params) pattern(key string) *regexp.Regexp {
 	value, ok := p.Get(key)
 	if !ok {
@@ -201,7 +202,7 @@ func (p *params) pattern(key string) *regexp.Regexp {
 
 	r, err := regexp.Compile(value)
 	if invalid, ok := errors.AsType[*syntax.Error](err); ok && p.Sensitive {
-		err = errors.New(invalid.Code.String()) // the whole error quotes the expression
+		err = errors.New(invalid.Code.String()) // the full error would quote the sensitive expression
 	}
 
 	if value == "" {
@@ -254,7 +255,8 @@ func (l line) rewrite(old string) string {
 		return l.text
 	}
 
-	// Two replacements that each append a word would otherwise alternate for ever.
+	// Skip a replacement that only repeats words which the line already has. Otherwise two resources that each append a
+	// word to the same line would take turns for ever.
 	if replaced := l.match.ReplaceAllString(old, l.text); !onlyRepeatsWords(old, replaced) {
 		return replaced
 	}

@@ -44,18 +44,17 @@ func (Link) Params() []handler.Param {
 	}
 }
 
-// Describe returns the path.
+// Describe returns one object, which claims the symlink itself but not its target.
 func (Link) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{ID: handler.Path(params["path"])})
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Link) Validate(values map[string]string) error {
 	_, err := readLink(&params{&handler.Values{Params: values, Raw: true}})
 	return err
 }
 
-// symlink is the declared symlink.
 type symlink struct {
 	path   string
 	target string
@@ -105,7 +104,7 @@ func (Link) Observe(ctx context.Context, req handler.Request) (declared, observe
 	return drift.State{{Path: found.Path, Value: want.target}}, drift.State{found}, nil
 }
 
-// Ensure creates or replaces the symlink, and missing parent directories.
+// Ensure creates or replaces the symlink. It also creates missing parent directories.
 func (Link) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	want, err := readLink(&params{c.Values()})
 	err = errors.Join(err, ctx.Err())
@@ -130,8 +129,8 @@ func (Link) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	return made || changed, err
 }
 
-// observe returns the field for what is at the path: the symlink's text, nil for nothing, or
-// false for something else.
+// observe returns the observed field "target". Its value is the symlink's target, nil if nothing is at the path, or
+// false if the path is not a symlink.
 func (s symlink) observe(files *host.View) (field drift.Field, err error) {
 	field.Path = drift.Path{"target"}
 	info, err := files.Lstat(s.path)
@@ -143,14 +142,14 @@ func (s symlink) observe(files *host.View) (field drift.Field, err error) {
 	case info.Mode().Type() == fs.ModeSymlink:
 		field.Value, err = files.Readlink(s.path)
 	default:
-		field.Value = false // equals no target
+		field.Value = false // false never equals a declared target
 		field.Display = info.Kind()
 	}
 
 	return field, err
 }
 
-// refusal returns the reason why the symlink cannot be created.
+// refusal returns the reason why the symlink cannot be created, or nil if it can.
 func (s symlink) refusal(files *host.View) error {
 	info, err := files.Lstat(s.path)
 	switch {

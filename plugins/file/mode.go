@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// A symbolicMode changes permissions as chmod(1) does, such as "u=rwX,go-w". It has no set-id bits.
+// A symbolicMode is a change of permissions in the notation of chmod(1), such as "u=rwX,go-w". The setuid and setgid
+// bits are not supported.
 type symbolicMode []modeClause
 
 type modeClause struct {
@@ -30,7 +31,7 @@ func parseSymbolicMode(text string) (mode symbolicMode, ok bool) {
 	return mode, true
 }
 
-// apply returns the permissions that a file with a mode gets.
+// apply returns the permissions that result from applying s to a file with the given mode.
 func (s symbolicMode) apply(mode fs.FileMode) fs.FileMode {
 	classes := map[rune]fs.FileMode{'u': 0o700, 'g': 0o070, 'o': 0o007, 'a': 0o777}
 	rights := map[rune]fs.FileMode{'r': 0o444, 'w': 0o222, 'x': 0o111}

@@ -14,15 +14,16 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxRead is how many bytes of a file Observe reads at most. A larger file whose size
-// differs from the declared one has drifted anyway.
+// maxRead limits how many bytes of a file Observe reads, unless the declared content is even longer. A file above the
+// limit is larger than the declared content, so it has drifted whatever it contains.
 const maxRead = 64 << 20
 
-// Observe returns the field "content", and "mode", "owner" and "group" if they are
-// declared. For a sensitive call it returns all of them and "acl". Without a declared
-// mode, "mode" appears if replacing the content will change it. Content is shown as
-// digest and size, or withheld if sensitive. nil means absent. If Ensure would refuse
-// the change, the first field that differs has the reason as its Note.
+// Observe returns the field "content", and the fields "mode", "owner" and "group" if they are declared. A sensitive
+// call returns all of these, and "acl". If no mode is declared, "mode" still appears when replacing the content would
+// change the mode.
+//
+// Content is shown as a digest and a size, or withheld if it is sensitive. A nil value means that the file is absent.
+// If Ensure would refuse the change, the first field that differs has the reason as its Note.
 func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	want, err := parse(req)
 	if err != nil {
@@ -49,17 +50,17 @@ func (Handler) Observe(ctx context.Context, req handler.Request) (declared, obse
 	return seen.declared, seen.observed, nil
 }
 
-// observation collects both sides.
+// An observation collects the declared and the observed fields of one resource.
 type observation struct {
 	files     *host.View
 	want      desired
 	sensitive bool
 	declared  drift.State
 	observed  drift.State
-	info      host.Info // at the path; zero if absent
+	info      host.Info // metadata of the path; zero if nothing is there
 }
 
-// content returns the value for content, to show and to compare.
+// content converts file content to the value of the field "content": a digest, or a drift.Secret in a sensitive call.
 func (o *observation) content(b []byte) any {
 	if o.sensitive {
 		return drift.NewSecret(b)
@@ -78,11 +79,11 @@ func (o *observation) field(name string, declared, observed any) {
 	o.observed = append(o.observed, drift.Field{Path: p, Value: observed})
 }
 
-// leftovers adds a field if temporary files of a killed run exist. They may contain a
-// secret, so they must be removed even if the file itself is unchanged.
+// leftovers adds the field "leftovers" if a killed run has left temporary files behind. Those files may contain a
+// secret, so they must be removed even if the managed file is unchanged.
 func (o *observation) leftovers() {
 	if _, unknown := o.observed[0].Value.(drift.Unknown); unknown {
-		return // other fields will report the cause; nothing is written then
+		return // the first field already reports the cause, and nothing will be written
 	}
 
 	n, err := o.files.Leftovers(o.want.path, o.want.last(), o.info)
@@ -93,13 +94,13 @@ func (o *observation) leftovers() {
 	}
 }
 
-// predictRefusal adds the reason to the first field that differs if Ensure would refuse
-// the change.
+// predictRefusal checks whether Ensure would refuse to correct the drift. If a field differs, it calls refusal, and
+// stores the error as the Note of the first such field.
 func (o *observation) predictRefusal(refusal func() error) {
 	for i, field := range o.observed {
 		_, unknown := field.Value.(drift.Unknown)
 		if field.Note != "" || unknown {
-			return // already has the reason
+			return // the field already explains the problem
 		}
 		if field.Value == o.declared[i].Value {
 			continue
@@ -135,8 +136,8 @@ func (o *observation) refusal() error {
 	return o.want.advise(o.files, o.files.CanPut(o.want.path, []byte(o.want.content), attr))
 }
 
-// other adds the field for anything but a regular file. It has a note with the reason
-// why it stays, unless it is a symlink that may be removed or replaced.
+// other adds the field "content" for a path that is not a regular file. The field's Note explains why Keel will not
+// replace or remove what is there. A symlink that may be replaced or removed gets no Note.
 func (o *observation) other(declared any, info host.Info) {
 	what := info.Kind()
 	note := fmt.Sprintf("%s is %s, not a regular file: name another path, or remove it by hand", o.want.path, what)
@@ -170,7 +171,7 @@ func (o *observation) other(declared any, info host.Info) {
 	o.observed[len(o.observed)-1].Conflict = note != ""
 }
 
-// absent adds the field for ensure: absent, without reading content.
+// absent adds the field "content" for ensure: absent. It does not read the file.
 func (o *observation) absent() {
 	info, err := o.files.Lstat(o.want.path)
 	o.info = info
@@ -221,8 +222,8 @@ func (o *observation) present() {
 	o.permissions(info, err, replaced)
 }
 
-// permissions adds the fields for the mode, owner, group and ACL of a file with declared
-// content. err is why info is missing, and replaced is set if the content will be replaced.
+// permissions adds the fields for the mode, owner, group and ACL of a file with declared content. err is the error from
+// reading info, if any. replaced says whether Ensure will replace the content.
 func (o *observation) permissions(info host.Info, err error, replaced bool) {
 	want := o.want
 
@@ -258,7 +259,8 @@ func (o *observation) permissions(info host.Info, err error, replaced bool) {
 	}
 }
 
-// explain adds to the last field, if it differs, that the file system may be the cause.
+// explain adds a hint to the most recent field if that field differs and the file system may be unable to store modes
+// and owners.
 func (o *observation) explain(info host.Info) {
 	last := len(o.observed) - 1
 	if o.observed[last].Value == o.declared[last].Value {
@@ -279,7 +281,8 @@ func (o *observation) stat(follow bool) (host.Info, error) {
 	return o.files.Lstat(o.want.path)
 }
 
-// shared returns the field for a file's ACL. A secret file must not have one.
+// shared returns the observed value of the field "acl", which is nil if the file has no ACL. A secret file must not
+// have an ACL.
 func shared(info host.Info) any {
 	if info.ACL {
 		return "others have access"

@@ -14,13 +14,13 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxPath and maxName are the limits in bytes of the systems that Keel supports.
+// maxPath and maxName are the limits for a path and for one name in it, in bytes, on the systems that Keel supports.
 const (
 	maxPath = 4096
 	maxName = 255
 )
 
-// desired is the declared state.
+// desired is the declared state of a file. The other handlers of this package use some of its fields too.
 type desired struct {
 	path        string
 	content     string
@@ -30,12 +30,11 @@ type desired struct {
 	absent      bool
 	keepContent bool // only mode, owner and group are declared
 	link        host.Link
-	validate    []string // arguments; nil: none
+	validate    []string // the validate command and its arguments; nil if there is none
 }
 
-// parse reads rendered parameters. The error names each invalid key, and shows no value
-// if the call is sensitive. Sensitive files get mode 0600 and Keel's own user and
-// group, unless others are declared.
+// parse reads the rendered parameters of the file handler. The error names each invalid key, and shows no values if the
+// call is sensitive. A sensitive file defaults to mode 0600, and to the user and group that Keel runs as.
 func parse(req handler.Request) (desired, error) {
 	p := &params{req.Values()}
 	want := p.read()
@@ -59,7 +58,7 @@ func (d *desired) private() {
 	}
 }
 
-// params reads the parameters of files.
+// params extends handler.Values with methods that read the parameters of this package's handlers.
 type params struct{ *handler.Values }
 
 func (p *params) read() desired {
@@ -117,8 +116,8 @@ func (p *params) path(want *desired) {
 	}
 }
 
-// present reports whether the file, or the part of it, is declared as present. It is
-// false if a template decides that.
+// present reports whether the file, or the managed part of the file, is declared as present. It returns false while
+// ensure is an unrendered template.
 func (p *params) present() bool {
 	value, set := p.Params["ensure"]
 	return !set || value == "present"
@@ -132,13 +131,13 @@ func (p *params) content(want *desired) {
 	if _, set := p.Params["ensure"]; !set {
 		ensure = "present"
 	} else if !known {
-		ensure = "" // invalid: neither present nor absent
+		ensure = "" // an unrendered template counts as neither present nor absent
 	}
 
 	want.keepContent = attributesOnly(p.Params)
 	switch {
 	case want.keepContent:
-		for _, key := range []string{"validate", "src", "source"} { // signs of forgotten content
+		for _, key := range []string{"validate", "src", "source"} { // these keys suggest that content was forgotten
 			if _, set := p.Params[key]; set {
 				p.Fail("content", "is missing, although %s is set", key)
 			}
@@ -172,7 +171,7 @@ func (p *params) content(want *desired) {
 	}
 }
 
-// mode reads the mode. Of the special bits, only those in allowed may be set.
+// mode reads the parameter mode. It rejects the setuid, setgid and sticky bits, except for the bits in allowed.
 func (p *params) mode(want *desired, allowed fs.FileMode) {
 	v, ok := p.Get("mode")
 	if !ok {
@@ -207,8 +206,8 @@ func (p *params) mode(want *desired, allowed fs.FileMode) {
 	want.mode = &m
 }
 
-// account checks the form of an owner or group. Only the machine knows whether it
-// exists.
+// account reads the parameter owner or group, and checks its syntax. Whether the account exists is checked later, on
+// the machine.
 func (p *params) account(key string, from accounts.Source) account {
 	a := account{key: key, from: from}
 

@@ -13,26 +13,26 @@ import (
 // maxText is the maximum size of a file with managed parts, in bytes.
 const maxText = 16 << 20
 
-// A part is a line or block as declared.
+// A part is the declared piece of a file that a handler edits: a line, a word, a block or a set of keys.
 type part interface {
-	// edit returns the text with the part as declared, and the indexes of the part's
-	// lines; none if the part is not there before or after the edit.
+	// edit returns a text in which the part is as declared. at holds the indexes of the lines in t at which the part
+	// was found, and is empty if it was not found.
 	edit(t text) (edited text, at []int, err error)
 	// declared returns the name and the text of the part's field.
 	declared() (name, value string)
 }
 
-// A partHandler implements what the handlers of parts have in common. The function
-// reads their parameters.
+// A partHandler implements the methods that the handlers line, block and keys have in common. It is the function that
+// reads the parameters of one of these handlers.
 type partHandler func(*params) (filePart, error)
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (read partHandler) Validate(values map[string]string) error {
 	_, err := read(&params{&handler.Values{Params: values, Raw: true}})
 	return err
 }
 
-// Observe returns one field for the part, nil if the file does not contain it.
+// Observe returns one field for the part. The observed value is nil if the file does not contain the part.
 func (read partHandler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	p, err := read(&params{req.Values()})
 	if err != nil {
@@ -46,8 +46,8 @@ func (read partHandler) Observe(ctx context.Context, req handler.Request) (decla
 	return declared, observed, nil
 }
 
-// Ensure adds, replaces or removes the part. It changes no other byte of the file, nor
-// its owner, mode or labels.
+// Ensure adds, replaces or removes the part. The rest of the file's content, and its owner, mode and labels, remain
+// unchanged.
 func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	p, err := read(&params{c.Values()})
 	if err != nil {
@@ -80,7 +80,7 @@ func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed boo
 	return changed, err
 }
 
-// A filePart is a declared line or block together with its file.
+// A filePart is a declared part together with the file that contains it.
 type filePart struct {
 	desired
 	part
@@ -91,15 +91,14 @@ type filePart struct {
 // An editResult holds a file's content before and after an edit.
 type editResult struct {
 	info    host.Info
-	content []byte // nil if the file is created
+	content []byte // nil if the file does not exist yet
 	next    []byte
 	same    bool
 	at      []int
 }
 
-// load reads the file and edits it in memory. If it returns nil, the error reports why the
-// file cannot be read. Otherwise the error reports why the part cannot be changed as
-// declared.
+// load reads the file and edits it in memory. If the result is nil, the error says why the file cannot be read. If
+// there is both a result and an error, the error says why the part cannot be changed as declared.
 func (p filePart) load(files *host.View) (*editResult, error) {
 	info, content, err := files.Load(p.path, true, maxText)
 	switch {
@@ -140,7 +139,8 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 	return e, nil
 }
 
-// writeAttr preserves owner, mode and labels, and a change that someone else makes meanwhile.
+// writeAttr returns the attributes for writing the edited file. An existing file keeps its owner, mode and labels, and
+// the write fails if another program has changed the file since load read it.
 func (p filePart) writeAttr(e *editResult) host.Attr {
 	if e.content == nil {
 		return host.Attr{
@@ -187,7 +187,7 @@ func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 
 		field.Value = nil
 		if len(edit.at) > 0 {
-			field.Value = false // equals no text
+			field.Value = false // false never equals a declared text
 			field.Display = lineNumbers(edit.at)
 			if !p.absent {
 				field.Display = "other text in " + lineNumbers(edit.at)
@@ -204,5 +204,5 @@ func (p filePart) observe(files *host.View) (declared, observed drift.State) {
 	return seen.declared, seen.observed
 }
 
-// Reversible returns true.
+// Reversible implements handler.Reverter. Every edit can be undone.
 func (partHandler) Reversible(map[string]string, drift.Report) bool { return true }

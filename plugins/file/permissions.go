@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxVisited limits the directory entries that one resource looks at.
+// maxVisited limits how many directory entries one permissions resource may examine.
 const maxVisited = 100_000
 
 // Permissions is the handler for the modes and owners of the files that match a pattern.
@@ -57,7 +57,8 @@ func (Permissions) Params() []handler.Param {
 	}
 }
 
-// Describe returns the pattern. Which files it matches is only known on the host.
+// Describe returns one object for the pattern. It claims no files, because the matching files are only known on the
+// host.
 func (Permissions) Describe(params map[string]string) handler.Resource {
 	pattern := cmp.Or(params["type"], "file") + " " + params["path"]
 	id := handler.Claim{Kind: "permissions", Name: pattern}
@@ -65,7 +66,7 @@ func (Permissions) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{ID: id}).OwnedBy(params["owner"], params["group"])
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Permissions) Validate(values map[string]string) error {
 	_, err := readPermissions(&params{&handler.Values{Params: values, Raw: true}})
 	return err
@@ -74,7 +75,7 @@ func (Permissions) Validate(values map[string]string) error {
 // permissions are the declared attributes of the files that match the path.
 type permissions struct {
 	desired
-	change symbolicMode // instead of mode
+	change symbolicMode // set instead of mode for a value such as "go-w"
 	kind   string
 }
 
@@ -116,7 +117,8 @@ func readPermissions(p *params) (permissions, error) {
 
 func isPattern(text string) bool { return strings.ContainsAny(text, `*?[\`) }
 
-// splitPattern returns the directory that the path names literally, and the names below it.
+// splitPattern splits the path into its leading directory without wildcards, and the remaining components. For example,
+// /etc/ssl/*/*.key becomes "/etc/ssl" and ["*", "*.key"].
 func (p permissions) splitPattern() (dir string, names []string) {
 	dir = p.path
 
@@ -128,18 +130,20 @@ func (p permissions) splitPattern() (dir string, names []string) {
 	return dir, names
 }
 
-// A correction is a file whose attributes differ.
+// A correction is a file whose mode, owner or group differs, together with the attributes that it must get.
 type correction struct {
 	path string
 	info host.Info
 	attr host.Attr
 }
 
-// A survey is what a pattern finds. One user's file that cannot be changed must not protect all others.
+// A survey is the result of searching for the files that match a pattern. It collects errors instead of stopping at the
+// first, so that one user's unchangeable file does not prevent the correction of all other files.
 type survey struct {
-	// corrections has each directory after its content, which it could otherwise make unreachable.
+	// corrections lists each directory after its contents, because the directory's new mode could make the contents
+	// unreachable.
 	corrections []correction
-	// unreachable says why some paths could not be examined.
+	// unreachable holds an error for each path that could not be examined.
 	unreachable []error
 }
 
@@ -159,7 +163,7 @@ func (s survey) refusal(files *host.View) error {
 	return summarize(failures)
 }
 
-// summarize returns the first of the errors with the number of the others, or nil.
+// summarize returns the first error, extended by the number of further errors. It returns nil if there are none.
 func summarize(failures []error) error {
 	if len(failures) < 2 {
 		return cmp.Or(failures...)
@@ -168,7 +172,8 @@ func summarize(failures []error) error {
 	return fmt.Errorf("%w; %d more files fail", failures[0], len(failures)-1)
 }
 
-// survey finds the matching files that differ. Only the literal directory may be behind a symlink.
+// survey finds the matching files whose attributes differ. It follows symlinks only in the leading directory of the
+// pattern (see splitPattern).
 func (p permissions) survey(ctx context.Context, files *host.View) (s survey, err error) {
 	declared, err := p.attr(files, false)
 	if err != nil {
@@ -205,7 +210,7 @@ func (p permissions) survey(ctx context.Context, files *host.View) (s survey, er
 	return s, err
 }
 
-// attrFor returns the attributes that a file must have, and whether it has others.
+// attrFor returns the attributes that a file must have, and reports whether its current attributes differ.
 func (p permissions) attrFor(info host.Info, declared host.Attr) (attr host.Attr, differs bool) {
 	selected := (info.Mode().IsRegular() && p.kind != "directory") || (info.IsDir() && p.kind != "file")
 	if !selected {
@@ -274,7 +279,8 @@ func (g *globWalker) walk(ctx context.Context, dir string, pattern []string) err
 	return ctx.Err()
 }
 
-// visit handles a file that matches the first name of the pattern.
+// visit handles a file that matches the first component of the pattern. It reports the file if that component is the
+// last, and descends into a directory if the pattern continues.
 func (g *globWalker) visit(ctx context.Context, name string, pattern []string) error {
 	info, err := g.files.Lstat(name)
 	if host.IsMissing(err) || host.OwnPath(name) {
@@ -302,7 +308,7 @@ func (g *globWalker) visit(ctx context.Context, name string, pattern []string) e
 	}
 }
 
-// Observe returns the field "files", which lists those that differ.
+// Observe returns the field "files", which lists the matching files whose attributes differ.
 func (Permissions) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	want, err := readPermissions(&params{req.Values()})
 	if err != nil {
@@ -340,7 +346,7 @@ func (Permissions) Observe(ctx context.Context, req handler.Request) (declared, 
 	return seen.declared, seen.observed, nil
 }
 
-// Ensure corrects all files that it can, and fails if any is left.
+// Ensure corrects as many files as it can. It returns an error if any file could not be examined or corrected.
 func (Permissions) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	want, err := readPermissions(&params{c.Values()})
 	if err != nil {

@@ -36,7 +36,7 @@ func createParam() handler.Param {
 	}
 }
 
-// A position is where a new line or block is inserted. The zero value is the end.
+// A position says where a new line or block is inserted. The zero value means the end of the file.
 type position struct {
 	after  *regexp.Regexp
 	before *regexp.Regexp

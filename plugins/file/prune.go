@@ -12,10 +12,12 @@ import (
 	"github.com/tlspu/keel/core/structured"
 )
 
-// Keys and words share their lines and tables with others, and blocks have lines such as "}" in common. So
-// restoring lines could break a file.
+// This file implements handler.Editor, through which pruning and undo revert one part of a file. Restoring the changed
+// lines is not enough for keys, words and blocks, and could break the file: a key or word shares its line or table with
+// others, and different blocks can contain the same line, such as "}".
 
-// reversal tells an undo which handler reverts a write of p, and which parts that concerns.
+// reversal returns the information that an undo needs to revert a write of p: the name of the handler, and the
+// identities of the edited parts.
 func (p filePart) reversal(params map[string]string) *host.Reversal {
 	r := &host.Reversal{Handler: Line{}.Name(), Validator: params["validate"]}
 
@@ -47,13 +49,14 @@ func identify(part map[string]string) map[string]string {
 	return identity
 }
 
-// Identify implements handler.Editor.
+// Identify implements handler.Editor. It returns the entries of state that locate the part, without its content.
 func (partHandler) Identify(state handler.ObjectState) map[string]string { return identify(state) }
 
-// Identify implements handler.Editor.
+// Identify implements handler.Editor. It returns the entries of state that locate the key, without its value.
 func (Keys) Identify(state handler.ObjectState) map[string]string { return identify(state) }
 
-// readState returns the part that a state describes. Errors quote none of its values.
+// readState parses a captured state as if it were the handler's parameters. The state may hold secrets, so errors quote
+// none of its values.
 func (read partHandler) readState(state map[string]string) (filePart, error) {
 	return read(&params{&handler.Values{Params: state, Sensitive: true}})
 }
@@ -69,7 +72,8 @@ func (read partHandler) withPart(state handler.ObjectState, content []byte) ([]b
 	return edited.join(), err
 }
 
-// WithPart implements handler.Editor.
+// WithPart implements handler.Editor. It returns content with the key set to its value in state, or without the key if
+// state is absent.
 func (Keys) WithPart(state handler.ObjectState, content []byte) (_ []byte, err error) {
 	key, format := keyOf(state)
 
@@ -79,7 +83,7 @@ func (Keys) WithPart(state handler.ObjectState, content []byte) (_ []byte, err e
 		content, err = format.SetSource(content, key, state["source"], state["value"])
 	}
 
-	if err != nil { // it may quote the value
+	if err != nil { // do not pass err on, because it may quote the value
 		return nil, &handler.KeptError{Reason: "Keel cannot write its earlier value"}
 	}
 
@@ -92,7 +96,7 @@ func keyOf(part map[string]string) (structured.Key, structured.Format) {
 	return key, cmp.Or(structured.Format(part["format"]), structured.FormatOf(part["path"]))
 }
 
-// PartIn implements handler.Editor.
+// PartIn implements handler.Editor. It returns the state of one key in text: its value, and how the value is written.
 func (Keys) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
 	key, format := keyOf(params)
 
@@ -111,7 +115,8 @@ func (Keys) PartIn(params map[string]string, text []byte) (handler.ObjectState, 
 		state["ensure"] = "absent"
 	}
 
-	// How a key that Keel has added is written makes no difference.
+	// Record how the value is written, unless the key was absent before. In that case Keel has added the key, and its
+	// spelling does not matter.
 	if source, ok := format.Source(text, key); ok && !handler.ObjectState(params).Absent() {
 		state["source"] = source
 	}
@@ -119,12 +124,13 @@ func (Keys) PartIn(params map[string]string, text []byte) (handler.ObjectState, 
 	return state, nil
 }
 
-// WithPart implements handler.Editor.
+// WithPart implements handler.Editor. It returns content with the block restored to state.
 func (h Block) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
 	return h.withPart(state, content)
 }
 
-// PartIn implements handler.Editor.
+// PartIn implements handler.Editor. It returns the state of the block in text, which holds the lines between the
+// markers.
 func (h Block) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
 	state := pick(params, "path", "marker", "before", "after")
 	state["ensure"] = "absent"
@@ -139,7 +145,7 @@ func (h Block) PartIn(params map[string]string, text []byte) (handler.ObjectStat
 
 	switch {
 	case err != nil:
-		state["markers"] = "broken" // equals no state that Keel leaves
+		state["markers"] = "broken" // differs from every state that Keel itself produces
 	case len(at) > 0:
 		delete(state, "ensure")
 
@@ -154,13 +160,18 @@ func (h Block) PartIn(params map[string]string, text []byte) (handler.ObjectStat
 	return state, nil
 }
 
-// WithPart implements handler.Editor, for a word.
+// WithPart implements handler.Editor. It returns content with a word restored to state. Whole lines have no state; see
+// PartIn.
 func (Line) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
 	return partHandler(readEarlierWords).withPart(state, content)
 }
 
-// PartIn implements handler.Editor, for a word. Its "words" has a line for each line that matches, with
-// the words of the same name. If all are equal it has one, which stands for any number of lines.
+// PartIn implements handler.Editor. It returns the state of a word in text. For a whole line it returns nil, because
+// restoring the changed lines is enough.
+//
+// The entry "words" of the state has one line for each matching line of the text. That line lists the words that have
+// the same name as the declared word, separated by NUL bytes. If all those lists are equal, only one is stored, and it
+// applies to any number of matching lines.
 func (h Line) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
 	if params["word"] == "" {
 		return nil, nil
@@ -193,7 +204,7 @@ func (h Line) PartIn(params map[string]string, text []byte) (handler.ObjectState
 	return state, nil
 }
 
-// earlierWords is the part that returns the words of one name to a state.
+// earlierWords is a part that restores the words of one name to the state that Line.PartIn captured.
 type earlierWords struct {
 	word
 	lists []string
@@ -232,7 +243,8 @@ func (e earlierWords) edit(t text) (edited text, at []int, err error) {
 	return t, at, nil
 }
 
-// replaceSameName puts other words in the places of those with the name of w. The remaining ones come last.
+// replaceSameName replaces each word in list that has the same name as w with the next word of others. If others runs
+// out, the remaining words of that name are removed. If others has words left over, they are appended.
 func (w word) replaceSameName(list string, others []string) string {
 	edited := listedWord.ReplaceAllStringFunc(list, func(spaced string) string {
 		found := strings.TrimLeft(spaced, " \t")
@@ -255,9 +267,9 @@ func (w word) replaceSameName(list string, others []string) string {
 	return indentation + strings.TrimLeft(edited, " \t")
 }
 
-// withSameName returns the words of a line that have the name of w.
+// withSameName returns the words in line that have the same name as w.
 func (w word) withSameName(line string) (found []string) {
-	// A line without a list has none.
+	// The error is ignored, because a line that cannot be parsed as a list has no words.
 	_, _ = editList(line, func(list string) string {
 		for _, match := range listedWord.FindAllStringSubmatch(list, -1) {
 			if w.hasNameOf(match[1]) {
@@ -271,17 +283,23 @@ func (w word) withSameName(line string) (found []string) {
 	return found
 }
 
-// Overlaps implements handler.Editor. A key has only one spelling, so no other claim covers it.
+// Overlaps implements handler.Editor. It always returns false: claims spell a key in only one way, so two different
+// claims never refer to the same key.
 func (Keys) Overlaps(handler.Request, handler.Claim, handler.Claim, []string) (bool, error) {
 	return false, nil
 }
 
-// Overlaps implements handler.Editor. A block has only one marker, so no other claim covers it.
+// Overlaps implements handler.Editor. It always returns false: the marker identifies a block, so two different claims
+// never refer to the same block.
 func (Block) Overlaps(handler.Request, handler.Claim, handler.Claim, []string) (bool, error) {
 	return false, nil
 }
 
-// Overlaps implements handler.Editor. A claim does not say whether it has a line or an expression.
+// Overlaps implements handler.Editor. It reports whether other refers to one of the given lines, or to the same word in
+// the same line as own.
+//
+// A claim does not say whether its name is a literal line or a regular expression. Overlaps treats the name as a
+// literal if the file contains that line, and otherwise tries both meanings.
 func (Line) Overlaps(req handler.Request, own, other handler.Claim, lines []string) (bool, error) {
 	t, err := readText(req, own.In)
 	if err != nil {
@@ -308,13 +326,14 @@ func (Line) Overlaps(req handler.Request, own, other handler.Claim, lines []stri
 	return slices.ContainsFunc(t.find(matcher(ownPattern)), matchesOther), nil
 }
 
-// matcher returns a function that matches no line if the pattern is invalid.
+// matcher returns a function that tests a line against a regular expression. If the expression is invalid, the function
+// matches nothing.
 func matcher(pattern string) func(line string) bool {
 	r, err := regexp.Compile(pattern)
 	return func(line string) bool { return err == nil && r.MatchString(line) }
 }
 
-// readText returns the lines of a file. A missing one has none.
+// readText returns the lines of a file. A missing file has no lines, and is not an error.
 func readText(req handler.Request, file string) (text, error) {
 	content, err := req.Files.Read(file, maxText)
 	if err != nil && !host.IsMissing(err) {
@@ -324,7 +343,7 @@ func readText(req handler.Request, file string) (text, error) {
 	return split(content), nil
 }
 
-// pick returns those of the named parameters that are set.
+// pick returns a copy of params that contains only the named keys.
 func pick(params map[string]string, names ...string) map[string]string {
 	picked := map[string]string{}
 

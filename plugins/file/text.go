@@ -9,12 +9,12 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// A text is a file as lines. Joined, they are the file byte for byte.
+// A text is the content of a file, split into lines. Joining the lines reproduces the file byte for byte.
 type text []textLine
 
 type textLine struct {
 	text string
-	end  string // "\n", "\r\n", or "" for a last line without one
+	end  string // "\n", "\r\n", or "" for a last line without a newline
 }
 
 func split(content []byte) (t text) {
@@ -65,8 +65,8 @@ func (t text) lines(texts ...string) text {
 	return fresh
 }
 
-// insert returns t with more lines before line i. If t ends without a newline, so does
-// the result, so that cut restores every byte.
+// insert returns a copy of t with new lines before line i. If t ends without a newline, so does the result, so that
+// cutting the new lines out again restores the original bytes.
 func (t text) insert(i int, texts ...string) text {
 	fresh := t.lines(texts...)
 	t = slices.Clone(t)
@@ -76,7 +76,7 @@ func (t text) insert(i int, texts ...string) text {
 	if followsUnterminatedLine {
 		t[last].end = fresh[0].end
 		if strings.HasSuffix(t[last].text, "\r") {
-			t[last].end = "\r\n" // with "\n" alone the "\r" would become a part of the end
+			t[last].end = "\r\n" // with a plain "\n", the next split would take the text's "\r" for a line ending
 		}
 
 		fresh[len(fresh)-1].end = ""
@@ -97,7 +97,8 @@ func (t text) cut(i, j int) text {
 	return t
 }
 
-// without returns t without the lines at the sorted indexes, with the same ending as cut.
+// without returns t without the lines at the given indexes, which must be sorted. If t ends without a newline, so does
+// the result.
 func (t text) without(at []int) text {
 	kept := make(text, 0, len(t))
 	for i, l := range t {
@@ -123,7 +124,7 @@ func (t text) find(match func(line string) bool) (at []int) {
 	return at
 }
 
-// lineNumbers lists line numbers, counted from 1.
+// lineNumbers formats line indexes for a message. For example, the index 2 becomes "line 3".
 func lineNumbers(at []int) string {
 	if len(at) == 1 {
 		return fmt.Sprintf("line %d", at[0]+1)

@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Preview implements handler.Previewer, with the content of the file.
+// Preview implements handler.Previewer. It returns the current and the declared content of the file for a diff, and the
+// write as an effect.
 func (Handler) Preview(_ context.Context, req handler.Request) (handler.Preview, error) {
 	want, err := parse(req)
 	if err != nil {
@@ -51,7 +52,8 @@ func fileTexts(req handler.Request, want desired) drift.Texts {
 	return shown
 }
 
-// Preview implements handler.Previewer, with the content of the whole file.
+// Preview implements handler.Previewer. It returns the whole file before and after the edit for a diff, and the edit as
+// an effect.
 func (read partHandler) Preview(_ context.Context, req handler.Request) (handler.Preview, error) {
 	p, err := read(&params{req.Values()})
 	if err != nil {
@@ -75,8 +77,8 @@ func partTexts(req handler.Request, p filePart) drift.Texts {
 	return texts(req.Files, p.path, edit.info, edit.content, edit.next, nil)
 }
 
-// texts withholds the content of a file that is not world-readable, because it may
-// contain secrets.
+// texts returns the observed and the declared content of an existing file for a diff. It withholds both if the file is
+// not world-readable, because such a file may contain secrets. err is the error from reading the file.
 func texts(files *host.View, name string, info host.Info, observed, declared []byte, err error) drift.Texts {
 	switch {
 	case err != nil:

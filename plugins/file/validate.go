@@ -14,10 +14,10 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// pathPlaceholder is the placeholder for the path of the copy in the validate command.
+// pathPlaceholder stands for a path in the validate command. It is replaced with the path of a copy of the new content.
 const pathPlaceholder = "%s"
 
-// validateParam describes the parameter that file, line and block share.
+// validateParam describes the parameter validate, which the handlers file, line, block and keys share.
 func validateParam() handler.Param {
 	return handler.Param{
 		Name:   "validate",
@@ -48,23 +48,23 @@ func (p *params) validate(want *desired) {
 	want.validate = words
 }
 
-// Check implements handler.Checker.
+// Check implements handler.Checker. It runs the command validator on the file at path.
 func (Handler) Check(ctx context.Context, c handler.Call, validator, path string) error {
 	return desired{validate: strings.Fields(validator)}.check(ctx, c, path)
 }
 
-// Check implements handler.Checker.
+// Check implements handler.Checker in the same way as Handler.Check.
 func (partHandler) Check(ctx context.Context, c handler.Call, validator, path string) error {
 	return Handler{}.Check(ctx, c, validator, path)
 }
 
-// Check implements handler.Checker.
+// Check implements handler.Checker in the same way as Handler.Check.
 func (Keys) Check(ctx context.Context, c handler.Call, validator, path string) error {
 	return Handler{}.Check(ctx, c, validator, path)
 }
 
-// check runs the validate command on a copy of the new content. Its error contains the
-// command's output, unless the call is sensitive.
+// check runs the validate command on the copy of the new content at path. The error includes the command's output,
+// unless the call must hide output.
 func (d desired) check(ctx context.Context, c handler.Call, path string) error {
 	argv := make([]string, len(d.validate))
 	for i, word := range d.validate {
@@ -86,7 +86,7 @@ func (d desired) check(ctx context.Context, c handler.Call, path string) error {
 	case c.HidesOutput():
 		return errors.New("validate: the command did not complete, and its error is withheld: run it by hand")
 	case exited:
-		// The copy is in a different temporary directory on every attempt.
+		// Remove the copy's temporary directory from the output, because its name differs on every attempt.
 		output := cmp.Or(strings.TrimSpace(exit.Stderr), string(out))
 		output = strings.ReplaceAll(output, filepath.Dir(path)+"/", "")
 

@@ -37,18 +37,21 @@ func readWord(p *params, want desired) (filePart, error) {
 	return filePart{desired: want, part: w, sensitive: p.Sensitive}, p.Err()
 }
 
-// repeatable matches the kernel arguments that can be given several times, up to the options of their value.
+// repeatable matches a kernel argument that can appear several times with different values. The match ends before the
+// options of the value: in "console=ttyS0,115200", it is "console=ttyS0".
 var repeatable = regexp.MustCompile(
 	`^(console|hugepagesz|memmap|acpi_osi|nameserver|modprobe\.blacklist|systemd\.(mask|wants)` +
 		`|rd\.(lvm\.[lv][vg]|(luks|md)\.uuid|driver\.blacklist))=[^,]*`)
 
-// wordName returns what a word has in common with those that it replaces: usually the part before its value.
+// wordName returns the name of a word. A declared word replaces another word of the same name. The name is usually the
+// text before "=", but includes the value for a repeatable argument, so that console=tty0 does not replace
+// console=ttyS0.
 func wordName(text string) string {
 	name, _, _ := strings.Cut(text, "=")
 	return cmp.Or(repeatable.FindString(text), name)
 }
 
-// hasNameOf reports whether another word is a form of w.
+// hasNameOf reports whether other has the same name as w, or is w followed by "=" and a value.
 func (w word) hasNameOf(other string) bool {
 	return wordName(other) == wordName(w.text) || strings.HasPrefix(other, w.text+"=")
 }
@@ -83,11 +86,12 @@ var (
 	assignedList = regexp.MustCompile(`^(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|([^\s"'\\;]*))(?:\s+#.*|\s*)$`)
 	// plainList matches a line up to its comment.
 	plainList = regexp.MustCompile(`^(.*?)(?:\s+#.*|\s*)$`)
-	// listedWord matches a word, which may have spaces in quotes, and the space before it.
+	// listedWord matches a word and the white space before it. The word may contain spaces within double quotes.
 	listedWord = regexp.MustCompile(`\s*((?:\\?"[^"]*"|\S)+)`)
 )
 
-// editList edits the value of a shell variable, or else the whole line.
+// editList calls edit with the list of words in a line, and returns the line with the edited list. If the line assigns
+// a shell variable, the list is the variable's value. Otherwise the list is the whole line, up to a trailing comment.
 func editList(line string, edit func(list string) string) (string, error) {
 	const maxLine = 8 << 10 // removing words takes quadratic time
 	if len(line) > maxLine {
@@ -120,7 +124,7 @@ func editList(line string, edit func(list string) string) (string, error) {
 	}
 }
 
-// inList edits words that are separated by spaces.
+// inList adds, replaces or removes w in a list of words that are separated by spaces.
 func (w word) inList(list string) string {
 	var sameName [][]int
 
@@ -131,7 +135,7 @@ func (w word) inList(list string) string {
 		case found == w.text && !w.absent:
 			return list
 		case w.absent && (found == w.text || strings.HasPrefix(found, w.text+"=")):
-			if at[0] == 0 { // the next word takes its place
+			if at[0] == 0 { // the first word has no space before it, so remove the space after it
 				return w.inList(list[:at[2]] + strings.TrimLeft(list[at[3]:], " \t"))
 			}
 
@@ -144,7 +148,7 @@ func (w word) inList(list string) string {
 	switch {
 	case w.absent:
 		return list
-	case len(sameName) == 1: // a name that is there several times is a list itself
+	case len(sameName) == 1: // if the name occurs several times, it is repeatable, and w is appended instead
 		return list[:sameName[0][2]] + w.text + list[sameName[0][3]:]
 	case strings.TrimSpace(list) == "":
 		return w.text
@@ -153,8 +157,9 @@ func (w word) inList(list string) string {
 	}
 }
 
-// onlyRepeatsWords reports whether a changed line has the same words as before, and more copies of some.
-// A second number may mean something else than the first, so it is no copy.
+// onlyRepeatsWords reports whether the only difference between two lines is that after has extra copies of words that
+// are already in before. A repeated number is not treated as a copy, because it may have a different meaning in each
+// position.
 func onlyRepeatsWords(before, after string) bool {
 	count := func(line string) map[string]int {
 		counts := map[string]int{}

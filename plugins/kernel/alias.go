@@ -7,10 +7,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxAliases limits a list of aliases, in bytes.
+// maxAliases is the size limit, in bytes, of the depmod(8) files in which aliases are looked up.
 const maxAliases = 16 << 20
 
-// resolved returns the module under its own name, which is the only one that the kernel lists. For
+// resolved returns m with an alias replaced by the module's real name, because the kernel lists only the real name. For
 // example, ip_conntrack is an alias of nf_conntrack.
 func (m module) resolved(files *host.View) (module, error) {
 	if _, err := files.Stat("/sys/module/" + m.name); err == nil {
@@ -34,7 +34,8 @@ func (m module) resolved(files *host.View) (module, error) {
 	return m, err
 }
 
-// aliasTarget returns the module that an alias stands for in the files of depmod(8), or "".
+// aliasTarget looks up an alias in the depmod(8) files in dir. It returns the name of the module, or "" if the name is
+// not an alias.
 func aliasTarget(files *host.View, dir, alias string) (string, error) {
 	read := func(file string) ([]byte, error) {
 		text, err := files.Read(dir+"/"+file, maxAliases)
@@ -45,7 +46,7 @@ func aliasTarget(files *host.View, dir, alias string) (string, error) {
 		return bytes.ReplaceAll(text, []byte("-"), []byte("_")), err
 	}
 
-	// modprobe prefers a module of that name, such as sha256 or crc32.
+	// If a name is both a module and an alias, as sha256 or crc32 can be, modprobe prefers the module.
 	modules, err := read("modules.dep")
 	if err != nil || bytes.Contains(modules, []byte("/"+alias+".ko")) {
 		return "", err

@@ -1,4 +1,8 @@
-// Package kernel manages settings and modules of the Linux and FreeBSD kernels, now and at boot.
+// Package kernel implements the handlers that configure the Linux and FreeBSD kernels. [Sysctl] manages kernel
+// settings, and [Kmod] manages modules. Both change the running kernel, and write the files that apply at the next
+// boot. [Reboot] reports that the system's updater has asked for a reboot.
+//
+// Package plugins/all registers the handlers, and package nodeconfig calls them for the resources of a NodeConfig.
 package kernel
 
 import (
@@ -14,13 +18,13 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxText is the maximum size of a configuration file and of a list of modules.
+// maxText is the size limit, in bytes, of a configuration file or a list of modules.
 const maxText = 4 << 20
 
-// stopped is the reason why the running kernel is not compared.
+// stopped explains why the running kernel is not compared on a Linux root that is not booted.
 const stopped = "this root has no /proc/sys, so it is not booted: the value applies at the next boot"
 
-// running reports whether the kernel of a Linux root runs.
+// running reports whether a Linux root is booted, judging by its /proc/sys.
 func running(files *host.View) (bool, error) {
 	_, err := files.Stat("/proc/sys/kernel")
 	if host.IsMissing(err) {
@@ -30,11 +34,11 @@ func running(files *host.View) (bool, error) {
 	return err == nil, err
 }
 
-// A config is a configuration file that belongs to one NodeConfig.
+// A config is a configuration file that Keel writes as a whole for one setting or module.
 type config struct {
 	field     string
 	path      string
-	text      string // without the last newline; empty: there is no file
+	text      string // without the last newline; empty if the file must not exist
 	sensitive bool
 }
 
@@ -49,7 +53,7 @@ func (c config) attr() host.Attr {
 	return host.Attr{Mode: &mode, Parents: 0o755, Private: c.sensitive}
 }
 
-// displayValue returns the value of a field.
+// displayValue converts text to the value of a field. An empty text becomes nil, and a sensitive text a drift.Secret.
 func displayValue(text string, sensitive bool) any {
 	switch {
 	case text == "":
@@ -61,7 +65,8 @@ func displayValue(text string, sensitive bool) any {
 	return text
 }
 
-// observe returns the field of the file on both sides. value is the declared one.
+// observe compares the file with its declared content, and returns the declared and the observed field. value is the
+// text to show as the declared value.
 func (c config) observe(files *host.View, value string) (declared, observed drift.Field) {
 	path := drift.Path{c.field}
 	declared = drift.Field{Path: path, Value: displayValue(value, c.sensitive)}
@@ -97,7 +102,8 @@ func (c config) observe(files *host.View, value string) (declared, observed drif
 	return declared, observed
 }
 
-// write makes the file as declared. check must accept new content; nil: none.
+// write writes the file, or removes it if c.text is empty. If check is not nil, it must accept the new content before
+// the file is replaced.
 func (c config) write(
 	ctx context.Context,
 	tree *host.Tree,
@@ -112,20 +118,22 @@ func (c config) write(
 	return tree.Put(ctx, c.path, strings.NewReader(c.content()), attr)
 }
 
-// lastSysctl is read after all others, if at all.
+// lastSysctl is read at boot after all files in sysctl.d, on the hosts that read it at all.
 const lastSysctl = "/etc/sysctl.conf"
 
-// readsLastSysctl reports whether a host may read lastSysctl at boot. systemd only does through a link in sysctl.d,
-// which counts as any other file there. Debian 13 has no such link.
+// readsLastSysctl reports whether a host may read lastSysctl directly at boot. systemd does not: it reads the file only
+// through a symlink in sysctl.d, which is ordered like any other file there. Debian 13 has no such symlink.
 func readsLastSysctl(files *host.View) bool {
 	_, err := files.Stat("/usr/lib/systemd/systemd-sysctl")
 
 	return err != nil
 }
 
-// eachConfigFile calls f with each file of directories such as /etc/sysctl.d, in the order in
-// which programs read them: by name. A name in an earlier directory hides that in a later one.
-// include selects files by their base name.
+// eachConfigFile calls f with the path and content of each configuration file of a program, such as the files in
+// /etc/sysctl.d and /usr/lib/sysctl.d for "sysctl". include selects files by their base name.
+//
+// The files are visited in the order in which the program reads them, which is by base name. If two directories have a
+// file of the same name, only the file in the directory with the higher precedence is visited.
 func eachConfigFile(files *host.View, program string, include func(name string) bool, f func(name, text string)) error {
 	paths := map[string]string{}
 	for _, dir := range []string{"/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"} {

@@ -10,13 +10,14 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// notEntered is the reason why the running kernel is not compared on FreeBSD.
+// notEntered explains why the running kernel is not compared on a FreeBSD root that is not booted.
 const notEntered = "this root is not booted: the value applies at the next boot"
 
-// A freebsdModule is loaded with kldload(8), and at boot by kld_list of rc.conf(5).
+// A freebsdModule is a kernel module on FreeBSD. Keel loads it now with kldload(8), and adds it to kld_list of
+// rc.conf(5) for the next boot.
 type freebsdModule struct{ module }
 
-// boot returns the file that adds the module to kld_list. rc reads it after /etc/rc.conf.
+// boot returns the file that adds the module to kld_list. rc reads this file after /etc/rc.conf.
 func (m freebsdModule) boot(sensitive bool) config {
 	return config{
 		field:     "boot",
@@ -52,7 +53,7 @@ func (m freebsdModule) observe(ctx context.Context, req handler.Request) (declar
 	if have.Value == false && m.loadsIPFW() {
 		ipfw := freebsdModule{module{spelling: "ipfw"}}
 
-		if running, _ := ipfw.loaded(ctx, req.Query); !running { // unknown is not safe either
+		if running, _ := ipfw.loaded(ctx, req.Query); !running { // after an error, assume that ipfw is not loaded
 			have.Note = "ipfw would block all traffic until it has rules: set firewall_type, and start the service ipfw first"
 		}
 	}
@@ -85,9 +86,10 @@ func (m freebsdModule) loaded(ctx context.Context, run command.Runner) (bool, er
 	return false, nil
 }
 
-// ensure loads the module first, so that one that cannot be loaded leaves no file.
+// ensure loads the module, and then writes its boot file. In this order, a module that cannot be loaded leaves no file
+// behind.
 func (m freebsdModule) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
-	c.Query = c.Run // without a cache
+	c.Query = c.Run // bypass the query cache
 
 	declared, observed, err := m.observe(ctx, c.Request)
 	if err != nil {

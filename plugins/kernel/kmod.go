@@ -46,7 +46,7 @@ func (Kmod) Params() []handler.Param {
 	}
 }
 
-// Describe returns the module and its files.
+// Describe returns one object for the module, which also claims its files in /etc/modules-load.d and /etc/modprobe.d.
 func (Kmod) Describe(params map[string]string) handler.Resource {
 	m := module{name: normalizeName(params["module"])}
 	o := handler.Object{
@@ -64,7 +64,7 @@ func (Kmod) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(o)
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Kmod) Validate(values map[string]string) error {
 	_, err := readModule(&handler.Values{Params: values, Raw: true})
 	return err
@@ -72,13 +72,13 @@ func (Kmod) Validate(values map[string]string) error {
 
 type module struct {
 	name       string // with underscores, as Linux lists it
-	alias      string // the declared name if name is the module that it stands for, or ""
-	spelling   string // as declared, because FreeBSD tells hyphens from underscores
+	alias      string // the declared name if that is an alias, and otherwise ""
+	spelling   string // as declared, because FreeBSD distinguishes hyphens from underscores
 	parameters string
 	absent     bool
 }
 
-var moduleName = regexp.MustCompile(`^\w+$`) // {1,55} takes long to compile
+var moduleName = regexp.MustCompile(`^\w+$`) // isModule checks the length, because {1,55} is slow to compile
 
 func isModule(name string) bool { return len(name) <= 55 && moduleName.MatchString(name) }
 
@@ -136,7 +136,8 @@ func (m module) options(sensitive bool) config {
 	return c
 }
 
-// Observe returns the fields "options" and "boot" for the two files, and "loaded".
+// Observe returns the field "options" for the file in /etc/modprobe.d, "boot" for the file that loads the module at
+// boot, and "loaded" for the running kernel. FreeBSD has no field "options".
 func (Kmod) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	m, err := readModule(req.Values())
 	if err != nil {
@@ -212,8 +213,8 @@ func (m module) observe(req handler.Request) (declared, observed drift.State, er
 	return append(declared, loaded), append(observed, found), nil
 }
 
-// blacklist returns the file because of which a module that must be loaded is not loaded at
-// boot, if any. modprobe loads it nevertheless.
+// blacklist returns the modprobe.d file that blacklists a module which is declared present, or "". A blacklisted module
+// is not loaded at boot, although an explicit modprobe still loads it.
 func (m module) blacklist(files *host.View) (file string, err error) {
 	if m.absent {
 		return "", nil
@@ -232,8 +233,9 @@ func (m module) blacklist(files *host.View) (file string, err error) {
 	return file, err
 }
 
-// override returns the modprobe.d file that defeats the declared configuration, or "". The
-// last value of an option wins, but the first install command does.
+// override returns the modprobe.d file that overrides the declared configuration, or "". modprobe uses the last value
+// of an option, but the first install command. So override searches the files after Keel's own for options, and the
+// files before it for a module that is declared absent.
 func (m module) override(files *host.View) (file string, err error) {
 	if m.parameters == "" && !m.absent {
 		return "", nil
@@ -259,8 +261,8 @@ func (m module) override(files *host.View) (file string, err error) {
 	return file, err
 }
 
-// contradictedBy reports whether a line of modprobe.d(5) loads an absent module, or gives a
-// declared parameter another value.
+// contradictedBy reports whether a line of modprobe.d(5) loads a module that is declared absent, or gives a declared
+// parameter another value.
 func (m module) contradictedBy(line string) bool {
 	words := strings.Fields(line)
 	if len(words) < 3 || !matchesModule(words[1], m.name) {
@@ -289,7 +291,8 @@ func matchesModule(pattern, name string) bool {
 	return ok
 }
 
-// parseParameters splits "a=1 b" into its values. A name without a value sets a boolean.
+// parseParameters parses module parameters such as "a=1 b" into a map. A name without a value is a boolean, and gets
+// the value "1".
 func parseParameters(text string) map[string]string {
 	values := map[string]string{}
 	for word := range strings.FieldsSeq(text) {
@@ -311,11 +314,12 @@ func normalizeBool(value string) string {
 	}
 }
 
-// staleParameters is the observed value of "loaded" until the module is loaded again.
+// staleParameters is the observed value of "loaded" for a module whose parameters have changed since it was loaded.
 const staleParameters = "with its previous parameters"
 
-// marker records, until the next boot, that the parameters changed after the module was
-// loaded. sysfs alone cannot tell, because modules hide some parameters and round others.
+// marker returns the path of the file that records that the parameters changed after the module was loaded. The file is
+// in /run, so it disappears at the next boot. sysfs alone cannot show this state, because modules hide some parameters
+// and round others.
 func (m module) marker() string { return "/run/keel-kmod/" + m.name }
 
 func (m module) hasStaleParameters(files *host.View) (bool, error) {
@@ -330,7 +334,7 @@ func (m module) hasStaleParameters(files *host.View) (bool, error) {
 	return !m.parametersActive(files), nil
 }
 
-// parametersActive reports whether sysfs shows all declared parameters.
+// parametersActive reports whether sysfs shows every declared parameter with its declared value.
 func (m module) parametersActive(files *host.View) bool {
 	for key, want := range parseParameters(m.parameters) {
 		value, err := files.Read("/sys/module/"+m.name+"/parameters/"+key, maxText)
@@ -342,8 +346,8 @@ func (m module) parametersActive(files *host.View) bool {
 	return true
 }
 
-// loaded returns whether the running kernel has the module. One that is built in counts
-// as loaded.
+// loaded returns the observed field "loaded", which says whether the running kernel has the module. A module that is
+// built into the kernel is treated as loaded.
 func (m module) loaded(files *host.View) drift.Field {
 	list, err := files.Read("/proc/modules", maxText)
 	modular := !host.IsMissing(err)
@@ -380,8 +384,8 @@ func (m module) loaded(files *host.View) drift.Field {
 	return drift.Field{Value: false}
 }
 
-// builtIn reports whether the running kernel has a module built in that it does not list
-// as loaded.
+// builtIn reports whether the module is built into the running kernel. Call it only for a module that /proc/modules
+// does not list.
 func (m module) builtIn(files *host.View) (bool, error) {
 	if _, err := files.Stat("/sys/module/" + m.name); !host.IsMissing(err) {
 		return err == nil, err
@@ -400,8 +404,8 @@ func (m module) builtIn(files *host.View) (bool, error) {
 	return strings.Contains(normalizeName(string(list)), "/"+m.name+".ko"), err
 }
 
-// Ensure loads or unloads the module, and writes its files. If modprobe fails, no new
-// file stays.
+// Ensure loads or unloads the module, and writes its configuration files. If modprobe fails to load the module, Ensure
+// removes the options file that it has just created.
 func (Kmod) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	m, err := readModule(c.Values())
 	if err != nil {
@@ -446,7 +450,7 @@ func (m module) ensure(ctx context.Context, c handler.Call) (changed bool, err e
 	var reboot error
 	switch {
 	case wrongState && m.absent:
-		// modprobe -r would also unload the modules that this one used.
+		// Use rmmod, because modprobe -r would also unload the module's dependencies.
 		changed, err = m.probe(ctx, c, "rmmod")
 		if isInUse(err) {
 			err = nil
@@ -497,17 +501,18 @@ func isInUse(err error) bool {
 	return strings.Contains(exit.Stderr, "is in use") || strings.Contains(exit.Stderr, "resource busy")
 }
 
-// unload unloads the module $0. Pruning leaves that to the next boot, because other programs may have
-// come to rely on the module without holding it.
+// unload is the script that unloads the module $0. During pruning it does nothing, and the module remains loaded until
+// the next boot. Other programs may have come to rely on the module without holding a reference to it.
 const unload = `test -n "$` + handler.PruneVariable + `" || ! grep -q "^$0 " /proc/modules || rmmod -- "$0"`
 
-// probe loads or unloads the module with a program, and checks the result.
+// probe loads or unloads the module with program, which is modprobe or rmmod, and checks that the module's state has
+// changed.
 func (m module) probe(ctx context.Context, c handler.Call, program string) (changed bool, err error) {
 	undo := []string{"sh", "-c", unload, m.name}
 	redo := []string{"modprobe", "--", m.name}
 
 	if m.absent {
-		undo, redo = redo, undo // the ban is written later, and so removed first
+		undo, redo = redo, undo // an undo first removes the file that bans the module, which is written later
 	}
 
 	if err := c.RecordCommand(ctx, handler.Command{Do: redo, Undo: undo}); err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// defaultSentinel is where the packages of Debian and Ubuntu ask for a reboot.
+// defaultSentinel is the file that Debian and Ubuntu packages create to ask for a reboot.
 const defaultSentinel = "/run/reboot-required"
 
 // Reboot is the handler that reports drift when the system asks for a reboot, as with /run/reboot-required. It
@@ -35,18 +35,19 @@ func (Reboot) Params() []handler.Param {
 	}
 }
 
-// Describe returns no objects.
+// Describe returns no objects, because the handler changes nothing on the machine.
 func (Reboot) Describe(map[string]string) handler.Resource {
 	return handler.Resource{Step: "reboot, as the system's updater asks"}
 }
 
-// Validate names every invalid parameter.
+// Validate reports every invalid parameter.
 func (Reboot) Validate(params map[string]string) error {
 	_, err := readRebootRequest(&handler.Values{Params: params, Raw: true})
 	return err
 }
 
-// A rebootRequest says how an updater asks. The script takes precedence.
+// A rebootRequest says how to detect that an updater asks for a reboot: by a sentinel file, or by a script. If the
+// script is set, the file is ignored.
 type rebootRequest struct {
 	sentinel string
 	script   string

@@ -51,7 +51,7 @@ func (Sysctl) Params() []handler.Param {
 	}
 }
 
-// Describe returns each setting and its file.
+// Describe returns one object for each setting. Each object also claims the setting's file in /etc/sysctl.d.
 func (Sysctl) Describe(params map[string]string) handler.Resource {
 	var objects []handler.Object
 
@@ -94,19 +94,20 @@ func assignments(params map[string]string) iter.Seq2[string, string] {
 	}
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Sysctl) Validate(values map[string]string) error {
 	_, err := readSysctls(&handler.Values{Params: values, Raw: true})
 	return err
 }
 
-// A key is a setting's path below /proc/sys.
+// A key is the name of a setting, as the components of its path below /proc/sys.
 type key []string
 
 var keyName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.:@-]*$`)
 
-// parseKey reads a key in both spellings. The first separator decides, as for sysctl:
-// the other character is then part of a name.
+// parseKey parses a key that is written with dots or with slashes. As in sysctl(8), whichever character comes first is
+// the separator, and the other is part of a name. For example, "net/ipv4/conf/eth0.100/forwarding" and
+// "net.ipv4.conf.eth0/100.forwarding" are the same key.
 func parseKey(text string) (key, error) {
 	if i := strings.IndexAny(text, "./"); i >= 0 && text[i] == '.' {
 		text = strings.Map(swapSeparators, text)
@@ -139,8 +140,8 @@ func (k key) String() string {
 	return strings.Join(k, ".")
 }
 
-// file returns the path of the file for this key. It is read after those of the
-// distribution.
+// file returns the path of Keel's file for this key. The prefix 99 makes the system read it after the distribution's
+// files.
 func (k key) file() string {
 	return "/etc/sysctl.d/99-keel-" + strings.Join(k, ".") + ".conf"
 }
@@ -148,7 +149,7 @@ func (k key) file() string {
 type sysctl struct {
 	key           key
 	value         string // with single spaces
-	label         string // the parent of its fields, if it comes from values
+	label         string // the prefix of its field paths; set only if it comes from the parameter values
 	ignoreMissing bool
 }
 
@@ -222,14 +223,14 @@ func normalizeValue(value string) string {
 func (s sysctl) config(sensitive bool) config {
 	text := s.key.String() + " = " + s.value
 	if text == "kernel.modules_disabled = 0" || text == "kernel.kexec_load_disabled = 0" {
-		text = "-" + text // 0 is the default, but writing it fails; "-" makes that harmless
+		text = "-" + text // 0 is the default, but writing it fails; "-" makes sysctl ignore the failure
 	}
 
 	return config{field: "boot", path: s.key.file(), text: text, sensitive: sensitive}
 }
 
-// Observe returns the fields "boot" and "live": the value in the files, and that of the
-// running kernel. With values they are below each key.
+// Observe returns the field "boot" for the value in the configuration files, and "live" for the value in the running
+// kernel. With the parameter values, these fields are nested below the name of each key.
 func (Sysctl) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	list, err := readSysctls(req.Values())
 	if err != nil {
@@ -262,10 +263,10 @@ func (Sysctl) Observe(ctx context.Context, req handler.Request) (declared, obser
 	return declared, observed, nil
 }
 
-// A sysctlSurvey holds what the settings of one resource need to read only once.
+// A sysctlSurvey holds the data that is read once and then shared by all settings of one resource.
 type sysctlSurvey struct {
 	running  bool
-	live     map[string]string // may lack keys
+	live     map[string]string // the running kernel's values; a key that is missing here is queried separately
 	files    []configFile      // in the order in which they are read at boot
 	filesErr error
 }
@@ -297,7 +298,8 @@ func surveySysctls(ctx context.Context, req handler.Request, list []sysctl) (sur
 		return survey, nil
 	}
 
-	// A key that this query fails to read is queried on its own, for a precise error.
+	// The error is ignored. A key that this query fails to read is queried again on its own, which gives a precise
+	// error.
 	out, _ := req.Query.Run(ctx, command.Cmd{Argv: argv, Query: true, Live: true})
 	survey.live = map[string]string{}
 	for line := range strings.Lines(string(out)) {
@@ -355,7 +357,8 @@ func (s sysctl) observe(ctx context.Context, req handler.Request, survey sysctlS
 	return declared, drift.State{found, now}
 }
 
-// isUnknownKey recognises the messages of procps and BusyBox.
+// isUnknownKey reports whether sysctl failed because the kernel has no such key. It recognises the messages of procps
+// and BusyBox.
 func isUnknownKey(err error) bool {
 	exit, ok := errors.AsType[*command.ExitError](err)
 	if !ok {
@@ -366,8 +369,8 @@ func isUnknownKey(err error) bool {
 	return noFile || strings.Contains(exit.Stderr, "is an unknown key")
 }
 
-// live returns the value of the running kernel. Only a command in the host's namespaces
-// sees its network settings.
+// live returns the setting's value in the running kernel. It runs sysctl instead of reading /proc/sys, because only a
+// process in the host's namespaces sees the host's network settings.
 func (s sysctl) live(ctx context.Context, run command.Runner) (string, error) {
 	out, err := run.Run(ctx, command.Cmd{Argv: []string{"sysctl", "-n", s.key.String()}, Query: true, Live: true})
 	if _, exited := errors.AsType[*command.ExitError](err); exited {
@@ -377,7 +380,8 @@ func (s sysctl) live(ctx context.Context, run command.Runner) (string, error) {
 	return normalizeValue(string(out)), err
 }
 
-// override returns the file that gives the key another value after this one, if any.
+// override returns the file that is read after Keel's own and gives the key another value, together with that value.
+// Both are empty if the declared value is the one that takes effect.
 func (s sysctl) override(files []configFile) (file, value string) {
 	own := path.Base(s.key.file())
 	for _, f := range files {
@@ -398,7 +402,8 @@ func (s sysctl) override(files []configFile) (file, value string) {
 	return file, value
 }
 
-// IsSuperseded implements handler.Superseder: other files in sysctl.d give the key the same value at the next boot.
+// IsSuperseded implements handler.Superseder. It reports whether other files in sysctl.d will give the key the same
+// value at the next boot.
 func (Sysctl) IsSuperseded(req handler.Request) (bool, error) {
 	s, err := readSysctl(req.Values())
 	if err != nil {
@@ -421,7 +426,7 @@ func (Sysctl) IsSuperseded(req handler.Request) (bool, error) {
 	return atBoot == s.value, err
 }
 
-// find returns the last value that a file gives the key.
+// find returns the last value that the text of a configuration file assigns to the key.
 func (s sysctl) find(text string) (value string, ok bool) {
 	for line := range strings.Lines(text) {
 		name, v, set := strings.Cut(strings.TrimSpace(line), "=")
@@ -439,8 +444,8 @@ func (s sysctl) find(text string) (value string, ok bool) {
 	return value, ok
 }
 
-// Ensure sets the value in the running kernel and then writes the file. A value that
-// the kernel refuses changes nothing.
+// Ensure sets each value in the running kernel, and then writes its file. If the kernel refuses a value, the file is
+// not written.
 func (Sysctl) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	list, err := readSysctls(c.Values())
 	if err != nil {
@@ -465,7 +470,7 @@ func (Sysctl) Ensure(ctx context.Context, c handler.Call) (changed bool, err err
 }
 
 func (s sysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
-	c.Query = c.Run // without a cache
+	c.Query = c.Run // bypass the query cache
 
 	survey, err := surveySysctls(ctx, c.Request, []sysctl{s})
 	if err != nil {
@@ -512,15 +517,16 @@ func (s sysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err e
 	return changed, err
 }
 
-// restoreSysctl copies the value in the file $1 to the key $0. Unlike sysctl(8), it can write an
-// empty value. After a reboot, the key of a module may be gone.
+// restoreSysctl is the script that copies the value in the file $1 to the path $0 in /proc/sys. Unlike sysctl(8), it
+// can write an empty value. It succeeds if the path is missing, because a module's keys may be gone after a reboot.
 const restoreSysctl = `test -e "$0" || exit 0
 read -r value <"$1"
 test "$(tr '\t' ' ' <"$0")" = "$value" || printf '%s\n' "$value" >"$0"`
 
-// lockedUntilReboot reports whether the setting is in a state that the kernel never leaves,
-// and the declared value is valid at boot. The kernel's error cannot tell, because it is the
-// same for an invalid value. See Documentation/admin-guide/sysctl/kernel.rst and LSM/Yama.rst.
+// lockedUntilReboot reports whether the declared value is valid, but can only take effect at the next boot. Some
+// settings cannot be changed back at run time, such as kernel.modules_disabled once it is 1. They are listed here,
+// because the kernel returns the same error for a locked setting as for an invalid value. See
+// Documentation/admin-guide/sysctl/kernel.rst and LSM/Yama.rst.
 func (s sysctl) lockedUntilReboot(ctx context.Context, run command.Runner) bool {
 	var locked string
 	var unreachable []string
@@ -545,8 +551,9 @@ func (s sysctl) lockedUntilReboot(ctx context.Context, run command.Runner) bool 
 	return err == nil && value == locked
 }
 
-// load sets the value from a file, so that it is in no argument, and checks it. After an
-// error the kernel has the old value again.
+// load sets the value in the running kernel, and checks the result. sysctl reads the value from file, so that the value
+// does not appear in the process list. If the kernel ends up with a value other than the declared one, load restores
+// the old value.
 func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed bool, err error) {
 	before, err := s.live(ctx, c.Run)
 	if err != nil {
@@ -592,7 +599,8 @@ func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed 
 	return false, err
 }
 
-// restore sets the live value back, and fails unless the kernel reports it afterwards.
+// restore sets the key back to value in the running kernel. It returns an error unless the kernel then reports that
+// value.
 func (s sysctl) restore(ctx context.Context, run command.Runner, value string) error {
 	_, setErr := run.Run(ctx, command.Cmd{
 		Argv:  []string{"sysctl", "-p", "-"},

@@ -21,11 +21,11 @@ const (
 	lastLoaderConf = "/boot/loader.conf.local"
 )
 
-// A freebsdSysctl is a line in sysctlConf, or a file for the boot loader if the running kernel
-// cannot change it.
+// A freebsdSysctl is a kernel setting on FreeBSD. Keel stores it as a line in sysctlConf. A tunable, which the running
+// kernel cannot change, is stored in a file for the boot loader instead.
 type freebsdSysctl struct{ sysctl }
 
-// A liveSysctl is what the running kernel says about a key.
+// A liveSysctl is the state of a key in the running kernel.
 type liveSysctl struct {
 	value   string
 	tunable bool // only the boot loader can set it
@@ -98,8 +98,8 @@ func observeFreeBSDSysctls(ctx context.Context, req handler.Request, list []sysc
 	return declared, observed
 }
 
-// observe returns the fields "boot" and "live". Both are unknown without the running kernel, which
-// decides where the value belongs.
+// observe returns the fields "boot" and "live". If the running kernel cannot be queried, both are unknown, because only
+// the kernel can say whether the value belongs in sysctlConf or in a file for the boot loader.
 func (s freebsdSysctl) observe(ctx context.Context, req handler.Request) (declared, observed drift.State) {
 	both := func(value any) drift.State {
 		return drift.State{{Path: drift.Path{"boot"}, Value: value}, {Path: drift.Path{"live"}, Value: value}}
@@ -129,7 +129,7 @@ func (s freebsdSysctl) observe(ctx context.Context, req handler.Request) (declar
 	return both(value), drift.State{boot, now}
 }
 
-// observeLine returns the value that sysctlConf gives the key.
+// observeLine returns the observed field "boot" for an ordinary setting, which is the key's value in sysctlConf.
 func (s freebsdSysctl) observeLine(req handler.Request) drift.Field {
 	value, err := s.valueIn(req.Files, sysctlConf)
 	if err != nil {
@@ -139,7 +139,8 @@ func (s freebsdSysctl) observeLine(req handler.Request) drift.Field {
 	return drift.Field{Path: drift.Path{"boot"}, Value: displayValue(value, req.Sensitive)}
 }
 
-// observeTunable returns the state of the boot loader's file.
+// observeTunable returns the observed field "boot" for a tunable. It checks Keel's file for the boot loader, and
+// whether lastLoaderConf overrides that file.
 func (s freebsdSysctl) observeTunable(req handler.Request) drift.Field {
 	_, found := s.loaderConfig(req.Sensitive).observe(req.Files, s.value)
 
@@ -170,7 +171,7 @@ func (s freebsdSysctl) valueIn(files *host.View, file string) (value string, err
 	return value, nil
 }
 
-// assignedBy returns the value if a line sets the key.
+// assignedBy reports whether a line sets the key, and returns the assigned value.
 func (s freebsdSysctl) assignedBy(line string) (value string, ok bool) {
 	line, _, _ = strings.Cut(line, "#")
 	name, value, ok := strings.Cut(line, "=")
@@ -178,10 +179,10 @@ func (s freebsdSysctl) assignedBy(line string) (value string, ok bool) {
 	return normalizeValue(strings.Trim(strings.TrimSpace(value), `"'`)), ok && strings.TrimSpace(name) == s.name()
 }
 
-// ensure sets the value in the running kernel and then stores it, so that one that the kernel
-// refuses changes nothing.
+// ensure sets the value in the running kernel, and then stores it for the next boot. In this order, a value that the
+// kernel refuses is never stored. A tunable is only stored, and needs a reboot.
 func (s freebsdSysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
-	c.Query = c.Run // without a cache
+	c.Query = c.Run // bypass the query cache
 
 	report := drift.Compare(s.observe(ctx, c.Request))
 	if err := report.Refusal(); err != nil || report.InSync() {
@@ -215,7 +216,8 @@ func (s freebsdSysctl) ensure(ctx context.Context, c handler.Call) (changed bool
 	return changed || wrote, err
 }
 
-// set changes the live value, and puts the old one back unless the kernel takes it as it is.
+// set changes the value in the running kernel. If the kernel then reports a different value, for example a rounded one,
+// set restores the value before and returns an error.
 func (s freebsdSysctl) set(ctx context.Context, run command.Runner, before string) error {
 	assign := func(ctx context.Context, value string) error {
 		_, err := run.Run(ctx, command.Cmd{
@@ -243,7 +245,8 @@ func (s freebsdSysctl) set(ctx context.Context, run command.Runner, before strin
 	return errors.Join(fmt.Errorf(rounded, s.name()), assign(ctx, before))
 }
 
-// store changes the lines of sysctlConf that give the key another value, or adds one.
+// store writes the setting to sysctlConf. It replaces the lines that give the key another value, and appends a line if
+// the file does not set the key.
 func (s freebsdSysctl) store(ctx context.Context, c handler.Call) (changed bool, err error) {
 	old, err := c.Files.Read(sysctlConf, maxText)
 	if err != nil && !host.IsMissing(err) {

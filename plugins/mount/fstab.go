@@ -1,4 +1,7 @@
-// Package mount manages mounts and swap on Linux, in /etc/fstab and on the running system.
+// Package mount implements the handlers for mounts and swap on Linux. [Handler] manages a mount point, and [Swap]
+// manages swap areas. Both change the running system first, and then /etc/fstab.
+//
+// Package plugins/all registers the handlers, and package nodeconfig calls them for the resources of a NodeConfig.
 package mount
 
 import (
@@ -39,7 +42,7 @@ type line struct {
 	tail  string // the dump and pass fields
 }
 
-// An fstab is the parsed file. Edits preserve all other lines.
+// An fstab is a parsed /etc/fstab. An edit preserves the lines that it does not concern.
 type fstab struct {
 	original []byte // nil if the file does not exist
 	lines    []line
@@ -95,7 +98,8 @@ func parseFstab(content []byte) (*fstab, error) {
 	return f, nil
 }
 
-// set makes want the only entry that matches. An existing one keeps its position, dump and pass.
+// set makes want the only entry that matches. It replaces the first matching entry, which keeps its position and its
+// dump and pass fields, and comments out the other matches. If no entry matches, set appends want.
 func (f *fstab) set(match func(entry) bool, want entry) {
 	i := slices.IndexFunc(f.lines, func(l line) bool { return match(l.entry) })
 	if i < 0 {
@@ -159,8 +163,9 @@ type observation struct {
 	observed drift.State
 }
 
-// observeFstab starts an observation with the field "fstab". It shows no existing entry,
-// because options can hold passwords.
+// observeFstab applies the declaration to f in memory, and starts an observation with the field "fstab". A nil want
+// means that the matching entries must be absent. The field shows only the line number of an entry that differs,
+// because mount options can contain passwords.
 func observeFstab(files *host.View, f *fstab, match func(entry) bool, want *entry) observation {
 	declared := drift.Field{Path: drift.Path{"fstab"}}
 	observed := declared
@@ -186,7 +191,8 @@ func observeFstab(files *host.View, f *fstab, match func(entry) bool, want *entr
 	return observation{fstab: f, isListed: i >= 0, declared: drift.State{declared}, observed: drift.State{observed}}
 }
 
-// addLive adds the field "live".
+// addLive adds the field "live", which describes the running system. The field is not compared if the root is not
+// booted.
 func (o *observation) addLive(booted bool, declared any, observed drift.Field) {
 	if !booted {
 		declared = drift.Skip{Value: declared, Reason: "this root is not booted"}
@@ -222,7 +228,8 @@ func query(ctx context.Context, r command.Runner, argv ...string) (string, error
 	return strings.TrimSpace(string(out)), err
 }
 
-// change runs a command of util-linux, whose messages name the program and the object.
+// change runs a util-linux command that changes the running system. The error is based on the command's own message,
+// which already names the program and the mount point or device.
 func change(ctx context.Context, r command.Runner, timeout time.Duration, argv ...string) error {
 	_, err := r.Run(ctx, command.Cmd{Argv: argv, Live: true, Timeout: timeout})
 	if exit, ok := errors.AsType[*command.ExitError](err); ok {

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	mountTimeout = 90 * time.Second // as in systemd
+	mountTimeout = 90 * time.Second // systemd's default
 	mounted      = "mounted"
 )
 
@@ -71,7 +71,7 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Describe returns the mount point, with a share of /etc/fstab.
+// Describe returns one object for the mount point, with a shared claim on /etc/fstab.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{
 		ID:     handler.Claim{Kind: "mount", Name: params["path"]},
@@ -81,7 +81,7 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 	})
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Handler) Validate(params map[string]string) error {
 	_, err := readMount(&handler.Values{Params: params, Raw: true})
 	return err
@@ -112,7 +112,7 @@ func readMount(v *handler.Values) (mount, error) {
 			value, ok = v.Required(key, example)
 		}
 		if key == "options" {
-			value = strings.ReplaceAll(value, "\n", ",") // a list
+			value = strings.ReplaceAll(value, "\n", ",") // a YAML list arrives with one item on each line
 		}
 		if ok && !form.MatchString(value) {
 			v.Fail(key, "is not valid in fstab: write it as in %q", example)
@@ -148,7 +148,7 @@ func (e entry) has(options ...string) bool {
 	})
 }
 
-// Observe returns the fields "fstab" and "live".
+// Observe returns the field "fstab" for the entry in /etc/fstab, and "live" for the running system.
 func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	m, err := readMount(req.Values())
 	if err != nil {
@@ -213,17 +213,20 @@ func (m mount) observe(ctx context.Context, req handler.Request) (o observation,
 	return o, nil
 }
 
-// matcher returns a test for the entries of the mount point, by whichever symlinks they name it.
+// matcher returns a function that reports whether an fstab entry is for this mount point, even if the two paths differ
+// by symlinks.
 func (m mount) matcher(files *host.View) func(entry) bool {
-	mounts, _ := files.Read("/proc/1/mounts", 16<<20) // a root that is not booted has none
+	mounts, _ := files.Read("/proc/1/mounts", 16<<20) // the file is missing if the root is not booted
 
 	canonical := func(name string) string {
-		// The kernel lists no symlinks, and looking at a mount blocks if its server is down.
+		// Do not resolve a path that is in the kernel's mount table. Such a path contains no symlinks, and accessing a
+		// network mount blocks if its server is down.
 		if !path.IsAbs(name) || bytes.Contains(mounts, []byte(" "+name+" ")) {
 			return name
 		}
 
-		// A user's symlink must not make the entry of another mount pass for this one.
+		// Ignore symlinks that a user controls. Otherwise the user could make the entry of another mount look like the
+		// entry of this mount.
 		if real := resolved(files, name); real != name && files.CheckFixedWhileMounted(name) == nil {
 			return real
 		}
@@ -236,13 +239,13 @@ func (m mount) matcher(files *host.View) func(entry) bool {
 	return func(e entry) bool { return canonical(path.Clean(e.path)) == own }
 }
 
-// resolved returns a path without symlinks, or as it is if it leads nowhere.
+// resolved returns a path with its symlinks resolved, or the unchanged path if it cannot be resolved.
 func resolved(files *host.View, name string) string {
 	real, _ := files.Resolve(name)
 	return cmp.Or(real, name)
 }
 
-// hiddenContent returns why a new mount would hide files, or "".
+// hiddenContent returns the reason for refusing a new mount that would hide existing files, or "" if mounting is fine.
 func (m mount) hiddenContent(files *host.View) string {
 	isBoundToItself := m.has("bind", "rbind") && path.Clean(m.source) == m.path
 	if m.absent || m.hideContent || isBoundToItself {
@@ -256,7 +259,7 @@ func (m mount) hiddenContent(files *host.View) string {
 		return ""
 	case err != nil:
 		if info, statErr := files.Stat(m.path); statErr == nil && !info.IsDir() {
-			return "" // a file is bound over another in order to hide it
+			return "" // hiding a single file is the purpose of binding another file over it
 		}
 
 		return err.Error()
@@ -266,15 +269,16 @@ func (m mount) hiddenContent(files *host.View) string {
 	}
 }
 
-// holdsState reports whether mounting or unmounting would replace fstab, the host lock, or the
-// records of restarts and rollbacks.
+// holdsState reports whether the mount point contains files that Keel needs during a run: fstab, the host lock, or the
+// records of restarts and rollbacks. Mounting or unmounting would replace those files while they are in use.
 func (m mount) holdsState(files *host.View) bool {
 	dir := resolved(files, m.path)
 
 	return host.OwnPath(dir) || slices.Contains([]string{"/", "/etc", "/run", "/var", "/var/lib"}, dir)
 }
 
-// live compares the topmost mount at the path with the declaration.
+// live returns the observed field "live", by comparing the topmost mount at the path with the declaration. The value is
+// nil if nothing is mounted.
 func (m mount) live(ctx context.Context, req handler.Request) (drift.Field, error) {
 	top, err := m.find(ctx, req.Query)
 	if err != nil || top == (entry{}) {
@@ -298,7 +302,8 @@ func (m mount) live(ctx context.Context, req handler.Request) (drift.Field, erro
 	return drift.Field{Value: mounted}, nil
 }
 
-// find returns the topmost mount at the path that passes the filter, or the zero entry.
+// find returns the topmost mount at the path, or the zero entry if there is none. filter holds further arguments for
+// findmnt.
 func (m mount) find(ctx context.Context, r command.Runner, filter ...string) (entry, error) {
 	argv := []string{"findmnt", "--json", "--list", "--output", "SOURCE,FSTYPE,OPTIONS", "--mountpoint", m.path}
 	out, err := query(ctx, r, append(argv, filter...)...)
@@ -346,18 +351,18 @@ func (m mount) sameSource(ctx context.Context, req handler.Request, top entry) (
 		return slices.Contains(strings.Fields(out), top.source), err
 	}
 
-	match, err := m.find(ctx, req.Query, "--source", m.source) // resolves tags and symlinks
+	match, err := m.find(ctx, req.Query, "--source", m.source) // findmnt resolves symlinks, and tags such as LABEL=data
 	return match == top, err
 }
 
-// acceptsType reports whether a file system of the given type can be the declared one.
+// acceptsType reports whether a mounted file system of the given type satisfies the declared fstype.
 func (m mount) acceptsType(fstype string) bool {
 	negotiated := m.fstype == "nfs" && fstype == "nfs4"
 	return m.fstype == "auto" || m.fstype == fstype || negotiated
 }
 
-// Ensure changes the running system first, so that an entry that does not work never reaches
-// fstab, where it could stop the next boot.
+// Ensure mounts, remounts or unmounts the file system, and then updates fstab. In this order, an entry that does not
+// work never reaches fstab, where it could stop the next boot.
 func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	m, err := readMount(c.Values())
 	if err != nil {
@@ -367,7 +372,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		return false, err
 	}
 
-	c.Query = c.Run // without a cache
+	c.Query = c.Run // bypass the query cache
 	o, err := m.observe(ctx, c.Request)
 	if err != nil {
 		return false, err
@@ -406,7 +411,7 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 		}
 
 		changed = changed || now.Value != live.Observed
-		if now.Value != live.Declared { // nofail hides a missing device
+		if now.Value != live.Declared { // with nofail, mount succeeds even if the device is missing
 			return changed, fmt.Errorf("%s exited with 0, but the state of %s is %s: check the source and the options",
 				argv[0], m.path, cmp.Or(now.Value, any("not mounted")))
 		}
@@ -416,8 +421,8 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	return changed || wrote, err
 }
 
-// command returns the command that applies the declaration to the running system, or nil.
-// With both a source and a target, mount(8) ignores the old entry in fstab.
+// command returns the command that applies the declaration to the running system, or nil if no command is needed. It
+// passes both the source and the target, so that mount(8) ignores the old entry in fstab.
 func (m mount) command(live drift.Finding) []string {
 	options := m.options
 	switch {

@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// flagPairs returns the options that all file systems have and a remount changes. The kernel shows the
-// first of a pair, and never needs to show the second.
+// flagPairs returns the pairs of opposite options that every file system supports and that a remount can change. The
+// kernel always shows the first option of a pair when it is set, so its absence implies the second.
 func flagPairs() [][]string {
 	return [][]string{
 		{"ro", "rw"},
@@ -26,7 +26,8 @@ func flagPairs() [][]string {
 	}
 }
 
-// missingOptions returns the declared options that a mount certainly lacks.
+// missingOptions returns the declared options that are certainly not in effect on the mount top. It checks only the
+// flags in flagPairs and the size of a tmpfs.
 func (m mount) missingOptions(top entry) (missing []string) {
 	options := strings.Split("rw,"+m.options, ",")
 	slices.Reverse(options) // the last one wins
@@ -52,7 +53,7 @@ func (m mount) missingOptions(top entry) (missing []string) {
 	return missing
 }
 
-// value returns the value of the last option with a name, or "".
+// value returns the value of the last option of the form name=value, or "" if there is none.
 func (e entry) value(name string) (value string) {
 	for option := range strings.SplitSeq(e.options, ",") {
 		if text, ok := strings.CutPrefix(option, name+"="); ok {
@@ -63,7 +64,8 @@ func (e entry) value(name string) (value string) {
 	return value
 }
 
-// tmpfsPages returns the size of a tmpfs in pages, or 0 if it has no absolute one. See tmpfs(5).
+// tmpfsPages returns the size of a tmpfs in pages. It returns 0 for another file system, or if the size is not
+// absolute, as in size=50%. See tmpfs(5).
 func (e entry) tmpfsPages() float64 {
 	size := strings.ToLower(e.value("size"))
 	digits := strings.TrimRight(size, "kmgt")
@@ -78,7 +80,8 @@ func (e entry) tmpfsPages() float64 {
 	return math.Ceil(float64(n) * math.Pow(1024, float64(exponent)) / float64(os.Getpagesize()))
 }
 
-// isCompared reports whether missingOptions covers an option, or only programs read it.
+// isCompared reports whether an option needs no further comparison. Either missingOptions checks the option, or it is
+// meant for programs and not for the kernel, as nofail is.
 func (m mount) isCompared(option string, top entry) bool {
 	name, _, _ := strings.Cut(option, "=")
 	forPrograms := []string{"defaults", "auto", "nofail", "_netdev", "bind", "rbind", "loop", "comment"}
@@ -93,8 +96,9 @@ func (m mount) isCompared(option string, top entry) bool {
 	}
 }
 
-// addUncompared adds a field for the declared options that the kernel does not show. That proves
-// nothing: each file system prints its options in its own way, and omits defaults.
+// addUncompared adds the field "options", which lists the declared options that the kernel does not show. The field is
+// only informational. Each file system prints its options in its own way and omits defaults, so such an option may
+// still be in effect.
 func (m mount) addUncompared(ctx context.Context, run command.Runner, o *observation) error {
 	if m.options == "defaults" {
 		return nil

@@ -7,10 +7,11 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// mount, umount and swapon follow every symlink, and so does the system when it reads fstab at the next boot. Keel
-// cannot resolve a path for the next boot, so it accepts only paths that no untrusted user can redirect.
+// This file protects against users who redirect a path with a symlink. mount, umount and swapon follow every symlink,
+// and so does the system when it reads fstab at the next boot. Keel cannot resolve a path for the next boot, so it
+// accepts only paths that no untrusted user can redirect.
 
-// paths returns the host paths that mounting or unmounting resolves, the mount point first.
+// paths returns the host paths that mount or umount will resolve. The mount point is first.
 func (m mount) paths() []string {
 	if m.absent {
 		return []string{m.path}
@@ -19,13 +20,13 @@ func (m mount) paths() []string {
 	return host.FstabPaths(m.String())
 }
 
-// checkPaths returns an error if an untrusted user could redirect one of the paths of the mount. isListed says
-// whether fstab has the mount point already.
+// checkPaths returns an error if an untrusted user could redirect one of the paths of the mount. isListed says whether
+// fstab already has an entry for the mount point.
 func (m mount) checkPaths(files *host.View, isListed bool) error {
 	for i, name := range m.paths() {
 		check := files.CheckFixed
 		if i == 0 && (m.absent || isListed) {
-			check = files.CheckFixedWhileMounted // the next boot gets no new mount point
+			check = files.CheckFixedWhileMounted // Keel adds no new mount point for the next boot
 		}
 
 		err := check(name)
@@ -40,8 +41,8 @@ func (m mount) checkPaths(files *host.View, isListed bool) error {
 	return nil
 }
 
-// needsPaths reports whether correcting the drift passes a path to a program, now or at the next boot. Removing an entry
-// from fstab does not, so an unsafe entry can always be declared absent.
+// needsPaths reports whether correcting the drift passes a path to a program, now or at the next boot. Removing an
+// entry from fstab passes no path, so an unsafe entry can always be declared absent.
 func (o observation) needsPaths(absent bool) bool {
 	if absent {
 		return o.live().Verdict == drift.Drift
@@ -50,7 +51,8 @@ func (o observation) needsPaths(absent bool) bool {
 	return !o.report().InSync()
 }
 
-// refuse makes err, unless it is nil, the reason why the drift cannot be corrected.
+// refuse stores err as the Note of the first drifted field, which prevents Keel from correcting the drift. It does
+// nothing if err is nil.
 func (o *observation) refuse(err error) {
 	hasDrifted := func(f drift.Finding) bool { return f.Verdict == drift.Drift }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// swapTimeout allows swapoff to read a large area back into memory.
+// swapTimeout is long enough for swapoff to read a large swap area back into memory.
 const swapTimeout = 15 * time.Minute
 
 // Swap is the handler that manages one swap area, or turns all swap off.
@@ -43,8 +43,8 @@ func (Swap) Params() []handler.Param {
 	}
 }
 
-// Describe returns the area, with a share of /etc/fstab. The claim on /proc/swaps makes "all swap"
-// conflict with any single area.
+// Describe returns one object for the swap area, with a shared claim on /etc/fstab. A resource that turns off all swap
+// claims /proc/swaps exclusively, so that it conflicts with any resource for a single area.
 func (Swap) Describe(params map[string]string) handler.Resource {
 	areas := handler.Shared("/proc/swaps")
 
@@ -62,14 +62,14 @@ func (Swap) Describe(params map[string]string) handler.Resource {
 	})
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Swap) Validate(params map[string]string) error {
 	_, err := readSwap(&handler.Values{Params: params, Raw: true})
 	return err
 }
 
 type swap struct {
-	path   string // empty for all
+	path   string // empty means all swap areas
 	absent bool
 }
 
@@ -82,7 +82,7 @@ func readSwap(v *handler.Values) (swap, error) {
 	return s, v.Err()
 }
 
-// Observe returns the fields "fstab" and "live".
+// Observe returns the field "fstab" for the entries in /etc/fstab, and "live" for the running system.
 func (Swap) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	s, err := readSwap(req.Values())
 	if err != nil {
@@ -96,7 +96,8 @@ func (Swap) Observe(ctx context.Context, req handler.Request) (declared, observe
 	return o.declared, o.observed, err
 }
 
-// observe also returns the declared areas that are active, with their priorities.
+// observe compares fstab and the running system with the declaration. active maps the path of each active area that the
+// declaration covers to its priority.
 func (s swap) observe(ctx context.Context, req handler.Request) (o observation, active map[string]string, err error) {
 	booted, err := isBooted(req.Files)
 	if err != nil {
@@ -129,7 +130,7 @@ func (s swap) observe(ctx context.Context, req handler.Request) (o observation, 
 		want = nil
 		state = nil
 	} else if len(own) > 0 && !own[0].has("noauto") {
-		want = &own[0] // keeps its spelling and priority
+		want = &own[0] // keep the existing entry, with its spelling and priority
 	}
 
 	o = observeFstab(req.Files, table, func(e entry) bool { return slices.Contains(own, e) }, want)
@@ -146,7 +147,8 @@ func (s swap) observe(ctx context.Context, req handler.Request) (o observation, 
 
 	o.addLive(booted, state, live)
 
-	// If all swap is turned off, a symlink could only lead swapoff to another area that is turned off too.
+	// Turning off all swap needs no check of paths. A symlink could only lead swapoff to another area, which must be
+	// turned off too.
 	if s.path != "" && o.needsPaths(s.absent) {
 		o.refuse(req.Files.CheckFixed(s.path))
 	}
@@ -154,7 +156,8 @@ func (s swap) observe(ctx context.Context, req handler.Request) (o observation, 
 	return o, active, nil
 }
 
-// areas returns the paths for swapon, or those of the active areas for swapoff.
+// areas returns the paths to pass to swapon or swapoff: the declared path, or the active areas if swap is declared
+// absent.
 func (s swap) areas(active map[string]string) []string {
 	if s.absent {
 		return slices.Sorted(maps.Keys(active))
@@ -163,7 +166,8 @@ func (s swap) areas(active map[string]string) []string {
 	return []string{s.path}
 }
 
-// covers reports whether a path, or a tag such as UUID=…, names the declared area.
+// covers reports whether source, which is a path or a tag such as UUID=…, refers to the declared area. A declaration
+// without a path covers every area.
 func (s swap) covers(ctx context.Context, req handler.Request, source string) (_ bool, err error) {
 	if s.path == "" || source == s.path {
 		return true, nil
@@ -219,7 +223,7 @@ func (s swap) active(ctx context.Context, req handler.Request) (areas map[string
 	return areas, nil
 }
 
-// Ensure changes the running system, and then fstab.
+// Ensure turns the swap areas on or off, and then updates fstab.
 func (Swap) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	s, err := readSwap(c.Values())
 	if err != nil {
@@ -229,7 +233,7 @@ func (Swap) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 		return false, err
 	}
 
-	c.Query = c.Run // without a cache
+	c.Query = c.Run // bypass the query cache
 	o, priorities, err := s.observe(ctx, c.Request)
 	if err != nil {
 		return false, err

@@ -12,15 +12,16 @@ import (
 // These scripts revert a change to the mount point or swap area $0. They run after fstab is
 // restored, and also succeed if the change was never made.
 const (
-	// The services that keep a new mount busy are restarted only later, so it is detached.
-	// Without --make-rslave, that would also unmount what is below the source of a bind mount.
-	// Pruning fails instead.
+	// undoMount falls back to a lazy unmount, because the services that keep a new mount busy are restarted only later.
+	// It runs --make-rslave first, or the lazy unmount would also unmount everything below the source of a bind mount.
+	// Pruning does not use the fallback, and fails on a busy mount.
 	undoMount = `findmnt --mountpoint "$0" || exit 0
 umount -- "$0" || { test -z "$` + handler.PruneVariable + `"; mount --make-rslave --target "$0"; umount --lazy -- "$0"; }`
 
 	undoUnmount = `findmnt --mountpoint "$0" || { mount --target "$0"; findmnt --mountpoint "$0"; }`
 
-	// $1 holds the old options. A remount cannot unset every option, hence the second check.
+	// In undoRemount, $1 holds the old options, $2 the remount operation and $3 the source. The script checks the
+	// result, because a remount cannot unset every option.
 	undoRemount = `restored() { test "$(findmnt -n -o OPTIONS --mountpoint "$0" | tail -n 1)" = "$1"; }
 findmnt --mountpoint "$0" || exit 0
 restored "$1" || mount -o "$2,$1" --source "$3" --target "$0"
@@ -31,8 +32,8 @@ restored "$1" || { echo "$0 keeps some new options until it is mounted again" >&
 	undoSwapoff  = swapIsActive + ` || swapon --priority="$1" -- "$0"`
 )
 
-// Reversible implements handler.Reverter. Undoing an unmount needs the old entry in fstab, and
-// cannot bring back the files of a tmpfs.
+// Reversible implements handler.Reverter. Every change can be undone, except for two kinds of unmount. A file system
+// without an entry in fstab cannot be mounted again, and the files of a tmpfs are lost.
 func (Handler) Reversible(params map[string]string, r drift.Report) bool {
 	live, _ := r.At(drift.Path{"live"})
 	if params["ensure"] != "absent" || live.Verdict != drift.Drift {
@@ -45,7 +46,7 @@ func (Handler) Reversible(params map[string]string, r drift.Report) bool {
 	return boot.Observed != nil && !isTmpfs
 }
 
-// recordUndo records how to revert the command for live.
+// recordUndo records how to revert the mount, remount or unmount that m.command returns for live.
 func (m mount) recordUndo(ctx context.Context, c handler.Call, live drift.Finding) error {
 	mount := []string{"sh", "-ec", undoUnmount, m.path}
 	unmount := []string{"sh", "-ec", undoMount, m.path}
@@ -64,7 +65,7 @@ func (m mount) recordUndo(ctx context.Context, c handler.Call, live drift.Findin
 
 	operation := "remount"
 	if m.has("bind", "rbind") {
-		operation += ",bind" // otherwise it would change the file system of the source
+		operation += ",bind" // otherwise the remount would also change the source file system
 	}
 
 	return c.RecordCommand(ctx, handler.Command{

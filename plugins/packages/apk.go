@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Apk is the package manager of Alpine Linux. Its world file lists the packages to keep. It
-// removes all others that no package needs.
+// Apk returns the package manager of Alpine Linux. apk keeps the packages that are listed in its world file,
+// /etc/apk/world, and their dependencies. It removes all other packages.
 func Apk() Manager {
 	return Manager{
 		Systems: []string{"alpine"},
@@ -25,7 +25,7 @@ func Apk() Manager {
 
 type apk struct{}
 
-// apkInstalled matches a name and a version.
+// apkInstalled matches a package name with its version, such as "curl-8.9.0-r0".
 var apkInstalled = regexp.MustCompile(`^(.+)-([^-]+-r\d+)$`)
 
 func (apk) Installed(ctx context.Context, req handler.Request, name string) (State, error) {
@@ -49,7 +49,7 @@ func (apk) Installed(ctx context.Context, req handler.Request, name string) (Sta
 			return s, fmt.Errorf("unexpected apk output %q: want a name and a version", line)
 		}
 		if found == nil {
-			continue // a group that someone made with apk add --virtual
+			continue // a group that was created with apk add --virtual
 		}
 
 		if found[1] == name {
@@ -108,7 +108,8 @@ func (apk) Newer(ctx context.Context, req handler.Request) (map[string]string, e
 // apkPlan matches a planned step, such as "(1/2) Upgrading curl (8.4.0-r0 -> 8.5.0-r0)".
 var apkPlan = regexp.MustCompile(`(?m)^\(\d+/\d+\) [A-Z]\w+ (\S+) \((?:\S+ -> )?(\S+)\)$`)
 
-// Offer simulates an installation, because apk does not always choose the newest version.
+// Offer returns the available versions of a package. It simulates an installation to find the candidate, because apk
+// does not always choose the newest version.
 func (apk) Offer(ctx context.Context, req handler.Request, name string) (o Offer, err error) {
 	out, err := query(ctx, req, "apk", "policy", name)
 	if err != nil {
@@ -122,7 +123,7 @@ func (apk) Offer(ctx context.Context, req handler.Request, name string) (o Offer
 		case !strings.HasPrefix(line, "    "):
 			version = strings.TrimSuffix(text, ":")
 		case strings.HasSuffix(text, "/installed"):
-			o.Candidate = version // unless there is a better one
+			o.Candidate = version // the simulation below may find a better candidate
 		case !strings.HasPrefix(text, "@"): // a tagged repository, used only on request
 			o.Versions = unique(o.Versions, version)
 		}
@@ -140,7 +141,7 @@ func (apk) Offer(ctx context.Context, req handler.Request, name string) (o Offer
 
 	for _, found := range apkPlan.FindAllStringSubmatch(plan, -1) {
 		o.Providers = []string{found[1]}
-		if found[1] == name { // what it depends on comes before it
+		if found[1] == name { // the plan lists the package's dependencies first
 			o.Candidate = found[2]
 		}
 	}
@@ -186,7 +187,8 @@ func (a apk) change(ctx context.Context, c handler.Call, change Change) error {
 		}
 
 		if pin {
-			// A kill at this point leaves the version pinned, which would look like a hold.
+			// If Keel is killed after this command, the version remains pinned, which would look like a hold. Installed
+			// recognises that case by the marker file from attempt.
 			if err := apk(change.specs("=", "add")...); err != nil {
 				return err
 			}
@@ -216,5 +218,5 @@ func (a apk) change(ctx context.Context, c handler.Call, change Change) error {
 		return apk(change.names("add")...)
 	}
 
-	return nil // apk leaves nothing to repair
+	return nil // apk needs no repair after an interrupted run
 }

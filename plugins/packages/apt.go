@@ -30,8 +30,8 @@ func Apt() Manager {
 
 type apt struct{}
 
-// Installed queries dpkg. A removed package whose configuration files are left is not
-// installed.
+// Installed queries dpkg for the state of a package. A removed package whose configuration files remain is treated as
+// not installed.
 func (apt) Installed(ctx context.Context, req handler.Request, name string) (State, error) {
 	out, err := query(ctx, req, "dpkg-query", "-W", "-f",
 		`${Package}\t${Architecture}\t${db:Status-Abbrev}\t${Version}\n`)
@@ -70,7 +70,8 @@ func (apt) Installed(ctx context.Context, req handler.Request, name string) (Sta
 	return s, err
 }
 
-// dpkgInterrupted describes what dpkg did not complete.
+// dpkgInterrupted describes the work that an interrupted dpkg left unfinished, or returns "" if there is none. list is
+// the output of the query in Installed.
 func dpkgInterrupted(files *host.View, list string) (string, error) {
 	var broken []string
 	for line := range strings.Lines(list) {
@@ -101,7 +102,8 @@ func dpkgInterrupted(files *host.View, list string) (string, error) {
 	return "", err
 }
 
-// aptAutomatic returns dependency for a package that apt removes when nothing needs it.
+// aptAutomatic returns the constant dependency if apt has marked a package as automatically installed, and otherwise
+// "". apt may remove such a package once no other package needs it.
 func aptAutomatic(files *host.View, name, arch string) (string, error) {
 	text, err := files.Read("/var/lib/apt/extended_states", maxConfig)
 	if err != nil && !host.IsMissing(err) {
@@ -134,8 +136,8 @@ func (apt) Newer(ctx context.Context, req handler.Request) (map[string]string, e
 	return newer, err
 }
 
-// Offer respects the host's apt preferences. apt treats an unknown name as a regular
-// expression, so results for other packages are ignored.
+// Offer returns the available versions of a package, and the candidate that the host's apt preferences select. It
+// ignores results for other packages, which appear because apt treats an unknown name as a regular expression.
 func (apt) Offer(ctx context.Context, req handler.Request, name string) (o Offer, err error) {
 	out, err := query(ctx, req, "apt-cache", "policy", "--", name)
 	if err != nil {
@@ -152,7 +154,8 @@ func (apt) Offer(ctx context.Context, req handler.Request, name string) (o Offer
 			o.Candidate = strings.TrimSpace(candidate)
 		}
 
-		// " *** 7.88.1-10 500", or five spaces for one that is not installed.
+		// A version line looks like " *** 7.88.1-10 500". If the version is not installed, spaces replace the
+		// asterisks.
 		fields := strings.Fields(strings.TrimPrefix(line, " ***"))
 		startsInColumn6 := len(line) > 5 && line[4] == ' ' && line[5] != ' '
 		if len(fields) == 2 && startsInColumn6 {
@@ -188,8 +191,9 @@ func aptProviders(ctx context.Context, req handler.Request, name string) (names 
 // aptFetch matches the result of an attempt to fetch an item, the item's number, and its name.
 var aptFetch = regexp.MustCompile(`(?m)^(Err|Ign|Get|Hit):(\d+) (.*)`)
 
-// failedFetch returns an item that apt-get update could not fetch, or "". The exit code can be 0 if there are old
-// lists. Only an item's last attempt counts, because apt 3 prints an error for each compression that it tries.
+// failedFetch returns an item that apt-get update could not fetch, or "". The exit code is not enough, because it can
+// be 0 if old lists exist. Only the last attempt for each item is checked, because apt 3 prints an error for each
+// compression format that it tries.
 func failedFetch(out string) string {
 	seen := map[string]bool{}
 
@@ -205,7 +209,8 @@ func failedFetch(out string) string {
 	return ""
 }
 
-// Do never prompts and never removes other packages.
+// Do makes one change with apt-get, apt-mark or dpkg. It never prompts, and never removes packages other than those in
+// the change.
 func (a apt) Do(ctx context.Context, c handler.Call, change Change) error {
 	do := func(argv ...string) error {
 		out, err := c.Run.Run(ctx, command.Cmd{
@@ -238,7 +243,7 @@ func (a apt) Do(ctx context.Context, c handler.Call, change Change) error {
 
 		exit, exited := errors.AsType[*command.ExitError](err)
 		if exited && strings.Contains(exit.Stderr, "dependency problems") {
-			return do(append(install, "--fix-broken")...) // what a package needs was not unpacked yet
+			return do(append(install, "--fix-broken")...) // a dependency was not unpacked yet
 		}
 
 		return err
@@ -259,7 +264,8 @@ func (a apt) Do(ctx context.Context, c handler.Call, change Change) error {
 		install = append(install, "--")
 		return do(change.specs("=", install...)...)
 	case Remove:
-		// A failed removal leaves a mark in dpkg's database, so try it without one first.
+		// Simulate the removal first, because a failed removal leaves the package marked for removal in dpkg's
+		// database.
 		if err := a.checkRemoval(ctx, c.Request, change.names()); err != nil {
 			return err
 		}
@@ -275,7 +281,8 @@ func (apt) checkRemoval(ctx context.Context, req handler.Request, names []string
 	return err
 }
 
-// conflict adds the names of the packages that an installation would remove to its error.
+// conflict extends the error of a failed installation with the names of the packages that the installation would have
+// removed. It returns other errors unchanged.
 func conflict(change Change, out string, err error) error {
 	if exit, ok := errors.AsType[*command.ExitError](err); ok {
 		out += exit.Stderr // a transient unit reports all output as stderr
@@ -290,7 +297,7 @@ func conflict(change Change, out string, err error) error {
 
 func (apt) checkConflicts(ctx context.Context, req handler.Request, change Change) error {
 	argv := change.specs("=", "apt-get", "-q", "--simulate", "-o", "Dir::Log::Planner=", "install", "--")
-	out, _ := query(ctx, req, argv...) // any other problem may be gone by the time of the real run
+	out, _ := query(ctx, req, argv...) // other problems may be gone by the time of the real run
 
 	return removalIn(change, out)
 }
@@ -318,8 +325,8 @@ func removalIn(change Change, out string) error {
 // scriptFailure matches dpkg's report of a failed maintainer script and the line before it.
 var scriptFailure = regexp.MustCompile(`(?m)^(?:(?:Setting up|Preparing to unpack|Removing) .*\n|(.*)\n)?dpkg: error processing .*\n (.* script subprocess [^\r\n]*)`)
 
-// diagnoseScript reduces the error of a failed maintainer script to its last output. The first
-// attempt fails in apt-get and later ones in dpkg, but both yield the same text.
+// diagnoseScript shortens the error of a failed maintainer script to the script's last line of output and dpkg's
+// summary. The first attempt fails in apt-get and later attempts fail in dpkg, but both result in the same message.
 func diagnoseScript(stdout string, err error) error {
 	if exit, ok := errors.AsType[*command.ExitError](err); ok {
 		if m := scriptFailure.FindStringSubmatch(stdout + exit.Stderr); m != nil {

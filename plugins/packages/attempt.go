@@ -9,13 +9,13 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// attempts holds one marker file per unfinished installation, for package managers that
-// do not track this themselves.
+// attempts is the directory that holds a marker file for each unfinished installation. It is used for the package
+// managers that do not track this themselves.
 const attempts = "/var/cache/keel/packages/"
 
 // attemptRecord is the content of a file in attempts.
 type attemptRecord struct {
-	Version string `json:"version"` // of the package, as it was requested
+	Version string `json:"version"` // the requested version of the package
 }
 
 // recordFormat returns the format of the files in attempts, and of listsFile.
@@ -23,8 +23,8 @@ func recordFormat() statefile.Format {
 	return statefile.Format{Version: 1}
 }
 
-// attempt makes a change. It keeps a marker until an installation succeeds, so that
-// a kill is detected.
+// attempt calls do to make a change. For an installation, it first writes a marker file for each package. It removes
+// the markers only after do succeeds, so that a later run can detect an installation that failed or was killed.
 func attempt(
 	ctx context.Context,
 	c handler.Call,
@@ -55,7 +55,8 @@ func attempt(
 	return nil
 }
 
-// unfinishedVersion returns the version of a package whose installation did not succeed yet, or "".
+// unfinishedVersion returns the version in a package's marker file, or "" if the package has no unfinished
+// installation.
 func unfinishedVersion(files *host.View, name string) (version string, err error) {
 	var record attemptRecord
 

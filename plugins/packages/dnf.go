@@ -25,7 +25,7 @@ func Dnf() Manager {
 
 type dnf struct{}
 
-// program returns the command that the machine has.
+// program returns "yum" if the machine has only yum, and otherwise "dnf".
 func (dnf) program(files *host.View) string {
 	if _, err := files.Stat("/usr/bin/dnf"); host.IsMissing(err) {
 		if _, err := files.Stat("/usr/bin/yum"); err == nil {
@@ -57,7 +57,8 @@ func (d dnf) Installed(ctx context.Context, req handler.Request, name string) (S
 		return s, err
 	}
 
-	// An interrupted upgrade leaves two versions. The result excludes kernels and the like.
+	// An interrupted upgrade leaves two versions installed. --duplicates finds those, and excludes packages such as
+	// kernels, which may have several versions.
 	out, err := d.query(ctx, req, "-q", "repoquery", "--duplicates", "--qf", `%{name}\n`)
 	if slices.Contains(strings.Fields(out), name) {
 		s.Broken = halfInstalled
@@ -66,15 +67,15 @@ func (d dnf) Installed(ctx context.Context, req handler.Request, name string) (S
 	return s, err
 }
 
-// query runs a query that does not refresh the lists. A repository whose lists were never
-// fetched has no packages yet.
+// query runs a dnf query without refreshing the package lists. A repository whose lists were never fetched is treated
+// as empty.
 func (d dnf) query(ctx context.Context, req handler.Request, args ...string) (string, error) {
 	argv := []string{d.program(req.Files), "-C", "--setopt=exit_on_lock=True", "--setopt=*.skip_if_unavailable=True"}
 	return query(ctx, req, append(argv, args...)...)
 }
 
-// list returns name with architecture, version and repository of packages, the oldest
-// version first. It does not refresh the lists.
+// list runs dnf list without refreshing the package lists. Each row holds "name.architecture", the version and the
+// repository of a package. The oldest version comes first.
 func (d dnf) list(ctx context.Context, req handler.Request, args ...string) (rows [][]string, err error) {
 	out, err := d.query(ctx, req, append([]string{"-q", "list"}, args...)...)
 	if exited(err, 1) && strings.Contains(strings.ToLower(err.Error()), "no matching packages to list") {
@@ -91,9 +92,9 @@ func (d dnf) list(ctx context.Context, req handler.Request, args ...string) (row
 		last := len(rows) - 1
 
 		switch {
-		case !indented && strings.Contains(fields[0], "."): // or it is a heading
+		case !indented && strings.Contains(fields[0], "."): // a first word without a dot begins a heading
 			rows = append(rows, fields)
-		case indented && last >= 0 && len(rows[last]) < 3: // a long name has a line of its own
+		case indented && last >= 0 && len(rows[last]) < 3: // dnf wraps the row after a long name
 			rows[last] = append(rows[last], fields...)
 		}
 	}
@@ -129,7 +130,7 @@ func (d dnf) Offer(ctx context.Context, req handler.Request, name string) (o Off
 	}
 
 	for _, row := range slices.Backward(rows) {
-		if !strings.HasPrefix(row[2], "@") { // which is installed
+		if !strings.HasPrefix(row[2], "@") { // "@" marks the row of an installed package
 			o.Versions = unique(o.Versions, row[1])
 		}
 	}
@@ -140,7 +141,7 @@ func (d dnf) Offer(ctx context.Context, req handler.Request, name string) (o Off
 	}
 
 	if d.program(req.Files) == "yum" {
-		return o, nil // it has no such query
+		return o, nil // yum has no repoquery subcommand
 	}
 
 	out, err := d.query(ctx, req, "-q", "repoquery", "--whatprovides", name, "--qf", `%{name}\n`)
@@ -183,11 +184,11 @@ func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {
 		return dnf(change.names("versionlock", verb)...)
 	}
 
-	return nil // rpm leaves nothing to repair
+	return nil // rpm needs no repair after an interrupted run
 }
 
-// install needs more than one transaction only to repair packages, and for yum to move them in
-// both directions.
+// install installs the packages, and refuses if that would replace other packages. It normally uses one transaction.
+// Half-installed packages need a separate reinstall, and yum also needs a separate transaction for downgrades.
 func (d dnf) install(
 	ctx context.Context,
 	req handler.Request,
@@ -237,8 +238,9 @@ func (d dnf) install(
 	return nil
 }
 
-// dnfReplaces returns the packages that an installation would remove, because others have
-// replaced them. No option forbids it. dnf 5 also lists older versions of the same package.
+// dnfReplaces returns the packages that an installation plan would remove because new packages replace them. Keel has
+// to read the plan, because dnf has no option that forbids such replacements. dnf 5 also lists the older version of an
+// upgraded package as replaced, which is ignored.
 func dnfReplaces(plan string) (others []string) {
 	incoming := ""
 	for line := range strings.Lines(plan) {
@@ -264,7 +266,8 @@ func dnfReplaces(plan string) (others []string) {
 	return others
 }
 
-// direction returns the verb with which yum changes a version: its install ignores older ones.
+// direction returns the yum subcommand that changes a package to the requested version: "install" or "downgrade". yum
+// install ignores a version that is older than the installed one.
 func (d dnf) direction(ctx context.Context, req handler.Request, item Item, override []string) (verb string, err error) {
 	rows, err := d.list(ctx, req, slices.Concat(override, []string{"--showduplicates", item.Name})...)
 	older := false

@@ -9,9 +9,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// overrideExcludes returns the option that lets dnf see declared packages although its configuration
-// excludes them, or nil. The guide of kubeadm excludes the kubelet, so that only a deliberate command
-// changes it. The exclusions of other sections stay in force.
+// overrideExcludes returns the option that lets dnf see declared packages which its configuration excludes, or nil if
+// none is excluded. For example, the kubeadm installation guide excludes the kubelet, so that only a deliberate command
+// changes it. The option disables exclusions only in the sections that exclude one of the named packages.
 func (d dnf) overrideExcludes(files *host.View, names ...string) ([]string, error) {
 	repositories, err := files.List("/etc/yum.repos.d")
 	if err != nil && !host.IsMissing(err) {

@@ -7,20 +7,22 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// A conflictChecker is a Tool that can try an installation without making it.
+// A conflictChecker is a Tool that can simulate an installation.
 type conflictChecker interface {
 	// checkConflicts fails only if the installation would remove another package.
 	checkConflicts(ctx context.Context, req handler.Request, change Change) error
 }
 
-// DryRun implements handler.DryRunner, for holds and conflicts. What the index lacks is no error: Ensure would refresh it.
+// DryRun implements handler.DryRunner. It returns an error if a package that must change is held, or if the
+// installation would remove another package. A package or version that is missing from the index is not an error,
+// because Ensure would refresh the index.
 func (h Handler) DryRun(ctx context.Context, req handler.Request) error {
 	c, err := h.client(ctx, req)
 	if err != nil {
 		return nil //nolint:nilerr // Observe reports it
 	}
 
-	found, _ := c.observe(ctx, req) // likewise
+	found, _ := c.observe(ctx, req) // Observe reports this error too
 	if err := c.checkHolds(found); err != nil {
 		return err
 	}
@@ -33,7 +35,7 @@ func (h Handler) DryRun(ctx context.Context, req handler.Request) error {
 	change := Change{Action: Install}
 
 	for _, f := range slices.DeleteFunc(found, packageState.met) {
-		offer, _ := c.Offer(ctx, req, f.pin.name) // after an error, it has no candidate
+		offer, _ := c.Offer(ctx, req, f.pin.name) // after an error, the offer has no candidate
 		if offer.Candidate == "" || !f.pin.accepts(offer.Candidate) {
 			return nil
 		}

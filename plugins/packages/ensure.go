@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// Ensure installs, changes or removes the packages. It inspects the result of each action.
-// Refreshing the lists is not a change.
+// Ensure installs, upgrades, downgrades or removes the packages, and sets their holds. It queries their state again
+// after each action. Refreshing the package lists is not reported as a change.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	j := &job{call: c}
 	j.client, err = h.client(ctx, c.Request)
@@ -53,14 +53,14 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	return changed, err
 }
 
-// job is one Ensure.
+// A job holds the state of one call of Ensure.
 type job struct {
 	client
 	call         handler.Call
 	found        []packageState // never empty
 	stateUnknown bool           // the state after the last action is unknown
 	refreshed    bool
-	marked       bool // a second change has marked packages as manually installed
+	marked       bool // change has already been repeated to mark packages as manually installed
 }
 
 func (j *job) run(ctx context.Context) error {
@@ -78,7 +78,8 @@ func (j *job) run(ctx context.Context) error {
 		return err
 	}
 
-	// A package that was released for the change is held again, also after an error.
+	// Set the declared hold. After an error, do so only for the packages that were held before, because the change may
+	// have released them.
 	action := Unhold
 	if *hold {
 		action = Hold
@@ -101,7 +102,7 @@ func (j *job) run(ctx context.Context) error {
 	return err
 }
 
-// selection returns an action for the packages that match.
+// selection returns a Change that applies the action to the packages that match.
 func (j *job) selection(a Action, match func(packageState) bool) Change {
 	change := Change{Action: a}
 	for _, f := range j.found {
@@ -117,7 +118,8 @@ func unmet(state packageState) bool { return !state.met() }
 
 func blocked(state packageState) bool { return state.Held && !state.met() }
 
-// checkHolds fails if a package must change that someone else holds.
+// checkHolds returns an error if a package that must change is held, and the parameter hold is not set. Someone else
+// has then placed the hold, and Keel must not release it.
 func (c client) checkHolds(found []packageState) error {
 	if i := slices.IndexFunc(found, blocked); i >= 0 && c.want.hold == nil {
 		return fmt.Errorf(
@@ -128,7 +130,7 @@ func (c client) checkHolds(found []packageState) error {
 	return nil
 }
 
-// transaction returns the change that makes all packages as wanted.
+// transaction returns the Change that brings all packages to their declared state, apart from holds.
 func (j *job) transaction(ctx context.Context) (Change, error) {
 	if j.want.absent {
 		return j.selection(Remove, unmet), nil
@@ -144,7 +146,7 @@ func (j *job) transaction(ctx context.Context) (Change, error) {
 		case err != nil:
 			return change, err
 		case j.refreshed != refreshed && change.Items != nil:
-			return j.transaction(ctx) // the earlier versions came from the old index
+			return j.transaction(ctx) // start again, because the earlier versions came from the old index
 		case !f.met():
 			change.Items = append(change.Items, item)
 			refreshed = j.refreshed
@@ -156,7 +158,8 @@ func (j *job) transaction(ctx context.Context) (Change, error) {
 	return change, nil
 }
 
-// change makes the packages as wanted, apart from hold.
+// change brings the packages to their declared state, except that it does not set holds. It repairs an interrupted run
+// first, and releases the holds on packages that must change.
 func (j *job) change(ctx context.Context) error {
 	if !slices.ContainsFunc(j.found, unmet) {
 		return nil
@@ -166,7 +169,7 @@ func (j *job) change(ctx context.Context) error {
 		return err
 	}
 
-	// If the repair fails, the change may still succeed.
+	// Continue after a failed repair, because the change may still succeed.
 	repairErr := j.repair(ctx)
 	if j.stateUnknown || mustWait(repairErr) {
 		return repairErr
@@ -200,7 +203,8 @@ func (j *job) change(ctx context.Context) error {
 		return err
 	}
 
-	// apt keeps a package automatic when it only changes its version.
+	// When apt changes the version of a package, the package remains marked as automatically installed. A second change
+	// marks it as manually installed.
 	stillAutomatic := slices.ContainsFunc(j.found, func(f packageState) bool { return f.Broken == dependency })
 	if stillAutomatic && !j.want.absent && !j.marked {
 		j.marked = true
@@ -226,14 +230,14 @@ func mustWait(err error) bool {
 	return ok
 }
 
-// downloadError matches how apt, dnf, zypper and apk report a package file that is missing
-// on the mirror. pacman cannot refresh without a full upgrade.
+// downloadError matches the messages with which apt, dnf, zypper and apk report that a package file is missing on the
+// mirror. pacman is left out, because its lists cannot be refreshed without upgrading the whole system.
 var downloadError = regexp.MustCompile(`(?i)failed to fetch|unable to fetch|error downloading packages|failed to download packages|not found on medium|mentioned in index not found`)
 
 func downloadFailed(err error) bool {
 	exit, ok := errors.AsType[*command.ExitError](err)
 
-	// Without a name server, a refresh would only double the wait.
+	// If DNS is down, a refresh would fail too, and only double the wait.
 	return ok && downloadError.MatchString(exit.Stderr) && !strings.Contains(exit.Stderr, "Temporary failure resolving")
 }
 
@@ -252,8 +256,9 @@ func (j *job) repair(ctx context.Context) error {
 	return err
 }
 
-// choose returns the version to install: the present one if only its installation is not
-// complete. It refreshes the lists once if they lack it.
+// choose returns the version to install for a package. It prefers the installed version if that is acceptable, for
+// example if only its configuration is incomplete. If the package lists offer no acceptable version, choose refreshes
+// them once and looks again.
 func (j *job) choose(ctx context.Context, state packageState) (string, error) {
 	present := state.Present && state.newer == "" && state.pin.accepts(state.Version)
 	if present && state.Broken != halfInstalled {
@@ -294,7 +299,7 @@ func (j *job) offer(ctx context.Context, name string) (Offer, error) {
 	return j.Offer(ctx, req, name)
 }
 
-// missing returns the error for a package or version that the lists lack.
+// missing returns the error for a package or version that the package lists do not offer.
 func (p pin) missing(o Offer) error {
 	name := p.name
 	switch {
@@ -312,7 +317,7 @@ func (p pin) missing(o Offer) error {
 	return fmt.Errorf("name: the package index has no package %s: correct the name, or add its repository", name)
 }
 
-// do runs one action and inspects the result.
+// do runs one action, and then queries the state of the packages again, even if the action failed.
 func (j *job) do(ctx context.Context, change Change) error {
 	return joinErrors(j.act(ctx, change), j.observe(ctx))
 }

@@ -12,24 +12,25 @@ import (
 const (
 	// listsFile holds a refreshRecord.
 	listsFile = "/var/cache/keel/package-lists"
-	// maxAge is the age at which lists are stale.
+	// maxAge is the age at which the package lists are considered stale.
 	maxAge = time.Hour
-	// retryRefresh is how long a failed refresh is not repeated, and retryTimes the same as
-	// a multiple of the time that it took. Other NodeConfigs wait for a mirror that does not respond.
+	// After a failed refresh, Keel does not try again for retryRefresh, or for retryTimes the duration of the failed
+	// attempt if that is longer. Without this pause, a mirror that does not respond would keep delaying the other
+	// NodeConfigs.
 	retryRefresh = time.Minute
 	retryTimes   = 10
 )
 
-// refreshRecord describes Keel's last refresh of the lists.
+// refreshRecord describes Keel's last refresh of the package lists.
 type refreshRecord struct {
 	Time time.Time `json:"time"`
-	// Failure is the error of a failed refresh, and Pause how long not to repeat it.
+	// If the refresh failed, Failure is its error, and Pause is how long to wait before the next attempt.
 	Failure string        `json:"failure,omitempty"`
 	Pause   time.Duration `json:"pause,omitempty"`
 }
 
-// lists returns the age of the lists. If the last refresh failed, it also returns the error,
-// and how long to wait after it.
+// lists returns the time since Keel last tried to refresh the package lists, or maxAge if that is unknown. If the
+// refresh failed, lists also returns its error text, and the pause that must pass before the next attempt.
 func (h Handler) lists(files *host.View) (age, pause time.Duration, failure string, err error) {
 	var last refreshRecord
 
@@ -55,7 +56,8 @@ func (h Handler) stale(files *host.View) (bool, error) {
 	return failure != "" || age >= maxAge, err
 }
 
-// refresh refreshes the lists and records the result.
+// refresh refreshes the package lists, records the result, and queries the packages again. During the pause after a
+// failed refresh, it returns the earlier error without trying.
 func (j *job) refresh(ctx context.Context) error {
 	age, pause, failure, err := j.lists(j.call.Files)
 	if err != nil {
@@ -82,7 +84,7 @@ func (j *job) refresh(ctx context.Context) error {
 
 	j.refreshed = err == nil
 	record := refreshRecord{Time: j.now().UTC().Truncate(time.Second), Failure: failure, Pause: pause}
-	unrecorded := j.call.Tree.Own() // there is nothing to undo about it
+	unrecorded := j.call.Tree.Own() // a refresh needs no undo record
 	putErr := recordFormat().Save(ctx, unrecorded, listsFile, record, host.Attr{Parents: 0o755})
 
 	err = joinErrors(err, putErr)

@@ -19,18 +19,18 @@ import (
 )
 
 const (
-	// unit is the transient unit that runs all package changes. They survive Keel's exit
-	// and never overlap.
+	// unit is the transient systemd unit that runs all package changes. It lets a change continue if Keel exits, and
+	// prevents two changes from overlapping.
 	unit = "keel-packages"
-	// refreshTimeout is how long mirrors may take to respond.
+	// refreshTimeout limits how long a refresh of the package lists may take.
 	refreshTimeout = 5 * time.Minute
 
-	// lockRetryTimeout is how long to retry a lock before yielding to other NodeConfigs,
-	// lockPoll the interval between attempts, and lockPause the delay until the next run.
+	// While another program holds the package manager's lock, a command is retried every lockPoll for up to
+	// lockRetryTimeout. Keel then lets other NodeConfigs run, and tries again after lockPause.
 	lockRetryTimeout = 5 * time.Second
 	lockPoll         = time.Second
 	lockPause        = 10 * time.Second
-	// unitPause is the same for the unit of a killed agent.
+	// unitPause replaces lockPause while unit is still running a change that a killed agent started.
 	unitPause = 2 * time.Second
 
 	// maxLocks is the size limit of /proc/locks.
@@ -44,17 +44,18 @@ var credentials = regexp.MustCompile(`://[^/\s]*@`)
 // systemd-run on a host without a journal.
 var mayBeLocked = regexp.MustCompile(`(?i)lock|finished with result`)
 
-// retryingRunner runs the commands of a package manager. If another program has locked it, it
-// retries for a moment and then returns a *drift.Wait.
+// retryingRunner runs the commands of a package manager. If another program holds the package manager's lock, the
+// runner retries for a few seconds and then returns a *drift.Wait.
 type retryingRunner struct {
 	client
 	files  *host.View
 	next   command.Runner
-	action Action // of the commands that are not queries
+	action Action // the action that the commands perform, unless they are queries
 }
 
-// Run runs a command. Changes continue even if Keel or its pod is stopped. Some package
-// managers report failures on standard output.
+// Run runs a command. A command that changes packages continues even if Keel or its pod is stopped. If a failed command
+// has written nothing to standard error, Run uses its standard output as the message, because some package managers
+// report failures there.
 func (r retryingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) {
 	if !c.Query {
 		if r.action == Refresh {
@@ -103,7 +104,7 @@ func (r retryingRunner) wait(who string, pause time.Duration) error {
 	}
 }
 
-// busy returns who has locked the package manager, if a command failed because of that.
+// busy describes who holds the package manager's lock, if that lock is why a command failed. Otherwise it returns "".
 func (r retryingRunner) busy(err error, exit *command.ExitError) string {
 	var running *command.RunningError
 	switch {
@@ -119,21 +120,21 @@ func (r retryingRunner) busy(err error, exit *command.ExitError) string {
 			}
 		}
 
-		if strings.Contains(message, "(") { // it names the program
+		if strings.Contains(message, "(") { // the message already names the program
 			return message
 		}
 
 		return cmp.Or(holder(r.files, r.Manager), message)
-	case !mayBeLocked.MatchString(exit.Stderr): // it failed for another reason
+	case !mayBeLocked.MatchString(exit.Stderr): // the command failed for another reason
 		return ""
 	}
 
 	return holder(r.files, r.Manager)
 }
 
-// holder names the process that has locked a package manager, according to /proc: the
-// one with the first of the lock files, because a program's helpers lock the others. It
-// returns "" if there is none, or if /proc does not show it.
+// holder searches /proc for the process that holds a package manager's lock, and describes it as in "process 1234
+// (apt-get)". It returns "" if there is no such process, or if /proc does not show it. If several processes hold locks,
+// holder prefers the earliest file in m.Locks, because a program's helpers lock the later files.
 func holder(files *host.View, m Manager) (who string) {
 	locks := append(slices.Clone(m.Locks), m.LockFile)
 	first := len(locks) // the index of the first lock that is known to be open
@@ -156,7 +157,8 @@ func holder(files *host.View, m Manager) (who string) {
 			}
 		}
 
-		// An unprivileged pod may not see what a pacman has open.
+		// An unprivileged pod may not be allowed to see the open files of a pacman process. Assume that such a process
+		// holds the lock.
 		hidden := readErr != nil && !host.IsMissing(readErr)
 		if who == "" && m.LockFile != "" && hidden && string(name) == "pacman" {
 			who = fmt.Sprintf("process %s (%s)", pid, name)
@@ -166,8 +168,9 @@ func holder(files *host.View, m Manager) (who string) {
 	return who
 }
 
-// lockers lists the processes that may have locked a package manager. Files of the same
-// name in containers are other files.
+// lockers returns the PIDs of the processes that may hold a package manager's lock. If m.LockFile exists, that is every
+// process. Otherwise lockers searches /proc/locks by inode, so that it ignores lock files with the same path in
+// containers.
 func lockers(files *host.View, m Manager) (processes []string) {
 	if _, err := files.Lstat(m.LockFile); m.LockFile != "" && err == nil {
 		processes, _ = files.List("/proc")

@@ -17,27 +17,27 @@ import (
 // A Manager describes one package manager, such as apt: the systems that use it, its lock files and the Tool that
 // runs it.
 type Manager struct {
-	Systems []string // IDs in os-release, each exactly
-	// Signs that another program holds the lock: locked files, a lock file that exists only
-	// while held, and the exit code of a command that could not get it.
+	Systems []string // the values of ID in os-release that select this manager, compared exactly
+	// These fields detect that another program holds the package manager's lock. Locks are the files that the manager
+	// locks, LockFile is a file that exists only while the lock is held, and LockedCode is the exit code of a command
+	// that could not get the lock.
 	Locks      []string
 	LockFile   string
 	LockedCode int
 	Tool
 }
 
-// A Tool runs the commands of a package manager and parses their output. The handler makes
-// all decisions. A failed query is an error, never "not installed".
+// A Tool runs the commands of a package manager and parses their output. The handler makes all decisions. If a query
+// fails, a Tool must return an error, and never report the package as not installed.
 type Tool interface {
-	// Installed lists all packages, and returns one of them. The queries are the same for
-	// every name, unless that package is installed in several versions.
+	// Installed returns the state of the named package. It lists all packages to do so, which lets one cached query
+	// serve every name. Only a package that is installed in several versions may need a query of its own.
 	Installed(ctx context.Context, req handler.Request, name string) (State, error)
-	// Newer returns the newest version of each package for which the lists have a newer
-	// one than is installed.
+	// Newer maps the name of each package that can be upgraded to its newest version in the package lists.
 	Newer(ctx context.Context, req handler.Request) (map[string]string, error)
-	// Offer returns what the lists contain for a name, without refreshing them.
+	// Offer returns the versions that the package lists offer for a name. It does not refresh the lists.
 	Offer(ctx context.Context, req handler.Request, name string) (Offer, error)
-	// Owned returns those of the files that belong to a package, in one query.
+	// Owned filters files down to the ones that belong to a package. It uses a single query.
 	Owned(ctx context.Context, req handler.Request, files []string) ([]string, error)
 	// Do makes one change.
 	Do(ctx context.Context, c handler.Call, change Change) error
@@ -46,29 +46,32 @@ type Tool interface {
 // A State describes one package and the overall condition of the package database.
 type State struct {
 	Package
-	Present bool // it is installed, at least in part
-	// Interrupted describes a run that was killed. It must be repaired before any change.
+	Present bool // the package is installed, at least in part
+	// Interrupted describes a run of the package manager that was killed, or is empty. Such a run must be repaired
+	// before any change.
 	Interrupted string
-	// All is the listing of all packages. It differs if any of them changed.
+	// All is the raw listing of all installed packages. Comparing two listings shows whether any package has changed.
 	All string
 }
 
 // A Package is the state of a fully or partly installed package, such as its version and whether it is held.
 type Package struct {
 	Version string
-	Also    []string // other versions that are there beside it, as of kernels
-	Held    bool     // also one that is not there: it cannot be installed
-	// Broken is why the package does not count as installed, such as "half-configured".
+	Also    []string // other versions that are installed at the same time, as with kernels
+	Held    bool     // a package that is not installed can be held too, which prevents its installation
+	// Broken says why the package is not considered properly installed, such as "half-configured". It is empty
+	// otherwise.
 	Broken string
 }
 
-// maxConfig is the size limit of a package manager's own files.
+// maxConfig is the size limit, in bytes, for reading a package manager's own files.
 const maxConfig = 64 << 20
 
 const (
-	// dependency marks a package that is removed when no other needs it.
+	// dependency is the value of Package.Broken for a package that the manager may remove once no other package needs
+	// it.
 	dependency = "only as a dependency"
-	// halfInstalled marks a package that must be installed again.
+	// halfInstalled is the value of Package.Broken for a package that must be installed again.
 	halfInstalled = "half-installed"
 )
 
@@ -81,8 +84,8 @@ func (p Package) String() string {
 
 // An Offer lists the versions of a package that the repositories provide.
 type Offer struct {
-	Candidate string   // the version that the machine's preferences choose; empty: none
-	Versions  []string // all, newest first
+	Candidate string   // the version that the machine's preferences select; empty if there is none
+	Versions  []string // all available versions, newest first
 	Providers []string // packages that a virtual name or a group stands for
 }
 
@@ -97,7 +100,7 @@ type Change struct {
 type Item struct {
 	Name    string
 	Version string  // for Install
-	Current Package // what is there
+	Current Package // the installed state before the change
 }
 
 // names appends the names of the packages to argv.
@@ -124,18 +127,18 @@ func (c Change) reinstalls() bool {
 // Action is the operation of a Change, such as Install, Remove or Hold.
 type Action string
 
-// The actions.
+// The actions that a Tool performs.
 const (
 	Refresh Action = "refresh"
 	Repair  Action = "repair" // complete the run that State.Interrupted describes
 	Install Action = "install"
-	Remove  Action = "remove" // fails if other packages depend on it
+	Remove  Action = "remove" // fails if other packages depend on a removed package
 	Hold    Action = "hold"
 	Unhold  Action = "unhold"
 )
 
-// manager returns the package manager of a machine, by name or by the exact ID in os-release.
-// ID_LIKE does not determine how packages are managed.
+// manager returns the named package manager. If name is empty, it selects the manager by the exact ID in the machine's
+// os-release. It ignores ID_LIKE, because a related distribution may manage its packages differently.
 func (h Handler) manager(req handler.Request, name string) (Manager, error) {
 	if name != "" {
 		m, err := h.managers.Lookup(name)
@@ -180,8 +183,8 @@ func (h Handler) manager(req handler.Request, name string) (Manager, error) {
 
 var errNoManager = errors.New("this host has no package manager")
 
-// hasAnyManager reports whether a host may have the program of a package manager. Image-based systems such as
-// Flatcar, Bottlerocket and Talos have none.
+// hasAnyManager reports whether the program of any known package manager may exist on the host. Image-based systems
+// such as Flatcar, Bottlerocket and Talos have no package manager.
 func hasAnyManager(files *host.View) bool {
 	for _, dir := range []string{"/usr/bin/", "/usr/sbin/", "/bin/", "/sbin/"} {
 		for _, program := range []string{"apk", "apt-get", "dnf", "pacman", "pkg", "tdnf", "yum", "zypper"} {
@@ -194,7 +197,7 @@ func hasAnyManager(files *host.View) bool {
 	return false
 }
 
-// query runs one query.
+// query runs a read-only command and returns its output. If the program is missing, the error says to install it.
 func query(ctx context.Context, req handler.Request, argv ...string) (string, error) {
 	out, err := req.Query.Run(ctx, command.Cmd{Argv: argv, Query: true})
 	if errors.Is(err, fs.ErrNotExist) {
@@ -214,8 +217,9 @@ func do(ctx context.Context, c handler.Call, argv ...string) error {
 	return err
 }
 
-// conflictsWith returns the error for an installation that would remove other packages. A
-// package that others need cannot be removed first, but replaced by hand with a command.
+// conflictsWith returns the error for an installation that would remove other packages. command is the manual command
+// to suggest. The operator needs it if further packages depend on the conflicting package, which then cannot be removed
+// first.
 func conflictsWith(change Change, others []string, command ...string) error {
 	return fmt.Errorf("package %s conflicts with %s, and Keel does not remove undeclared packages: declare that ensure: absent, list them all in names to change their versions together, or replace it by hand with `%s`",
 		handler.Listed(change.names()), handler.Listed(others), strings.Join(command, " "))

@@ -12,17 +12,19 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// maxUnowned limits the expected stderr of one query, in bytes. An ExitError keeps only
-// the last 4 KiB, and real errors must not be pushed out.
+// maxUnowned limits the standard error that one ownership query is expected to produce, in bytes. An ExitError keeps
+// only the last 4 KiB, and the messages about unowned files must not push out a real error.
 const maxUnowned = 3 << 10
 
-// noOwner matches the messages for a file that belongs to no package, and harmless
-// warnings. A missing dpkg file list is not harmless.
+// noOwner matches the messages for a file that belongs to no package, and harmless warnings. It deliberately does not
+// match dpkg's warning about a missing file list, because the package's files would then look unowned.
 var noOwner = regexp.MustCompile(`(?m)^(dpkg-query: no path found matching pattern .*|dpkg-query: warning: parsing file .*\n .*|error: No package owns .*|ERROR: .*: Could not find owner package|(warning|WARNING): .*)$`)
 
-// Unowned returns those of the files that no package owns, according to the machine's own
-// package manager. Their paths must have no symlinks but the last name. It returns an error
-// while packages change: a new file belongs to its package only at the end.
+// Unowned filters files down to the ones that no package owns, according to the machine's package manager. Only the
+// last component of each path may be a symlink.
+//
+// While packages are being changed, or after an interrupted change, Unowned returns an error instead of any unowned
+// files. A package manager records a new file only at the end of an installation.
 func (h Handler) Unowned(ctx context.Context, req handler.Request, files []string) (unowned []string, err error) {
 	if len(files) == 0 {
 		return nil, nil
@@ -33,9 +35,9 @@ func (h Handler) Unowned(ctx context.Context, req handler.Request, files []strin
 		return nil, err
 	}
 
-	changing := holder(req.Files, m) // before the query: the files are older than a later run
+	changing := holder(req.Files, m) // check before the query; a run that starts later did not create these files
 	state, err := m.Installed(ctx, req, "")
-	if err != nil { // a lost database owns nothing
+	if err != nil { // with a lost database, every file would look unowned
 		return nil, err
 	}
 
@@ -74,10 +76,10 @@ func (h Handler) Unowned(ctx context.Context, req handler.Request, files []strin
 	return unowned, nil
 }
 
-// cutBatch returns as many files as one query can take. The package manager prints a message
-// for each name that it does not know, and these must stay within maxUnowned bytes.
+// cutBatch splits off as many files as one query can handle. The package manager prints a message for each path that it
+// does not know, and the batch ends once those messages could reach maxUnowned bytes.
 func cutBatch(files []string) (batch, rest []string) {
-	const messageSize = 50 // besides the name
+	const messageSize = 50 // bytes of one message, without the path
 
 	count := 0
 	size := 0
@@ -91,8 +93,8 @@ func cutBatch(files []string) (batch, rest []string) {
 	return files[:count], files[count:]
 }
 
-// Owned queries dpkg, which knows files by the path in their package: for /usr/lib/x that can
-// be /lib/x.
+// Owned returns the files that belong to a package, according to dpkg. dpkg knows a file only by the path in its
+// package, which can be /lib/x for /usr/lib/x, so Owned queries both paths.
 func (apt) Owned(ctx context.Context, req handler.Request, files []string) (owned []string, err error) {
 	literal := strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
 	const itself = "/usr/bin/dpkg"
@@ -123,8 +125,8 @@ func (apt) Owned(ctx context.Context, req handler.Request, files []string) (owne
 	return anyOf(files, known), nil
 }
 
-// aliases returns the paths under which a package may have a file of a system whose /lib
-// is a symlink to /usr/lib.
+// aliases returns the paths under which a package may list a file. On systems where /lib is a symlink to /usr/lib, the
+// file /usr/lib/x may be listed as /lib/x.
 func aliases(file string) []string {
 	if short, ok := strings.CutPrefix(file, "/usr/"); ok {
 		return []string{file, "/" + short}
@@ -151,15 +153,15 @@ func (zypper) Owned(ctx context.Context, req handler.Request, files []string) ([
 	return rpmOwned(ctx, req, files)
 }
 
-// rpmOwned queries rpm, which names the files that belong to no package, and counts them in
-// its exit code.
+// rpmOwned returns the files that belong to a package, according to rpm. rpm prints a message for each file that
+// belongs to no package.
 func rpmOwned(ctx context.Context, req handler.Request, files []string) ([]string, error) {
 	out, err := query(ctx, req, append([]string{"rpm", "-qf", "--qf", `%{NAME}\n`}, files...)...)
 	owned := slices.DeleteFunc(slices.Clone(files), func(file string) bool {
 		return strings.Contains("\n"+out, "\nfile "+file+" is not owned by any package\n")
 	})
 
-	// The exit status counts the files without an owner.
+	// rpm's exit status is the number of files without an owner, so that status is not a failure.
 	unowned := len(files) - len(owned)
 	if unowned > 0 && exited(err, unowned) && !strings.Contains(err.Error(), "error: ") {
 		err = nil
@@ -168,12 +170,13 @@ func rpmOwned(ctx context.Context, req handler.Request, files []string) ([]strin
 	return owned, err
 }
 
-// Owned queries pacman.
+// Owned returns the files that belong to a package, according to pacman.
 func (pacman) Owned(ctx context.Context, req handler.Request, files []string) ([]string, error) {
 	return ownedBy(ctx, req, files, append([]string{"pacman", "-Qo"}, files...)...)
 }
 
-// Owned queries apk, which knows files as dpkg does.
+// Owned returns the files that belong to a package, according to apk. Like dpkg, apk knows a file only by the path in
+// its package, so Owned queries all aliases.
 func (apk) Owned(ctx context.Context, req handler.Request, files []string) ([]string, error) {
 	argv := []string{"apk", "info", "--who-owns"}
 	for _, file := range files {
@@ -183,7 +186,8 @@ func (apk) Owned(ctx context.Context, req handler.Request, files []string) ([]st
 	return ownedBy(ctx, req, files, argv...)
 }
 
-// ownedBy runs a query that responds "FILE is owned by PACKAGE".
+// ownedBy runs a query that prints "FILE is owned by PACKAGE" for each known file, and returns the files that have an
+// owner.
 func ownedBy(ctx context.Context, req handler.Request, files []string, argv ...string) ([]string, error) {
 	out, err := queryOwners(ctx, req, argv...)
 	if err != nil {
@@ -200,8 +204,8 @@ func ownedBy(ctx context.Context, req handler.Request, files []string, argv ...s
 	return anyOf(files, known), nil
 }
 
-// queryOwners runs a query that fails if a file belongs to no package. Any other error may
-// mean that it does not know all files of packages.
+// queryOwners runs an ownership query, and ignores the failure that merely reports files without an owner. It returns
+// any other error, because the package manager may then not know all files of its packages.
 func queryOwners(ctx context.Context, req handler.Request, argv ...string) (string, error) {
 	out, err := query(ctx, req, argv...)
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Stderr != "" {

@@ -1,5 +1,11 @@
-// Package packages manages packages with the package manager of the machine: whether one is
-// installed, at which version, and whether it is held.
+// Package packages implements the package handler, which manages whether a package is installed, at which version, and
+// whether it is held.
+//
+// [Handler] compares the declared state with the machine and decides what to change. A [Manager] describes one package
+// manager, such as apt or dnf, and its [Tool] runs the commands and parses their output.
+//
+// Package plugins/all registers the handler and the managers, and package nodeconfig calls the handler for the
+// resources of a NodeConfig. The directory handler calls [Handler.Unowned] before it purges files.
 package packages
 
 import (
@@ -23,15 +29,15 @@ type Handler struct {
 	now      func() time.Time
 }
 
-// New returns the handler for the package managers of a registry.
+// New returns a handler that uses the package managers in the registry.
 func New(managers *plugin.Registry[Manager]) Handler {
 	return Handler{managers: managers, now: time.Now} //nolint:forbidigo // tests set another clock
 }
 
-// Name is "package".
+// Name returns "package".
 func (Handler) Name() string { return "package" }
 
-// Params describes what the handler takes.
+// Params lists the parameters.
 func (Handler) Params() []handler.Param {
 	return []handler.Param{
 		{
@@ -76,7 +82,7 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Describe returns each package.
+// Describe returns one object for each package.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	r := handler.Resource{Lenient: true, ConfigDirs: []string{"/etc/apt"}}
 	if params["ensure"] == "latest" {
@@ -115,7 +121,7 @@ func (h Handler) Validate(params map[string]string) error {
 	return err
 }
 
-// client is the package manager of a machine, and what is wanted of it.
+// A client combines the machine's package manager with the declared state of one resource.
 type client struct {
 	Handler
 	Manager
@@ -145,7 +151,8 @@ func (h Handler) client(ctx context.Context, req handler.Request) (c client, err
 	return c, err
 }
 
-// observe queries the packages. With ensure: latest, a stale index makes it unknown.
+// observe queries the state of each declared package. With ensure: latest and stale package lists, it marks the
+// packages as stale and does not look for newer versions.
 func (c client) observe(ctx context.Context, req handler.Request) (found []packageState, err error) {
 	runner := retryingRunner{client: c, files: req.Files, next: req.Query}
 
@@ -159,7 +166,7 @@ func (c client) observe(ctx context.Context, req handler.Request) (found []packa
 
 	req.Query = runner
 	if len(c.want.packages) > 1 {
-		req.Query = command.NewCache(runner) // one listing serves all
+		req.Query = command.NewCache(runner) // all packages share one listing
 	}
 
 	for _, pkg := range c.want.packages {
@@ -201,9 +208,9 @@ func (c client) observeOne(ctx context.Context, req handler.Request, pkg pin) (s
 	return state, err
 }
 
-// Observe returns the field "version", which is nil if the package is not installed, and
-// "hold" if it is declared. With latest, "lists" reports whether they are too old to know
-// the latest version. With names, the fields are below each package.
+// Observe returns the field "version", whose observed value is nil if the package is not installed, and the field
+// "hold" if it is declared. With ensure: latest, the field "lists" says whether the package lists are too old to know
+// the latest version. With the parameter names, the fields are nested below the name of each package.
 func (h Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	c, err := h.client(ctx, req)
 	if err != nil {
@@ -255,16 +262,16 @@ func (s packageState) states() (declared, observed drift.State) {
 	return declared, observed
 }
 
-// packageState is the state of a package, and what is wanted of it.
+// packageState combines the observed and the declared state of one package.
 type packageState struct {
 	State
 	want  desired
 	pin   pin
-	newer string // with latest: a newer version in the lists
-	stale bool   // with latest: the lists are too old to know
+	newer string // with ensure: latest, a newer version that the lists offer
+	stale bool   // with ensure: latest, the lists are too old to know the latest version
 }
 
-// met reports whether the package is as wanted, apart from hold.
+// met reports whether the package is in its declared state. It ignores the hold.
 func (s packageState) met() bool {
 	if s.want.absent {
 		return !s.Present
@@ -280,8 +287,8 @@ func (s packageState) observed() any {
 	return s.String()
 }
 
-// declared returns what should be observed. Of several versions that match it is the
-// installed one.
+// declared returns the declared value of the field "version". If the installed version is acceptable, declared returns
+// that version, so that a pattern such as "5.2.*" does not show as drift.
 func (s packageState) declared() any {
 	switch {
 	case s.met():
@@ -293,7 +300,7 @@ func (s packageState) declared() any {
 	case s.newer != "":
 		return s.newer
 	case s.Present:
-		return s.Version // without what is broken
+		return s.Version // without a remark such as "(half-configured)"
 	case s.want.latest:
 		return "latest"
 	}

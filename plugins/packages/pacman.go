@@ -13,8 +13,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Pacman is the package manager of Arch Linux and its like. It supports only upgrades of the
-// whole system, which Keel never runs. Keel installs packages, and versions in the cache.
+// Pacman returns the package manager of Arch Linux and its derivatives. pacman supports only upgrades of the whole
+// system, which Keel never runs. Keel installs either the version in the current package lists, or a version from
+// pacman's cache.
 func Pacman() Manager {
 	return Manager{
 		Systems:  []string{"arch", "archarm", "manjaro", "endeavouros"},
@@ -77,19 +78,19 @@ func (p pacman) Installed(ctx context.Context, req handler.Request, name string)
 	return s, joinErrors(err, readErr)
 }
 
-// pacmanDone matches an unpacked package in the log of pacman.
+// pacmanDone matches the line that pacman logs after it has unpacked a package.
 var pacmanDone = regexp.MustCompile(`\[ALPM\] (?:installed|upgraded|downgraded|reinstalled) (\S+) `)
 
-// killed reports whether a killed pacman left its lock, and the package whose script may not
-// have completed.
+// killed detects a pacman that was killed. stale reports whether its lock file exists although no process holds it.
+// name is the last package of the unfinished transaction, whose install script may not have completed, or "".
 func (pacman) killed(files *host.View) (name string, stale bool, err error) {
 	if _, err := files.Lstat(pacmanLock); err != nil {
-		return "", false, nil //nolint:nilerr // pacman reports it if it cannot take its lock
+		return "", false, nil //nolint:nilerr // pacman itself reports it if it cannot take its lock
 	}
 
 	processes, err := files.List("/proc")
 	if err != nil || len(processes) == 0 || holder(files, Pacman()) != "" {
-		return "", false, nil //nolint:nilerr // nobody can tell whether it runs
+		return "", false, nil //nolint:nilerr // pacman may still be running
 	}
 
 	log, err := files.Read(pacmanLog, maxConfig)
@@ -112,7 +113,7 @@ func (pacman) Newer(context.Context, handler.Request) (map[string]string, error)
 // first.
 func (pacman) cached(ctx context.Context, req handler.Request, name string) (versions, files []string, err error) {
 	out, err := query(ctx, req, "ls", "-t", pacmanCache)
-	if exited(err, 2) { // there is none
+	if exited(err, 2) { // the cache directory does not exist
 		return nil, nil, nil
 	}
 
@@ -153,7 +154,7 @@ func (pacman) providers(ctx context.Context, req handler.Request, name string) (
 		}
 	}
 
-	if !exited(err, 1) { // which reports that there is no such group
+	if !exited(err, 1) { // exit status 1 means that there is no such group
 		return names, err
 	}
 
@@ -165,7 +166,7 @@ func (pacman) providers(ctx context.Context, req handler.Request, name string) (
 	return strings.Fields(out), err
 }
 
-// candidate returns the version in the lists, or "".
+// candidate returns the version of a package in the package lists, or "" if they do not have the package.
 func (pacman) candidate(ctx context.Context, req handler.Request, name string) (string, error) {
 	out, err := query(ctx, req, "pacman", "-Si", "--", name)
 	if exited(err, 1) && strings.Contains(err.Error(), "was not found") {
@@ -184,7 +185,7 @@ func (p pacman) Do(ctx context.Context, c handler.Call, change Change) error {
 	case Repair:
 		return p.repair(ctx, c)
 	case Install:
-		return attempt(ctx, c, change, p.install) // it counts as installed even if unpacking failed
+		return attempt(ctx, c, change, p.install) // pacman lists a package as installed even if unpacking failed
 	case Remove:
 		return p.run(ctx, c, change.names("-R", "--noconfirm", "--")...)
 	}
@@ -198,7 +199,8 @@ func (p pacman) Do(ctx context.Context, c handler.Call, change Change) error {
 	return nil
 }
 
-// run runs pacman. It prints the reason of an error in the last line of standard output.
+// run runs pacman. After a failure, it adds the last line of standard output to the error, because pacman prints the
+// reason there.
 func (pacman) run(ctx context.Context, c handler.Call, args ...string) error {
 	out, err := c.Run.Run(ctx, command.Cmd{Argv: append([]string{"pacman"}, args...)})
 	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
@@ -228,8 +230,8 @@ func (p pacman) repair(ctx context.Context, c handler.Call) error {
 	return p.install(ctx, c, Change{Items: []Item{{Name: name, Version: s.Version}}})
 }
 
-// install installs older versions from the cache, and then current ones from the lists. pacman
-// cannot do both in one transaction.
+// install first installs older versions from the cache, and then current versions from the package lists. pacman cannot
+// do both in one transaction.
 func (p pacman) install(ctx context.Context, c handler.Call, change Change) error {
 	var older, current []string
 	for _, item := range change.Items {
@@ -263,16 +265,16 @@ func (p pacman) install(ctx context.Context, c handler.Call, change Change) erro
 	return p.sync(ctx, c, current, change.names())
 }
 
-// sync installs packages from the lists. It refuses while undeclared packages need an upgrade,
-// because pacman does not support partial upgrades.
+// sync installs packages from the package lists, and reinstalls any that pacman failed to unpack earlier. It refuses
+// while undeclared packages need an upgrade, because pacman does not support partial upgrades.
 func (p pacman) sync(ctx context.Context, c handler.Call, names, declared []string) error {
 	waiting, err := query(ctx, c.Request, "pacman", "-Qu")
-	if err != nil && !exited(err, 1) { // which reports that there are none
+	if err != nil && !exited(err, 1) { // exit status 1 means that there are no upgrades
 		return err
 	}
 
 	if _, err := c.Files.Lstat(pacmanLock); err == nil {
-		waiting = "" // another pacman may be at it; this one will not start beside it
+		waiting = "" // another pacman may be upgrading them, and its lock keeps ours from starting
 	}
 
 	for line := range strings.Lines(waiting) {
@@ -303,11 +305,12 @@ func (p pacman) sync(ctx context.Context, c handler.Call, names, declared []stri
 	return p.run(ctx, c, append([]string{"-S", "--noconfirm", "--"}, names...)...)
 }
 
-// pacmanResult matches the result for a package in the log of pacman.
+// pacmanResult matches a line of pacman's log that reports the result for one package.
 var pacmanResult = regexp.MustCompile(`\[ALPM\] (error: problem occurred while \w+|installed|upgraded|downgraded|reinstalled|removed) (\S+)`)
 
-// failed returns the packages that pacman could not unpack, such as dependencies. It lists
-// them as installed, and its log reports it after the error.
+// failed returns the packages that pacman could not unpack, including dependencies. It has to read the log, because
+// pacman lists such a package as installed. In the log, the error is followed by an ordinary success line for the same
+// package.
 func (pacman) failed(files *host.View) (names []string, err error) {
 	log, err := files.Read(pacmanLog, maxConfig)
 	if host.IsMissing(err) {
@@ -332,7 +335,7 @@ func (pacman) failed(files *host.View) (names []string, err error) {
 	return names, err
 }
 
-// ignore adds a package to IgnorePkg or removes it.
+// ignore holds or releases a package, by adding it to or removing it from IgnorePkg in pacman.conf.
 func (pacman) ignore(ctx context.Context, c handler.Call, name string, held bool) error {
 	text, err := c.Files.Read(pacmanConfig, maxConfig)
 	if err != nil {

@@ -13,10 +13,10 @@ import (
 
 const (
 	defaultLockTimeout = "10m"
-	maxText            = 200 // bytes of a name or version; in the expressions it would make them slow to compile
+	maxText            = 200 // bytes of a name or version; a limit inside the expressions would be slow to compile
 )
 
-// A match is never an option, a path or more than one word.
+// These expressions ensure that a name or version is never an option, a path or more than one word.
 var (
 	nameForm    = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9+._-]*$`)
 	versionForm = regexp.MustCompile(`^[A-Za-z0-9*][A-Za-z0-9+._~^:,*-]*$`)
@@ -25,7 +25,7 @@ var (
 // A pin is a package and its acceptable versions.
 type pin struct {
 	name    string
-	version string // may hold "*"; empty: any
+	version string // may contain "*"; empty accepts any version
 }
 
 // desired is the declared state of the packages.
@@ -33,12 +33,12 @@ type desired struct {
 	packages    []pin
 	absent      bool
 	latest      bool
-	hold        *bool // nil: not named
+	hold        *bool // nil if hold is not declared
 	manager     string
 	lockTimeout time.Duration // how long to wait for another program's lock
 }
 
-// read names every missing or invalid parameter.
+// read parses the parameters. The error reports every missing or invalid parameter.
 func (h Handler) read(v *handler.Values) (want desired, err error) {
 	want.packages = readPins(v)
 
@@ -128,8 +128,8 @@ func readPins(v *handler.Values) (pins []pin) {
 	return pins
 }
 
-// accepts reports whether a version is as requested. An epoch that is left out matches
-// any, since not all that print versions print it.
+// accepts reports whether a version matches the pin. A pin without an epoch matches any epoch, because not all tools
+// print the epoch. For example, "1.2-3" accepts "2:1.2-3".
 func (p pin) accepts(version string) bool {
 	_, bare, hasEpoch := strings.Cut(version, ":")
 	ignoresEpoch := hasEpoch && !strings.Contains(p.version, ":")

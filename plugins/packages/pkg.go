@@ -13,9 +13,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Pkg is the package manager of FreeBSD. A lock of pkg-lock(8) is a hold.
+// Pkg returns the package manager of FreeBSD. It implements holds with pkg-lock(8).
 func Pkg() Manager {
-	const tempFail = 75 // EX_TEMPFAIL: another pkg has the database
+	const tempFail = 75 // EX_TEMPFAIL: another pkg process has locked the database
 
 	return Manager{Systems: []string{"freebsd"}, LockedCode: tempFail, Tool: pkg{}}
 }
@@ -28,7 +28,8 @@ const (
 	pkgDatabase = "/var/db/pkg/local.sqlite"
 )
 
-// bootstrapped reports whether the machine has pkg itself. Otherwise it has no packages.
+// bootstrapped reports whether pkg itself is installed. A machine without pkg has no packages, so it is an error if the
+// package database exists nevertheless.
 func (pkg) bootstrapped(files *host.View) (bool, error) {
 	_, err := files.Stat(pkgProgram)
 	if !host.IsMissing(err) {
@@ -46,7 +47,7 @@ func (pkg) bootstrapped(files *host.View) (bool, error) {
 	return false, errors.New("pkg is missing, although it has installed packages: run pkg bootstrap -f")
 }
 
-// query runs pkg without refreshing the catalogue. Its output is empty before the bootstrap.
+// query runs a pkg query without refreshing the catalogue. If pkg is not bootstrapped yet, the output is empty.
 func (p pkg) query(ctx context.Context, req handler.Request, args ...string) (string, error) {
 	if ok, err := p.bootstrapped(req.Files); !ok {
 		return "", err
@@ -54,8 +55,8 @@ func (p pkg) query(ctx context.Context, req handler.Request, args ...string) (st
 
 	out, err := query(ctx, req, append([]string{pkgProgram, "-o", "REPO_AUTOUPDATE=false"}, args...)...)
 
-	// pkg exits with 1 and no message if nothing matches, and after a dry run. retryingRunner then
-	// puts the output in the place of the message.
+	// pkg exits with status 1 and no error message if nothing matches, and after a dry run. Neither is a failure.
+	// Stderr can also equal the output, because retryingRunner replaces an empty error message with the output.
 	exit, failed := errors.AsType[*command.ExitError](err)
 	if failed && exit.Code == 1 && (exit.Stderr == "" || exit.Stderr == out) {
 		return out, nil
@@ -105,7 +106,8 @@ func (p pkg) Newer(ctx context.Context, req handler.Request) (map[string]string,
 	return newer, err
 }
 
-// Offer lists the version of each repository. pkg lists the one that it prefers first.
+// Offer returns the version of a package in each repository. The first is the candidate, because pkg lists its
+// preferred version first.
 func (p pkg) Offer(ctx context.Context, req handler.Request, name string) (offer Offer, err error) {
 	out, err := p.query(ctx, req, "rquery", "--case-sensitive", "%n %v", name)
 
@@ -155,7 +157,7 @@ func (p pkg) Do(ctx context.Context, c handler.Call, change Change) error {
 	case Unhold:
 		return p.each(ctx, c, change.names(), "unlock")
 	default:
-		return nil // pkg leaves nothing to repair
+		return nil // pkg needs no repair after an interrupted run
 	}
 }
 
@@ -201,8 +203,9 @@ func (p pkg) remove(ctx context.Context, c handler.Call, change Change) error {
 	})
 }
 
-// transact runs a subcommand, unless its plan removes a package that is not among names. pkg would
-// do that without asking, for a dependent or a conflicting package.
+// transact runs a pkg subcommand after checking its plan with a dry run. If the plan removes packages that are not in
+// names, transact returns the error from refusal instead. pkg would remove dependent or conflicting packages without
+// asking.
 func (p pkg) transact(
 	ctx context.Context,
 	c handler.Call,

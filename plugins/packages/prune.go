@@ -44,7 +44,8 @@ func (s packageState) captured() handler.ObjectState {
 	return state
 }
 
-// outcome returns the digest of the declared state, or "" with a hold: that is a second step, which may not be reached.
+// outcome returns the digest of the state that Capture will report after a successful change. It returns "" if hold is
+// declared, because setting the hold is a second step, which a failed run may not reach.
 func (s packageState) outcome() string {
 	if s.want.hold != nil {
 		return ""
@@ -55,18 +56,19 @@ func (s packageState) outcome() string {
 	return s.captured().Digest()
 }
 
-// Reversible implements handler.Reverter. Packages can be removed and installed again, but a version does not return.
+// Reversible implements handler.Reverter. An installation or a removal can be undone, but a change of version cannot.
 func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
 	return !slices.ContainsFunc(r, func(f drift.Finding) bool {
 		wanted, _ := f.Declared.(string)
 		found, _ := f.Observed.(string)
-		version, _, _ := strings.Cut(found, " ") // a remark may follow
+		version, _, _ := strings.Cut(found, " ") // drop a remark such as "(half-configured)"
 
 		return f.Verdict == drift.Drift && wanted != "" && found != "" && version != wanted
 	})
 }
 
-// undoRecord returns the record with the states of the packages that are about to change.
+// undoRecord returns the undo record for this job. It holds the current states of the packages that are about to
+// change.
 func (j *job) undoRecord() host.Change {
 	reversal := &host.Reversal{Handler: j.Name(), Left: map[string]string{}}
 
@@ -80,7 +82,7 @@ func (j *job) undoRecord() host.Change {
 	return host.Change{UndoRecord: host.UndoRecord{Reversal: reversal}}
 }
 
-// rewrittenBy returns the files that the installation of a package replaces, and that its removal does not bring back.
+// rewrittenBy returns the files that installing a package replaces, and that removing the package does not restore.
 func rewrittenBy(name string) []string {
 	if slices.Contains([]string{"systemd-resolved", "resolvconf", "openresolv"}, name) {
 		return []string{"/etc/resolv.conf"}
@@ -89,7 +91,8 @@ func rewrittenBy(name string) []string {
 	return nil
 }
 
-// preserveRewritten records those files, so that they are restored before the package goes.
+// preserveRewritten records the files that the new packages will replace (see rewrittenBy), so that an undo restores
+// those files before it removes the package.
 func (j *job) preserveRewritten(ctx context.Context) (err error) {
 	for _, found := range j.found {
 		if !found.Present && !j.want.absent {
@@ -100,7 +103,7 @@ func (j *job) preserveRewritten(ctx context.Context) (err error) {
 	return err
 }
 
-// neededByOthers matches how the package managers refuse to remove a dependency.
+// neededByOthers matches the messages with which package managers refuse to remove a package that is still needed.
 var neededByOthers = regexp.MustCompile(`(?i)depends on|dependency problems|needed by|required by|(essential|protected) package`)
 
 // keptIfNeeded turns the refusal to remove a dependency into a *handler.KeptError.
@@ -112,12 +115,12 @@ func keptIfNeeded(err error) error {
 	return err
 }
 
-// A removalChecker is a Tool that can try the removal of packages without making it.
+// A removalChecker is a Tool that can simulate the removal of packages.
 type removalChecker interface {
 	checkRemoval(ctx context.Context, req handler.Request, names []string) error
 }
 
-// added returns the names of the packages that were not installed.
+// added returns the names of the packages that Keel has added, which are those whose earlier state is absent.
 func added(states []handler.ObjectState) (names []string) {
 	for _, state := range states {
 		if state.Absent() {
@@ -128,7 +131,8 @@ func added(states []handler.ObjectState) (names []string) {
 	return names
 }
 
-// PreviewPrune implements handler.Restorer.
+// PreviewPrune implements handler.Restorer. It returns a *handler.KeptError if a simulated removal shows that other
+// packages need one of the packages.
 func (h Handler) PreviewPrune(ctx context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
 	req.Params = states[0]
 	c, err := h.client(ctx, req)
@@ -143,8 +147,9 @@ func (h Handler) PreviewPrune(ctx context.Context, req handler.Request, states [
 	return handler.Preview{}, err
 }
 
-// Restore implements handler.Restorer. Packages are removed together, because they may need each other, and first,
-// because they may conflict with those that return.
+// Restore implements handler.Restorer. It removes the packages that Keel has added, and then restores the presence and
+// the holds of the others. The added packages are removed in one transaction, because they may depend on each other.
+// They are removed first, because they may conflict with the packages that are installed again.
 func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) (removalErr error) {
 	if names := added(states); names != nil {
 		c.Params = handler.Replace(nil, map[string]string{
@@ -167,7 +172,8 @@ func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.O
 	return keptIfNeeded(removalErr)
 }
 
-// releaseHold returns "false" if one of the packages is held, and otherwise "": not every manager has holds.
+// releaseHold returns the value of the parameter hold for a removal: "false" if one of the packages is held, and
+// otherwise "". The parameter is only set when necessary, because not every package manager supports holds.
 func releaseHold(ctx context.Context, h Handler, req handler.Request, states []handler.ObjectState) string {
 	for _, state := range states {
 		req.Params = state

@@ -16,13 +16,14 @@ func rpmLocks() []string {
 	return []string{"/var/lib/rpm/.rpm.lock", "/usr/lib/sysimage/rpm/.rpm.lock", "/usr/share/rpm/.rpm.lock"}
 }
 
-// rpmInstalled queries rpm. If a package is installed in several versions, such as a kernel,
-// Version is the one that was installed last.
+// rpmInstalled queries rpm for the state of a package. If the package is installed in several versions, as a kernel can
+// be, Version is the most recently installed version.
 func rpmInstalled(ctx context.Context, req handler.Request, name string, held bool) (State, error) {
-	// rpm leaves out a package that it cannot read. It reports it on standard error, and succeeds.
+	// rpm omits a package that it cannot read, reports the problem on standard error, and still succeeds. The shell
+	// redirects standard error to the output, so that such messages are seen.
 	out, err := query(ctx, req, "sh", "-c", `exec rpm -qa --qf "$0" 2>&1`,
 		`%{NAME}\t%{ARCH}\t%{INSTALLTIME}\t%|EPOCH?{%{EPOCH}:}:{}|%{VERSION}-%{RELEASE}\n`)
-	if exited(err, 127) { // of the shell
+	if exited(err, 127) { // the shell's status for a missing program
 		err = missing("rpm")
 	}
 
@@ -39,7 +40,7 @@ func rpmInstalled(ctx context.Context, req handler.Request, name string, held bo
 
 	rows, err := rowsOf(name, "rpm", out)
 	s := State{All: out, Package: Package{Held: held}}
-	slices.Sort(rows) // by time
+	slices.Sort(rows) // each row begins with the installation time
 
 	for _, row := range rows {
 		_, version, _ := strings.Cut(row, "\t")
@@ -55,9 +56,9 @@ func rpmInstalled(ctx context.Context, req handler.Request, name string, held bo
 	return s, err
 }
 
-// rowsOf returns the rows of a package in a list of dpkg or rpm, without name and
-// architecture, and without packages of a foreign architecture. The list must contain the
-// package manager itself: dpkg and rpm do not report that their database is lost.
+// rowsOf returns the rows for one package from a listing of dpkg or rpm, without the name and architecture columns. It
+// skips rows of a foreign architecture. It returns an error if the listing lacks the package manager itself, because
+// dpkg and rpm do not report that their database is lost.
 func rowsOf(name, manager, list string) (rows []string, err error) {
 	native := native(list, manager)
 	if native == "" {
@@ -76,7 +77,8 @@ func rowsOf(name, manager, list string) (rows []string, err error) {
 	return rows, nil
 }
 
-// native returns the architecture of the package manager in such a list, or "".
+// native returns the machine's native architecture, which it takes from the package manager's own row in a listing of
+// dpkg or rpm. It returns "" if there is no such row.
 func native(list, manager string) string {
 	_, own, _ := strings.Cut("\n"+list, "\n"+manager+"\t")
 	arch, _, _ := strings.Cut(own, "\t")
@@ -87,8 +89,7 @@ func corruptDatabase(manager string) error {
 	return fmt.Errorf("the database of %s does not even list %s: restore it from a backup", manager, manager)
 }
 
-// rpmRemove removes packages with rpm: dnf and zypper would also remove the packages that
-// depend on them.
+// rpmRemove removes packages with rpm, because dnf and zypper would also remove the packages that depend on them.
 func rpmRemove(ctx context.Context, c handler.Call, change Change) error {
 	return do(ctx, c, change.names("rpm", "-e", "--allmatches", "--")...)
 }
@@ -131,7 +132,8 @@ func compareRPM(a, b string) int {
 	return 0
 }
 
-// rpmSegments returns the epoch and the other segments. A "-" ends both the version and the release.
+// rpmSegments splits a version into the segments that are compared, beginning with the epoch, which defaults to 0. A
+// segment "-" marks the end of the version, and another the end of the release.
 func rpmSegments(version string) []string {
 	if !strings.Contains(version, ":") {
 		version = "0:" + version

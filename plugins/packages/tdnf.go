@@ -22,9 +22,9 @@ func Tdnf() Manager {
 	}
 }
 
-type tdnf struct{ dnf } // for Owned, which asks rpm
+type tdnf struct{ dnf } // embeds dnf for its method Owned, which queries rpm
 
-// tdnfLocks holds files with the names of held packages, one on a line.
+// tdnfLocks is the directory whose files list the held packages, one name on each line.
 const tdnfLocks = "/etc/tdnf/locks.d"
 
 func (tdnf) Installed(ctx context.Context, req handler.Request, name string) (State, error) {
@@ -36,7 +36,7 @@ func (tdnf) Installed(ctx context.Context, req handler.Request, name string) (St
 	return rpmInstalled(ctx, req, name, len(files) > 0)
 }
 
-// lockFiles returns the lines of the files that hold a package, by path.
+// lockFiles finds the files in tdnfLocks that list the named package. It maps the path of each such file to its lines.
 func lockFiles(files *host.View, name string) (map[string][]string, error) {
 	names, err := files.List(tdnfLocks)
 	if host.IsMissing(err) {
@@ -67,7 +67,8 @@ func isLineOf(name string) func(line string) bool {
 	return func(line string) bool { return strings.TrimSpace(line) == name }
 }
 
-// list returns name, version and repository of packages. It does not refresh the lists.
+// list runs tdnf list without refreshing the package lists. Each row holds the name, version and repository of a
+// package.
 func (tdnf) list(ctx context.Context, req handler.Request, args ...string) (rows [][]string, err error) {
 	out, err := query(ctx, req, append([]string{"tdnf", "-C", "list"}, args...)...)
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && tdnfFindsNothing.MatchString(exit.Stderr) {
@@ -76,7 +77,7 @@ func (tdnf) list(ctx context.Context, req handler.Request, args ...string) (rows
 
 	for line := range strings.Lines(out) {
 		if row := strings.Fields(line); len(row) == 3 && strings.Contains(row[0], ".") {
-			row[0] = strings.TrimSuffix(row[0], path.Ext(row[0])) // the architecture
+			row[0] = strings.TrimSuffix(row[0], path.Ext(row[0])) // remove the architecture
 			rows = append(rows, row)
 		}
 	}
@@ -84,7 +85,7 @@ func (tdnf) list(ctx context.Context, req handler.Request, args ...string) (rows
 	return rows, err
 }
 
-// tdnfFindsNothing matches the errors for no match, and for lists that were never fetched.
+// tdnfFindsNothing matches the errors that tdnf returns if no package matches, or if the lists were never fetched.
 var tdnfFindsNothing = regexp.MustCompile(`Error\((1011|1034)\)`)
 
 func (t tdnf) Newer(ctx context.Context, req handler.Request) (map[string]string, error) {
@@ -142,14 +143,14 @@ func (t tdnf) Do(ctx context.Context, c handler.Call, change Change) error {
 		return t.hold(ctx, c, change)
 	}
 
-	return nil // rpm leaves nothing to repair
+	return nil // rpm needs no repair after an interrupted run
 }
 
 func (tdnf) install(ctx context.Context, c handler.Call, change Change) error {
 	plan, err := query(ctx, c.Request, change.specs("=", "tdnf", "--assumeno", "install")...)
 
 	exit, exited := errors.AsType[*command.ExitError](err)
-	declined := exited && strings.Contains(exit.Stderr, "Error(1032)") // the answer no
+	declined := exited && strings.Contains(exit.Stderr, "Error(1032)") // the expected result of --assumeno
 
 	if err != nil && !declined {
 		return err
@@ -202,7 +203,7 @@ func (tdnf) hold(ctx context.Context, c handler.Call, change Change) error {
 	return nil
 }
 
-// unlock takes a package out of its lock files, and removes those that are then empty.
+// unlock removes a package from the given lock files, and deletes a file that becomes empty.
 func unlock(ctx context.Context, tree *host.Tree, files map[string][]string, name string) (err error) {
 	for file, lines := range files {
 		before := []byte(strings.Join(lines, ""))

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Zypper is the package manager of SUSE.
+// Zypper returns the package manager of openSUSE and SLES.
 func Zypper() Manager {
 	return Manager{
 		Systems:    []string{"opensuse-leap", "opensuse-tumbleweed", "sles"},
@@ -39,7 +39,8 @@ func (zypper) Installed(ctx context.Context, req handler.Request, name string) (
 		return s, err
 	}
 
-	// An interrupted upgrade leaves two versions. Kernels may have several, and provide this.
+	// An interrupted upgrade leaves two versions installed. Packages that may have several versions, such as kernels,
+	// declare that by providing "multiversion(…)".
 	out, err := query(ctx, req, "rpm", "-q", "--provides", "--", name)
 	if !strings.Contains(out, "multiversion(") {
 		s.Broken = halfInstalled
@@ -48,8 +49,8 @@ func (zypper) Installed(ctx context.Context, req handler.Request, name string) (
 	return s, err
 }
 
-// table returns the rows of a table that zypper prints, the newest version first. Exit code
-// 104 means no rows, and 106 that a repository was skipped.
+// table runs a zypper query without refreshing the package lists, and returns the rows of the table that it prints. The
+// newest version comes first.
 func (zypper) table(ctx context.Context, req handler.Request, args ...string) (rows [][]string, err error) {
 	out, err := query(ctx, req, append([]string{"zypper", "--non-interactive", "--quiet", "--no-refresh"}, args...)...)
 	if exited(err, 104, 106) { // nothing was found, or a repository was skipped
@@ -72,7 +73,7 @@ func (zypper) table(ctx context.Context, req handler.Request, args ...string) (r
 }
 
 func (z zypper) Newer(ctx context.Context, req handler.Request) (map[string]string, error) {
-	rows, err := z.table(ctx, req, "list-updates", "--all") // those that are held too
+	rows, err := z.table(ctx, req, "list-updates", "--all") // --all includes held packages
 	newer := map[string]string{}
 	for _, row := range rows {
 		newer[row[2]] = row[4]
@@ -88,7 +89,7 @@ func (z zypper) Offer(ctx context.Context, req handler.Request, name string) (o 
 	}
 
 	for _, row := range rows {
-		if row[5] != "(System Packages)" { // which no repository has
+		if row[5] != "(System Packages)" { // this marks an installed version that no repository offers
 			o.Versions = unique(o.Versions, row[3])
 		}
 	}
@@ -106,13 +107,14 @@ func (z zypper) Offer(ctx context.Context, req handler.Request, name string) (o 
 	return o, err
 }
 
-// zypperRemoves matches the packages that an installation would remove. No option forbids it.
+// zypperRemoves matches the list of packages that an installation would remove. Keel has to check a dry run, because
+// zypper has no option that forbids such removals.
 var zypperRemoves = regexp.MustCompile(`going to be REMOVED:\n((?: .*\n)+)`)
 
 func (zypper) Do(ctx context.Context, c handler.Call, change Change) error {
 	zypper := func(args ...string) error {
 		err := do(ctx, c, append([]string{"zypper", "--non-interactive", "--quiet"}, args...)...)
-		if exited(err, 100, 101, 102, 103, 106, 107) { // it is done, and there is more to know
+		if exited(err, 100, 101, 102, 103, 106, 107) { // these informational codes mean that the change is done
 			return nil
 		}
 
@@ -141,7 +143,7 @@ func (zypper) Do(ctx context.Context, c handler.Call, change Change) error {
 				return slices.Contains(change.names(), name)
 			})
 
-			if len(others) > 0 { // not only another version after an interrupted run
+			if len(others) > 0 { // removing a declared package's second version after an interrupted run is fine
 				return conflictsWith(change, others, change.specs("=", "zypper", "install")...)
 			}
 		}
@@ -155,5 +157,5 @@ func (zypper) Do(ctx context.Context, c handler.Call, change Change) error {
 		return zypper(change.names("removelock", "--")...)
 	}
 
-	return nil // rpm leaves nothing to repair
+	return nil // rpm needs no repair after an interrupted run
 }

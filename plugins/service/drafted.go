@@ -9,21 +9,22 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// Lines of a unit file; see systemd.unit(5) and systemd.service(5).
+// These expressions match lines of a unit file; see systemd.unit(5) and systemd.service(5).
 var (
 	installLine = regexp.MustCompile(`(?m)^\s*\[Install\]`)
 	oneshotLine = regexp.MustCompile(`(?m)^\s*Type\s*=\s*oneshot\s*$`)
 	remainLine  = regexp.MustCompile(`(?mi)^\s*RemainAfterExit\s*=\s*([1yt]|on)`)
 )
 
-// draftedUnit returns the text of a unit with its drop-ins, if an earlier step of a dry run creates it, and otherwise nil.
+// draftedUnit returns the text of a unit file and its drop-ins, if an earlier step of a dry run would create that unit
+// file. Otherwise it returns nil.
 func draftedUnit(files *host.View, unit string) []byte {
 	var text, dropIns []byte
 
 	for _, directory := range unitDirectories() {
 		for _, name := range []string{unit, systemd.TemplateOf(unit)} {
 			if file := path.Join(directory, name); text == nil && files.IsDrafted(file) {
-				text, _ = files.Read(file, maxUnitFile) // without it, the unit is reported as missing
+				text, _ = files.Read(file, maxUnitFile) // after an error, the unit is reported as missing
 			}
 
 			dropIns = append(dropIns, readDropIns(files, path.Join(directory, name+".d"))...)
@@ -40,7 +41,7 @@ func draftedUnit(files *host.View, unit string) []byte {
 const maxUnitFile = 1 << 20 // bytes
 
 func readDropIns(files *host.View, directory string) (text []byte) {
-	names, _ := files.List(directory) // most units have none
+	names, _ := files.List(directory) // most units have no drop-in directory
 
 	for _, name := range names {
 		content, _ := files.Read(path.Join(directory, name), maxUnitFile)
@@ -50,7 +51,7 @@ func readDropIns(files *host.View, directory string) (text []byte) {
 	return text
 }
 
-// observeDrafted returns what systemd will report about a new unit with that text.
+// observeDrafted predicts, for a dry run, the settings that systemd will report for a new unit with the given text.
 func (s *systemdManager) observeDrafted(files *host.View, text []byte, want desired) fields {
 	found := fields{enabled: {Value: false}, active: {Value: false}, masked: {Value: false}}
 

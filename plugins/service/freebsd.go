@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/service/rcd"
 )
 
-// freebsd uses service(8), which reads and writes rc.conf like rc does.
+// freebsd is the manager for FreeBSD's rc. It uses service(8), which reads and writes rc.conf in the same way as rc.
 type freebsd struct{}
 
 func (f freebsd) observe(ctx context.Context, req handler.Request, want desired) fields {
@@ -61,7 +61,8 @@ func (freebsd) enabled(ctx context.Context, req handler.Request, scripts []strin
 	return drift.Field{Value: isEnabled}
 }
 
-// active queries one service, because FreeBSD cannot list the running ones.
+// active returns the observed field "active". It queries each service separately, because FreeBSD cannot list all
+// running services.
 func (freebsd) active(ctx context.Context, req handler.Request, name string) drift.Field {
 	state, err := rcd.Client{Run: req.Query}.State(ctx, name)
 	entryErr, cannotEnter := errors.AsType[*command.EntryError](err)
@@ -103,8 +104,8 @@ func (freebsd) set(ctx context.Context, c handler.Call, want desired, setting st
 	return err
 }
 
-// startService starts a service and waits for the stability window. A crash-looping one is only
-// observed, because daemon(8) is already restarting it.
+// startService starts a service, and waits to see whether it stays up. If the service is crash-looping, startService
+// only waits, because daemon(8) is already restarting it.
 func startService(ctx context.Context, c handler.Call, name string, looping bool) error {
 	client := rcd.Client{Run: c.Run, Timeout: unitTimeout}
 

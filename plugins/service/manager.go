@@ -11,16 +11,16 @@ import (
 
 // A manager is the init system of a root: systemd, OpenRC or FreeBSD's rc.
 type manager interface {
-	// observe returns a field for each declared setting. The value is a bool, a string for any
-	// other state, Unknown, or Skip if the setting does not apply to this root. Note
-	// explains why Keel cannot change it.
+	// observe returns a field for each declared setting. The value is a bool, or a string for a state in between, such
+	// as "activating". It can also be a drift.Unknown, or a drift.Skip if the setting does not apply to this root. If
+	// Keel cannot change a setting, the field's Note explains why.
 	observe(ctx context.Context, req handler.Request, want desired) fields
-	// set changes one setting of a unit to that in want.
+	// set changes one setting of a unit to its value in want. now holds the observed settings.
 	set(ctx context.Context, c handler.Call, want desired, setting string, now fields) error
 }
 
-// detectManager returns the init system that is running in the root, or else the one that is
-// installed.
+// detectManager returns the init system that is running in the root. If none is running, it returns the installed init
+// system.
 func detectManager(files *host.View) (manager, error) {
 	const (
 		systemdRuns = "/run/systemd/system"
@@ -50,5 +50,5 @@ func detectManager(files *host.View) (manager, error) {
 	return nil, errors.New("no supported init system found: need systemd, OpenRC or FreeBSD rc")
 }
 
-// stopped is the reason why running services are not compared.
+// stopped explains why the setting active is not compared on a root that is not booted.
 const stopped = "this root is not booted"

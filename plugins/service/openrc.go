@@ -11,11 +11,12 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// openrc creates and removes the symlinks of runlevels itself, like rc-update.
+// openrc is the manager for OpenRC. To enable or disable a service, it creates or removes the symlinks in
+// /etc/runlevels itself, as rc-update would.
 type openrc struct{ running bool }
 
-// levels returns the runlevels of a boot in order. A service is enabled in the last
-// one.
+// levels returns the directories of the runlevels, in boot order. Keel enables a service in the last of them,
+// "default".
 func levels() []string {
 	return []string{"/etc/runlevels/sysinit", "/etc/runlevels/boot", "/etc/runlevels/default"}
 }
@@ -48,7 +49,8 @@ func (o openrc) observe(ctx context.Context, req handler.Request, want desired) 
 	return found
 }
 
-// active reads the state of all services from rc-status.
+// active returns the observed field "active". It finds the service in the output of rc-status, which lists all
+// services.
 func (o openrc) active(ctx context.Context, req handler.Request, name string) drift.Field {
 	if !o.running {
 		return drift.Field{Value: drift.Skip{Reason: stopped}}
@@ -126,7 +128,7 @@ func noScript(name, directories string) drift.Unknown {
 	}
 }
 
-// unmaskable returns the field for masked on an init system without masks.
+// unmaskable returns the observed field "masked" for an init system that cannot mask services.
 func unmaskable() drift.Field {
 	return drift.Field{Value: false, Note: "only systemd can mask a unit: set enabled and active to false"}
 }

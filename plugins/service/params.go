@@ -13,18 +13,18 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// The settings of a unit: names of parameters and of fields.
+// The settings of a unit. Each is the name of both a parameter and a field.
 const (
 	enabled = "enabled"
 	active  = "active"
 	masked  = "masked"
 )
 
-// desired is the declared state.
+// desired is the declared state of one unit.
 type desired struct {
-	unit          string // with its type
+	unit          string // the full name, such as "ssh.service"
 	settings      map[string]bool
-	label         string // the parent of its fields, if it comes from units
+	label         string // the prefix of its field paths; set only if it comes from the parameter units
 	ignoreMissing bool
 }
 
@@ -34,8 +34,8 @@ func (d desired) wants(setting string, to bool) bool {
 	return declared && value == to
 }
 
-// order returns the settings in the order of changes: a masked unit can be neither
-// enabled nor disabled.
+// order returns the declared settings in the order in which they must be changed. Unmasking comes first and masking
+// comes last, because a masked unit can be neither enabled nor disabled.
 func (d desired) order() []string {
 	order := []string{masked, enabled, active}
 	if d.wants(masked, true) {
@@ -48,7 +48,8 @@ func (d desired) order() []string {
 	})
 }
 
-// read names every missing or invalid parameter.
+// read parses the parameters, and returns the declared state of each unit. The error reports every missing or invalid
+// parameter.
 func read(v *handler.Values) (list []desired, err error) {
 	want := desired{settings: map[string]bool{}, ignoreMissing: v.Flag("ignoreMissing")}
 	key, units := readUnits(v)
@@ -67,7 +68,7 @@ func read(v *handler.Values) (list []desired, err error) {
 				want.unit, strings.Replace(want.unit, "@.", "@NAME.", 1))
 		}
 
-		list = append(list, want) // they share the settings
+		list = append(list, want) // all units share one settings map, which is filled in below
 	}
 
 	managed := false
@@ -91,7 +92,7 @@ func read(v *handler.Values) (list []desired, err error) {
 	return list, v.Err()
 }
 
-// readUnits returns the units, and the parameter that names them.
+// readUnits returns the declared units. key is the parameter that they came from: "unit" or "units".
 func readUnits(v *handler.Values) (key string, units []string) {
 	if _, ok := v.Params["units"]; !ok {
 		if unit, ok := v.Required("unit", "ssh.service"); ok {
@@ -108,7 +109,8 @@ func readUnits(v *handler.Values) (key string, units []string) {
 	return "units", handler.List(value)
 }
 
-// missing returns the fields of a unit that does not exist.
+// missing returns the fields for a unit that does not exist. They are skipped with ignoreMissing, and otherwise
+// unknown.
 func (d desired) missing(why drift.Unknown) fields {
 	if d.ignoreMissing {
 		return d.all(drift.Skip{Reason: "the unit does not exist"})
@@ -116,10 +118,10 @@ func (d desired) missing(why drift.Unknown) fields {
 	return d.all(why)
 }
 
-// fields are the observed settings.
+// fields maps the name of each setting to its observed field.
 type fields map[string]drift.Field
 
-// all returns the same value for each declared setting.
+// all returns fields in which every declared setting has the given value.
 func (d desired) all(value any) fields {
 	found := fields{}
 	for setting := range d.settings {
@@ -129,7 +131,7 @@ func (d desired) all(value any) fields {
 	return found
 }
 
-// differs reports whether a setting certainly changed.
+// differs reports whether any setting has changed since before. It ignores settings that are now unknown.
 func (f fields) differs(before fields) bool {
 	for setting, field := range f {
 		_, unknown := field.Value.(drift.Unknown)
@@ -148,7 +150,8 @@ func (d desired) met(setting string, now fields) bool {
 	return skipped || now[setting].Value == d.settings[setting]
 }
 
-// refusal returns the reason why a setting is unknown or cannot be changed, or nil.
+// refusal returns an error that explains each declared setting which is unknown, or which differs and cannot be
+// changed. It returns nil if there is no such setting.
 func (d desired) refusal(now fields) error {
 	var errs []error
 	for _, setting := range d.order() {
@@ -170,8 +173,8 @@ const (
 	transitionTimeout = 30 * time.Minute
 )
 
-// inProgress returns a Wait if the unit is already starting or stopping as declared: a second
-// command would block until it has done so, and other targets with it.
+// inProgress returns a *drift.Wait if the unit is already starting or stopping as declared, and otherwise nil. A second
+// command would block until the unit has finished, and would delay the other targets.
 func (d desired) inProgress(setting string, now fields, at time.Time) error {
 	underway := []any{"deactivating", "stopping"}
 	if d.settings[active] {
@@ -189,7 +192,9 @@ func (d desired) inProgress(setting string, now fields, at time.Time) error {
 	return nil
 }
 
-// outcome returns the result of a command according to the state after it.
+// outcome returns the error to report for a command that returned failed, given the unit's state afterwards. A timeout
+// is not an error if the setting has reached its declared value, and becomes a *drift.Wait if the unit is still
+// starting or stopping. Other errors are returned unchanged.
 func (d desired) outcome(setting string, now fields, failed error, at time.Time) error {
 	if !errors.Is(failed, context.DeadlineExceeded) {
 		return failed

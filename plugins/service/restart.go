@@ -14,10 +14,10 @@ type Restart struct{ handler.AlwaysReversible }
 // Name returns "restart".
 func (Restart) Name() string { return "restart" }
 
-// Params returns none: the units are those in spec.services and spec.reload.
+// Params returns no parameters. The units to restart come from spec.services and spec.reload.
 func (Restart) Params() []handler.Param { return nil }
 
-// Describe returns a barrier.
+// Describe returns a resource that has no objects, and has Barrier set.
 func (Restart) Describe(map[string]string) handler.Resource {
 	return handler.Resource{Barrier: true}
 }

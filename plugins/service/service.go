@@ -1,4 +1,8 @@
-// Package service manages whether a unit starts at boot, runs now, and is masked.
+// Package service implements the handlers for system services. [Handler] manages whether a unit starts at boot, runs
+// now, and is masked. It supports systemd, OpenRC and FreeBSD's rc. [Restart] marks the position in a NodeConfig at
+// which its services are restarted.
+//
+// Package plugins/all registers the handlers, and package nodeconfig calls them for the resources of a NodeConfig.
 package service
 
 import (
@@ -13,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// Handler manages units through the init system of its root.
+// Handler manages units through the init system of the managed root.
 type Handler struct{ now func() time.Time }
 
 // New returns the handler.
@@ -60,7 +64,7 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Describe returns each unit with its type.
+// Describe returns one object for each unit, identified by its full name, such as "ssh.service".
 func (Handler) Describe(params map[string]string) handler.Resource {
 	units := handler.List(params["units"])
 	if len(units) == 0 {
@@ -82,13 +86,14 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(objects...)
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Handler) Validate(params map[string]string) error {
 	_, err := read(&handler.Values{Params: params, Raw: true})
 	return err
 }
 
-// Observe returns a field for each declared setting. With units they are below each unit.
+// Observe returns a field for each declared setting. With the parameter units, the fields are nested below the name of
+// each unit.
 func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	list, err := read(req.Values())
 	if err != nil {
@@ -130,9 +135,11 @@ func (d desired) states(found fields) (declared, observed drift.State) {
 	return declared, observed
 }
 
-// Ensure changes one setting after another. It returns an error for a setting that cannot
-// be changed before it changes any. The engine observes the result, so Ensure checks again
-// only after a failure, and after an unmask: a mask hides the state of the unit below it.
+// Ensure changes the settings of each unit, one after another. If any setting of a unit cannot be changed, Ensure
+// returns an error before it changes that unit.
+//
+// The engine observes the result afterwards, so Ensure itself observes a unit again in only two cases: after a command
+// fails, and after unmasking, because a mask hides the unit's other settings.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	list, err := read(c.Values())
 	if err != nil {
@@ -142,7 +149,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	return handler.EnsureEach(list, func(want desired) (bool, error) {
 		changed, err := h.ensure(ctx, c, want)
 		if changed {
-			c.Query = c.Run // one unit can affect the next
+			c.Query = c.Run // bypass the query cache, because changing one unit can affect the next
 		}
 
 		return changed, err
@@ -157,7 +164,7 @@ func (h Handler) ensure(ctx context.Context, c handler.Call, want desired) (chan
 
 	req := c.Request
 	now := m.observe(ctx, req, want)
-	req.Query = c.Run // without a cache
+	req.Query = c.Run // bypass the query cache from here on
 
 	for _, setting := range want.order() {
 		if err := errors.Join(ctx.Err(), want.refusal(now)); err != nil {
@@ -175,7 +182,7 @@ func (h Handler) ensure(ctx context.Context, c handler.Call, want desired) (chan
 		before := now
 		failed := m.set(ctx, c, want, setting, now)
 
-		unmasks := setting == masked && !want.settings[masked] // which reveals the unit's other settings
+		unmasks := setting == masked && !want.settings[masked] // unmasking reveals the unit's other settings
 		if failed == nil && !unmasks {
 			changed = true
 			continue
@@ -191,10 +198,11 @@ func (h Handler) ensure(ctx context.Context, c handler.Call, want desired) (chan
 	return changed, want.refusal(now)
 }
 
-// Preview implements handler.Previewer, with the commands that stand for the declared settings under systemd or rc.d.
+// Preview implements handler.Previewer. It returns a systemctl or rc.d command for each declared setting, whether or
+// not that setting has drifted.
 func (Handler) Preview(_ context.Context, req handler.Request) (p handler.Preview, err error) {
 	list, err := read(req.Values())
-	usesRC, _ := rcd.Installed(req.Files) // Observe reports that
+	usesRC, _ := rcd.Installed(req.Files) // Observe reports the error
 
 	for _, want := range list {
 		for _, setting := range want.order() {
@@ -211,7 +219,8 @@ func (Handler) Preview(_ context.Context, req handler.Request) (p handler.Previe
 	return p, err
 }
 
-// Reversible implements handler.Reverter. A runtime-only state is not restored.
+// Reversible implements handler.Reverter. A change can be undone, unless the unit was enabled or masked only until the
+// next boot. An undo does not restore that state.
 func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
 	return !slices.ContainsFunc(r, func(f drift.Finding) bool {
 		return f.Verdict == drift.Drift && f.Observed == any(runtimeOnly)

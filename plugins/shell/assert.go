@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/core/structured"
 )
 
-// maxShown limits the observed value of an assertion, in bytes.
+// maxShown limits how many bytes of an unexpected value are shown. The limit is higher if the expected value is long.
 const maxShown = 200
 
 // Assert is the handler that runs a command and compares its result with the expected one. It changes nothing.
@@ -68,12 +68,12 @@ func (Assert) Params() []handler.Param {
 	}
 }
 
-// Describe returns no objects.
+// Describe returns no objects, because an assertion changes nothing on the machine.
 func (Assert) Describe(params map[string]string) handler.Resource {
 	return handler.Resource{Step: "check " + excerpt(params["command"])}
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Assert) Validate(params map[string]string) error {
 	_, err := readAssertion(&handler.Values{Params: params, Raw: true})
 	return err
@@ -84,7 +84,7 @@ type assertion struct {
 	status  int
 	message string
 
-	equals *string // nil: only the status counts
+	equals *string // nil if only the exit status is checked
 	match  *regexp.Regexp
 	key    structured.Key
 	format structured.Format
@@ -160,7 +160,8 @@ func (a *assertion) readKey(v *handler.Values) {
 	}
 }
 
-// Observe returns the field "status", or "value" once the status is as expected and a value is declared.
+// Observe runs the command, and returns one field. That field is "value" if the exit status is as expected and equals
+// is set, and "status" otherwise.
 func (Assert) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	a, err := readAssertion(req.Values())
 	if err != nil {
@@ -172,14 +173,14 @@ func (Assert) Observe(ctx context.Context, req handler.Request) (declared, obser
 
 	want, got := a.observe(ctx, req)
 
-	// A note keeps the engine from trying a correction, and from restarting services for it.
+	// The Note prevents the engine from attempting a correction, and from restarting services because of this drift.
 	got.Path = want.Path
 	got.Note = a.mismatch(want, got)
 
 	return drift.State{want}, drift.State{got}, nil
 }
 
-// mismatch says that two fields differ.
+// mismatch returns the message for a failed assertion, followed by the user's own message if there is one.
 func (a assertion) mismatch(want, got drift.Field) string {
 	text := fmt.Sprintf("the %s is %s instead of %s", want.Path, drift.Text(got.Value), drift.Text(want.Value))
 	if a.message == "" {
@@ -228,12 +229,14 @@ func (a assertion) observe(ctx context.Context, req handler.Request) (want, got 
 	return want, got
 }
 
-// unknown is never of a kind that says that something is absent.
+// unknown converts an error to a drift.Unknown. Unlike drift.UnknownFrom, it never returns a kind which means that
+// something is absent.
 func unknown(err error) drift.Unknown {
 	return drift.Unknown{Kind: drift.Malformed, Reason: err.Error()}
 }
 
-// extract returns the value in an output. The error quotes none of that.
+// extract returns the value to compare from the command's output, as selected by key or match. The error does not quote
+// the output.
 func (a assertion) extract(out []byte) (string, error) {
 	switch {
 	case a.key != nil:
@@ -274,7 +277,7 @@ func (a assertion) extract(out []byte) (string, error) {
 
 // Ensure returns an error unless the assertion holds.
 func (h Assert) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
-	c.Query = c.Run // without a cache
+	c.Query = c.Run // bypass the query cache
 
 	declared, observed, err := h.Observe(ctx, c.Request)
 	if err != nil {

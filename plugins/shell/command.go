@@ -1,4 +1,8 @@
-// Package shell implements the handlers that run shell scripts on the host: command and assert.
+// Package shell implements the handlers that run shell scripts on the host. [Handler], of the type "command", runs a
+// script that changes the host when its guards say that this is needed. [Assert] runs a read-only script and checks the
+// result.
+//
+// Package plugins/all registers the handlers, and package nodeconfig calls them for the resources of a NodeConfig.
 package shell
 
 import (
@@ -18,13 +22,14 @@ import (
 
 const (
 	defaultTimeout = 5 * time.Minute
-	maxTimeout     = 50 * time.Minute // below the agent's limit for a run
+	maxTimeout     = 50 * time.Minute // below the agent's time limit for a run
 	guardTimeout   = time.Minute
 
-	// unit is the transient unit in which a command outlives Keel.
+	// unit is the transient systemd unit that runs a command, so that the command continues if Keel exits.
 	unit = "keel-command"
-	// wrapper runs the script $1, and removes the failure marker $2 if it succeeds, because Keel
-	// may be dead by then. It turns signals into a failure: systemd counts death by these as success.
+	// wrapper runs the script $1, and removes the failure marker $2 if the script succeeds. The wrapper removes the
+	// marker itself, because Keel may have exited by then. It also turns four signals into a failure, because systemd
+	// treats a process that dies from one of them as successful.
 	wrapper = `trap 'exit 143' HUP INT PIPE TERM; sh -ec "$1"; rm -f -- "$2" || true`
 )
 
@@ -76,7 +81,8 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Describe returns the script, with a share of the created path. What else it changes is unknown.
+// Describe returns one object for the script, with a shared claim on the path in creates. Keel cannot know what else
+// the script changes.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	guard := cmp.Or(params["creates"], params["unless"])
 
@@ -92,22 +98,26 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 	}
 }
 
-// Reversible implements handler.Reverter.
+// Reversible implements handler.Reverter. A command can be undone if it has an undo script, or if running it again on
+// the restored files reverts it.
 func (Handler) Reversible(params map[string]string, _ drift.Report) bool {
 	return params["undo"] != "" || repeatable(params)
 }
 
-// repeatable reports whether a command derives something from the files that it watches, so that
-// running it again on the restored files reverts it. A path that it has created would stay.
+// repeatable reports whether running a command again on the restored files reverts it. That is assumed for a command
+// with onChange, which derives something from the files that it watches, as update-ca-certificates does. It does not
+// hold for a command with creates, because the created path would remain.
 func repeatable(params map[string]string) bool {
 	return params["onChange"] != "" && params["creates"] == ""
 }
 
-// recordUndo tells a rollback what to do about the command.
+// recordUndo records how a rollback reverts the command: by running its undo script, or by repeating the command. It
+// records nothing if neither applies.
 func recordUndo(ctx context.Context, c handler.Call, want desired) error {
 	switch {
 	case c.Params["undo"] != "":
-		// This is no handler.Command, because reverting an undo must not run an arbitrary script a second time.
+		// Do not use RecordCommand here. It also records a redo command, and reverting an undo must not run an
+		// arbitrary script a second time.
 		undo := []string{"env", home(c.Files), "sh", "-ec", c.Params["undo"]}
 		return c.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Command: undo, Deferred: true}})
 	case repeatable(c.Params):
@@ -126,7 +136,7 @@ func recordRepetition(ctx context.Context, c handler.Call, want desired) error {
 	return c.RecordCommand(ctx, handler.Command{Do: argv, Repeat: true})
 }
 
-// PreviewUndo implements handler.Undoer.
+// PreviewUndo implements handler.Undoer. It returns the undo script, or a *handler.KeptError if there is none.
 func (Handler) PreviewUndo(_ context.Context, req handler.Request) (handler.Preview, error) {
 	script := req.Params["undo"]
 	if script == "" {
@@ -138,7 +148,11 @@ func (Handler) PreviewUndo(_ context.Context, req handler.Request) (handler.Prev
 
 const noUndo = "it has no undo script"
 
-// Undo implements handler.Undoer. Without an undo script it runs nothing: the command may be an import.
+// Undo implements handler.Undoer. It runs the undo script to prune the command. Without an undo script it runs nothing,
+// not even the command again, because the command may be unsafe to repeat, such as a data import.
+//
+// If another resource still needs the command's effect, the undo script does not run. Undo then repeats the command on
+// the pruned files, unless the command has creates or unless.
 func (Handler) Undo(ctx context.Context, c handler.Call) error {
 	want, err := read(c.Values())
 	if err != nil {
@@ -172,7 +186,7 @@ func (Handler) Undo(ctx context.Context, c handler.Call) error {
 	return explain("undo", out, err, want.timeout, c.HidesOutput())
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Handler) Validate(params map[string]string) error {
 	_, err := read(&handler.Values{Params: params, Raw: true})
 	return err
@@ -247,15 +261,16 @@ func (h Handler) Observe(ctx context.Context, req handler.Request) (declared, ob
 	return drift.State{want}, drift.State{got}, nil
 }
 
-// failureMarker exists from the start of a run until its success. Without it, a half-written
-// file would pass for success on the next run. It belongs to the guard, so that editing the
-// script does not clear it.
+// failureMarker returns the path of a file that exists from the start of the command until the command succeeds.
+// Without the marker, a half-written file at the path in creates would look like success on the next run. The name
+// depends on the guard and not on the script, so that editing the script does not clear the failure.
 func (d desired) failureMarker(req handler.Request) string {
 	sum := sha256.Sum256([]byte(req.ID + "\x00" + cmp.Or(d.creates, d.unless)))
 	return fmt.Sprintf("/var/lib/keel/failed-commands/%x", sum[:8])
 }
 
-// due returns why creates and unless allow a run, or "" if they do not.
+// due evaluates the guards creates and unless. It returns the reason why the command must run, or "" if a guard says
+// that it is not needed.
 func (d desired) due(ctx context.Context, req handler.Request) (reason string, err error) {
 	reason = "a watched resource changes"
 	if d.creates != "" {
@@ -272,7 +287,8 @@ func (d desired) due(ctx context.Context, req handler.Request) (reason string, e
 
 	timeout := min(d.timeout, guardTimeout)
 
-	// A Runner returns standard error only after a failure, so it is read as standard output.
+	// A Runner returns standard error only after a failure. Redirect it to standard output, so that a "not found"
+	// message is seen whatever the exit status is.
 	out, err := req.Query.Run(ctx, command.Cmd{
 		Argv:    []string{"sh", "-ec", "exec 2>&1 >/dev/null; " + d.unless},
 		Env:     []string{home(req.Files)},
@@ -291,9 +307,9 @@ func (d desired) due(ctx context.Context, req handler.Request) (reason string, e
 	return "", explain("unless", out, err, timeout, req.HidesOutput())
 }
 
-// Ensure runs the command if it is due, and checks that it has satisfied its guard.
+// Ensure runs the command if it is due, and then checks that the guards creates and unless no longer ask for a run.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
-	c.Query = c.Run // without a cache
+	c.Query = c.Run // bypass the query cache
 	declared, observed, err := h.Observe(ctx, c.Request)
 	if err != nil {
 		return false, err
@@ -304,7 +320,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		return false, err
 	}
 
-	want, _ := read(c.Values()) // Observe has validated them
+	want, _ := read(c.Values()) // Observe has validated the parameters
 
 	if err := recordUndo(ctx, c, want); err != nil {
 		return false, err
@@ -319,7 +335,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 		}
 	}
 
-	argv := []string{"sh", "-ec", wrapper, "sh", want.script, "." + marker} // it runs in the host's root
+	argv := []string{"sh", "-ec", wrapper, "sh", want.script, "." + marker} // the working directory is the host's root
 	out, err := c.Run.Run(ctx, command.Cmd{
 		Argv:    argv,
 		Env:     []string{home(c.Files)},
@@ -336,7 +352,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	}
 
 	reason, guardErr := want.due(ctx, c.Request)
-	if err == nil || reason != "" { // no partial result can pass for success
+	if err == nil || reason != "" { // the marker is only needed if a failed command has satisfied its guard
 		_, removeErr := c.Tree.Own().Remove(marker)
 		guardErr = cmp.Or(guardErr, removeErr)
 	}

@@ -20,13 +20,15 @@ import (
 const maxScript = 64 << 10
 
 var (
-	// notFound matches the shell's message for a missing program, whose status a pipeline or "!" hides.
+	// notFound matches the shell's message for a missing program. The exit status is not enough to detect that, because
+	// a pipeline or "!" hides it.
 	notFound = regexp.MustCompile(`(?m)^sh: .*not found$`)
 	// quoteCall matches a template that calls the function quote.
 	quoteCall = regexp.MustCompile(`\{\{-?(?:[^}]*[\s(|])?quote[\s)}]`)
 )
 
-// checkScripts checks the parameters that the shell gets.
+// checkScripts validates the parameters that are passed to the shell. It also rejects the template function quote,
+// whose result the shell would expand.
 func checkScripts(v *handler.Values, keys ...string) {
 	for _, key := range keys {
 		value, ok := v.Get(key)
@@ -42,14 +44,16 @@ func checkScripts(v *handler.Values, keys ...string) {
 	}
 }
 
-// home returns the variable HOME for a script. Tools such as git and helm keep their settings there.
+// home returns the environment entry that sets HOME for a script. Tools such as git and helm need it to find their
+// settings.
 func home(files *host.View) string {
-	dir, _ := accounts.Home(files, "root") // the usual one after an error
+	dir, _ := accounts.Home(files, "root") // after an error, Home returns the default directory
 
 	return "HOME=" + dir
 }
 
-// explain puts the cause of a script's failure first, and leaves out the script.
+// explain converts the failure of a script to an error for the operator. The error begins with the cause, and does not
+// quote the script. param is the name of the parameter that holds the script.
 func explain(param string, stdout []byte, err error, timeout time.Duration, sensitive bool) error {
 	exit, exited := errors.AsType[*command.ExitError](err)
 	switch {
@@ -64,7 +68,7 @@ func explain(param string, stdout []byte, err error, timeout time.Duration, sens
 	}
 
 	output := cmp.Or(exit.Stderr, string(stdout))
-	if strings.Contains(exit.Stderr, "Finished with result: exit-code") { // only systemd-run's summary
+	if strings.Contains(exit.Stderr, "Finished with result: exit-code") { // only systemd-run's own summary
 		output = ""
 	}
 

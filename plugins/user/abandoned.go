@@ -15,10 +15,11 @@ const (
 	lastUser  = 60000
 )
 
-// uidForNewUser returns the UID that a new user needs, or 0 if useradd may choose.
+// uidForNewUser returns the UID that a new user must get, or 0 if useradd may choose.
 //
-// The home of a removed user stays, and useradd would give its UID, and so its files, to the next
-// account. Instead, only a user with that home gets them back.
+// When a user is removed, the home directory remains. useradd could give the same UID to the next account, which would
+// then own those files. uidForNewUser avoids such a UID, unless the abandoned directory is the new user's own home. In
+// that case the user gets the old UID, and so gets the files back.
 func (d desired) uidForNewUser(files *host.View, users, groups accounts.List) int {
 	if d.uid != nil || d.system {
 		return 0
@@ -32,7 +33,8 @@ func (d desired) uidForNewUser(files *host.View, users, groups accounts.List) in
 		return owner
 	}
 
-	// Its own group gets the same number if that is free, and otherwise the next GID.
+	// Check the GID too. The user's own group gets the same number as the user if that is free, and otherwise the next
+	// GID.
 	ofHomes := idsOfHomes(files)
 	if inherits := ofHomes[nextUID] || (gids[nextUID] && ofHomes[nextGID]); !inherits {
 		return 0
@@ -45,7 +47,8 @@ func (d desired) uidForNewUser(files *host.View, users, groups accounts.List) in
 	return nextUID
 }
 
-// gidForNewGroup returns the GID that keeps a new group out of such homes, or 0 if groupadd may choose.
+// gidForNewGroup returns the GID that a new group must get, or 0 if groupadd may choose. It avoids the IDs of the
+// directories in /home, so that the group does not gain access to the home of a removed user.
 func gidForNewGroup(files *host.View, groups accounts.List) int {
 	_, next := idsOf(groups)
 
@@ -61,13 +64,14 @@ func gidForNewGroup(files *host.View, groups accounts.List) int {
 	return next
 }
 
-// idsOf returns the numbers in a list of users or groups, and the one that the tools would choose next.
+// idsOf returns the IDs that are in use in a list of users or groups, and the ID that useradd or groupadd would choose
+// next. It ignores IDs above lastUser.
 func idsOf(list accounts.List) (inUse map[int]bool, next int) {
 	inUse = map[int]bool{}
 	next = firstUser
 
 	for entry := range list.Entries() {
-		if len(entry) <= uidField { // a group has its number in the same place
+		if len(entry) <= uidField { // /etc/group has the GID in the same column
 			continue
 		}
 
@@ -80,10 +84,10 @@ func idsOf(list accounts.List) (inUse map[int]bool, next int) {
 	return inUse, next
 }
 
-// idsOfHomes returns the owners and the groups of the directories in /home.
+// idsOfHomes returns the UIDs and GIDs of the directories in /home, in one set.
 func idsOfHomes(files *host.View) map[int]bool {
 	ids := map[int]bool{}
-	homes, _ := files.List("/home") // without it, there is nothing to protect
+	homes, _ := files.List("/home") // without /home, there is nothing to protect
 
 	for _, name := range homes {
 		if info, err := files.Lstat(path.Join("/home", name)); err == nil && info.IsDir() {
@@ -95,7 +99,8 @@ func idsOfHomes(files *host.View) map[int]bool {
 	return ids
 }
 
-// ownerOfHome returns the UID of the person who owns a directory, or 0.
+// ownerOfHome returns the UID that owns a home directory. It returns 0 if there is no such directory, or if its UID is
+// not in the range for people.
 func ownerOfHome(files *host.View, home string) int {
 	info, err := files.Lstat(home)
 	if err != nil || !info.IsDir() || !tools.IsPerson(info.UID) {

@@ -14,8 +14,8 @@ import (
 
 const kindUser handler.Kind = "user"
 
-// Describe returns the user, its membership in each supplementary group, and its SSH keys. Each grant is an object of its
-// own, so that it is reported or pruned when it leaves a user who stays.
+// Describe returns one object for the user, one for each supplementary group, and one for the SSH keys. Memberships and
+// keys are separate objects, so that Keel reports or prunes them if they are no longer declared but the user still is.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	name := params["name"]
 
@@ -30,7 +30,7 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 
 	delete(account.Params, "authorizedKeys")
 
-	if params["append"] == "true" { // otherwise groups also says where the user must not be
+	if params["append"] == "true" { // otherwise groups also excludes other groups, so it remains in the account
 		delete(account.Params, "groups")
 		delete(account.Params, "append")
 	}
@@ -58,7 +58,8 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 	return handler.Resource{Objects: objects, Groups: append(handler.List(params["groups"]), params["group"])}
 }
 
-// Exists implements handler.Finder. Something is left of a removed user as long as its home is.
+// Exists implements handler.Finder. It reports whether a user, a membership or a user's SSH keys still exist. A removed
+// user is reported as existing for as long as /home/NAME exists.
 func (Handler) Exists(ctx context.Context, req handler.Request, id handler.Claim) (bool, error) {
 	name, group, _ := strings.Cut(strings.TrimPrefix(id.Name, "of "), " in ")
 
@@ -89,7 +90,7 @@ func mayHaveKeys(files *host.View, entry []string) bool {
 	})
 }
 
-// Exists implements handler.Finder.
+// Exists implements handler.Finder. It reports whether the group is in /etc/group.
 func (Group) Exists(_ context.Context, req handler.Request, id handler.Claim) (bool, error) {
 	entry, err := groupEntry(req, id.Name)
 	return entry != nil, err

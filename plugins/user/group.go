@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Group manages one group with groupadd and groupdel of its root, or with pw on FreeBSD.
+// Group is the handler for one group. It runs the managed root's own groupadd and groupdel, or pw on FreeBSD.
 type Group struct{ handler.AlwaysReversible }
 
 // Name returns "group".
@@ -48,7 +48,7 @@ func (Group) Params() []handler.Param {
 	}
 }
 
-// Describe returns the group.
+// Describe returns one object for the group.
 func (Group) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{
 		ID:     handler.Claim{Kind: "group", Name: params["name"]},
@@ -56,7 +56,7 @@ func (Group) Describe(params map[string]string) handler.Resource {
 	})
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Group) Validate(params map[string]string) error {
 	_, err := readGroup(&handler.Values{Params: params, Raw: true})
 	return err
@@ -145,9 +145,10 @@ func (Group) Observe(ctx context.Context, req handler.Request) (declared, observ
 	return o.declared, o.observed, nil
 }
 
-// primaryUse returns why groupdel would refuse a group, or "".
+// primaryUse returns the reason why groupdel would refuse to remove a group, which is that it is a user's primary
+// group. It returns "" if no user has that primary group.
 func primaryUse(files *host.View, gid int) string {
-	users, _ := accounts.Users().Load(files) // groupdel decides then
+	users, _ := accounts.Users().Load(files) // after an error, leave the check to groupdel
 
 	for user := range users.Entries() {
 		if len(user) > gidField && user[gidField] == strconv.Itoa(gid) {
@@ -180,7 +181,7 @@ func (h Group) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	return err == nil, err
 }
 
-// command returns the command that makes the group as declared. See gidForNewGroup for newGID.
+// command returns the command that creates or removes the group. newGID is the result of gidForNewGroup.
 func (g desiredGroup) command(newGID int) []string {
 	argv := []string{"groupadd"}
 	switch {
@@ -197,7 +198,8 @@ func (g desiredGroup) command(newGID int) []string {
 	return append(argv, "--", g.name)
 }
 
-// Preview implements handler.Previewer, with the command for a group that has drifted.
+// Preview implements handler.Previewer. It returns the command that creates or removes the group, and assumes that the
+// group has drifted.
 func (Group) Preview(_ context.Context, req handler.Request) (handler.Preview, error) {
 	g, err := readGroup(req.Values())
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// parseKeys reads the declared keys.
+// parseKeys parses the parameter authorizedKeys. It rejects a line that is not a public key, has options that sshd
+// would reject, or repeats an earlier key.
 func parseKeys(text string) ([]accounts.Key, error) {
 	keys := []accounts.Key{}
 	n := 0
@@ -45,7 +46,8 @@ func parseKeys(text string) ([]accounts.Key, error) {
 	return keys, nil
 }
 
-// show returns the value of the field for declared keys.
+// show returns the declared value of the field "authorizedKeys": a short description of each key, or a drift.Secret in
+// a sensitive call.
 func show(keys []accounts.Key, sensitive bool) any {
 	lines := ""
 	names := []string{}
@@ -61,7 +63,7 @@ func show(keys []accounts.Key, sensitive bool) any {
 	return names
 }
 
-// keysOf returns the path of the file with the keys of a user.
+// keysOf returns the path of the authorized_keys file in a home directory.
 func keysOf(home string) string { return path.Join(home, ".ssh/authorized_keys") }
 
 const (
@@ -74,22 +76,22 @@ const (
 	strict = "as sshd requires"
 )
 
-// A keyFile is the authorized_keys file of a user, as it is and as it must be.
+// A keyFile holds the observed state of a user's authorized_keys file, and the content that the file must get.
 type keyFile struct {
 	path    string
 	uid     int
 	gid     int
 	next    string
-	second  string   // authorized_keys2, which sshd reads too, if it must go
-	found   []string // keys that they have
+	second  string   // the path of authorized_keys2 if that file must be removed, because sshd reads it too
+	found   []string // the keys that the two files contain now
 	command bool     // sshd also runs an AuthorizedKeysCommand
 	same    bool     // the keys are as declared
-	modes   string   // strict, or the first file that sshd rejects
+	modes   string   // the constant strict, or a description of a path that sshd rejects
 	refusal string   // why Keel cannot change the file
-	err     error    // why it is unknown
+	err     error    // why the state of the file is unknown
 }
 
-// attr gives a file or directory to the user alone.
+// attr returns the attributes that give a file or directory the given mode, and make the user its owner.
 func (k keyFile) attr(mode fs.FileMode) host.Attr {
 	return host.Attr{Mode: &mode, UID: &k.uid, GID: &k.gid, Last: host.Follow}
 }
@@ -122,7 +124,7 @@ func (k *keyFile) read(files *host.View, entry []string, want []accounts.Key) (e
 	missing := host.IsMissing(err)
 
 	switch {
-	case missing: // it has no keys
+	case missing: // a missing file has no keys
 	case err != nil:
 		return err
 	case !info.Mode().IsRegular():
@@ -132,12 +134,13 @@ func (k *keyFile) read(files *host.View, entry []string, want []accounts.Key) (e
 	k.next, k.found = accounts.MergeKeys(string(text), want)
 	k.readSecondFile(files)
 
-	// The user may have renamed someone's private file, to get its comments with her keys.
+	// Do not preserve the comments of a file that the user cannot read. The user may have renamed someone else's
+	// private file to authorized_keys, so that Keel would copy its comments into a file that the user can read.
 	if !missing && info.UID != k.uid && info.Mode()&0o004 == 0 && !k.acceptable(info, false) {
 		k.next, _ = accounts.MergeKeys("", want)
 	}
 
-	isOversized := !missing && text == nil // the user must not keep a key that way
+	isOversized := !missing && text == nil // the user must not be able to keep a key by padding the file
 	if isOversized {
 		k.found = append(k.found, "authorized_keys, which is too large to read")
 	}
@@ -155,12 +158,13 @@ func (k *keyFile) read(files *host.View, entry []string, want []accounts.Key) (e
 	return nil
 }
 
-// readSecondFile adds the keys of authorized_keys2, which sshd reads too.
+// readSecondFile adds the keys in authorized_keys2 to k.found, because sshd reads that file too. If the file has keys
+// or cannot be read, it is marked for removal.
 func (k *keyFile) readSecondFile(files *host.View) {
 	text, err := files.Read(k.path+"2", maxKeys)
 	_, keys := accounts.MergeKeys(string(text), nil)
 
-	if err != nil && !host.IsMissing(err) { // the user must not stop Keel with it
+	if err != nil && !host.IsMissing(err) { // the user must not be able to block Keel with an unreadable file
 		keys = []string{"authorized_keys2, which Keel cannot read"}
 	}
 
@@ -170,7 +174,8 @@ func (k *keyFile) readSecondFile(files *host.View) {
 	}
 }
 
-// checkModes notes what would make sshd ignore the file. Keel does not correct the home directory.
+// checkModes checks the owners and modes of the home directory, .ssh and authorized_keys, and stores in k.modes what
+// would make sshd ignore the keys. Keel does not correct the home directory, so a problem there also sets k.refusal.
 func (k *keyFile) checkModes(files *host.View, home string) error {
 	for _, name := range []string{home, path.Dir(k.path), k.path} {
 		info, err := files.Stat(name)
@@ -196,7 +201,8 @@ func (k *keyFile) checkModes(files *host.View, home string) error {
 	return nil
 }
 
-// acceptable reports whether sshd, which reads as the user, can read and will trust a file or directory.
+// acceptable reports whether sshd can read a file or directory, and will trust it. sshd reads the keys with the user's
+// permissions.
 func (k *keyFile) acceptable(info host.Info, isHome bool) bool {
 	readers := fs.FileMode(0o005)
 	if info.GID == k.gid || isHome {
@@ -209,7 +215,7 @@ func (k *keyFile) acceptable(info host.Info, isHome bool) bool {
 	return !writableByOthers && (info.UID == k.uid || readableOfRoot)
 }
 
-// checkWritable notes why the keys could not be replaced.
+// checkWritable sets k.refusal if Keel could not write authorized_keys or remove authorized_keys2.
 func (k *keyFile) checkWritable(files *host.View) {
 	err := files.CanPut(k.path, []byte(k.next), k.putAttr())
 	if err == nil && k.second != "" {
@@ -221,11 +227,12 @@ func (k *keyFile) checkWritable(files *host.View) {
 	}
 }
 
-// commandWarning is reported instead of an error, because cloud images set the command by
-// default and revoking a key must still work there.
+// commandWarning is reported if sshd has an AuthorizedKeysCommand. That is not an error, because cloud images set the
+// command by default, and revoking a key must still work on them.
 const commandWarning = "sshd also accepts the keys from its AuthorizedKeysCommand, which Keel does not manage"
 
-// checkSSHD returns an error unless sshd reads the managed file and no other file with keys.
+// checkSSHD returns an error unless sshd reads the managed file and no other file with keys. authorized_keys2 is
+// exempt, because Keel removes it. hasCommand reports whether sshd also runs an AuthorizedKeysCommand for the user.
 func checkSSHD(files *host.View, user, home string, uid int) (hasCommand bool, err error) {
 	config, err := accounts.LoadSSHDConfig(files)
 	if err != nil {
@@ -270,7 +277,8 @@ func (k keyFile) putAttr() host.Attr {
 	return attr
 }
 
-// write makes the file and its directory as sshd's StrictModes requires.
+// write writes authorized_keys, gives the file and its directory the owner and modes that sshd's StrictModes requires,
+// and removes authorized_keys2 if necessary.
 func (k keyFile) write(ctx context.Context, tree *host.Tree) (changed bool, err error) {
 	if k.same && k.modes == strict {
 		return false, nil
@@ -293,13 +301,13 @@ func (k keyFile) write(ctx context.Context, tree *host.Tree) (changed bool, err 
 	return changed || removed, err
 }
 
-// keyEffects returns what becomes of the keys of a user, who may not exist yet.
+// keyEffects describes, for a dry run, the changes to the user's key files. The user does not have to exist yet.
 func (d desired) keyEffects(files *host.View) []drift.Effect {
 	if d.keys == nil {
 		return nil
 	}
 
-	home, _ := accounts.Home(files, d.name) // after an error, it is the usual one
+	home, _ := accounts.Home(files, d.name) // after an error, Home returns the default directory
 	file := keysOf(cmp.Or(d.home, home))
 	text, _ := accounts.MergeKeys("", *d.keys)
 

@@ -16,19 +16,20 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// observation is the observed state of a user.
+// An observation holds the declared and observed fields of a user, and the details that Ensure needs to choose its
+// commands.
 type observation struct {
 	declared drift.State
 	observed drift.State
-	entry    []string // of /etc/passwd; nil: there is no such user
-	partial  []string // instead of entry, for a user that must be created again
+	entry    []string // the user's line in /etc/passwd; nil if there is no such user
+	partial  []string // set instead of entry if the user's creation was interrupted and must be repeated
 	newUID   int      // see uidForNewUser
-	keyOnly  bool     // a new user must have no password instead of a locked one
+	keyOnly  bool     // a new user must get the hash "*" instead of a locked password; see rejectsLocked
 	found    bool     // the declared home exists
 	exposed  bool     // another user could redirect the path of that home
-	joins    bool     // a group with the user's name already exists
-	member   []string // of these groups, sorted
-	locked   bool     // the password, if passwordLocked is declared
+	joins    bool     // a new user must join an existing group of the same name
+	member   []string // the user's supplementary groups, sorted
+	locked   bool     // the password is locked; only set if passwordLocked is declared
 	keys     keyFile
 }
 
@@ -38,13 +39,14 @@ func (o *observation) field(name string, declared, observed any, note string) {
 	o.observed = append(o.observed, drift.Field{Path: path, Value: observed, Note: note})
 }
 
-// conflict is field for a note about something that is in the way.
+// conflict adds a field, like the method field. It also marks a non-empty note as a conflict, which means that
+// something is in the way and not merely missing.
 func (o *observation) conflict(name string, declared, observed any, note string) {
 	o.field(name, declared, observed, note)
 	o.observed[len(o.observed)-1].Conflict = note != ""
 }
 
-// Fields of /etc/passwd.
+// Indexes of the fields in a line of /etc/passwd.
 const (
 	uidField   = 2
 	gidField   = 3
@@ -53,7 +55,8 @@ const (
 	shellField = 6
 )
 
-// observe reads the user. An unreadable list of users or groups is an error.
+// observe compares the user on the machine with the declaration. It returns an error if the list of users or groups
+// cannot be read.
 func (d desired) observe(ctx context.Context, req handler.Request) (*observation, error) {
 	if err := req.CheckIdle(ctx, unit); err != nil {
 		return nil, err
@@ -117,7 +120,8 @@ func (d desired) observe(ctx context.Context, req handler.Request) (*observation
 	return o, nil
 }
 
-// rejectsLocked reports whether sshd would turn away even the keys of a user that useradd has locked.
+// rejectsLocked reports whether sshd refuses even key logins for a user whose password is locked. useradd locks the
+// password of a new user.
 func rejectsLocked(files *host.View) bool {
 	sshd, err := accounts.LoadSSHDConfig(files)
 	return err == nil && sshd.RejectsLocked()
@@ -135,11 +139,12 @@ func groupsOf(user string, groups accounts.List) (names []string) {
 	return slices.Compact(names)
 }
 
-// firstGroup is the lowest number of a group that belongs to a person.
+// firstGroup is the lowest GID of a person's group. Lower GIDs belong to system groups.
 const firstGroup = 1000
 
-// checkSameNameGroup looks for a group with the name of a new user, which useradd would refuse to
-// create. It returns the reason why the user must not join it.
+// checkSameNameGroup looks for an existing group with the name of a new user, because useradd would fail to create that
+// group again. If the group is not a system group, it sets o.joins, so that the user gets it as the primary group. For
+// a system group, it returns the reason for refusing to create the user.
 func (o *observation) checkSameNameGroup(want desired, groups accounts.List) (refusal string) {
 	if o.entry != nil || o.partial != nil || want.group != "" {
 		return ""
@@ -154,8 +159,8 @@ func (o *observation) checkSameNameGroup(want desired, groups accounts.List) (re
 	return "the system has a group " + want.name + ": declare the primary group of the user"
 }
 
-// homeIncomplete reports whether a killed useradd has created the home of a user and nothing in it. It
-// may lack its owner and mode.
+// homeIncomplete reports whether a user's home looks as a killed useradd would leave it: an empty directory that
+// belongs to root or to the user. Such a directory may not have its final owner and mode yet.
 func homeIncomplete(files *host.View, entry []string) bool {
 	info, err := files.Lstat(entry[homeField])
 	if err != nil || !info.IsDir() {
@@ -171,7 +176,7 @@ func homeIncomplete(files *host.View, entry []string) bool {
 	return err == nil && len(names) == 0
 }
 
-// uid adds the field for a declared number.
+// uid adds the field "uid" if a UID is declared.
 func (o *observation) uid(want desired, users accounts.List) {
 	if want.uid == nil {
 		return
@@ -189,7 +194,7 @@ func (o *observation) uid(want desired, users accounts.List) {
 	o.conflict("uid", strconv.Itoa(*want.uid), is, note)
 }
 
-// group adds the fields for the primary group and the others.
+// group adds the field "group" for the primary group and "groups" for the supplementary groups, if they are declared.
 func (o *observation) group(want desired, groups accounts.List) {
 	if want.group != "" {
 		o.field("group", want.group, o.primaryGroup(want, groups), missingGroup(groups, want.group))
@@ -209,8 +214,8 @@ func (o *observation) group(want desired, groups accounts.List) {
 	o.field("groups", *want.groups, observed, missingGroup(groups, *want.groups...))
 }
 
-// primaryGroup returns the user's group, spelled as declared if it is the declared one.
-// It returns nil if there is no such user.
+// primaryGroup returns the observed value of the field "group", or nil if the user does not exist. If the user has the
+// declared group, the value is the parameter's own text, whether that is a name or a number.
 func (o *observation) primaryGroup(want desired, groups accounts.List) any {
 	if o.entry == nil {
 		return nil
@@ -228,7 +233,7 @@ func (o *observation) primaryGroup(want desired, groups accounts.List) any {
 	return groups.Name(gid)
 }
 
-// missingGroup describes the first of the names that cannot be looked up, or returns "".
+// missingGroup returns a message about the first of the named groups that cannot be looked up, or "" if all exist.
 func missingGroup(groups accounts.List, names ...string) string {
 	for _, name := range names {
 		if _, err := groups.ID(name); err != nil {
@@ -274,7 +279,7 @@ func passwordHash(files *host.View, entry []string) (string, error) {
 	}
 }
 
-// hashIn returns the second field of a user's line in a file.
+// hashIn returns a user's password hash from a file such as /etc/shadow.
 func hashIn(files *host.View, file, user string) (string, error) {
 	text, err := files.Read(file, 16<<20)
 	if err != nil {
@@ -327,8 +332,9 @@ func (o *observation) paths(want desired, files *host.View) {
 	}
 }
 
-// checkNewHome returns why useradd must not create a home, or "". useradd follows every symlink, and gives the new
-// user whatever has the home's name at that moment.
+// checkNewHome returns the reason why useradd must not create a home, or "" if it may. It refuses a path that another
+// user could redirect, because useradd follows every symlink, and makes the new user the owner of whatever is at the
+// path at that moment.
 func (o *observation) checkNewHome(files *host.View, home string) string {
 	err := files.CheckFixed(home)
 	o.exposed = err != nil
@@ -340,8 +346,8 @@ func (o *observation) checkNewHome(files *host.View, home string) string {
 	return err.Error() + ", or create the home first, with a directory resource"
 }
 
-// authorizedKeys adds the fields for the SSH keys, and for whether sshd accepts the
-// file.
+// authorizedKeys adds the field "authorizedKeys" for the SSH keys, and the field "strictModes", which says whether sshd
+// accepts the owners and modes of the file and its directories.
 func (o *observation) authorizedKeys(w desired, req handler.Request, users accounts.List) {
 	want := show(*w.keys, req.Sensitive)
 	if o.entry == nil {
@@ -371,7 +377,8 @@ func (o *observation) authorizedKeys(w desired, req handler.Request, users accou
 	}
 }
 
-// obstacleToFirstKeys returns why the keys of a new user would not work, or "". useradd leaves an existing home as it is.
+// obstacleToFirstKeys returns the reason why the keys of a user who does not exist yet would not work, or "". It checks
+// sshd's configuration, and the owner and mode of an existing home, which useradd does not correct.
 func (o *observation) obstacleToFirstKeys(w desired, files *host.View, users accounts.List) string {
 	home := cmp.Or(w.home, "/home/"+w.name)
 	info, homeErr := files.Stat(home)

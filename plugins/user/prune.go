@@ -17,12 +17,14 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// entryKey holds the line of the account in an ObjectState, so that any change to it shows.
+// entryKey is the key under which an ObjectState stores the user's line of /etc/passwd, from the UID onwards. Any
+// change to those fields therefore changes the state.
 const entryKey = "entry"
 
 func isMembership(params map[string]string) bool { return params["append"] == "true" }
 
-// Capture implements handler.Restorer. The SSH keys are a file, and are restored as one.
+// Capture implements handler.Restorer. It returns the state of a user or of one membership. For SSH keys it returns
+// nil, because they are restored like any other file.
 func (Handler) Capture(ctx context.Context, req handler.Request) (handler.ObjectState, error) {
 	if _, isKeys := req.Params["authorizedKeys"]; isKeys {
 		return nil, nil
@@ -71,14 +73,16 @@ func (Handler) Capture(ctx context.Context, req handler.Request) (handler.Object
 	return state, nil
 }
 
-// Restore implements handler.Restorer. A home directory stays.
+// Restore implements handler.Restorer. It returns a user or a membership to its earlier state, as far as package revert
+// allows. It never removes a home directory.
 func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
 	p, err := planUser(ctx, c.Request, states[0])
 	if err == nil {
 		err = p.run(ctx, c)
 	}
 
-	// She may be the one who prunes. A failure would keep sshd from reading the files that are already restored.
+	// If the user has running processes, lock the account instead of failing. The user may be the very person who runs
+	// the pruning, and a failure would prevent sshd from reloading the files that are already restored.
 	if p.Verb == revert.Remove && isBusy(err) {
 		p.OnlyLock("it has running processes")
 		err = p.run(ctx, c)
@@ -92,7 +96,7 @@ func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.O
 	return cmp.Or(err, p.kept())
 }
 
-// isBusy reports whether userdel has refused to remove a user who has processes.
+// isBusy reports whether userdel has refused to remove a user because the user has running processes.
 func isBusy(err error) bool {
 	const loggedIn = 8 // see userdel(8)
 
@@ -101,7 +105,8 @@ func isBusy(err error) bool {
 	return exited && exit.Code == loggedIn
 }
 
-// PreviewPrune implements handler.Restorer.
+// PreviewPrune implements handler.Restorer. It returns the commands that Restore would run, and warns if the user's
+// password would be lost.
 func (h Handler) PreviewPrune(
 	ctx context.Context,
 	req handler.Request,
@@ -123,13 +128,14 @@ func (h Handler) PreviewPrune(
 	return preview, cmp.Or(err, p.kept())
 }
 
-// A pruning is the decision of package revert about an account.
+// A pruning is the plan for pruning one account, as decided by package revert.
 type pruning struct {
 	revert.Decision
 	hasKeys bool
 }
 
-// plan decides how much may happen of what a command would do, which returns an account to its earlier state.
+// plan asks package revert how much of a command pruning may carry out. argv is the command that would return an
+// account to its earlier state. For example, the decision may be to lock a user instead of running userdel.
 func plan(ctx context.Context, req handler.Request, argv ...string) (p pruning, err error) {
 	back, err := tools.Predict(req.Files, argv)
 	if err := cmp.Or(req.CheckIdle(ctx, unit), err); err != nil {
@@ -173,7 +179,8 @@ func planUser(ctx context.Context, req handler.Request, before handler.ObjectSta
 	return p, err
 }
 
-// usermodTo returns the command that gives a user the properties of a state, without her name.
+// usermodTo returns the usermod command that restores the group, shell and password lock in state. The caller must
+// append the user's name.
 func usermodTo(files *host.View, found *observation, state handler.ObjectState) ([]string, error) {
 	shell := cmp.Or(state["shell"], found.entry[shellField])
 	argv := []string{"usermod", "-g", cmp.Or(state["group"], found.entry[gidField]), "-s", shell}
@@ -211,7 +218,8 @@ func (p pruning) run(ctx context.Context, c handler.Call) error {
 	return nil
 }
 
-// revokedKeys returns the parameters that take away the keys of a user who is locked instead of removed, or nil.
+// revokedKeys returns the parameters with which Ensure removes the SSH keys of a user who is locked instead of removed.
+// It returns nil in all other cases.
 func (p pruning) revokedKeys() map[string]string {
 	if p.Verb != revert.Remove || !p.Partial || !p.hasKeys {
 		return nil
@@ -228,7 +236,7 @@ func (p pruning) kept() error {
 	return &handler.KeptError{Reason: p.Reason, Only: p.Only}
 }
 
-// Capture implements handler.Restorer.
+// Capture implements handler.Restorer. It returns the group's GID, or an absent state if there is no such group.
 func (Group) Capture(_ context.Context, req handler.Request) (handler.ObjectState, error) {
 	name := req.Params["name"]
 
@@ -240,7 +248,8 @@ func (Group) Capture(_ context.Context, req handler.Request) (handler.ObjectStat
 	return handler.ObjectState{"name": name, "gid": entry[uidField]}, nil
 }
 
-// Restore implements handler.Restorer.
+// Restore implements handler.Restorer. It removes a group that Keel has created, or creates a removed group again with
+// its earlier GID, as far as package revert allows.
 func (Group) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
 	p, err := planGroup(ctx, c.Request, states[0])
 	if err == nil {
@@ -250,7 +259,8 @@ func (Group) Restore(ctx context.Context, c handler.Call, states []handler.Objec
 	return cmp.Or(err, p.kept())
 }
 
-// PreviewPrune implements handler.Restorer. It is empty for a group in use, whose members may be pruned first.
+// PreviewPrune implements handler.Restorer. It returns the commands that Restore would run. For a group that is in use,
+// it returns an empty preview and no error, because the members may be pruned first.
 func (Group) PreviewPrune(ctx context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
 	p, err := planGroup(ctx, req, states[0])
 	return handler.Preview{Commands: p.commands()}, err
@@ -264,7 +274,7 @@ func planGroup(ctx context.Context, req handler.Request, before handler.ObjectSt
 	return plan(ctx, req, "groupadd", "-g", before["gid"], "--", before["name"])
 }
 
-// groupEntry returns the line of a group, or nil.
+// groupEntry returns the fields of a group's line in /etc/group, or nil if there is no such group.
 func groupEntry(req handler.Request, name string) ([]string, error) {
 	groups, err := accounts.Groups().Load(req.Files)
 	if err != nil {

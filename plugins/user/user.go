@@ -1,4 +1,7 @@
-// Package user manages the users and groups of a machine, and the SSH keys that users log in with.
+// Package user implements the handlers for accounts. [Handler] manages a user, with the user's group memberships and
+// SSH keys, and [Group] manages a group. Both change accounts through the machine's own tools, such as useradd.
+//
+// Package plugins/all registers the handlers, and package nodeconfig calls them for the resources of a NodeConfig.
 package user
 
 import (
@@ -18,7 +21,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Handler manages one user with useradd, usermod and userdel of its root, or with pw on FreeBSD.
+// Handler manages one user. It runs the managed root's own useradd, usermod and userdel, or pw on FreeBSD.
 type Handler struct{ handler.AlwaysReversible }
 
 // Name returns "user".
@@ -89,13 +92,13 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Validate names every missing or invalid parameter.
+// Validate reports every missing or invalid parameter.
 func (Handler) Validate(params map[string]string) error {
 	_, err := read(&handler.Values{Params: params, Raw: true})
 	return err
 }
 
-// desired is the declared state. Empty or nil: not declared.
+// desired is the declared state of a user. A field that is empty or nil is not declared.
 type desired struct {
 	name   string
 	group  string
@@ -190,7 +193,7 @@ func readGroups(v *handler.Values) *[]string {
 	return &groups
 }
 
-// checkAbsentUser rejects what cannot be combined with ensure: absent.
+// checkAbsentUser rejects the parameters that cannot be combined with ensure: absent, and the removal of root.
 func checkAbsentUser(v *handler.Values, name string) {
 	for _, key := range []string{"uid", "group", "groups", "shell", "home", "authorizedKeys", "passwordLocked"} {
 		if _, ok := v.Params[key]; ok {
@@ -203,7 +206,7 @@ func checkAbsentUser(v *handler.Values, name string) {
 	}
 }
 
-// Observe returns the field "user", and one for each declared property.
+// Observe returns the field "user", and one field for each declared property.
 func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	want, err := read(req.Values())
 	if err != nil {
@@ -221,11 +224,11 @@ func (Handler) Observe(ctx context.Context, req handler.Request) (declared, obse
 	return o.declared, o.observed, nil
 }
 
-// unit is the systemd unit of transaction.
+// unit is the transient systemd unit in which transaction runs its commands.
 const unit = "keel-users"
 
-// transaction runs a command that must not stop halfway: a user could lack a home. Where
-// systemd runs, it survives this process.
+// transaction runs an account command, and lets it finish even if ctx is cancelled. Stopping halfway could leave a user
+// without a home, for example. On a host with systemd, the command also continues if Keel exits.
 func transaction(ctx context.Context, c handler.Call, argv ...string) error {
 	_, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Finish: true, Unit: unit})
 	if errors.Is(err, fs.ErrNotExist) {
@@ -237,8 +240,9 @@ func transaction(ctx context.Context, c handler.Call, argv ...string) error {
 	return err
 }
 
-// The comment of a user while it is created. useradd writes /etc/passwd first, then the other
-// files, and creates the home last: if it is killed, the next run continues.
+// Keel puts one of these texts in the comment field of /etc/passwd while it creates a user. useradd writes /etc/passwd
+// first, then the other account files, and creates the home last. If useradd is killed, the comment tells the next run
+// that the user is incomplete and must be created again.
 const (
 	unfinished = "Keel is creating this user"
 	homeless   = unfinished + " and its home"
@@ -310,7 +314,8 @@ func (Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	return changed || wrote, err
 }
 
-// Preview implements handler.Previewer, with the commands for the account and the effects on its keys.
+// Preview implements handler.Previewer. It returns the commands that would change the account, and the changes to the
+// key files as effects.
 func (Handler) Preview(ctx context.Context, req handler.Request) (p handler.Preview, err error) {
 	want, err := read(req.Values())
 	if err != nil {
@@ -341,10 +346,11 @@ func (Handler) Preview(ctx context.Context, req handler.Request) (p handler.Prev
 	return p, nil
 }
 
-// markFinished returns the command that removes the comment of a user who is being created.
+// markFinished returns the command that clears the comment field, which marks the creation of the user as complete.
 func (d desired) markFinished() []string { return []string{"usermod", "-c", "", "--", d.name} }
 
-// removePartial removes the entry that an interrupted useradd left, and its incomplete home.
+// removePartial removes a user whose creation was interrupted. It also removes the home if useradd was to create it and
+// it is still empty.
 func (d desired) removePartial(ctx context.Context, c handler.Call, entry []string) (removedHome bool, err error) {
 	if entry[noteField] == homeless && homeIncomplete(c.Files, entry) {
 		removedHome, err = c.Tree.Remove(entry[homeField])
@@ -356,8 +362,8 @@ func (d desired) removePartial(ctx context.Context, c handler.Call, entry []stri
 	return removedHome, transaction(ctx, c, "userdel", "--", d.name)
 }
 
-// run runs the result of command. A new user is then marked as finished, or removed again if
-// its home could not be created.
+// run runs argv, which is the result of d.command. After useradd, it marks the new user as finished, or removes the
+// user again if the home could not be created.
 func (d desired) run(ctx context.Context, c handler.Call, argv []string, isNew bool) error {
 	failed := transaction(ctx, c, argv...)
 	if failed == nil && argv[0] == "useradd" {
@@ -380,7 +386,8 @@ func (o *observation) sameAccount(other *observation) bool {
 	return sameEntry && slices.Equal(o.member, other.member) && o.locked == other.locked
 }
 
-// command returns the command that makes the user as declared, or nil.
+// command returns the useradd, usermod or userdel command that brings the user to the declared state, or nil if no
+// command is needed.
 func (d desired) command(is *observation, report drift.Report) []string {
 	if d.absent {
 		return []string{"userdel", "--", d.name}
@@ -399,7 +406,7 @@ func (d desired) command(is *observation, report drift.Report) []string {
 	return slices.Concat([]string{"usermod"}, options, []string{"--", d.name})
 }
 
-// useradd returns the start of the command that creates the user, locked.
+// useradd returns the first arguments of the command that creates the user. The new user cannot log in with a password.
 func (d desired) useradd(is *observation) []string {
 	var argv []string
 	switch {
@@ -407,7 +414,7 @@ func (d desired) useradd(is *observation) []string {
 		argv = []string{"useradd", "-M", "-c", unfinished}
 	case d.system && d.home == "" && d.keys == nil:
 		argv = []string{"useradd", "-M", "-c", unfinished}
-	case is.found && is.exposed: // with -m, useradd would create the home if a user removed it now
+	case is.found && is.exposed: // with -m, useradd would create the home if another user removed it just now
 		argv = []string{"useradd", "-M", "-c", unfinished}
 	case is.found:
 		argv = []string{"useradd", "-m", "-c", unfinished}
@@ -450,7 +457,7 @@ func (d desired) options(is *observation, report drift.Report) (options []string
 
 	switch {
 	case is.partial != nil && d.uid == nil:
-		options = append(options, "-u", is.partial[uidField]) // files in its home have that owner
+		options = append(options, "-u", is.partial[uidField]) // reuse the UID, which owns the files in the home
 	case is.newUID != 0:
 		options = append(options, "-u", fmt.Sprint(is.newUID))
 	}
