@@ -24,7 +24,7 @@ import (
 type Applier struct {
 	env  plugin.Env
 	Tree *host.Tree
-	// Handlers is the view of the host that handlers share.
+	// Handlers runs the handlers on the host, and caches their queries.
 	Handlers *handler.Executor
 	// Verifier checks that restarted services stay up.
 	Verifier systemd.Verifier
@@ -39,7 +39,8 @@ type Applier struct {
 	forecast *forecast.Forecast // stays empty unless env.ReadOnly is set
 	cli      bool               // opened by the CLI rather than an agent
 
-	// listed has the files of the inventory while a read-only command builds its targets. nil means unknown.
+	// listed is the set of the inventory's list files while a read-only command builds its targets, so that no target
+	// tries to read a missing list. It is nil at all other times.
 	listed map[string]bool
 }
 
@@ -66,13 +67,13 @@ func OpenApplier(env plugin.Env) (*Applier, error) {
 	return a, nil
 }
 
-// BeginPass drops what the last pass has observed, or has planned if it was a dry run.
+// BeginPass drops the cached observations of the last pass, and the forecast of its changes if it was a dry run.
 func (a *Applier) BeginPass() {
 	a.Handlers.Forget()
 	a.forecast.Reset()
 }
 
-// Recording returns a copy of a whose targets tell a recorder about their changes.
+// Recording returns a copy of a whose targets report their changes to recorder.
 func (a *Applier) Recording(recorder host.Recorder) *Applier {
 	with := *a
 	with.Handlers = a.Handlers.WithUndo(recorder)
@@ -99,7 +100,7 @@ func FileName(name string) string {
 	return name + Suffix
 }
 
-// Journal returns the restart journal in a file of JournalDir.
+// Journal returns the restart journal with the given file name in JournalDir.
 func (a *Applier) Journal(file string) restart.Journal {
 	return restart.NewFile(a.Tree, path.Join(JournalDir, file))
 }
@@ -115,8 +116,7 @@ func (a *Applier) OrphanTarget(name string) drift.Planner {
 	return a.pending(id, name+Suffix, true).Leftover(id) // its NodeConfig may have been sensitive
 }
 
-// pending returns the restarts recorded in a file of JournalDir, for the target with
-// that ID.
+// pending returns the pending restarts in the journal with the given file name. Notes are attributed to the target id.
 func (a *Applier) pending(id, file string, sensitive bool) restart.Pending {
 	pending := restart.Pending{
 		Verifier:   a.verifier(sensitive),
@@ -138,7 +138,8 @@ func (a *Applier) pending(id, file string, sensitive bool) restart.Pending {
 	return pending
 }
 
-// verifier returns the Verifier for a target. A sensitive one shows no unit's log.
+// verifier returns the Verifier for a target. For a sensitive target, the Verifier includes no unit's log in its
+// errors.
 func (a *Applier) verifier(sensitive bool) systemd.Verifier {
 	v := a.Verifier
 	if sensitive {
@@ -151,7 +152,8 @@ func (a *Applier) verifier(sensitive bool) systemd.Verifier {
 // AgentState is the default directory for status files.
 const AgentState = "/var/lib/keel/node-agent"
 
-// unclaimed returns the files that a purge may remove.
+// unclaimed returns those of the files that a purge may remove: neither a current document nor a list in the inventory
+// claims them.
 func (a *Applier) unclaimed(files []string) (free []string, unknown error) {
 	free, unknown = a.unclaimedByDocuments(files)
 	if len(free) == 0 || unknown != nil {
@@ -166,8 +168,8 @@ func (a *Applier) unclaimed(files []string) (free []string, unknown error) {
 	return all.Unclaimed(free)
 }
 
-// unclaimedByDocuments wraps claims.Registry.Unclaimed. The CLI also excludes the files that an
-// agent has claimed, so that its error lists only removable files.
+// unclaimedByDocuments wraps claims.Registry.Unclaimed. On a host with an agent, the CLI refuses to purge. It then also
+// excludes the files that the agent has claimed, so that its error lists only files that could be removed.
 func (a *Applier) unclaimedByDocuments(files []string) (free []string, unknown error) {
 	if !a.cli {
 		return a.Claims.Unclaimed(files)

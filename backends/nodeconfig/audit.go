@@ -11,19 +11,19 @@ import (
 // DriftError reports drift that a run was not allowed to correct.
 type DriftError struct {
 	Fields []string
-	Reason string // why it stays
+	Reason string // why the drift was not corrected
 }
 
 func (e *DriftError) Error() string { return e.Reason + ": " + handler.Listed(e.Fields) }
 
-// ReadOnly returns c with runs that fail with a DriftError instead of changing the host.
+// ReadOnly returns a copy of c whose runs fail with a DriftError instead of changing the host.
 func (c *Config) ReadOnly(reason string) *Config {
 	with := *c
 	with.readOnly = cmp.Or(c.readOnly, reason)
 	return &with
 }
 
-// IsReadOnly reports whether runs leave drift alone.
+// IsReadOnly reports whether runs only report drift, because of Audit mode or ReadOnly.
 func (c *Config) IsReadOnly() bool { return c.readOnly != "" }
 
 // planAudit is the plan of a read-only run. It returns a DriftError instead of correcting drift. Unless the NodeConfig
@@ -53,8 +53,8 @@ func (r *Run) planAudit(ctx context.Context, found drift.Report) (p plan, _ erro
 	return p, e
 }
 
-// Writable returns c without the effects of suspension, Audit mode and ReadOnly, none of
-// which stop an update that has begun.
+// Writable returns a copy of c that is not suspended, in Audit mode or ReadOnly. None of these may stop an update that
+// has already begun.
 func (c *Config) Writable() *Config {
 	with := *c
 	with.Suspend = false

@@ -17,7 +17,7 @@ import (
 // conditionTimeout bounds a query of the package manager while a template is rendered.
 const conditionTimeout = 30 * time.Second
 
-// conditions answers what templates ask about a host.
+// conditions implements template.Host. It answers the questions that templates ask about the host, such as hasFile.
 type conditions struct{ applier *Applier }
 
 // HasFile implements template.Host.
@@ -65,7 +65,7 @@ func (c conditions) HasSetting(file, setting string) (bool, error) {
 	return c.holds("keys", map[string]string{"path": file, "set": setting, "create": "true"})
 }
 
-// holds reports whether the host is as a resource declares it.
+// holds reports whether the host already matches a resource with the given handler and parameters.
 func (c conditions) holds(handlerName string, params map[string]string) (bool, error) {
 	h, err := c.applier.env.Handlers.Lookup(handlerName)
 	if err != nil {

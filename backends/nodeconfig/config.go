@@ -1,6 +1,9 @@
-// Package nodeconfig turns a NodeConfig document into a drift.Target, for both the CLI and the node agent. New
-// validates the document, Config.Resolve renders it for a node, and Applier.Target returns its Run. Start reading
-// at Run.Reconcile. The package works on any host, and imports no Kubernetes client.
+// Package nodeconfig turns a NodeConfig document into a drift.Target, for both the CLI and the node agent. It works on
+// any host, and imports no Kubernetes client.
+//
+// [New] validates the document and returns a [Config], and [Config.Resolve] renders that for a node. An [Applier]
+// represents the host, and [Applier.Target] returns the [Run] that applies the Config there. Start reading at
+// [Run.Reconcile].
 package nodeconfig
 
 import (
@@ -48,20 +51,20 @@ type Config struct {
 	partial      bool              // claims may be incomplete
 	DataKeys     []string          // referenced ConfigMaps and Secrets
 	Ignored      []string          // unknown parameters
-	marked       bool              // sensitive by annotation
+	marked       bool              // has v1alpha1.SensitiveAnnotation
 	KeepOrphaned bool              // see v1alpha1.KeepAnnotation
-	depends      bool              // Resolve is required
-	prune        bool              // spec.prune, of the latest version even if an earlier revision is enforced
+	depends      bool              // the content depends on the node; see Resolve
+	prune        bool              // the latest spec.prune, even under an older revision
 	Deleted      bool              // see Tombstone
 	Audit        bool
 	AllowLockout bool
 	Rollout      *v1alpha1.Rollout
-	inputs       string          // with a Rollout: digests of the spec and its data, for Revision
+	inputs       string          // with a Rollout: digests of the spec and its data
 	retained     []handler.Claim // see Retaining
 	readOnly     string          // see ReadOnly
-	// Set by Resolve.
+	// The following fields are set by Resolve.
 	Excluded        bool
-	Leaving         bool // instead of Excluded, if there is something to prune
+	Leaving         bool // set instead of Excluded if the node has objects to prune
 	sensitive       bool
 	secretResources map[string]bool // by name: the resources with sensitive parameters
 	sensitiveUnits  []string        // units that may log sensitive values
@@ -84,8 +87,8 @@ func New(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler
 // typo is the error for an unknown parameter that resembles a known one.
 const typo = "unknown parameter; write %s"
 
-// newConfig is New with a custom format for misspelled parameters. An empty format
-// accepts them.
+// newConfig is like New, but typo is the format of the error for a misspelled parameter. If typo is empty, misspelled
+// parameters are accepted where the handler is lenient.
 func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler], typo string) *Config {
 	nc := doc.NodeConfig
 	c := &Config{
@@ -121,7 +124,7 @@ func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[h
 
 	c.partial = true
 	if nc.Name != "" {
-		c.setClaims(spec) // even if invalid, so that no other NodeConfig takes over
+		c.setClaims(spec) // even if invalid, so that no other NodeConfig takes over its objects
 	}
 
 	h, _ := handlers.Lookup(nc.Spec.Type) // validateSpec reports an unknown type
@@ -241,7 +244,7 @@ func validateSpec(problems *document.Problems, spec describedSpec) {
 	}
 }
 
-// checkTemplates compiles the templates of a resource, which may use the listed data.
+// checkTemplates compiles the templates of a resource. They may refer only to the ConfigMaps and Secrets in listed.
 func checkTemplates(problems *document.Problems, r describedResource, listed template.Data) {
 	if len(r.Items) > 0 {
 		listed.Item = &r.Items[0]
@@ -254,8 +257,8 @@ func checkTemplates(problems *document.Problems, r describedResource, listed tem
 	}
 }
 
-// checkParams adds the errors of a handler, each at its parameter if it is a
-// handler.ParamError.
+// checkParams adds the errors from a handler's Validate to problems. A handler.ParamError is reported at its parameter,
+// and any other error at params.
 func checkParams(problems *document.Problems, at document.Path, err error) {
 	if several, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, err := range several.Unwrap() {
@@ -273,7 +276,7 @@ func checkParams(problems *document.Problems, at document.Path, err error) {
 	problems.Check(path, err)
 }
 
-// names returns the referenced objects without content.
+// names returns a template.Object for each reference, with its name but no content. That is enough to check templates.
 func names(refs []v1alpha1.DataRef) []template.Object {
 	objects := make([]template.Object, len(refs))
 	for i, ref := range refs {
@@ -297,7 +300,8 @@ const (
 	Excluded  = "nodeSelector does not match this node"
 )
 
-// Idle returns the message for a skipped NodeConfig, or "".
+// Idle returns the reason why the NodeConfig is skipped on this node, which is Excluded or Suspended. It returns "" if
+// the NodeConfig is not skipped.
 func (c *Config) Idle() string {
 	switch {
 	case c.Excluded:
@@ -309,7 +313,7 @@ func (c *Config) Idle() string {
 	return ""
 }
 
-// WithError returns an invalid config with c as its last valid content.
+// WithError returns a copy of c that is invalid because of err, and has c as its last valid version.
 func (c *Config) WithError(err error) *Config {
 	bad := *c
 	bad.Err = err
@@ -318,7 +322,7 @@ func (c *Config) WithError(err error) *Config {
 	return &bad
 }
 
-// SourceErr returns Err with the name of the document.
+// SourceErr returns Err prefixed with the name of the document, or nil.
 func (c *Config) SourceErr() error {
 	if c.Err == nil {
 		return nil
@@ -340,9 +344,9 @@ func (c *Config) Unpack() (v1alpha1.NodeConfigSpec, error) {
 	return spec, nil
 }
 
-// checkTypos rejects an unknown parameter that is within two letters of a known one that
-// is not set. Otherwise the known one would get its default. Ansible's state is rejected
-// too: handlers call it ensure or active.
+// checkTypos rejects an unknown parameter that is within two letters of a known parameter that is not set. Otherwise
+// the typo would be ignored, and the known parameter would get its default. It also rejects "state", which is Ansible's
+// name for what handlers call "ensure" or "active".
 func checkTypos(problems *document.Problems, spec v1alpha1.NodeConfigSpec, unknown, known []string, typo string) {
 	known = slices.DeleteFunc(known, func(name string) bool {
 		_, given := spec.Params[name]
@@ -376,7 +380,8 @@ func rejectUnknown(problems *document.Problems, at document.Path, h handler.Hand
 	}
 }
 
-// unknownParams returns the unknown parameters of a spec, and if there are any, all that its handler supports.
+// unknownParams returns the names in params that the handler does not support. If there are any, it also returns all
+// names that the handler does support.
 func unknownParams(h handler.Handler, params map[string]string) (unknown, known []string) {
 	d, ok := h.(handler.Describer)
 	if !ok {
@@ -421,9 +426,8 @@ func Warn(log *slog.Logger, source string, doc v1alpha1.Document, handlers *plug
 	}
 }
 
-// MarkDuplicates sets an error on every config whose name another document has too.
-// None of them is managed, because it is unknown which one is right. Entries may be
-// nil.
+// MarkDuplicates replaces every config that shares its name with another document by an invalid copy. None of them is
+// applied, because Keel cannot know which one is right. Entries of configs may be nil.
 func MarkDuplicates(configs []*Config) {
 	first := make(map[string]int, len(configs))
 	for i, c := range configs {

@@ -29,7 +29,7 @@ func NewDataDocument(source string, doc v1alpha1.Document) *DataDocument {
 	return d
 }
 
-// Named reports whether the document contains the object's name.
+// Named reports whether the document specifies the name of its ConfigMap or Secret.
 func (d *DataDocument) Named() bool { return d.Data.Name != "" }
 
 // Same reports whether two documents are equal.
@@ -43,7 +43,7 @@ func (d *DataDocument) Same(other *DataDocument) bool {
 		ErrorText(d.Err) == ErrorText(other.Err)
 }
 
-// SourceErr returns Err with the name of the document.
+// SourceErr returns Err prefixed with the name of the document.
 func (d *DataDocument) SourceErr() error {
 	return &report.DocumentError{Source: d.source, Err: d.Err}
 }
@@ -82,8 +82,8 @@ func (ds Dataset) markDuplicates() {
 	}
 }
 
-// Find returns a ConfigMap or Secret, or nil if no document has it. An error means that
-// it exists but is invalid.
+// Find returns the ConfigMap or Secret with the given key, or nil if no document defines it. An error means that the
+// object exists, but is invalid or defined twice.
 func (ds Dataset) Find(key string) (*v1alpha1.Data, error) {
 	found := ds[key]
 	switch {
@@ -98,8 +98,8 @@ func (ds Dataset) Find(key string) (*v1alpha1.Data, error) {
 	return found[0].Data, nil
 }
 
-// FindIn is like Find, but a missing object is an error if readErr is set or a document
-// has no name, because the object may be defined there.
+// FindIn is like Find, but returns an error for a missing object if some input was unreadable (readErr is set) or a
+// document has no name. The object may be defined in that input.
 func (ds Dataset) FindIn(key string, readErr error) (*v1alpha1.Data, error) {
 	data, err := ds.Find(key)
 	if data != nil || err != nil {
@@ -121,10 +121,10 @@ func (ds Dataset) FindIn(key string, readErr error) (*v1alpha1.Data, error) {
 type referencedData struct {
 	configMaps []template.Object
 	secrets    []template.Object
-	// digest covers the content of ConfigMaps, but only the UID and resourceVersion of
-	// Secrets, because it appears in the status.
+	// digest covers the content of ConfigMaps, but only the UID and resourceVersion of Secrets, because the digest
+	// appears in the status.
 	digest string
-	// sum covers the content of Secrets, which have no resourceVersion in files. It is
+	// sum covers the content of Secrets. It detects changes to Secrets from files, which have no resourceVersion. It is
 	// never persisted.
 	sum drift.Secret
 }

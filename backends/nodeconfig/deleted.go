@@ -17,7 +17,8 @@ func (c *Config) isKataConfig() bool { return strings.HasPrefix(c.Name, v1alpha1
 // prunesOnDeletion reports whether deleting the NodeConfig now would prune it.
 func (c *Config) prunesOnDeletion() bool { return c.prune && !c.Suspend && !c.Audit }
 
-// leave turns c into a NodeConfig that declares nothing, and so prunes all that it has on a host.
+// leave turns c into a NodeConfig that declares nothing, so that its run prunes everything in list. It is used when the
+// NodeConfig was deleted, or no longer selects the node.
 func (c *Config) leave(list *inventory.List) {
 	c.Leaving = true
 	c.Excluded = false
@@ -30,7 +31,8 @@ func (c *Config) leave(list *inventory.List) {
 	c.DataKeys = nil
 	c.sensitive = slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
 
-	// Its success says nothing about the revision that the selected nodes get, so it has its own ID.
+	// Pruning gets its own revision ID, because its success says nothing about the revision that the selected nodes
+	// get.
 	c.inputs += " leaving"
 }
 
@@ -53,8 +55,8 @@ func (a *Applier) Inventories() ([]*inventory.List, error) {
 	return slices.DeleteFunc(lists, func(list *inventory.List) bool { return list.Owner.Source != a.Source }), err
 }
 
-// RecordPruneOptOut records that a NodeConfig must not be pruned when it is deleted, if c no longer asks for pruning.
-// That cannot wait for a successful run: there may be none before the deletion.
+// RecordPruneOptOut records in the inventory that a NodeConfig must not be pruned when it is deleted, if c no longer
+// asks for that. A successful run would record it too, but the NodeConfig may be deleted before any run succeeds.
 func (a *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
 	if c.prunesOnDeletion() {
 		return nil
@@ -71,7 +73,7 @@ func (a *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
 	return a.inventory().Save(ctx, FileName(c.Name), list)
 }
 
-// Tombstone returns the Config that prunes a deleted NodeConfig. With needsSlot it has a rollout, even if
+// Tombstone returns the Config that prunes a deleted NodeConfig. If needsSlot is set, the Config has a rollout even if
 // the NodeConfig had none.
 func Tombstone(list *inventory.List, needsSlot bool) *Config {
 	nc := v1alpha1.Tombstone(list.Name, list.Owner.UID, list.Owner.Rollout)
@@ -98,8 +100,8 @@ func Tombstone(list *inventory.List, needsSlot bool) *Config {
 	return c
 }
 
-// Release records that a deleted NodeConfig no longer needs its objects, and returns the objects that are now
-// orphaned.
+// Release records that a deleted NodeConfig no longer declares its objects, without pruning them. It returns the labels
+// of the objects that are now orphaned. If there are none, it removes the NodeConfig's list.
 func (a *Applier) Release(ctx context.Context, list *inventory.List) (labels []string, err error) {
 	labels = a.OrphanedByDeletion(ctx, list.Name)
 
@@ -110,8 +112,8 @@ func (a *Applier) Release(ctx context.Context, list *inventory.List) (labels []s
 	return nil, a.RemoveInventory(ctx, list.Name)
 }
 
-// PartlyPruned returns the names of the deleted NodeConfigs of which pruning has kept something. They belong to
-// no source any more; see RemoveInventory.
+// PartlyPruned returns the names of the deleted NodeConfigs whose lists contain only objects that pruning has kept.
+// Such lists no longer have an Owner.Source; see RemoveInventory.
 func (a *Applier) PartlyPruned() (names []string, _ error) {
 	lists, err := a.inventory().Lists()
 
@@ -124,7 +126,7 @@ func (a *Applier) PartlyPruned() (names []string, _ error) {
 	return names, err
 }
 
-// OrphanedByDeletion returns the objects that a deleted NodeConfig still has on the host.
+// OrphanedByDeletion returns the labels of the objects that a deleted NodeConfig has left on the host.
 func (a *Applier) OrphanedByDeletion(ctx context.Context, name string) (labels []string) {
 	for _, e := range a.storedInventorySync(name).orphaned(ctx) {
 		labels = append(labels, e.Label)
@@ -133,12 +135,14 @@ func (a *Applier) OrphanedByDeletion(ctx context.Context, name string) (labels [
 	return labels
 }
 
-// storedInventorySync returns the inventorySync of a NodeConfig without its document.
+// storedInventorySync returns an inventorySync for a NodeConfig whose document is not available. Its spec is empty, so
+// it treats every entry as no longer declared.
 func (a *Applier) storedInventorySync(name string) *inventorySync {
 	return a.inventorySync(name, &Config{Name: name}, v1alpha1.NodeConfigSpec{})
 }
 
-// RemoveInventory removes the list of a NodeConfig, except for what pruning has kept.
+// RemoveInventory removes the list of a NodeConfig. If pruning has kept objects, it instead reduces the list to their
+// entries, without an owner.
 func (a *Applier) RemoveInventory(ctx context.Context, name string) error {
 	list, err := a.inventoryOf(name)
 	if list == nil {
@@ -159,8 +163,8 @@ func (a *Applier) Units(c *Config) restart.Units {
 	return a.inventorySync(c.Name, c, spec).withPruned(spec)
 }
 
-// RequiredUnits returns the units that must still be active after the run, if they were before it.
-// Pruning may stop or remove the others.
+// RequiredUnits returns the units that must still be active after the run, if they were active before it. These are the
+// units in the spec, except for units that the run prunes.
 func (a *Applier) RequiredUnits(c *Config) restart.Units {
 	spec, _ := c.Unpack() // a run reports the error
 	pruned := a.inventorySync(c.Name, c, spec).toPrune()

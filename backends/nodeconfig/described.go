@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// A describedSpec is a spec with what the handlers say about its resources. The spec may be invalid.
+// A describedSpec is a spec together with each handler's description of its resource. The spec may be invalid.
 type describedSpec struct {
 	*v1alpha1.NodeConfigSpec
 
@@ -22,7 +22,7 @@ type describedResource struct {
 	v1alpha1.Resource
 
 	at        document.Path
-	handler   handler.Handler // nil with typeErr
+	handler   handler.Handler // nil if typeErr is set
 	typeErr   error
 	described handler.Resource
 }
@@ -63,8 +63,9 @@ func (s describedSpec) claims() (lists [][]handler.Claim, partial bool) {
 	return lists, partial
 }
 
-// declarations returns what a spec declares. Resources with templates are left out, and so are those
-// whose parameters come from Secrets, which the spec must have unrendered.
+// declarations returns the state that a spec declares for each claim, which lets NodeConfigs share the claim. It
+// returns nil if secret is set, and omits resources whose parameters contain templates. The caller must leave the
+// values from Secrets unrendered, so that those resources are omitted too.
 func (s describedSpec) declarations(secret bool) claims.Declarations {
 	if secret {
 		return nil

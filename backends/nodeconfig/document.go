@@ -9,16 +9,18 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// HasRollout tells a transaction whether Document can have health checks.
+// HasRollout reports whether the NodeConfig has spec.rollout. A transaction uses it to learn whether Document may
+// return health checks.
 func (r *Run) HasRollout() bool { return r.config.Rollout != nil }
 
-// Document describes the NodeConfig to a transaction.
+// Document returns what a transaction needs to know about the NodeConfig in order to record, check and roll back its
+// changes.
 func (r *Run) Document() *history.Document {
 	a := r.applier
 	c := r.config
 
 	spec, err := c.Unpack()
-	if err != nil || c.Err != nil || c.Idle() != "" { // it changes nothing
+	if err != nil || c.Err != nil || c.Idle() != "" { // the run changes nothing
 		return &history.Document{Source: c.Source}
 	}
 
@@ -51,13 +53,14 @@ func (r *Run) Document() *history.Document {
 	return d
 }
 
-// wasSensitive reports whether an earlier version of the NodeConfig, whose files may be replaced now, had Secrets.
+// wasSensitive reports whether an earlier version of the NodeConfig used Secrets. The files that the run replaces may
+// then hold secrets, even if the current version has none.
 func (s *inventorySync) wasSensitive() bool {
 	return slices.ContainsFunc(s.list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
 }
 
-// IsEnforced reports whether the last agent that ran on a host managed the named NodeConfig. It returns true if that
-// is unknown.
+// IsEnforced reports whether the last agent that ran on a host managed the NodeConfig d. It also returns true if the
+// agent's claims cannot be read.
 func IsEnforced(files *host.View, d *history.Document) bool {
 	agent := claims.NewRegistry(files)
 	return agent.Load() != nil || agent.Has(d.Name)

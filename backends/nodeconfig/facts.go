@@ -15,9 +15,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// CollectFacts merges the facts of the host with those in a file; both are optional. The
-// file wins for Node facts and the host for all others. overridden lists the values in
-// the file that were ignored.
+// CollectFacts merges the facts of the host with the facts in a file. Both sources are optional. For Node facts the
+// file takes precedence, and for all other facts the host does. overridden lists the facts in the file that were
+// ignored.
 func CollectFacts(ctx context.Context, files *host.View, file string) (f facts.Facts, overridden []string, err error) {
 	f = facts.Empty()
 	if files != nil {
@@ -59,7 +59,7 @@ type factSettings struct {
 // Host returns the root to read.
 func (s *factSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// FactsCommand returns the facts command.
+// FactsCommand returns the command keel node facts.
 func FactsCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "node facts",

@@ -15,19 +15,19 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// An inventorySync keeps the inventory of one NodeConfig in step with its spec.
+// An inventorySync compares the inventory list of one NodeConfig with its spec, and keeps the list up to date.
 type inventorySync struct {
 	applier *Applier
 	config  *Config
 	store   *inventory.Store
 	note    func(string)
 
-	// active are the resources that apply to the host, and units those that read their objects.
+	// active are the resources that apply to the host. units are restarted or reloaded when their objects change.
 	active []v1alpha1.Resource
 	units  restart.Units
 	// skipped are the resources whose when is false.
 	skipped []v1alpha1.Resource
-	// prune is set if the revision that is enforced asks for it.
+	// prune is spec.prune of the revision that is being enforced.
 	prune bool
 
 	describe  sync.Once
@@ -40,8 +40,8 @@ type inventorySync struct {
 	neverChanged sync.Map // by ID; see wasNeverChanged
 }
 
-// inventorySync returns the inventorySync for a rendered spec. That of a KataConfig stays empty, because its agent
-// removes its one file by itself.
+// inventorySync returns the inventorySync for a rendered spec, with the stored list loaded. A KataConfig has no
+// inventory, because the kata agent removes its single file itself.
 func (a *Applier) inventorySync(id string, c *Config, spec v1alpha1.NodeConfigSpec) *inventorySync {
 	if c.isKataConfig() {
 		spec = v1alpha1.NodeConfigSpec{}
@@ -87,7 +87,8 @@ func (s *inventorySync) load() {
 	}
 }
 
-// declared returns the objects of the spec. A comparison needs them only if the inventory has entries.
+// declared returns the objects that the spec declares. They are computed on first use, because a run that only compares
+// needs them only if the inventory has entries.
 func (s *inventorySync) declared() []object {
 	s.describe.Do(func() {
 		for _, r := range s.active {
@@ -101,7 +102,7 @@ func (s *inventorySync) declared() []object {
 	return s.described
 }
 
-// objects returns what a resource manages.
+// objects returns the objects that a resource manages.
 func (s *inventorySync) objects(r v1alpha1.Resource) []object {
 	return s.config.objects(describeResource(r, s.applier.env.Handlers))
 }
@@ -131,7 +132,7 @@ func (s *inventorySync) open(e inventory.Entry) (*inventory.Object, error) {
 	return s.store.Object(e.ID, spec.Handler, s.applier.Handlers.Request(spec))
 }
 
-// spec returns what the handler of an entry gets, apart from its parameters.
+// spec returns the handler.Spec for an entry, without parameters.
 func (s *inventorySync) spec(e inventory.Entry) (handler.Spec, error) {
 	h, err := s.applier.env.Handlers.Lookup(e.Handler)
 
@@ -145,7 +146,8 @@ func (s *inventorySync) spec(e inventory.Entry) (handler.Spec, error) {
 	}, err
 }
 
-// next returns the list with the declared objects. applied is set after a successful run.
+// next returns the list to store: the entries that are no longer declared, marked as Left, followed by the declared
+// objects. applied is set after a successful run. Until then, the declared objects keep their stored Digest and Secret.
 func (s *inventorySync) next(applied bool) *inventory.List {
 	next := &inventory.List{Name: s.config.Name, Owner: s.owner()}
 
@@ -170,7 +172,8 @@ func (s *inventorySync) next(applied bool) *inventory.List {
 	return next
 }
 
-// known returns the stored entry for a declared object. It is zero if the object is new.
+// known returns the stored entry for a declared object. The entry is zero if the object is new, or is declared again
+// after it had left the spec.
 func (s *inventorySync) known(id string) inventory.Entry {
 	if e := s.list.Find(id); e != nil && !e.Left {
 		return *e
@@ -182,7 +185,7 @@ func (s *inventorySync) known(id string) inventory.Entry {
 func (s *inventorySync) owner() inventory.Owner {
 	switch {
 	case s.applier.Source != "":
-	case s.list.Owner.Source != "": // the CLI does not take it from an agent
+	case s.list.Owner.Source != "": // the CLI does not take the list over from an agent
 		return s.list.Owner
 	default:
 		return inventory.Owner{Rollout: s.config.Rollout, AllowLockout: s.config.AllowLockout}
@@ -239,8 +242,9 @@ func (s *inventorySync) isStored(next *inventory.List) bool {
 	return neverStored || equality.Semantic.DeepEqual(next, s.list)
 }
 
-// dropStaleHistory forgets an object that has passed into other hands since a NodeConfig declared it.
-// What it is now is then what was there before.
+// dropStaleHistory is called for an object that the NodeConfig newly declares. It forgets the object's old history if
+// no other NodeConfig declares the object, and the object is no longer as Keel left it. The current state then becomes
+// the original that pruning restores.
 func (s *inventorySync) dropStaleHistory(ctx context.Context, e inventory.Entry) error {
 	o, err := s.open(e)
 	if err != nil || !o.Changed() {
@@ -260,7 +264,7 @@ func (s *inventorySync) dropStaleHistory(ctx context.Context, e inventory.Entry)
 	return o.Forget(ctx)
 }
 
-// listedBy returns another NodeConfig that declared an object in its last run, or "".
+// listedBy returns the name of another NodeConfig that declared the object in its last run, or "".
 func (s *inventorySync) listedBy(id string) (string, error) {
 	lists, err := s.store.Lists()
 	if name := s.listedIn(lists, id); name != "" {
@@ -270,7 +274,7 @@ func (s *inventorySync) listedBy(id string) (string, error) {
 	return "", err
 }
 
-// listedIn is listedBy for lists that were read already.
+// listedIn is like listedBy, but searches lists that have already been read.
 func (s *inventorySync) listedIn(lists []*inventory.List, id string) string {
 	for _, list := range lists {
 		if e := list.Find(id); e != nil && !e.Left && list.Name != s.config.Name {
@@ -281,8 +285,8 @@ func (s *inventorySync) listedIn(lists []*inventory.List, id string) string {
 	return ""
 }
 
-// tolerate turns a failure of the inventory into a warning, unless the NodeConfig relies on it. A full
-// disk must not prevent the change that frees it.
+// tolerate turns an error from updating the inventory into a note, unless the NodeConfig asks for pruning and so
+// depends on the inventory. Otherwise a full disk would prevent the very change that frees space.
 func (s *inventorySync) tolerate(err error) error {
 	if err == nil {
 		return nil

@@ -42,7 +42,7 @@ type Settings struct {
 	StabilityWindow time.Duration `flag:"stability-window" for:"apply|diff" usage:"for NodeConfigs: how long a started service must stay active"`
 }
 
-// settings returns the settings in an environment. An agent has none.
+// settings returns the NodeConfig settings in env. For an agent, which has none, it returns the zero value.
 func settings(env plugin.Env) Settings {
 	if s, ok := env.Settings.(*Settings); ok {
 		return *s
@@ -83,10 +83,10 @@ func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	return errs
 }
 
-// documents are validated documents by kind.
+// documents holds the validated input of a command. Both slices have one element for each document.
 type documents struct {
-	configs []*Config       // nil if it is data
-	data    []*DataDocument // nil if it is a NodeConfig
+	configs []*Config       // nil for a ConfigMap or Secret
+	data    []*DataDocument // nil for a NodeConfig
 	find    func(key string) (*v1alpha1.Data, error)
 }
 
@@ -123,8 +123,8 @@ func read(env plugin.Env, docs []plugin.Doc) documents {
 	return set
 }
 
-// id returns the ID for a NodeConfig: its name, or its document if the name is missing
-// or not unique.
+// id returns the target ID of the NodeConfig at index i. That is its name, or the source of its document if the name is
+// missing or not unique.
 func (d documents) id(i int) string {
 	c := d.configs[i]
 	if c.Name == "" || c.duplicate {
@@ -134,7 +134,7 @@ func (d documents) id(i int) string {
 	return c.Name
 }
 
-// claim adds the claims of the NodeConfigs.
+// claim adds the claims of all NodeConfigs to the registry.
 func (d documents) claim(registry *claims.Registry) {
 	entries := make([]claims.Entry, 0, len(d.configs))
 
@@ -147,7 +147,7 @@ func (d documents) claim(registry *claims.Registry) {
 	registry.SetAll(entries)
 }
 
-// dependOnHost reports whether resolve has anything to do.
+// dependOnHost reports whether any NodeConfig has to be resolved for the node.
 func (d documents) dependOnHost() bool {
 	return slices.ContainsFunc(d.configs, func(c *Config) bool { return c != nil && c.depends })
 }
@@ -161,8 +161,9 @@ func (d documents) resolve(in Inputs, env plugin.Env) {
 	}
 }
 
-// targets returns a target for every NodeConfig and every invalid ConfigMap or Secret.
-// They share the host's cache. The host stays open while the targets are in use.
+// targets returns a target for every NodeConfig, and for every invalid ConfigMap or Secret. A read-only command also
+// gets targets for the objects that pruning has kept. The targets share one Applier, whose Tree remains open because
+// the targets use it.
 func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	a, err := OpenApplier(env)
 	if err != nil {
@@ -191,7 +192,7 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 	a.Verifier.Window = settings(env).StabilityWindow
 
 	if env.ReadOnly {
-		a.listed, _ = a.inventory().Files() // each target reports that
+		a.listed, _ = a.inventory().Files() // each target reports the error when it loads its list
 	}
 
 	list := make([]drift.Target, len(docs))

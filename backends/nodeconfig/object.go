@@ -12,14 +12,14 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// An object is an entry of the inventory that the spec declares.
+// An object is a file, package or other thing that the spec declares, together with its inventory entry.
 type object struct {
 	inventory.Entry
 	handler   handler.Handler
 	described handler.Object
 }
 
-// objects returns what a resource of c leaves on a host.
+// objects returns the objects that a resource of c manages. It omits objects that nothing identifies.
 func (c *Config) objects(r describedResource) (objects []object) {
 	for _, described := range r.described.Objects {
 		o := object{handler: r.handler, described: described}
@@ -46,7 +46,7 @@ func (c *Config) objects(r describedResource) (objects []object) {
 	return objects
 }
 
-// digestOf returns inventory.Entry.Digest.
+// digestOf computes inventory.Entry.Digest from the name of a handler and its parameters.
 func digestOf(handlerName string, params map[string]string) string {
 	texts := []string{handlerName}
 	for _, name := range slices.Sorted(maps.Keys(params)) {
@@ -67,7 +67,7 @@ func (o *object) identify(c *Config) bool {
 	}
 
 	o.ID = inventory.ID(c.Name, o.Resource)
-	if hasDefaultName(o.Resource, o.Handler) { // which is only a position
+	if hasDefaultName(o.Resource, o.Handler) { // a default name changes when the resource moves
 		o.ID = inventory.ID(c.Name, o.Handler, script.Guard)
 	}
 
@@ -84,7 +84,8 @@ func (o *object) identify(c *Config) bool {
 
 func hasDefaultName(name, handlerName string) bool { return strings.HasPrefix(name, handlerName+"[") }
 
-// is reports whether an entry stands for the object.
+// is reports whether an inventory entry refers to this object. Archives are compared by claim, because identifyArchives
+// may have changed their IDs.
 func (o *object) is(e inventory.Entry) bool {
 	if o.IsArchive() {
 		return o.Claim == e.Claim
@@ -93,8 +94,9 @@ func (o *object) is(e inventory.Entry) bool {
 	return o.ID == e.ID
 }
 
-// identifyArchives gives each declared archive the ID, and so the history, of the one that it replaces in its
-// directory. Pruning that one would bring back what both have overwritten.
+// identifyArchives gives each declared archive the ID of the archive that it replaces in its directory, so that it
+// inherits that history. Otherwise the old archive would be pruned, which would restore the original files over those
+// of the new archive.
 func identifyArchives(declared []object, list *inventory.List) {
 	var changed []*object
 
@@ -124,14 +126,14 @@ func identifyArchives(declared []object, list *inventory.List) {
 			continue
 		}
 
-		// A later version may have taken over this ID.
+		// The archive is new, but a later version of an earlier archive may have inherited its ID. Derive an unused ID.
 		for list.Find(o.ID) != nil {
 			o.ID = inventory.ID(o.ID)
 		}
 	}
 }
 
-// commandsOf returns claims.Claimant.Commands.
+// commandsOf returns the scripts of a spec in the form of claims.Claimant.Commands.
 func (c *Config) commandsOf(spec describedSpec) map[string]string {
 	commands := map[string]string{}
 

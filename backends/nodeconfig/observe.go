@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Observe implements drift.Target. It returns the fields of the resources, each below the resource's name, then those
-// of the orphaned objects, and then those of the services.
+// Observe implements drift.Target. It returns the fields of the resources, then the fields of the orphaned objects, and
+// then the fields of the services. In a list, the paths of a resource's fields begin with the resource's name.
 func (r *Run) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	if r.unresolved != nil {
 		return nil, nil, r.unresolved
@@ -44,8 +44,11 @@ func (r *Run) observeObjects(ctx context.Context) (declared, observed drift.Stat
 	return append(slices.Clip(declared), want...), append(slices.Clip(observed), got...), err
 }
 
-// observeResources checks the claims and observes each resource. What a resource finds is only provisional if a change
-// precedes its step: that of an earlier resource, a pruning, a restart or, in a dry run, an earlier NodeConfig.
+// observeResources checks the claims and observes each resource.
+//
+// The observation of a resource is only provisional if some change will happen before the resource's step. That may be
+// the change of an earlier resource, pruning, a restart or, in a dry run, the change of an earlier NodeConfig. For
+// example, the owner of a file may not exist until an earlier resource has installed a package.
 func (r *Run) observeResources(ctx context.Context) (declared, observed drift.State, err error) {
 	if err := r.applier.Claims.Recheck(r.id); err != nil {
 		return nil, nil, report.Invalid(err)
@@ -92,8 +95,9 @@ func (r *Run) observeResources(ctx context.Context) (declared, observed drift.St
 	return declared, observed, nil
 }
 
-// observe observes one resource. If followsChange is set, neither an obstacle nor an error blocks the plan, because
-// the change may remove it. Otherwise the resource's own step fails later.
+// observe observes one resource. If followsChange is set, neither an error nor an obstacle (a note or an unknown value)
+// blocks the plan, because the earlier change may remove the cause. If the cause remains, the resource's own step fails
+// later.
 func (r *resource) observe(
 	ctx context.Context,
 	earlier *forecast.Forecast,
@@ -112,7 +116,7 @@ func (r *resource) observe(
 		err = r.foresee(ctx, earlier, declared, observed)
 	}
 
-	// A plain handler cannot observe, so its success is all that the run knows.
+	// A plain handler cannot observe, so the run assumes that the resource is in sync once its step has succeeded.
 	if r.succeeded && r.isPlain() {
 		observed = declared
 	}
@@ -120,7 +124,7 @@ func (r *resource) observe(
 	switch {
 	case !followsChange:
 		return declared, observed, err
-	case err != nil: // the handler has named no fields, so one stands for the whole resource
+	case err != nil: // the handler returned no fields, so one field represents the whole resource
 		whole := drift.Field{Value: drift.Unknown{Kind: drift.Unset, Reason: err.Error()}}
 		if r.name == "" {
 			whole.Path = drift.Path{"state"}
@@ -132,8 +136,9 @@ func (r *resource) observe(
 	}
 }
 
-// foresee revises an observation of the real host for a command that only shows the earlier steps. It omits the
-// obstacles that those resolve. A resource that is in sync gets their drift, or an error if they create an obstacle.
+// foresee adjusts an observation for a read-only command, in which the earlier steps are only forecast and the real
+// host is unchanged. It removes the obstacles that those steps would resolve. If the resource is in sync now, foresee
+// adds the drift that the steps would cause, or returns an error if they would create an obstacle.
 func (r *resource) foresee(ctx context.Context, earlier *forecast.Forecast, declared, observed drift.State) error {
 	switch found := drift.Compare(declared, observed); {
 	case found.InSync():
@@ -145,7 +150,8 @@ func (r *resource) foresee(ctx context.Context, earlier *forecast.Forecast, decl
 	return nil
 }
 
-// provisional turns the obstacles in an observation into hints.
+// provisional returns a copy of an observation that blocks no step. Notes become hints, and unknown values get the kind
+// drift.Unset, unless they indicate a bug.
 func provisional(observed drift.State) drift.State {
 	observed = slices.Clone(observed)
 

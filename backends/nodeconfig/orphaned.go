@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// OrphanedField is the parent of the fields for what a NodeConfig no longer declares. No resource can
-// have this name.
+// OrphanedField is the first path segment of the fields for objects that a NodeConfig no longer declares. No resource
+// can have this name.
 const OrphanedField = "orphaned"
 
 // Orphaned returns the objects that a report lists as orphaned: still on the host, but no longer declared.
@@ -31,9 +31,10 @@ func Orphaned(r drift.Report) (labels []string) {
 	return labels
 }
 
-// observeOrphaned returns a field below OrphanedField for each orphaned object. Only one that is to be pruned is drift.
+// observeOrphaned returns a field below OrphanedField for each orphaned object. The field shows drift if the object is
+// to be pruned. Otherwise it is not compared, and only gives the reason why the object remains.
 func (s *inventorySync) observeOrphaned(ctx context.Context) (declared, observed drift.State, err error) {
-	// Without root, an unreadable inventory matters only for pruning.
+	// Only root can read the inventory. For other users, that is ignored unless the NodeConfig asks for pruning.
 	if s.loadErr != nil && (s.prune || !errors.Is(s.loadErr, fs.ErrPermission)) {
 		err := fmt.Errorf("read the inventory: %w", s.loadErr)
 		if s.prune {
@@ -45,7 +46,8 @@ func (s *inventorySync) observeOrphaned(ctx context.Context) (declared, observed
 
 	seen := map[string]bool{}
 
-	// Of two entries with one label, one that has yet to be pruned counts.
+	// If two entries have the same label, only the first is reported. Sorting puts an entry that has yet to be pruned
+	// before one that was kept.
 	entries := s.orphaned(ctx)
 	slices.SortStableFunc(entries, func(a, b inventory.Entry) int { return cmp.Compare(a.Kept, b.Kept) })
 
@@ -90,7 +92,8 @@ func (s *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
 		return e.Pruned || s.wasNeverChanged(e) || (!s.prunes(e) && s.isGone(ctx, e, lists()))
 	})
 
-	// A command that follows other resources is worth mentioning only with them.
+	// A command that watches other resources is not worth reporting on its own, only together with other orphaned
+	// objects.
 	leader := func(e inventory.Entry) bool { return len(e.Watches) == 0 || e.Kept != "" }
 	if !s.prune && !slices.ContainsFunc(entries, leader) {
 		return nil
@@ -99,8 +102,9 @@ func (s *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
 	return entries
 }
 
-// wasNeverChanged reports whether an object already was as declared. Keel has left nothing there to report or to prune.
-// That stays true if the NodeConfig to which the object has moved changes it later in this pass.
+// wasNeverChanged reports whether Keel has never had to change an object, because the object already was as declared.
+// There is then nothing to report or to prune. A true answer is cached, because the object may have moved to another
+// NodeConfig that changes it later in this pass.
 func (s *inventorySync) wasNeverChanged(e inventory.Entry) bool {
 	if o, err := s.open(e); err == nil && !o.Changed() {
 		s.neverChanged.Store(e.ID, true)
@@ -111,8 +115,9 @@ func (s *inventorySync) wasNeverChanged(e inventory.Entry) bool {
 	return found
 }
 
-// successorLists returns the lists of the NodeConfigs that may declare what this one has left. Every pass needs
-// them, so reading all lists would make it quadratic.
+// successorLists returns the lists of the NodeConfigs that may declare an object that this NodeConfig no longer
+// declares. It skips the other lists: every NodeConfig may call it in every pass, so reading all lists would make a
+// pass quadratic.
 func (s *inventorySync) successorLists() []*inventory.List {
 	var ids []handler.Claim
 	for _, e := range s.left() {
@@ -124,12 +129,13 @@ func (s *inventorySync) successorLists() []*inventory.List {
 		skipped[FileName(name)] = true
 	}
 
-	readable, _ := s.store.ListsExcept(skipped) // what only an unreadable one declares is still reported
+	readable, _ := s.store.ListsExcept(skipped) // unreadable lists cannot end the report of an orphan
 
 	return readable
 }
 
-// isStillKept reports whether what pruning has kept is still on the host, and nobody is known to declare it.
+// isStillKept reports whether an object that pruning has kept must still be reported: it still exists, and no
+// NodeConfig is known to declare it.
 func (s *inventorySync) isStillKept(ctx context.Context, e inventory.Entry) bool {
 	if s.isMissing(ctx, e) {
 		return false
@@ -163,7 +169,8 @@ func (s *inventorySync) isMissing(ctx context.Context, e inventory.Entry) bool {
 	return err == nil && !exists
 }
 
-// isGone reports whether nothing of an entry is known to be left on the host, or another NodeConfig has it.
+// isGone reports whether an orphaned object no longer needs to be reported, because it is missing, is back in its
+// original state, or is declared by another NodeConfig.
 func (s *inventorySync) isGone(ctx context.Context, e inventory.Entry, lists []*inventory.List) bool {
 	if s.listedIn(lists, e.ID) != "" || s.isMissing(ctx, e) {
 		return true
@@ -187,14 +194,15 @@ func (s *inventorySync) isGone(ctx context.Context, e inventory.Entry, lists []*
 	return err == nil && condition == revert.Reverted
 }
 
-// keptField reports what pruning has kept. It is no drift, because no run would change it.
+// keptField returns the field that reports an object that pruning has kept. The field is not drift, because no run
+// would change the object.
 func keptField(nodeConfig string, e inventory.Entry) drift.Field {
 	reason := fmt.Sprintf("kept %s; to accept that, run keel node prune --keep %s", e.Kept, nodeConfig)
 
 	return drift.Field{Path: drift.Path{OrphanedField, e.Label}, Value: drift.Skip{Reason: reason}}
 }
 
-// keptObjects is the target that reports what pruning has kept of a NodeConfig that is gone.
+// keptObjects is a target that reports the objects that pruning has kept for a NodeConfig that no longer exists.
 type keptObjects struct {
 	id     string
 	fields drift.State
@@ -206,10 +214,11 @@ func (o keptObjects) Observe(context.Context) (declared, observed drift.State, e
 	return o.fields, nil, nil
 }
 
-// Plan is never called, because what is kept is no drift.
+// Plan is never called, because kept objects are not drift.
 func (o keptObjects) Plan(context.Context, drift.Report) ([]drift.Step, error) { return nil, nil }
 
-// keptObjects returns those targets. They have no documents, so every diff of the host shows them.
+// keptObjects returns a keptObjects target for each NodeConfig that is not among the given ones, and of which only kept
+// objects remain. Such a NodeConfig has no document to pass to keel diff, so every diff of the host includes it.
 func (a *Applier) keptObjects(ctx context.Context, given []*Config) (targets []drift.Target) {
 	isGiven := make(map[string]bool, len(given))
 

@@ -11,16 +11,18 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// owners says which NodeConfig declares what on a host. For those whose documents are not at hand, the
-// inventory tells. Pruning and purging both ask here.
+// owners says which NodeConfig declares which object on a host. It combines the claims of the given documents with the
+// inventory lists of all other NodeConfigs. Both pruning and purging use it.
 type owners struct {
 	*claims.Registry
-	// notGiven names the NodeConfigs that only the inventory has. They may have changed, or no longer exist.
+	// notGiven names the NodeConfigs that are known only from the inventory. They may have changed since their last
+	// run, or may no longer exist.
 	notGiven []string
 	lists    []*inventory.List
 }
 
-// owners adds the NodeConfigs that were applied separately to a copy of a.Claims.
+// owners returns a copy of a.Claims, extended by the NodeConfigs that were applied separately and are known only from
+// the inventory.
 func (a *Applier) owners() (owners, error) {
 	all := owners{Registry: a.Claims.Clone()}
 
@@ -44,7 +46,7 @@ func (a *Applier) owners() (owners, error) {
 	return all, nil
 }
 
-// claimantOf returns what a NodeConfig has claimed in its last run.
+// claimantOf returns the claims that a NodeConfig had in its last run, according to its list.
 func claimantOf(list *inventory.List) *claims.Claimant {
 	claimant := &claims.Claimant{Name: list.Name, Commands: map[string]string{}}
 
@@ -67,11 +69,11 @@ func claimantOf(list *inventory.List) *claims.Claimant {
 	return claimant
 }
 
-// A decider decides whether what a NodeConfig no longer declares is restored, or passes to someone who still declares
-// it.
+// A decider decides what happens to an object that a NodeConfig no longer declares: the object is either restored, or
+// passed to a NodeConfig that still declares it.
 type decider struct {
 	inv *inventorySync
-	// owners lacks the claims that the NodeConfig no longer declares.
+	// owners includes the NodeConfig itself, but only with the objects that it still declares.
 	owners owners
 }
 
@@ -88,10 +90,11 @@ func (s *inventorySync) decider() (decider, error) {
 	return decider{inv: s, owners: all}, err
 }
 
-// A successor is a NodeConfig that declares what another no longer does. The zero value is nobody.
+// A successor is a NodeConfig that declares an object that another NodeConfig no longer declares. The zero value means
+// that there is no successor.
 type successor struct {
 	name string
-	// id is its ID for the object, if that differs.
+	// id is the successor's ID for the object. It is empty if both use the same ID, and so share the history.
 	id       string
 	notGiven bool // see owners
 }
@@ -122,17 +125,17 @@ func (s *inventorySync) successorOf(e inventory.Entry) (successor, error) {
 	return d.successorOf(e), nil
 }
 
-// A decision is what becomes of an entry.
+// A decision says what pruning does with one entry.
 type decision struct {
 	entry     inventory.Entry
 	successor successor
-	// restoration is nil if the successor has the same object, and with that its history.
+	// restoration is nil if the successor declares the same object, and so already shares its history.
 	restoration *inventory.Restoration
 }
 
 func (d decision) acts() bool { return d.restoration != nil && d.restoration.Acts() }
 
-// kept returns what has to be reported until someone acknowledges it.
+// kept returns what pruning leaves on the host, with the reasons. Keel reports these until someone acknowledges them.
 func (d decision) kept() []string {
 	switch {
 	case d.restoration != nil && len(d.restoration.Kept) > 0:
@@ -172,7 +175,11 @@ func (d decider) decide(ctx context.Context, e inventory.Entry) (result decision
 	return result, err
 }
 
-// leave passes an object on. What a command has derived from files that are pruned must still go.
+// leave returns the Restoration that passes an object to its successor. Usually that changes nothing on the host.
+//
+// The exception is a command that watches a file that pruning has restored, because the command's effect still reflects
+// the pruned file. If a NodeConfig declares the same script, the script runs once more. Otherwise the effect is
+// reported as kept.
 func (d decider) leave(e inventory.Entry, o *inventory.Object, to successor) *inventory.Restoration {
 	restoration := o.LeaveTo(e.Label, to.id)
 
@@ -192,7 +199,8 @@ func (d decider) leave(e inventory.Entry, o *inventory.Object, to successor) *in
 	return restoration
 }
 
-// unclaimedOrOwn returns the files that nobody claims. Others may share the file of which e is a part.
+// unclaimedOrOwn returns those of the files that pruning e may change, which are the files that no NodeConfig claims.
+// If e is a part of a file, that file may be changed even though other NodeConfigs share it.
 func (d decider) unclaimedOrOwn(e inventory.Entry, files []string) ([]string, error) {
 	free, err := d.owners.Unclaimed(files)
 	if e.Claim.IsPart() && !e.IsArchive() && len(files) == 1 {
@@ -202,8 +210,9 @@ func (d decider) unclaimedOrOwn(e inventory.Entry, files []string) ([]string, er
 	return free, err
 }
 
-// successorOfPart finds a declared part of the same file that says the same in other words. One that Keel has
-// changed already is no successor: each of the two has its own edit.
+// successorOfPart looks for a declared part of the same file that refers to the same content as e under another claim;
+// see handler.Editor.Overlaps. A part that Keel has already changed is not a successor, because the two parts then have
+// separate edits.
 func (d decider) successorOfPart(ctx context.Context, e inventory.Entry, o *inventory.Object) (successor, error) {
 	spec, err := d.inv.spec(e)
 
@@ -237,8 +246,8 @@ func (d decider) successorOfPart(ctx context.Context, e inventory.Entry, o *inve
 	return successor{}, nil
 }
 
-// hasDrift reports whether the NodeConfig itself declares an object, and has yet to change it. Its predecessor
-// may be in the way.
+// hasDrift reports whether this NodeConfig itself declares the object, and still has to change it. Such an object
+// cannot be a successor, because the old part may be in its way and must be pruned.
 func (d decider) hasDrift(ctx context.Context, id string) bool {
 	i := slices.IndexFunc(d.inv.declared(), func(o object) bool { return o.ID == id })
 	if i < 0 {

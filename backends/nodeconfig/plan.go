@@ -9,32 +9,36 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// A plan has the steps of a Run, in the order of its fields. The run is planned as a whole, because the lockout guard
-// and a dry run must know every step before the first one acts.
+// A plan holds the steps of a Run, which are carried out in the order of the struct's fields. The whole run is planned
+// in advance, because the lockout guard and a dry run must know every step before the first one changes anything.
 type plan struct {
-	journal       []drift.Step
+	// journal records the restarts that the changes will require.
+	journal []drift.Step
+	// beforeRestart holds the ordinary resources: all of them, unless the list has a resource of type restart.
 	beforeRestart stage
-	pruneLast     []drift.Step
-	restart       []drift.Step
-	afterRestart  stage // empty unless the list has a resource of type restart
+	// pruneLast prunes the objects that are no longer declared, except for those in a plannedResource.pruneFirst.
+	pruneLast    []drift.Step
+	restart      []drift.Step
+	afterRestart stage // empty unless the list has a resource of type restart
 }
 
-// A stage has the resources on one side of the restart, from the first one with drift.
+// A stage holds the resources before or after the restart. Before the restart, it starts at the first resource with
+// drift. After the restart, it includes resources without drift from the start, because the restart may affect them.
 type stage struct {
 	resources []plannedResource
-	verify    *drift.Step // nil for the short form, and if the stage has nothing to do
+	verify    *drift.Step // nil for the short form, and if the stage was not planned
 }
 
 type plannedResource struct {
 	*resource
 
-	pruneFirst []drift.Step // the objects whose place the resource needs
+	pruneFirst []drift.Step // prunes the objects that must be gone before the resource is applied
 	apply      drift.Step
 	// hasDrift is false for a resource that is only observed again, in case an earlier one has affected it.
 	hasDrift bool
 }
 
-// expected returns the steps that are known to be needed, in order.
+// expected returns the steps that are known to be needed, in order. It omits the resources that have no drift yet.
 func (p plan) expected() []drift.Step {
 	return slices.Concat(p.journal, p.beforeRestart.expected(), p.pruneLast, p.restart, p.afterRestart.expected())
 }
@@ -109,7 +113,8 @@ func (r *Run) planChanges(ctx context.Context, found drift.Report) (p plan, err 
 	return p, err
 }
 
-// planStage plans r.resources[first:end].
+// planStage plans the resources r.resources[first:end]. Once one resource has drift, all later resources get a step
+// too, because the change may affect them.
 func (r *Run) planStage(ctx context.Context, found drift.Report, first, end int) (s stage, _ error) {
 	hasPlain := slices.ContainsFunc(r.resources[first:end], (*resource).isPlain)
 
@@ -147,8 +152,9 @@ func (r *Run) planStage(ctx context.Context, found drift.Report, first, end int)
 	return s, nil
 }
 
-// resourceStep turns the step that a handler has planned into the step that applies its resource. In a list, that
-// step has the resource's name, and calls Run.ensure. The short form has nothing to name or to order.
+// resourceStep turns the step that a handler has planned into the step that applies the resource. In a list, the new
+// step is named after the resource, and calls Run.ensure. In the short form, the step keeps its text and calls the
+// handler directly.
 func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
 	ensure := step.Do
 
@@ -182,8 +188,8 @@ func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
 	return r.asChange(step)
 }
 
-// planPruning adds the pruning to a plan. It follows the resources, because a failed replacement should leave the old
-// object in place. Only an object that is in the way of a resource is pruned first.
+// planPruning adds the pruning steps to a plan. They normally run after all resources, so that the old object remains
+// if its replacement fails. An object is pruned before a resource only if pruner.mustPrecede says so.
 func (r *Run) planPruning(ctx context.Context, p *plan, journal *restart.Plan) error {
 	pruner := pruner{inv: r.inventory, triggers: r.triggers}
 	resources := p.beforeRestart.resources
@@ -208,8 +214,8 @@ func (r *Run) planPruning(ctx context.Context, p *plan, journal *restart.Plan) e
 	return nil
 }
 
-// asChange makes a step part of the run's one field, in which a failure skips all that follows. The step also tells
-// the claims when it has changed the host.
+// asChange gives a step the Field that all changes of the run share, so that a failure of the step skips all later
+// steps. It also makes the step notify the claims registry when it has changed the host.
 func (r *Run) asChange(step drift.Step) drift.Step {
 	do := step.Do
 

@@ -20,8 +20,11 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// prunes reports whether an entry that is left is to be pruned. A when that asks about the host may be
-// false because of the resource itself, and the two would alternate.
+// prunes reports whether an entry that is no longer declared is to be pruned.
+//
+// An entry is not pruned if it may belong to a resource whose when is false. A when that asks about the host may be
+// false only because the resource was applied. Pruning would make it true again, and the runs would alternate between
+// applying and pruning.
 func (s *inventorySync) prunes(e inventory.Entry) bool {
 	mayDeclare := func(r v1alpha1.Resource) bool { return s.mayDeclare(r, e) }
 	isOpen := e.Kept == "" || e.Pruned
@@ -29,8 +32,9 @@ func (s *inventorySync) prunes(e inventory.Entry) bool {
 	return s.prune && isOpen && !slices.ContainsFunc(s.skipped, mayDeclare)
 }
 
-// mayDeclare reports whether a resource whose when is false could be that of an entry. Its templates are
-// not rendered, and a default name is only a position.
+// mayDeclare reports whether an entry could belong to r, a resource whose when is false. The answer is not exact,
+// because the templates of r are not rendered, and because a default name such as file[2] changes when a resource
+// moves.
 func (s *inventorySync) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
 	if !hasDefaultName(r.Name, r.Type) && baseName(r.Name) == baseName(e.Resource) {
 		return true
@@ -54,7 +58,7 @@ func (s *inventorySync) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool 
 	})
 }
 
-// toPrune returns the entries that are left, and are to be pruned.
+// toPrune returns the entries that are no longer declared and are to be pruned.
 func (s *inventorySync) toPrune() []inventory.Entry {
 	return slices.DeleteFunc(s.left(), func(e inventory.Entry) bool { return !s.prunes(e) })
 }
@@ -65,7 +69,7 @@ func (s *inventorySync) prunesEarly() bool {
 	return slices.ContainsFunc(s.toPrune(), isEarly)
 }
 
-// withPruned returns the units of a spec, together with those of what it prunes.
+// withPruned returns the units of a spec, together with the units of the entries that are to be pruned.
 func (s *inventorySync) withPruned(spec v1alpha1.NodeConfigSpec) restart.Units {
 	units := restart.Units{Restart: spec.Services, Reload: spec.Reload}
 	for _, e := range s.toPrune() {
@@ -78,23 +82,26 @@ func (s *inventorySync) withPruned(spec v1alpha1.NodeConfigSpec) restart.Units {
 // A pruner plans and performs the pruning of the objects that a NodeConfig no longer declares.
 type pruner struct {
 	inv *inventorySync
-	// triggers make the resources run that watch a pruned one.
+	// triggers is used to run the resources that watch a pruned resource.
 	triggers triggers
 }
 
-// mustPrecede reports whether an entry has to be pruned before a resource is applied: one that may need its place, or
-// runs a command that watches it, and would otherwise run twice.
+// mustPrecede reports whether an entry has to be pruned before the named resource is applied. That is so if the entry
+// may be in the way of the resource (see handler.Object.PruneEarly). It is also so if the resource is a command that
+// watches the entry, because the command would otherwise run twice.
 func (p pruner) mustPrecede(resource string, e inventory.Entry) bool {
 	return slices.ContainsFunc(p.inv.declared(), func(o object) bool {
 		isAlike := o.Claim.In == e.Claim.In && (e.Claim.IsPart() || o.Claim.Kind == e.Claim.Kind)
-		needsPlace := e.PruneEarly && isAlike && !accounts.IsAccessFile(e.Claim.In) // the new key comes first
+		// In a file that grants access, the new key must be added before the old key is removed.
+		needsPlace := e.PruneEarly && isAlike && !accounts.IsAccessFile(e.Claim.In)
 
 		return o.Resource == resource && (needsPlace || slices.Contains(o.Watches, baseName(e.Resource)))
 	})
 }
 
-// groups returns the entries to prune by their resource, in the reverse order of their declaration.
-// An Undoer follows the files that it reads, and precedes the packages and users that it needs.
+// groups returns the entries to prune, in groups that each become one step. Entries are pruned in the reverse order of
+// their declaration, but in three ranks: files first, then the objects of an Undoer, and then packages and accounts. An
+// undo script thus sees the restored files, and still has the packages and users that it needs.
 func (p pruner) groups(ctx context.Context) (groups [][]inventory.Entry) {
 	stays := func(e inventory.Entry) bool { return e.Pruned || !p.inv.prunes(e) }
 
@@ -127,18 +134,20 @@ func (p pruner) rank(e inventory.Entry) int {
 	}
 }
 
-// belongTogether reports whether a handler restores two objects in one step, as it does keys and packages.
+// belongTogether reports whether a handler restores two objects in one step, as with the keys of one file or with
+// packages.
 func (p pruner) belongTogether(a, b inventory.Entry) bool {
 	h, _ := p.inv.applier.env.Handlers.Lookup(a.Handler)
 
 	return handler.HasStates(h) && a.PruneTogether && b.PruneTogether && a.Handler == b.Handler && slices.Equal(a.Files, b.Files)
 }
 
-// plan returns the step that prunes a group.
+// plan returns the step that prunes a group. followsPruning is set if another group is pruned before this one.
 func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPruning bool) (drift.Step, error) {
 	h, _ := p.inv.applier.env.Handlers.Lookup(group[0].Handler)
 
-	// Another NodeConfig of the pass may be about to write the file that takes over the setting.
+	// For a Superseder, the step is deferred, because another NodeConfig of the pass may be about to write the file
+	// that takes over the setting.
 	_, mayBeSuperseded := h.(handler.Superseder)
 
 	var labels []string
@@ -162,7 +171,7 @@ func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPrunin
 		return redactor{values: p.inv.config.Hidden}.err(err)
 	}
 
-	// An earlier step may remove the cause of an error, so Do decides again.
+	// Most errors of the preview do not fail the plan, because an earlier step may remove their cause. Do checks again.
 	decisions, preview, previewErr := p.preview(ctx, group)
 	if errors.As(previewErr, new(*LossError)) {
 		return drift.Step{}, previewErr
@@ -201,8 +210,9 @@ func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPrunin
 	}, nil
 }
 
-// titleOf returns the title of a step that keeps some of its objects, and otherwise "". The decisions are made
-// before any step, so earlier pruning may yet free an account.
+// titleOf returns the title for a pruning step that keeps some of its objects, or "" if it keeps none. The decisions
+// are made before any step runs. An account that is still in use may therefore be freed by earlier pruning, and the
+// title allows for that.
 func titleOf(decisions []decision, followsPruning bool) string {
 	var pruned, kept []string
 
@@ -227,7 +237,8 @@ func titleOf(decisions []decision, followsPruning bool) string {
 	}
 }
 
-// mayBeInUse reports whether an entry is an account, which stays as long as it has files or members.
+// mayBeInUse reports whether an entry is a user or a group. Pruning keeps those as long as they own files or have
+// members.
 func mayBeInUse(e inventory.Entry) bool {
 	return !e.Absent && (e.Claim.Kind == tools.User || e.Claim.Kind == tools.Group)
 }
@@ -282,7 +293,8 @@ func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decisio
 
 	preview, err := inventory.PreviewOf(ctx, acting(decisions))
 
-	// An agent has all documents, and keel node prune is an order.
+	// An agent has all documents, so no object can have moved unseen. With keel node prune, the user has explicitly
+	// asked for the pruning.
 	hasConsent := !inv.applier.cli || inv.config.Deleted || settings(inv.applier.env).AllowLoss
 	if preview.Loss != "" && len(notGiven) > 0 && !hasConsent {
 		err = &LossError{Label: group[0].Label, Loss: preview.Loss, NotGiven: notGiven}
@@ -291,7 +303,8 @@ func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decisio
 	return decisions, preview, err
 }
 
-// decide returns what becomes of the entries, and owners.notGiven. It fails unless all claims are known.
+// decide returns a decision for each entry, and the NodeConfigs in owners.notGiven. It fails unless the claims of all
+// NodeConfigs are known.
 func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []decision, notGiven []string, err error) {
 	d, err := p.inv.decider()
 	if err != nil {
@@ -357,8 +370,8 @@ func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (change
 	return slices.ContainsFunc(restorations, (*inventory.Restoration).HadEffect), p.record(ctx, decisions)
 }
 
-// record marks the entries as pruned, and forgets their histories. After a crash in between,
-// the next successful run forgets them.
+// record marks the entries as pruned in the list, and then removes their histories. If Keel crashes between the two,
+// the next successful run removes the histories.
 func (p pruner) record(ctx context.Context, decisions []decision) error {
 	next := p.inv.next(false)
 

@@ -34,7 +34,7 @@ type pruneSettings struct {
 // Host returns the root to change.
 func (s *pruneSettings) Host() (root, execMode string) { return s.Root, s.ExecMode }
 
-// PruneCommand returns the node prune command.
+// PruneCommand returns the command keel node prune.
 func PruneCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "node prune",
@@ -110,7 +110,8 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 	return errors.Join(pruneErr, err)
 }
 
-// locked calls f under the host lock, with the list that a NodeConfig has then.
+// locked takes the host lock, reads the list of the named NodeConfig again, and calls f with it. It does nothing if the
+// list no longer exists.
 func (a *Applier) locked(ctx context.Context, change *transaction.Transaction, name string, f func(*inventory.List) error) error {
 	unlock, err := change.Lock(ctx)
 	if err != nil {
@@ -126,7 +127,7 @@ func (a *Applier) locked(ctx context.Context, change *transaction.Transaction, n
 	return f(list)
 }
 
-// namedInventory is inventoryOf with an error that lists the names on the host.
+// namedInventory is like inventoryOf, but a missing list is an error, which names the NodeConfigs that the host has.
 func (a *Applier) namedInventory(name string) (*inventory.List, error) {
 	list, err := a.inventoryOf(name)
 	if err != nil || list != nil {
@@ -164,7 +165,8 @@ func (a *Applier) pruneAll(ctx context.Context, change *transaction.Transaction,
 	})
 }
 
-// KeepOrphaned does for an agent what keel node prune --keep does.
+// KeepOrphaned accepts the orphaned objects of a NodeConfig, so that they remain on the host and are no longer
+// reported. It is an agent's equivalent of keel node prune --keep.
 func (a *Applier) KeepOrphaned(ctx context.Context, name string) error {
 	list, err := a.inventoryOf(name)
 	if list == nil {
@@ -174,7 +176,8 @@ func (a *Applier) KeepOrphaned(ctx context.Context, name string) error {
 	return a.keepOrphaned(ctx, list, false)
 }
 
-// keepOrphaned drops the entries that a NodeConfig no longer declared in its last run.
+// keepOrphaned removes from the inventory the entries that a NodeConfig no longer declared in its last run. Their
+// objects remain on the host.
 func (a *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun bool) error {
 	inv := a.storedInventorySync(list.Name)
 	next := &inventory.List{Name: list.Name, Owner: list.Owner}

@@ -25,12 +25,12 @@ type Inputs struct {
 	Facts facts.Facts
 	// Find returns a ConfigMap or Secret by key, or nil if it does not exist.
 	Find func(key string) (*v1alpha1.Data, error)
-	// Host answers hasFile and the like. Without one, they are false.
+	// Host answers the template functions that ask about the host, such as hasFile. If Host is nil, they return false.
 	Host *Applier
 }
 
-// Resolve evaluates the selector, renders the templates and validates the result. Errors
-// are stored in the result's Err. A static config is returned as is.
+// Resolve returns the Config for one node: it evaluates the selector, renders the templates and validates the result.
+// Errors are stored in the result's Err. A Config that is invalid, or the same on all nodes, is returned unchanged.
 func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) *Config {
 	if !c.depends || c.Err != nil {
 		return c
@@ -57,7 +57,8 @@ func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) 
 	return &resolved
 }
 
-// exclude completes a Config that does not select the host, which may be nil.
+// exclude completes a Config whose selector does not match the node, by dropping its claims. If the NodeConfig asks for
+// pruning and has a list on the host, the Config prunes that list. a may be nil.
 func (c *Config) exclude(a *Applier) error {
 	c.claims = nil
 	c.partial = false
@@ -300,8 +301,8 @@ func (rd *renderer) hidden() (list []string) {
 	return list
 }
 
-// textParams returns the values of the parameters that a handler must not show: those of
-// kind text, or all if the handler does not describe them.
+// textParams returns the values of the parameters that a handler must not show: the parameters of kind text, or all of
+// them if the handler is not a Describer.
 func textParams(h handler.Handler, params map[string]string) (list []string) {
 	d, described := h.(handler.Describer)
 	if !described {
@@ -349,8 +350,8 @@ func (rd *renderer) validate(h handler.Handler) {
 	}
 }
 
-// checkExposure rejects Secrets in the parameters that plans and messages show. shown has the
-// parameters with the templates in the place of secret values.
+// checkExposure rejects Secrets in the parameters that plans and messages show. shown holds the parameters with the
+// unrendered templates in place of the secret values.
 func (rd *renderer) checkExposure(d handler.Describer, shown map[string]string) {
 	for _, p := range d.Params() {
 		if rd.secret[p.Name] && p.Kind != "text" {

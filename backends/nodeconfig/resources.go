@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// skipped reports whether the condition of a rendered resource is false.
+// skipped reports whether the when of a rendered resource is false.
 func skipped(r v1alpha1.Resource) bool { return r.When == "false" }
 
 func hasTemplates(params map[string]string) bool {
@@ -24,14 +24,15 @@ func hasTemplates(params map[string]string) bool {
 	return false
 }
 
-// withResources returns spec with the rendered resources of list.
+// withResources returns spec with its resources replaced by the rendered resources in list.
 func withResources(spec v1alpha1.NodeConfigSpec, list []v1alpha1.Resource) v1alpha1.NodeConfigSpec {
 	if len(spec.Resources) == 0 {
 		spec.Params = list[0].Params
 		return spec
 	}
 
-	// Items move the later resources, so those have to keep their default names explicitly.
+	// A default name such as file[2] depends on the position. If expanding items has shifted the positions, the
+	// resources keep their default names explicitly. Otherwise they get their declared names back, which may be empty.
 	if len(list) == len(spec.Resources) {
 		for i, r := range spec.Resources {
 			if len(r.Items) == 0 {
@@ -45,7 +46,8 @@ func withResources(spec v1alpha1.NodeConfigSpec, list []v1alpha1.Resource) v1alp
 	return spec
 }
 
-// expand returns a resource once for each of its items, with names such as "users[ann]".
+// expand returns a copy of a resource for each of its items, with names such as "users[ann]". A resource without items
+// is returned as is.
 func expand(r v1alpha1.Resource) (each []v1alpha1.Resource) {
 	if len(r.Items) == 0 {
 		return []v1alpha1.Resource{r}
@@ -62,7 +64,8 @@ func expand(r v1alpha1.Resource) (each []v1alpha1.Resource) {
 	return each
 }
 
-// baseName returns the name by which others watch a resource, which is the same for all its items.
+// baseName returns the name of a resource without its item, such as "users" for "users[ann]". Other resources watch all
+// items under that name.
 func baseName(name string) string {
 	base, _, _ := strings.Cut(name, "[")
 	return base
@@ -92,7 +95,7 @@ func checkRelations(problems *document.Problems, spec describedSpec) {
 		watched := r.described.Watches
 
 		switch {
-		case named, r.Name == "": // the short form has the name of its NodeConfig
+		case named, r.Name == "": // the short form is identified by the name of its NodeConfig
 		case len(watched) > 0:
 			problems.Add(r.at.Key("name"),
 				"is required for a resource that runs on changes: a pending run is recorded under it")
@@ -125,7 +128,8 @@ func checkRelations(problems *document.Problems, spec describedSpec) {
 	}
 }
 
-// checkBarriers allows one restart in the list of a NodeConfig that has something to restart.
+// checkBarriers validates the resources of type restart. There may be only one, in spec.resources and without when or
+// items, and the NodeConfig must have units to restart.
 func checkBarriers(problems *document.Problems, spec describedSpec) {
 	seen := false
 

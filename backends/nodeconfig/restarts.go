@@ -34,7 +34,7 @@ type dropSettings struct {
 // Host returns the root to change.
 func (s *dropSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// RestartsCommand returns the restarts command.
+// RestartsCommand returns the command keel node restarts.
 func RestartsCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "node restarts",
@@ -50,7 +50,7 @@ An unreadable record is listed as broken, and the exit code is 2.`,
 	}
 }
 
-// DropCommand returns the restarts drop command.
+// DropCommand returns the command keel node restarts drop.
 func DropCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "node restarts drop",
@@ -71,8 +71,8 @@ If one of the names has no record, none is dropped.`,
 	}
 }
 
-// listRestarts prints the records below the root. An unreadable record is also an
-// error.
+// listRestarts prints the restart journals of the host. If a journal is unreadable, it is listed as broken, and
+// listRestarts returns an error afterwards.
 func listRestarts(ctx context.Context, env plugin.Env, output string) error {
 	tree, err := host.OpenTree(env.Root)
 	if err != nil {
@@ -115,8 +115,8 @@ func listRestarts(ctx context.Context, env plugin.Env, output string) error {
 	return nil
 }
 
-// A pendingRestart is one printed record. Phase is the record's phase, "broken" or "newer";
-// Error is then the reason.
+// A pendingRestart is one journal record as keel node restarts prints it. Phase is the record's phase. If the record
+// cannot be read, Phase is "broken" or "newer", and Error is the reason.
 type pendingRestart struct {
 	Name   string   `json:"name"`
 	Phase  string   `json:"phase"`
@@ -209,7 +209,7 @@ func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 
 	for _, one := range chosen {
 		if statefile.IsNewer(one.Err) {
-			return one.Err // before any is dropped
+			return one.Err // fail before any record is dropped
 		}
 	}
 
@@ -233,7 +233,7 @@ func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 	return nil
 }
 
-// named returns the records for names, each once. A name without a record is an error.
+// named returns the records with the given names, without duplicates. A name that has no record is an error.
 func named(list []restart.Entry, names []string) (chosen []restart.Entry, err error) {
 	var all []string
 	for _, one := range list {

@@ -55,7 +55,7 @@ type storedResource struct {
 	When   []byte            `json:"when,omitempty"`
 }
 
-// content returns what a Revision stores of c, whose unpacked spec is given.
+// content returns the part of c that a Revision stores. spec is the unpacked spec of c.
 func (c *Config) content(spec v1alpha1.NodeConfigSpec) revisionContent {
 	content := revisionContent{
 		Type:            spec.Type,
@@ -77,7 +77,7 @@ func (c *Config) content(spec v1alpha1.NodeConfigSpec) revisionContent {
 		})
 	}
 
-	// A value that no resource uses is not stored.
+	// A secret value that no resource uses is not stored.
 	for _, text := range c.Hidden {
 		if mentions(spec, text) {
 			content.Hidden = append(content.Hidden, []byte(text))
@@ -135,7 +135,7 @@ func convertValues[To, From string | []byte](values map[string]From) map[string]
 	return converted
 }
 
-// checksum covers the fields of a spec that affect a host.
+// checksum returns a hash of the fields of a spec that affect a host.
 func checksum(spec v1alpha1.NodeConfigSpec, sensitive bool) string {
 	sum := sha256.New()
 	for _, r := range spec.AllResources() {
@@ -183,7 +183,8 @@ func revisionID(uid types.UID, r *v1alpha1.Rollout, inputs string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// At returns a Config that applies r under the identity and the claims of c, even if c is invalid.
+// At returns a copy of c that applies the stored revision r instead of its own spec. The copy keeps the identity and
+// the claims of c, and is valid even if c is not.
 func (c *Config) At(r *Revision) (*Config, error) {
 	content := r.Content
 
@@ -212,14 +213,15 @@ func (c *Config) At(r *Revision) (*Config, error) {
 	return &at, nil
 }
 
-// Retaining returns c with the additional claims of a revision that is still enforced. r may be nil.
+// Retaining returns a copy of c that also holds the claims of r, an older revision that is still enforced on the host.
+// r may be nil.
 func (c *Config) Retaining(r *Revision, handlers *plugin.Registry[handler.Handler]) *Config {
 	if r == nil || len(r.Claims) == 0 || slices.Equal(r.Claims, c.claims) {
 		return c
 	}
 
-	// Where both claim something, the new declaration counts. Otherwise two NodeConfigs that share a
-	// claim could never change it: each would be in conflict until the other had been updated.
+	// If both claim an object, the new declaration is used. Otherwise two NodeConfigs that share a claim could never
+	// change it: each would be in conflict until the other had been updated.
 	stored := r.Content.spec()
 	stored.Resources = slices.DeleteFunc(stored.Resources, func(one v1alpha1.Resource) bool {
 		return r.Content.SecretResources[one.Name]
@@ -237,12 +239,14 @@ func (c *Config) Retaining(r *Revision, handlers *plugin.Registry[handler.Handle
 // Sensitive reports whether a resolved Config may hold secrets.
 func (c *Config) Sensitive() bool { return c.sensitive }
 
-// Journals returns the files in which a run of a NodeConfig records unfinished work.
+// Journals returns the files in which a run of a NodeConfig records unfinished work: the restart journal and the
+// triggers.
 func Journals(name string) []string {
 	return []string{path.Join(JournalDir, FileName(name)), path.Join(triggerDir, FileName(name))}
 }
 
-// checkRollout rejects resources that change a host without a new revision.
+// checkRollout rejects, in a NodeConfig with spec.rollout, the resources that could change a host without a new
+// revision, such as a package at the latest version.
 func checkRollout(problems *document.Problems, spec describedSpec) {
 	if spec.Rollout == nil {
 		return

@@ -15,19 +15,28 @@ import (
 // A Run brings a host in line with one NodeConfig. Applier.Target resolves the NodeConfig into a Run, and drift.Ensure
 // or a drift.Loop then calls Reconcile, which has the whole run in order. keel diff only calls Observe and Plan.
 //
+// A run is usually part of a pass, in which keel apply or an agent runs all NodeConfigs that are due. It is supervised
+// by the transaction (a transaction.Transaction), which refuses changes that would lock the administrators out, and
+// records all other changes so that they can be reverted.
+//
 // If the second of three resources fails, the run ends like this:
 //
 //   - The first resource stays changed, and the third is skipped.
-//   - Nothing more is pruned, and no service is restarted. The journal keeps the restart, and the triggers keep the
-//     onChange commands, until a later run has applied all resources.
-//   - The inventory has the changes that were made, but does not mark the NodeConfig's revision as applied.
+//   - Nothing more is pruned, and no service is restarted. The journal keeps the pending restart, and the triggers keep
+//     the pending onChange commands, for a later run.
+//   - The inventory has the changes that were made, because each resource's tracker writes them as they happen. Only
+//     Run.record is skipped, so the new parameters are not marked as applied.
 //
 // Without spec.rollout the host stays that way, and keel undo can revert the first resource. The exception is a change
 // to how administrators log in: the transaction rolls that back at once, because half of it could lock them out.
 //
 // With spec.rollout the run does exactly the same. But its caller has armed a watchdog beforehand, and answers the
-// error by rolling back all changes of the run, including the first resource and the journal. That caller is
+// error by rolling back all changes of the run, including the first resource. That caller is
 // transaction.Transaction.Ensure in keel apply, and package nodeagent/update in a cluster.
+//
+// A rollback also restores the inventory, except for the files that list a new package which the rollback cannot
+// remove. It deletes the journal and the triggers if this run created them. If they existed before, it leaves them as
+// they are, because they hold unfinished work of an earlier run.
 type Run struct {
 	id      string
 	applier *Applier
@@ -53,7 +62,8 @@ func (r *Run) ID() string { return r.id }
 func (r *Run) Reconcile(ctx context.Context, rec *drift.Reconciliation) error {
 	defer r.forgetOutcomes()
 
-	// Run.Observe has failed if the NodeConfig could not be resolved, or if an older one claims one of its objects.
+	// The engine has already called Run.Observe. That fails if the NodeConfig could not be resolved, or if an older
+	// NodeConfig claims one of its objects.
 	found, err := rec.Observed()
 	if err != nil {
 		return err
@@ -86,13 +96,15 @@ func (r *Run) Reconcile(ctx context.Context, rec *drift.Reconciliation) error {
 		return err
 	}
 
-	// Restart the services once all NodeConfigs of the pass have made their changes, so that one restart serves all.
+	// First wait: let the other NodeConfigs of the pass make their changes, so that one restart serves them all.
 	ctx = rec.AwaitPass(ctx)
 	if err := rec.RunDeferred(ctx); err != nil {
 		return err
 	}
 
-	// Verify that the services stay up and that no drift is left. This also returns the error of a failed resource.
+	// Second wait: let the others restart their services too, so that the periods in which the services must stay up
+	// overlap. Then verify that they stay up and that no drift is left. Verify also returns the error of a failed
+	// resource.
 	ctx = rec.AwaitPass(ctx)
 	if err := rec.Verify(ctx); err != nil {
 		return err
@@ -118,19 +130,26 @@ func (p plan) apply(ctx context.Context, rec *drift.Reconciliation) error {
 
 	// The journal is written first, so that no crash can lose the restart.
 	rec.Do(ctx, p.journal...)
+	// Despite its name, beforeRestart holds all ordinary resources. Only those that are listed after a resource of type
+	// restart are in afterRestart.
 	p.beforeRestart.apply(ctx, rec)
+	// Objects that are no longer declared are pruned after the resources, so that the old object remains if its
+	// replacement fails. The exceptions are in each resource's pruneFirst.
 	rec.Do(ctx, p.pruneLast...)
 
-	// This leaves the restart itself to rec.RunDeferred, unless the list has a resource of type restart.
+	// Do skips the restart itself, which is a deferred step that rec.RunDeferred runs later. If the list has a resource
+	// of type restart, the step is not deferred, and runs here.
 	rec.Do(ctx, p.restart...)
 	p.afterRestart.apply(ctx, rec)
 
 	return nil
 }
 
-// apply applies resources in the order of their list.
+// apply applies the resources of a stage in the order of their list.
 func (s stage) apply(ctx context.Context, rec *drift.Reconciliation) {
 	for _, res := range s.resources {
+		// pruneFirst prunes what cannot wait for pruneLast: an old object that is in the way of this resource, such as
+		// a unit that occupies its port, or an object that this resource watches.
 		rec.Do(ctx, res.pruneFirst...)
 		rec.Do(ctx, res.apply) // calls Run.ensure
 
@@ -146,15 +165,16 @@ func (s stage) apply(ctx context.Context, rec *drift.Reconciliation) {
 	}
 }
 
-// ensure has the engine reconcile one resource of a list. The engine observes the resource again before it acts,
-// because an earlier one may have changed what it finds: a package creates a user, a directory or a unit.
+// ensure reconciles one resource of a list in a nested drift.Ensure. That observes the resource again before it acts,
+// because an earlier resource may have changed the host: a package may create a user, a directory or a unit.
 func (r *Run) ensure(ctx context.Context, res *resource) (changed bool, err error) {
 	pending, err := r.triggers.pending()
 	if err != nil {
 		return false, &ResourceError{res.name, err}
 	}
 
-	// The commands that watch the resource are triggered before its change, so that no crash can lose them.
+	// The commands that watch the resource are triggered before the resource changes, so that no crash can lose them.
+	// The engine calls this hook before each step with a nil done, and again afterwards with the step's outcome.
 	fire := func(ctx context.Context, _ int, _ drift.Step, done *drift.Outcome) error {
 		if done != nil {
 			return nil
@@ -163,6 +183,8 @@ func (r *Run) ensure(ctx context.Context, res *resource) (changed bool, err erro
 		return r.triggers.fire(ctx, res.name)
 	}
 
+	// The argument of targetIf tells the handler whether the resource is triggered: a resource that it watches has
+	// changed, so its onChange command must run.
 	result := drift.Ensure(ctx, res.targetIf(slices.Contains(pending, res.name)), drift.Options{Hook: fire})
 	err = errors.Join(result.Err, r.triggers.settle(ctx, res.name, pending, result))
 
@@ -174,7 +196,7 @@ func (r *Run) ensure(ctx context.Context, res *resource) (changed bool, err erro
 	return result.Changed, nil
 }
 
-// verifyResources fails if one of the resources no longer holds after it has succeeded.
+// verifyResources fails if one of the resources has drifted again since it was applied.
 func verifyResources(ctx context.Context, resources []*resource) error {
 	for _, res := range resources {
 		if res.doesNothing() || res.isPlain() || res.reboot != nil {
@@ -197,8 +219,9 @@ func verifyResources(ctx context.Context, resources []*resource) error {
 	return nil
 }
 
-// record brings the inventory up to date after a successful run. That is no change to the host, so an outdated
-// inventory is no drift either.
+// record completes the inventory after a successful run: it marks the declared parameters as applied, and drops the
+// entries that are pruned or gone. The changes themselves were already recorded by the trackers. Updating the inventory
+// is not a change to the host, so an outdated inventory is not drift either.
 func (r *Run) record(ctx context.Context, rec *drift.Reconciliation) error {
 	if rec.IsDryRun() || ctx.Err() != nil || !r.HasOutdatedRecords(ctx) {
 		return nil
@@ -214,7 +237,8 @@ func (r *Run) record(ctx context.Context, rec *drift.Reconciliation) error {
 	return cmp.Or(lockErr, updateErr)
 }
 
-// forgetOutcomes lets the Run be reconciled again, as after a wait for the package manager's lock.
+// forgetOutcomes resets the outcomes of the resources, so that the Run can be reconciled again, for example after a
+// wait for the package manager's lock.
 func (r *Run) forgetOutcomes() {
 	for _, res := range r.resources {
 		res.succeeded = false

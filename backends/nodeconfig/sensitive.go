@@ -48,7 +48,8 @@ func (s sensitive) Texts(ctx context.Context) drift.Texts {
 	return drift.Texts{Withheld: drift.TextsOf(ctx, s.Planner).Withheld}
 }
 
-// state replaces secret fields with values that can be compared but not printed.
+// state returns a redacted copy of a state. The fields whose paths are in secret get values that can be compared but
+// not printed.
 func (s sensitive) state(state drift.State, secret map[string]bool) drift.State {
 	shown := make(drift.State, len(state))
 	for i, field := range state {
@@ -88,7 +89,7 @@ func (s sensitive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, erro
 	defer s.redactPanic()
 
 	steps, err := s.Planner.Plan(ctx, r)
-	for i, step := range steps { // a handler's step has only a text and a Do that could leak
+	for i, step := range steps { // only Text and the error of Do can leak
 		steps[i].Text = s.text(step.Text)
 		steps[i].Do = func(ctx context.Context) (bool, error) {
 			defer s.redactPanic()
@@ -101,7 +102,7 @@ func (s sensitive) Plan(ctx context.Context, r drift.Report) ([]drift.Step, erro
 	return steps, s.err(err)
 }
 
-// redactPanic is deferred. It removes secrets from a panic.
+// redactPanic removes secrets from a panic, and panics again. It must be called with defer.
 func (s sensitive) redactPanic() {
 	if v := recover(); v != nil {
 		panic(s.text(fmt.Sprint(v))) // the engine turns it into an error
@@ -154,12 +155,14 @@ func (r redactor) text(text string) string {
 	return text
 }
 
-// err returns err without secrets. A Wait stays a Wait.
+// err returns err, or a replacement without secrets. A redacted drift.Wait is still a drift.Wait, so that the target is
+// retried.
 func (r redactor) err(err error) error {
 	exit, exited := errors.AsType[*command.ExitError](err)
 	isWait := errors.As(err, new(*drift.Wait))
 
-	// A command may have read a secret from a file, and print it in any form.
+	// The output of a failed command is always withheld. The command may have read a secret from a file, and may print
+	// it in any form.
 	if exited && len(exit.Cmd.Argv) > 0 && !isWait {
 		return fmt.Errorf("%s failed with exit status %d; its output is withheld", exit.Cmd.Argv[0], exit.Code)
 	}
@@ -180,7 +183,7 @@ func (a *Applier) RemovesSecret(c *Config) bool {
 	spec, _ := c.Unpack() // a run reports the error
 	inv := a.inventorySync(c.Name, c, spec)
 
-	remaining := map[string]bool{} // by place: whether it still exists
+	remaining := map[string]bool{} // by placeOf: whether an object is declared to exist there
 	for _, o := range inv.declared() {
 		remaining[placeOf(o.Entry)] = remaining[placeOf(o.Entry)] || !o.Absent
 	}
@@ -191,10 +194,10 @@ func (a *Applier) RemovesSecret(c *Config) bool {
 	})
 }
 
-// placeOf returns the file of an object, or else its name.
+// placeOf returns the path of an object's file, or the object's name if it has no file.
 func placeOf(e inventory.Entry) string { return cmp.Or(e.Claim.Location(), e.Claim.Short()) }
 
-// redact returns an error, which may be nil, without the Secrets of c.
+// redact removes the Secrets of c from an error, which may be nil.
 func (c *Config) redact(err error) error {
 	if err == nil || !c.sensitive {
 		return err

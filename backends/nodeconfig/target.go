@@ -98,14 +98,15 @@ func (r *Run) resolveResources(spec v1alpha1.NodeConfigSpec) (files []string, _ 
 	return files, nil
 }
 
-// resolveRestarts sets r.restarts, which also has the units and the files of the objects to prune.
+// resolveRestarts sets r.restarts. files are the files that the resources write before the restart. The units and the
+// files of the objects to prune are included too.
 func (r *Run) resolveRestarts(spec v1alpha1.NodeConfigSpec, files []string) {
 	pending := r.applier.pending(r.id, FileName(r.config.Name), r.config.sensitive)
 	pending.DeclaresReload = len(spec.Reload) > 0 && slices.ContainsFunc(r.resources, (*resource).setsExecReload)
 
 	for _, e := range r.inventory.toPrune() {
 		files = append(files, e.Files...)
-		pending.Final = true // a unit may go with its file or its package
+		pending.Final = true // pruning a file or a package may remove a unit
 
 		if wasActive := e.Claim.Kind == handler.KindUnit && e.PruneEarly; wasActive {
 			pending.Stops = append(pending.Stops, e.Claim.Name)
@@ -126,10 +127,10 @@ type resource struct {
 	name      string // empty in the short form
 	spec      handler.Spec
 	described handler.Resource
-	target    drift.Planner // for the engine, unless the resource is triggered
+	target    drift.Planner // the target when the resource is not triggered; see targetIf
 	isSkipped bool          // its when is false
 
-	// The outcome in the current run.
+	// The following fields are the outcome of the resource in the current run.
 	succeeded bool
 	reboot    *handler.RebootRequiredError
 }
@@ -137,7 +138,7 @@ type resource struct {
 // doesNothing reports whether the resource is skipped, or only marks the place where the services restart.
 func (r *resource) doesNothing() bool { return r.isSkipped || r.described.Barrier }
 
-// isPlain reports whether the handler cannot observe.
+// isPlain reports whether the resource has a handler.Plain, which cannot observe the host.
 func (r *resource) isPlain() bool { return handler.IsPlain(r.spec.Handler) }
 
 // setsExecReload reports whether the resource is a unit file or a drop-in that says how to reload a unit.
@@ -145,7 +146,7 @@ func (r *resource) setsExecReload() bool {
 	return strings.Contains(r.spec.Params["content"]+r.spec.Params["line"], "ExecReload=")
 }
 
-// findings returns the resource's part of a report, with its own paths.
+// findings returns the resource's findings in a report, with the resource's name removed from their paths.
 func (r *resource) findings(found drift.Report) (own drift.Report) {
 	if r.name == "" {
 		return found
@@ -190,7 +191,8 @@ func (r *Run) newResource(entry describedResource) *resource {
 	return res
 }
 
-// targetIf returns the resource's target, in which Request.Triggered has the given value.
+// targetIf returns the resource's target, with handler.Request.Triggered set to triggered. For a sensitive NodeConfig,
+// the target redacts secrets.
 func (r *resource) targetIf(triggered bool) drift.Planner {
 	if !triggered && r.target != nil {
 		return r.target

@@ -18,7 +18,7 @@ type tracker struct {
 	resource v1alpha1.Resource
 }
 
-// tracker returns nil for a KataConfig.
+// tracker returns the handler.Tracker for a resource. It returns nil for a KataConfig, which has no inventory.
 func (s *inventorySync) tracker(r v1alpha1.Resource) handler.Tracker {
 	if s.config.isKataConfig() {
 		return nil
@@ -42,7 +42,8 @@ func (t tracker) Track(ctx context.Context, req handler.Request) (handler.Tracki
 	return tracking, tracking.failure()
 }
 
-// A tracking follows one call of a handler. Its first error ends it.
+// A tracking records the changes of one call of a handler in the histories of the objects. After its first error, it
+// records nothing more.
 type tracking struct {
 	inv     *inventorySync
 	changes []*inventory.Change
@@ -89,7 +90,8 @@ func (s *inventorySync) change(ctx context.Context, req handler.Request, o objec
 	})
 }
 
-// failure returns the error that must stop the change.
+// failure returns the inventory's error if that must stop the change, which is only the case if the NodeConfig asks for
+// pruning. Otherwise Done reports the error as a note.
 func (t *tracking) failure() error {
 	if t.inv.prune {
 		return t.inv.tolerate(t.err)
@@ -118,13 +120,14 @@ func (t *tracking) Done(ctx context.Context, changed bool, failure error) error 
 	}
 
 	if failure != nil && !changed {
-		return nil // it has the same cause, or a more important one
+		return nil // the handler's error has the same cause, or a more important one
 	}
 
 	return t.inv.tolerate(t.err)
 }
 
-// HasOutdatedRecords implements drift.Reconciler. If the inventory needs no update, it notes the orphaned objects now.
+// HasOutdatedRecords implements drift.Reconciler. It reports whether the stored list differs from the list after a
+// successful run. If it does not, Run.record will not write the list, so the note about orphaned objects is given here.
 func (r *Run) HasOutdatedRecords(ctx context.Context) bool {
 	s := r.inventory
 	if r.unresolved != nil || s.loadErr != nil {
@@ -141,7 +144,8 @@ func (r *Run) HasOutdatedRecords(ctx context.Context) bool {
 	return false
 }
 
-// noteOrphaned tells the user of keel apply, who sees no status.
+// noteOrphaned tells the user of keel apply once which objects are orphaned. An agent reports them in the status
+// instead.
 func (s *inventorySync) noteOrphaned(list *inventory.List) {
 	var labels []string
 
@@ -157,7 +161,8 @@ func (s *inventorySync) noteOrphaned(list *inventory.List) {
 	}
 }
 
-// afterRun returns the list after a successful run.
+// afterRun returns the list to store after a successful run. For a NodeConfig that is suspended or in Audit mode, only
+// the owner is updated.
 func (s *inventorySync) afterRun(ctx context.Context) *inventory.List {
 	if s.config.Suspend || s.config.Audit {
 		next := *s.list
@@ -183,6 +188,8 @@ func (s *inventorySync) afterRun(ctx context.Context) *inventory.List {
 	return next
 }
 
+// update brings the inventory up to date after a successful run. It removes the histories that are no longer needed,
+// and stores the list.
 func (s *inventorySync) update(ctx context.Context) error {
 	next := s.afterRun(ctx)
 
@@ -194,7 +201,7 @@ func (s *inventorySync) update(ctx context.Context) error {
 		}
 	}
 
-	// A crash may have kept a change from being sealed.
+	// Seal the objects whose parameters are new, in case a crash has interrupted their change before it was sealed.
 	for _, o := range s.declared() {
 		known := s.known(o.ID)
 
@@ -225,7 +232,8 @@ func (s *inventorySync) seal(ctx context.Context, o object) error {
 	return change.Seal(ctx, false, true)
 }
 
-// forget removes the history of an entry, or leaves it to the NodeConfig that needs it.
+// forget removes the history of an entry. If another NodeConfig has taken over the object, that NodeConfig keeps the
+// history or gets a copy.
 func (s *inventorySync) forget(ctx context.Context, e inventory.Entry) error {
 	successor, err := s.successorOf(e)
 	if err != nil || successor.sharesHistory() {

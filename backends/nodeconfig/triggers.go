@@ -27,8 +27,9 @@ func newTriggers(tree *host.Tree, nodeConfig string, resources []*resource) trig
 	return triggers{tree, path.Join(triggerDir, FileName(nodeConfig)), resources}
 }
 
-// pending returns the resources that must run because of a change. A name that no longer watches anything
-// may have been renamed since it failed, so it stands for all that do.
+// pending returns the names of the resources that must run because of a change. If a stored name no longer belongs to a
+// resource that watches others, that resource may have been renamed after it failed. pending then returns all resources
+// that watch others.
 func (t triggers) pending() ([]string, error) {
 	var record triggerRecord
 
@@ -67,7 +68,7 @@ func (t triggers) followers(watched string) (names []string) {
 	return names
 }
 
-// fire makes the resources run that watch the named one.
+// fire marks the resources that watch the named resource as pending.
 func (t triggers) fire(ctx context.Context, watched string) error {
 	followers := t.followers(watched)
 	if len(followers) == 0 {
@@ -82,8 +83,9 @@ func (t triggers) fire(ctx context.Context, watched string) error {
 	return t.save(ctx, union(pending, followers))
 }
 
-// settle updates the triggers after the named resource was reconciled. They return to what was pending before if the
-// resource has not changed. After a success, the resource itself is no longer pending.
+// settle updates the triggers after the named resource was reconciled. pending is the list from before that. If the
+// resource has not changed, settle withdraws the triggers that were fired for it. If it has succeeded, the resource
+// itself is no longer pending.
 func (t triggers) settle(ctx context.Context, name string, pending []string, result drift.Result) error {
 	followers := t.followers(name)
 

@@ -1,5 +1,9 @@
-// Package claims tracks which NodeConfig owns which file, package or other resource, so
-// that two NodeConfigs never overwrite each other and a purge spares managed files.
+// Package claims tracks which NodeConfig owns which file, package or other resource, so that two NodeConfigs never
+// overwrite each other and a purge spares managed files.
+//
+// Package nodeconfig and the node agent describe each NodeConfig as a [Claimant], and add it to the host's [Registry].
+// The registry reports conflicts, and finds the files that nobody claims. NodeConfigs with equal [Declarations] for a
+// resource share it without a conflict.
 package claims
 
 import (
@@ -24,14 +28,15 @@ type Claimant struct {
 	Partial      bool  // Claims may be incomplete
 	Err          error // set if the NodeConfig is invalid
 
-	// Commands has the inventory ID of each command, by the digests of its handler.Script.Traits.
+	// Commands maps the digest of each trait of a script (see handler.Script.Traits) to the script's ID in the
+	// inventory.
 	Commands map[string]string
 
 	SensitiveUnits []string // the services of a sensitive NodeConfig
 }
 
-// older reports whether c wins a conflict with d: by creation time, then by name.
-// Documents without a creation time lose to those with one.
+// older reports whether c wins a conflict with other. The earlier creation time wins, and then the lower name. A
+// document without a creation time loses to a document with one.
 func (c *Claimant) older(other *Claimant) bool {
 	switch {
 	case c.Created.IsZero() != other.Created.IsZero():
@@ -48,8 +53,8 @@ func (c *Claimant) equivalent(before *Claimant) bool {
 	return c.Digest == before.Digest && c.Partial == before.Partial && slices.Equal(c.Claims, before.Claims)
 }
 
-// Of returns the claims of a resource as h has described it, even an invalid one. partial is true if a
-// claim is missing because it is templated or malformed.
+// Of returns the known claims of a resource that h has described. The resource may be invalid. partial is true if
+// claims may be missing, because a claim contains a template or is malformed, or because h is not a Describer.
 func Of(h handler.Handler, r handler.Resource) (claims []handler.Claim, partial bool) {
 	if _, ok := h.(handler.Describer); !ok {
 		return nil, true
@@ -61,7 +66,8 @@ func Of(h handler.Handler, r handler.Resource) (claims []handler.Claim, partial 
 	return claims, len(claims) < len(all)
 }
 
-// Known returns the claims that are neither templated nor malformed. If a file is dropped, so are its parts.
+// Known returns the claims that neither contain a template nor are malformed. If the path of a file is not known, the
+// claims on its parts are dropped too.
 func Known(claims []handler.Claim) []handler.Claim {
 	return slices.DeleteFunc(slices.Clone(claims), func(claim handler.Claim) bool { return !isKnown(claim) })
 }
@@ -81,7 +87,7 @@ func isKnown(claim handler.Claim) bool {
 // maxPath is the longest path that can be claimed, in bytes.
 const maxPath = 4095
 
-// Files returns the known paths among claims.
+// Files returns the paths of the known claims on whole files.
 func Files(claims []handler.Claim) (files []string) {
 	for _, claim := range claims {
 		if claim.IsFile() && isKnown(claim) {
@@ -92,8 +98,8 @@ func Files(claims []handler.Claim) (files []string) {
 	return files
 }
 
-// Overlap describes the first claim that conflicts between two of the lists, with their
-// indexes, or "". It compares paths literally.
+// Overlap finds the first conflict between claims in two different lists. It returns the claim as text, and the indexes
+// of the two lists. The text is "" if there is no conflict. Paths are compared literally, without resolving symlinks.
 func Overlap(lists [][]handler.Claim) (text string, first, second int) {
 	if len(lists) < 2 {
 		return "", 0, 0

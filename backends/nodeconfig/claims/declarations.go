@@ -7,16 +7,20 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Declarations say what a NodeConfig declares for each of its claims. Two NodeConfigs share a claim if
-// they declare the same. A claim without an entry is never shared.
+// Declarations maps each claim of a NodeConfig to a digest of the state that the NodeConfig declares for it. Two
+// NodeConfigs can share a claim if their digests are equal. A claim without an entry is never shared.
 type Declarations map[handler.Claim]declaration
 
-// A declaration is a digest. The zero value is shared with nobody.
+// A declaration is the digest of a declared state. The zero value matches no other declaration, not even another zero
+// value.
 type declaration [16]byte
 
-// Add records the declarations of a resource. Its parameters must be final, and hold no secret.
+// Add records the declarations of a resource. The resource's parameters must be fully rendered, and must hold no
+// secret.
 //
-// Only the NodeConfig that writes a file reacts to the change. So for a file, reactions must be equal too.
+// reactions lists what the NodeConfig does after the resource has changed, such as the services that it restarts. For a
+// file, the reactions are part of the declaration, because only the NodeConfig that happens to write the file would
+// react to the change.
 func (d Declarations) Add(h handler.Handler, r handler.Resource, reactions []string) {
 	described, ok := h.(handler.Describer)
 	if !ok {
@@ -53,7 +57,7 @@ func statedParams(d handler.Describer, params map[string]string) (stated []strin
 	return stated
 }
 
-// Over merges two sets of declarations. For the given claims d applies, and for all others older.
+// Over returns a copy of older in which the entries for the given claims are replaced by the entries in d.
 func (d Declarations) Over(claims []handler.Claim, older Declarations) Declarations {
 	merged := Declarations{}
 	maps.Copy(merged, older)

@@ -66,7 +66,7 @@ func (r *Registry) Load() error {
 	return nil
 }
 
-// dropRestored removes the claimants that are known only from File.
+// dropRestored removes the claimants that Load has restored from File, and that no NodeConfig has replaced since.
 func (r *Registry) dropRestored() {
 	for id, m := range r.members {
 		if errors.Is(m.config.Err, errNotLoaded) {
@@ -96,7 +96,7 @@ func (r *Registry) Save(ctx context.Context, tree *host.Tree) error {
 	return err
 }
 
-// changedRecord returns the new content of File, or nil if it is up to date.
+// changedRecord returns the new content of File, and marks the claims as saved. It returns nil if File is up to date.
 func (r *Registry) changedRecord(missing bool) []record {
 	r.mu.Lock()
 	defer r.mu.Unlock()

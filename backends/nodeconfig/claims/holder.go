@@ -14,7 +14,8 @@ func Identity(o handler.Object) handler.Claim {
 		return o.ID
 	}
 
-	// Rendered text can still look like a template. The file of such a part has to stand for it.
+	// A rendered name can still look like a template, for example a line that contains "{{". Such a part is identified
+	// by the claim on its file instead.
 	return cmp.Or(Known(o.Claims())...)
 }
 
@@ -59,7 +60,7 @@ func (r *Registry) Holder(id handler.Claim) string {
 	return ""
 }
 
-// Has reports whether the registry has a NodeConfig.
+// Has reports whether the registry contains a NodeConfig with the given name.
 func (r *Registry) Has(name string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -73,8 +74,9 @@ func (r *Registry) Has(name string) bool {
 	return false
 }
 
-// Uninvolved returns the names of the NodeConfigs that are known to claim none of some objects. It resolves only
-// the paths of those objects, so unlike Holder, it is no basis for removing one.
+// Uninvolved returns the names of the NodeConfigs that are known to claim none of the given objects. Unlike Holder, it
+// does not resolve the NodeConfigs' own paths again, so the answer may be out of date. Do not use it to decide that an
+// object can be removed.
 func (r *Registry) Uninvolved(ids []handler.Claim) (names []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -83,7 +85,7 @@ func (r *Registry) Uninvolved(ids []handler.Claim) (names []string) {
 	involved := map[*member]bool{}
 
 	for _, id := range ids {
-		if id.Kind == handler.KindArchive { // these are not indexed
+		if id.Kind == handler.KindArchive { // archives are not in byResource
 			return nil
 		}
 
@@ -117,8 +119,8 @@ func (r *Registry) freshResolver() resolver {
 	return resolver{view: r.view, directories: map[string]resource{}}
 }
 
-// Runner returns the name of a NodeConfig that has a script with one of the traits, and the ID of that script.
-// Both may be "".
+// Runner finds a NodeConfig that declares a script with one of the given traits. It returns the name of the NodeConfig
+// and the inventory ID of the script, or two empty strings if there is none.
 func (r *Registry) Runner(traits ...string) (name, id string) {
 	for _, trait := range traits {
 		for _, c := range r.claimants() {
@@ -137,7 +139,7 @@ type Part struct {
 	Claim  handler.Claim
 }
 
-// Parts returns the claims within a file.
+// Parts returns the claims of all NodeConfigs on parts of the given file.
 func (r *Registry) Parts(file string) (parts []Part) {
 	paths := r.freshResolver()
 	wanted := paths.file(file)

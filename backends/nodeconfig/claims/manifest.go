@@ -20,7 +20,7 @@ func manifests(claims []handler.Claim) iter.Seq2[string, string] {
 	}
 }
 
-// listed returns the files of a manifest, or none if it cannot be read.
+// listed returns the files that a manifest lists in dir. It returns nil if the manifest cannot be read.
 func (r resolver) listed(dir, manifest string) map[resource]bool {
 	var content struct {
 		Files map[string]struct{} `json:"files"`
@@ -38,7 +38,8 @@ func (r resolver) listed(dir, manifest string) map[resource]bool {
 	return listed
 }
 
-// withoutListed removes from files those that the manifests among claims protect.
+// withoutListed returns files without the ones that belong to an archive among claims. If an archive's manifest is
+// unreadable or empty, all files below the archive's directory are assumed to belong to it.
 func (r resolver) withoutListed(files []string, claims []handler.Claim) []string {
 	for dir, manifest := range manifests(claims) {
 		listed := r.listed(dir, manifest)
@@ -55,7 +56,8 @@ func (r resolver) withoutListed(files []string, claims []handler.Claim) []string
 	return files
 }
 
-// below reports whether a file is in dir or one of its subdirectories, or may be.
+// below reports whether a file is in dir or one of its subdirectories. It also returns true if the file's directory
+// cannot be resolved.
 func (r resolver) below(dir, file string) bool {
 	parent, err := r.view.Resolve(path.Dir(file))
 	if err != nil {
@@ -73,8 +75,8 @@ func (r resolver) below(dir, file string) bool {
 	return true
 }
 
-// Listed returns the first of the files that the manifest of another NodeConfig than id lists, and that
-// NodeConfig's name.
+// Listed returns the first of the files that belongs to an archive of a NodeConfig other than id, and that NodeConfig's
+// ID. Both results are empty if there is no such file.
 func (r *Registry) Listed(id string, files []string) (file, by string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -33,10 +33,10 @@ type Registry struct {
 	dirty       []resource          // resources whose claimants changed
 	directories map[string]resource // cleared by resolveConflicts
 	changed     map[string]bool
-	changes     int // number of host modifications
+	changes     int // number of calls of HostChanged
 
 	missing error     // see Complete
-	edited  bool      // since the last Complete
+	edited  bool      // a NodeConfig has changed since the last call of Complete
 	edit    time.Time // time of the last edit
 	unsaved bool      // claims differ from those in File
 }
@@ -46,13 +46,13 @@ type member struct {
 	id       string
 	config   *Claimant
 	known    []handler.Claim // the last complete list of claims
-	declared Declarations    // for known
+	declared Declarations    // the declarations of the claims in known
 	seen     int             // Registry.changes when the claims were resolved
 	claims   []claim
 	conflict error
 }
 
-// claim is a resolved claim.
+// claim is a handler.Claim that has been resolved to a resource on the host.
 type claim struct {
 	resource
 	named       handler.Claim
@@ -60,7 +60,8 @@ type claim struct {
 	declaration declaration
 }
 
-// goesWith reports whether two claims on one resource can both be held.
+// goesWith reports whether two claims on the same resource are compatible: they declare the same state, or both are
+// shared claims.
 func (c claim) goesWith(other claim) bool {
 	declaresTheSame := c.declaration == other.declaration && c.declaration != declaration{}
 	return declaresTheSame || (c.shares && other.shares)
@@ -92,7 +93,7 @@ type Entry struct {
 	Claimant *Claimant
 }
 
-// SetAll is Set for each entry. It resolves their paths concurrently.
+// SetAll calls Set for each entry, but resolves the entries' paths concurrently.
 func (r *Registry) SetAll(entries []Entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -114,7 +115,7 @@ func (r *Registry) SetAll(entries []Entry) {
 		r.byResource = make(map[resource]map[*member]bool, len(entries))
 	}
 
-	r.dirty = slices.Grow(r.dirty, 2*len(entries)) // a file claims its path and what that leads to
+	r.dirty = slices.Grow(r.dirty, 2*len(entries)) // a file claims its path and its symlink target
 
 	for i, e := range entries {
 		r.setResolved(e.ID, e.Claimant, resolved[i])
@@ -196,7 +197,7 @@ func (r *Registry) release(m *member) {
 	}
 }
 
-// Conflict returns an error if an older NodeConfig owns one of the claims of id.
+// Conflict returns an error if an older NodeConfig owns a resource that the NodeConfig id claims.
 func (r *Registry) Conflict(id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -210,8 +211,8 @@ func (r *Registry) Conflict(id string) error {
 	return nil
 }
 
-// SensitiveUnit reports whether a sensitive NodeConfig configures a unit. Its log must then
-// stay out of the errors of all NodeConfigs.
+// SensitiveUnit reports whether a sensitive NodeConfig configures a unit. If so, no NodeConfig may include the unit's
+// log in its errors.
 func (r *Registry) SensitiveUnit(unit string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -293,7 +294,8 @@ func (r *Registry) affectedMembers() (affected []*member) {
 	return affected
 }
 
-// isUncontested reports whether a resource has at most one claimant, which has no conflict. Most are like that.
+// isUncontested reports whether a resource has no claimant, or a single claimant without a conflict. That is true of
+// most resources, and their owner need not be recomputed.
 func (r *Registry) isUncontested(on resource) bool {
 	claimants := r.byResource[on]
 
@@ -306,7 +308,7 @@ func (r *Registry) isUncontested(on resource) bool {
 	return true
 }
 
-// compare orders claimants; the first one is the owner.
+// compare orders members by age. Of several members that claim a resource, the first in this order owns it.
 func (m *member) compare(other *member) int {
 	switch {
 	case m.config.older(other.config):
@@ -319,7 +321,8 @@ func (m *member) compare(other *member) int {
 	return cmp.Or(cmp.Compare(m.config.Source, other.config.Source), cmp.Compare(m.id, other.id))
 }
 
-// acquire takes ownership of all of the member's resources, or of none if one is taken.
+// acquire adds the member to owners for all of its resources. If one of them already has an incompatible owner, the
+// member gets none of them, and acquire returns the conflict. No conflict is returned for an invalid NodeConfig.
 func (m *member) acquire(owners map[resource]owner) (conflict error) {
 	for _, on := range m.claims {
 		by, ok := owners[on.resource]
@@ -375,7 +378,8 @@ func (r *Registry) HostChanged(id string, config *Claimant) {
 	r.set(id, config)
 }
 
-// Recheck returns the conflict of a NodeConfig. It resolves the claims again only after a call of HostChanged.
+// Recheck is like Conflict, but first resolves the NodeConfig's claims again if HostChanged has been called since they
+// were last resolved.
 func (r *Registry) Recheck(id string) error {
 	r.mu.Lock()
 	if m := r.members[id]; m != nil && m.seen != r.changes {

@@ -32,7 +32,8 @@ func (r resolver) location(claim handler.Claim) string {
 	return file
 }
 
-// of resolves claims that nobody can share by declaring the same.
+// of resolves claims without their declarations. Use it where it does not matter whether two NodeConfigs declare the
+// same state.
 func (r resolver) of(list []handler.Claim) []claim { return r.declared(list, nil) }
 
 func (r resolver) declared(list []handler.Claim, declarations Declarations) []claim {
@@ -52,7 +53,7 @@ func (r resolver) declared(list []handler.Claim, declarations Declarations) []cl
 	return claims
 }
 
-// resources returns what a claim occupies.
+// resources returns the resources that a claim occupies. A shared claim occupies two, and an archive none.
 func (r resolver) resources(claim handler.Claim) []resource {
 	file := r.location(claim)
 
@@ -77,7 +78,8 @@ func (r resolver) resources(claim handler.Claim) []resource {
 	return []resource{at}
 }
 
-// file resolves symlinks in name, falling back to the path itself.
+// file returns the resource that name leads to after following symlinks. If they cannot be resolved, it returns the
+// resource of the path itself.
 func (r resolver) file(name string) resource {
 	if r.view != nil && !r.view.IsDirect(name) {
 		if at, err := r.view.Place(name); err == nil {
@@ -96,7 +98,8 @@ func (r resolver) path(name string) resource {
 	return at
 }
 
-// directory identifies a directory by its nearest existing parent that is readable.
+// directory returns the resource of a directory. A directory that is missing or unreadable is identified by its nearest
+// readable parent and the remaining path.
 func (r resolver) directory(name string) resource {
 	if at, ok := r.directories[name]; ok {
 		return at

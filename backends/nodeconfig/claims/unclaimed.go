@@ -19,8 +19,9 @@ import (
 // of one kubectl apply arrive one at a time.
 const quietPeriod = 30 * time.Second
 
-// Complete records whether all NodeConfigs are known; missing is nil if so. Call it after
-// each batch of changes. A zero time skips the quiet period.
+// Complete records whether all NodeConfigs of the host are known. missing is nil if they are, and otherwise says why
+// not. Call Complete after each batch of changes. If a NodeConfig has changed, the quiet period starts at now; pass the
+// zero time to skip it.
 func (r *Registry) Complete(missing error, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -53,8 +54,8 @@ func (r *Registry) Settled(now time.Time) error {
 	return nil
 }
 
-// Unclaimed returns the files that no NodeConfig claims. It also returns an error
-// if that is uncertain, because NodeConfigs or claims are missing.
+// Unclaimed returns those of the files that no NodeConfig claims. It also returns an error if the answer is uncertain,
+// because some NodeConfigs or claims are unknown. The caller must then remove none of the files.
 func (r *Registry) Unclaimed(files []string) (free []string, unknown error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -103,13 +104,13 @@ func (r *Registry) Unclaimed(files []string) (free []string, unknown error) {
 	return free, unknown
 }
 
-// isSymlink reports whether a file is a symlink, or may be one.
+// isSymlink reports whether a file is a symlink. It also returns true if the file cannot be examined.
 func (r *Registry) isSymlink(file string) bool {
 	info, err := r.view.Lstat(file)
 	return err != nil || info.Mode().Type() == fs.ModeSymlink
 }
 
-// used returns the symlinks on the paths that NodeConfigs claim.
+// used returns the symlinks that are followed when the claimed paths are resolved.
 func (r *Registry) used(paths resolver) map[resource]bool {
 	used := map[resource]bool{}
 	for _, m := range r.members {
@@ -125,13 +126,13 @@ func (r *Registry) used(paths resolver) map[resource]bool {
 	return used
 }
 
-// lower folds case, for case-insensitive directories.
+// lower returns the resource with its path in lower case, for comparing names in case-insensitive directories.
 func (r resource) lower() resource {
 	return resource{r.directory, strings.ToLower(r.rest)}
 }
 
-// sameFile reports whether another spelling of a file's name leads to the same file, or
-// may do so.
+// sameFile reports whether spelled, a claimed name that differs from the file's name only in case, leads to the same
+// file. It also returns true if that cannot be determined.
 func (r *Registry) sameFile(file, spelled string) bool {
 	if spelled == "" {
 		return false

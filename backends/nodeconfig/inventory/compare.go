@@ -11,7 +11,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Condition compares the object with its history.
+// Condition compares the object's current state with its history. The object is Reverted if it is back in its original
+// state, Intact if it is as Keel left it, and Modified if someone else has changed it. If its files or parts differ in
+// that, the last of these conditions that applies is returned.
 func (o *Object) Condition(ctx context.Context) (revert.Condition, error) {
 	_, files, err := o.fileChanges()
 	if err != nil {
@@ -32,7 +34,7 @@ func (o *Object) OwnsFiles() bool {
 	return slices.ContainsFunc(o.records, func(r *host.UndoRecord) bool { return r.File != nil && r.File.Absent })
 }
 
-// fileChanges returns the change and the condition of each file that the log has.
+// fileChanges returns the overall change and the current condition of each file in the object's undo log, by path.
 func (o *Object) fileChanges() (map[string]revert.Change, map[string]revert.Condition, error) {
 	changes := map[string]revert.Change{}
 	conditions := map[string]revert.Condition{}
@@ -52,7 +54,8 @@ func (o *Object) fileChanges() (map[string]revert.Change, map[string]revert.Cond
 	return changes, conditions, nil
 }
 
-// restCondition returns the condition of all but the files in the log.
+// restCondition returns the condition of everything that fileChanges does not cover: edits to shared files, a captured
+// state, and the effects of commands.
 func (o *Object) restCondition(ctx context.Context) (revert.Condition, error) {
 	edits, err := o.editCondition()
 	if err != nil {
@@ -109,7 +112,9 @@ func (o *Object) hasCommands() bool {
 	return slices.ContainsFunc(o.records, func(r *host.UndoRecord) bool { return r.Command != nil })
 }
 
-// liveCondition asks the handler about a change to the running system.
+// liveCondition returns the condition of a change that commands have made to the running system. It has the handler
+// observe the stored parameters. The object is Intact if no field differs, and Reverted if no field still has its
+// declared value.
 func (o *Object) liveCondition(ctx context.Context) (revert.Condition, error) {
 	if o.Params == nil {
 		return revert.Intact, nil
@@ -144,14 +149,15 @@ func (o *Object) liveCondition(ctx context.Context) (revert.Condition, error) {
 	}
 }
 
-// StandsAlone reports whether an object is no file and no part of one, such as a package or an account.
+// StandsAlone reports whether an object is neither a file nor a part of a file, as with a package or an account.
 func StandsAlone(h handler.Handler, e Entry) bool {
 	_, restores := h.(handler.Restorer)
 	return restores && !e.Claim.IsPart()
 }
 
-// Irreversible reports whether neither a rollback nor keel undo can bring back what pruning an entry removes. That
-// includes an object whose handler has recorded no command that makes it again, unless the object is a script.
+// Irreversible reports whether pruning an entry removes something that neither a rollback nor keel undo can bring back.
+// That includes an object that a command has made, if the handler has recorded no command that would make it again.
+// Scripts are exempt from that rule, because their handler records its own undo.
 func Irreversible(h handler.Handler, e Entry, restorations []*Restoration) bool {
 	_, reverts := h.(handler.Reverter)
 	lacksRedo := func(r *Restoration) bool { return (r.Ran || r.hasCommands()) && len(r.Redo) == 0 }

@@ -1,14 +1,17 @@
-// Package inventory remembers what NodeConfigs have put on a host, and what was there before.
+// Package inventory remembers what NodeConfigs have put on a host, and what was there before. Package nodeconfig uses
+// it to report and prune the objects that are no longer declared. An object is one thing that a resource manages, such
+// as a file, a key in a file or a package.
 //
-// An object is one thing that a resource manages, such as a file, a key in a file or a package. These
-// files are in Dir, and only root can read them:
+// A [Store] holds a [List] for each NodeConfig, and an [Object] with the history of each object that Keel has changed.
+// A [Change] adds to that history, and a [Restoration] uses it to prune the object. The files are in Dir, and only root
+// can read them:
 //
-//	lists/NAME.json   the List of a NodeConfig: its objects, also those that it no longer declares
-//	objects/ID.json   the history of an object that Keel has changed, which NodeConfigs may share
-//	objects/ID/       a host.UndoLog with the first change to each of its files
+//	lists/NAME.json   the List of a NodeConfig: its objects, including those that it no longer declares
+//	objects/ID.json   the history of an object, which several NodeConfigs may share
+//	objects/ID/       a host.UndoLog with the first change to each of the object's files
 //
-// A history is written before the change that it describes. In a rollout, a rollback restores these
-// files too. The caller of a function that writes must hold the host lock.
+// A history is written before the change that it describes. A rollback restores these files together with the host's
+// files. The caller of a function that writes must hold the host lock.
 package inventory
 
 import (
@@ -47,7 +50,7 @@ type List struct {
 }
 
 // Owner holds the settings of a NodeConfig that an agent needs to prune it after its deletion. If only the CLI has
-// applied the NodeConfig, only Rollout is set.
+// applied the NodeConfig, only Rollout and AllowLockout are set.
 type Owner struct {
 	// Source names where the agent reads its NodeConfigs.
 	Source       string            `json:"source,omitempty"`
@@ -62,38 +65,40 @@ type Entry struct {
 	ID       string `json:"id"`
 	Label    string `json:"label"` // for messages, such as "user ops"
 	Handler  string `json:"handler"`
-	Resource string `json:"resource,omitempty"` // its name in spec.resources
-	// Claim identifies the object, and is zero for some scripts. Files are all that it claims.
+	Resource string `json:"resource,omitempty"` // the name of the object's resource in spec.resources
+	// Claim identifies the object, and is zero for some scripts. Files lists all paths that the object claims.
 	Claim handler.Claim `json:"claim,omitzero"`
 	Files []string      `json:"files,omitempty"`
-	// Units have to read the object again after a change.
+	// Units are restarted or reloaded after the object has changed.
 	Units restart.Units `json:"units,omitzero"`
-	// Digest covers the parameters. It is stored after a successful run, so a later change with the
-	// same parameters is a repair.
+	// Digest is a hash of the parameters. It is stored only after a successful run. A later change with the same digest
+	// is therefore a repair of drift; see Options.Repair.
 	Digest string `json:"digest,omitempty"`
 	// Traits are the digests of handler.Script.Traits.
 	Traits []string `json:"traits,omitempty"`
-	// Watches names the resources to which it reacts.
+	// Watches names the resources whose changes trigger the object's resource.
 	Watches []string `json:"watches,omitempty"`
 
-	Absent    bool `json:"absent,omitempty"`    // it was declared not to exist
-	Sensitive bool `json:"sensitive,omitempty"` // its NodeConfig has Secrets
-	Secret    bool `json:"secret,omitempty"`    // it has held Secret data after a successful run
+	Absent    bool `json:"absent,omitempty"`    // the object was declared not to exist
+	Sensitive bool `json:"sensitive,omitempty"` // the NodeConfig uses Secrets
+	Secret    bool `json:"secret,omitempty"`    // the object held Secret data after a successful run
 
 	// The following fields are copied from handler.Object.
 	PruneEarly    bool `json:"pruneEarly,omitempty"`
 	PruneTogether bool `json:"pruneTogether,omitempty"`
 
-	// Left is set once the NodeConfig no longer declares the object, and Pruned once pruning has dealt with the
-	// object. The entry stays until its units have restarted.
+	// Left is set once the object has left the spec, that is, the NodeConfig no longer declares it. Pruned is set once
+	// pruning has dealt with the object. The entry remains in the list until its units have restarted.
 	Left   bool `json:"left,omitempty"`
 	Pruned bool `json:"pruned,omitempty"`
-	// Restored is set with Pruned if pruning has changed the host.
+	// Restored is set together with Pruned if pruning has changed the host.
 	Restored bool `json:"restored,omitempty"`
 
-	// Kept says what pruning has left on the host, and why. Such an entry stays until someone acknowledges it.
+	// Kept says what pruning has left on the host, and why. Such an entry remains in the list until someone
+	// acknowledges it, as with keel node prune --keep.
 	Kept string `json:"kept,omitempty"`
-	// Shared is set if it was kept for a NodeConfig that may no longer exist.
+	// Shared is set if the object was kept because another NodeConfig declares it, although that NodeConfig may no
+	// longer exist.
 	Shared bool `json:"shared,omitempty"`
 }
 
@@ -123,7 +128,7 @@ func Open(tree *host.Tree, executor *handler.Executor) *Store {
 	return &Store{tree: tree.Own(), executor: executor}
 }
 
-// Load returns the list in a file of the inventory. It is empty if there is none.
+// Load reads the list with the given file name. It returns an empty list if the file does not exist.
 func (s *Store) Load(file string) (*List, error) {
 	list := new(List)
 	if err := format().Load(s.tree, ListPath(file), list); !statefile.IsMissing(err) {
@@ -133,16 +138,17 @@ func (s *Store) Load(file string) (*List, error) {
 	return list, nil
 }
 
-// ListPath returns where the list with a file name is on the host.
+// ListPath returns the path on the host of the list with the given file name.
 func ListPath(file string) string { return path.Join(listDir, file) }
 
-// Save stores a list in a file of the inventory.
+// Save writes a list under the given file name.
 func (s *Store) Save(ctx context.Context, file string, list *List) error {
 	return s.saveList(ctx, file, list, host.Attr{})
 }
 
-// SaveDigests is Save for a list in which only Entry.Digest is new. A power cut may bring the earlier list back,
-// which is then the same as one just before the call: the next run completes it.
+// SaveDigests is a faster Save for a list in which only Entry.Digest has changed. It does not sync the directory, so a
+// power cut may bring the earlier list back. That is no worse than a power cut just before the call: the next run
+// stores the digests again.
 func (s *Store) SaveDigests(ctx context.Context, file string, list *List) error {
 	return s.saveList(ctx, file, list, host.Attr{LazyRename: true})
 }
@@ -153,12 +159,12 @@ func (s *Store) saveList(ctx context.Context, file string, list *List, attr host
 	return s.save(ctx, ListPath(file), list, attr, hasPackages)
 }
 
-// Remove removes a list. The histories of its objects stay.
+// Remove removes a list, but not the histories of its objects.
 func (s *Store) Remove(ctx context.Context, file string) error {
 	return s.remove(ctx, ListPath(file))
 }
 
-// Files returns the set of the files that have a list.
+// Files returns the file names of all stored lists, as a set.
 func (s *Store) Files() (map[string]bool, error) {
 	names, err := s.tree.List(listDir)
 	if err != nil && !host.IsMissing(err) {
@@ -176,7 +182,7 @@ func (s *Store) Files() (map[string]bool, error) {
 // Lists returns all readable lists, and an error for the others.
 func (s *Store) Lists() ([]*List, error) { return s.ListsExcept(nil) }
 
-// ListsExcept is Lists without those in some files.
+// ListsExcept is like Lists, but does not read the files whose names are in skipped.
 func (s *Store) ListsExcept(skipped map[string]bool) (lists []*List, err error) {
 	files, err := s.tree.List(listDir)
 	if host.IsMissing(err) {

@@ -18,7 +18,8 @@ import (
 
 // history is the stored form of an Object.
 type history struct {
-	// Params are the latest parameters, unless they are secret or describe a file.
+	// Params are the latest parameters. They are omitted if they are secret or describe a file, unless a handler.Undoer
+	// needs them.
 	Params map[string]string `json:"params,omitempty"`
 	// Secret is set if the object has held Secret data.
 	Secret bool `json:"secret,omitempty"`
@@ -26,43 +27,50 @@ type history struct {
 	// Validator is the latest handler.Object.Validator.
 	Validator string `json:"validator,omitempty"`
 
-	// Before is the state that a handler.Restorer or Editor found, and After a digest of the one that it left.
+	// Before is the original state, as a handler.Restorer or Editor captured it. After is the digest of the state in
+	// which Keel left the object.
 	Before handler.ObjectState `json:"before,omitempty"`
 	After  string              `json:"after,omitempty"`
-	// Origin identifies the file in which an Editor found that state.
+	// Origin identifies the file in which an Editor found the state Before.
 	Origin *host.Origin `json:"origin,omitempty"`
 
-	// Files says how Keel left the files that the log has.
+	// Files has the state in which Keel left each file of the undo log.
 	Files []sealedFile `json:"files,omitempty"`
-	// Rewriting is set while Keel changes the content of one of them again.
+	// Rewriting is set while Keel is changing the content of one of those files again. See announceRewrite.
 	Rewriting bool `json:"rewriting,omitempty"`
 	// Edits are the changes to shared files, oldest first.
 	Edits []edit `json:"edits,omitempty"`
-	// Lost are the files whose earlier content was not kept.
+	// Lost lists the files whose original content was not copied, and so cannot be restored.
 	Lost [][]byte `json:"lost,omitempty"`
-	// Obsolete are the files whose original someone has superseded, before Keel wrote to them again.
+	// Obsolete lists the files whose original must not be restored, because someone else wrote a newer version, which
+	// Keel then overwrote.
 	Obsolete [][]byte `json:"obsolete,omitempty"`
-	// Offered has the checksums of the files such as .dpkg-dist that lay beside an original when Keel replaced it.
+	// Offered has the checksums of the files such as .dpkg-dist that already lay beside an original when Keel replaced
+	// it. If another version appears later, the package was upgraded, and the original is obsolete.
 	Offered []string `json:"offered,omitempty"`
-	// Superseded is the same for a part of a file.
+	// Superseded is the equivalent of Obsolete for an object that is a part of a file.
 	Superseded bool `json:"superseded,omitempty"`
 
-	// Ran is set after a change that has no record. Only a handler.Undoer can prune it.
+	// Ran is set after a change that has no undo record, such as a script. Only a handler.Undoer can prune such a
+	// change.
 	Ran bool `json:"ran,omitempty"`
-	// OnlyFailed is set with Ran for a script that has never succeeded.
+	// OnlyFailed is set together with Ran for a script that has never succeeded.
 	OnlyFailed bool `json:"onlyFailed,omitempty"`
 	// Live is handler.Object.Live.
 	Live bool `json:"live,omitempty"`
-	// Redo holds each handler.Command.Do.
+	// Redo holds the handler.Command.Do of each recorded command, so that pruning can be reverted.
 	Redo [][]string `json:"redo,omitempty"`
-	// Pruning is set once pruning has begun, so that its own changes are not taken for someone else's.
+	// Pruning is set once pruning has begun. If pruning is interrupted, the next attempt then does not mistake its
+	// changes for someone else's.
 	Pruning bool `json:"pruning,omitempty"`
 }
 
+// A sealedFile is the state in which Keel left a file.
 type sealedFile struct {
 	Path  []byte           `json:"path"`
 	State host.Fingerprint `json:"state"`
-	// Previous is set if State was stored before the file got it. After a crash the file may still be like this.
+	// Previous is the file's earlier state. It is set if State was stored before the file was written, because after a
+	// crash the file may still be in the earlier state.
 	Previous *host.Fingerprint `json:"previous,omitempty"`
 }
 
@@ -70,7 +78,8 @@ type sealedFile struct {
 type edit struct {
 	Path    []byte `json:"path"`
 	Created bool   `json:"created,omitempty"`
-	// Both are empty if Before has the state of the part.
+	// Before and After are the file's text around the edit. Both are empty if history.Before has the state of the part
+	// instead.
 	Before []byte `json:"before,omitempty"`
 	After  []byte `json:"after,omitempty"`
 	// Origin identifies the file that had the text Before.
@@ -86,9 +95,10 @@ type Object struct {
 	log     *host.UndoLog
 	records []*host.UndoRecord
 	// saved is the encoded history as it is on disk, or nil if that is unknown.
-	saved  []byte
+	saved []byte
+	// stored is set if the history has a file on disk.
 	stored bool
-	// isPackage is known during a Change.
+	// isPackage is set only during a Change.
 	isPackage bool
 
 	handler handler.Handler
@@ -104,8 +114,8 @@ func ID(identity ...string) string {
 // IDOf returns the ID of the object that a claim identifies.
 func IDOf(claim handler.Claim) string { return ID(string(claim.Kind), claim.Name, claim.In) }
 
-// Object loads the history of an object, which is empty if Keel has never changed it. req gives its
-// handler access to the host.
+// Object loads the history of an object. The history is empty if Keel has never changed the object. h is the object's
+// handler, and req gives the handler access to the host.
 func (s *Store) Object(id string, h handler.Handler, req handler.Request) (*Object, error) {
 	o := &Object{store: s, id: id, log: s.tree.UndoLog(path.Join(objectDir, id)), handler: h, request: req}
 
@@ -168,8 +178,9 @@ func (o *Object) Forget(ctx context.Context) error {
 	return o.store.remove(ctx, o.file())
 }
 
-// CopyHistoryTo copies the history to another object, which stands for the same thing from now on. It must have
-// no copies of files. The history of an object that Keel has changed stays as it is.
+// CopyHistoryTo copies the history to the object with the given ID, which represents the same thing from now on. The
+// undo log is not copied, so o must have no copies of files. If Keel has already changed the other object, that object
+// keeps its own history.
 func (o *Object) CopyHistoryTo(ctx context.Context, id string) error {
 	successor, err := o.store.Object(id, o.handler, o.request)
 	if err != nil || successor.Changed() || !o.Changed() {
@@ -205,7 +216,8 @@ func (o *Object) EditedLines() (lines []string) {
 	return lines
 }
 
-// discardLog removes the log in one step, because one that lacks records is corrupt.
+// discardLog removes the undo log. It renames the directory first, because a crash during the removal would otherwise
+// leave a log that lacks records, which is corrupt.
 func (o *Object) discardLog() error {
 	const trash = objectDir + "/trash"
 
@@ -222,7 +234,7 @@ func (o *Object) discardLog() error {
 	return tree.RemoveFlat(trash)
 }
 
-// capture returns the state of the object for a handler.Restorer or Editor, and otherwise nil.
+// capture returns the current state of the object if its handler is a handler.Restorer or Editor, and otherwise nil.
 func (o *Object) capture(ctx context.Context, params map[string]string) (handler.ObjectState, error) {
 	request := o.request
 	request.Params = params
@@ -251,7 +263,8 @@ func (o *Object) capturePart(h handler.Editor, params map[string]string) (handle
 	return state, nil
 }
 
-// fileRecords returns the records of the log for each path, and the paths, oldest first.
+// fileRecords groups the file records of the undo log by path. It also returns the paths, in the order of their first
+// records.
 func (o *Object) fileRecords() (byPath map[string][]*host.UndoRecord, paths []string) {
 	byPath = map[string][]*host.UndoRecord{}
 
@@ -280,6 +293,8 @@ func hasPath(paths [][]byte, file string) bool {
 	return slices.ContainsFunc(paths, func(other []byte) bool { return string(other) == file })
 }
 
+// sealed returns the state in which Keel left each file. If a file is still in its Previous state, the announced write
+// never happened, and that state is returned instead.
 func (o *Object) sealed() map[string]host.Fingerprint {
 	states := map[string]host.Fingerprint{}
 	for _, f := range o.Files {
@@ -296,7 +311,7 @@ func (o *Object) sealed() map[string]host.Fingerprint {
 	return states
 }
 
-// text returns the content of a shared file. A missing one is empty.
+// text returns the content of a shared file, or nil if the file is missing.
 func (o *Object) text(file []byte) ([]byte, error) {
 	content, err := o.store.tree.Read(string(file), revert.MaxShared)
 	if host.IsMissing(err) {
@@ -306,7 +321,8 @@ func (o *Object) text(file []byte) ([]byte, error) {
 	return content, err
 }
 
-// compact leaves one edit for each file, which leads from the original to the latest text.
+// compact merges the edits of each file into one edit, which leads from the original to the latest text. It drops a
+// later edit that was recorded but never made.
 func (o *Object) compact() error {
 	var compacted []edit
 
@@ -332,7 +348,7 @@ func (o *Object) compact() error {
 	return nil
 }
 
-// then returns the edit that has the effects of both.
+// then merges e and the following edit of the same file into one edit.
 func (e edit) then(next edit) edit {
 	next.Created = next.Created || e.Created
 	next.Origin = e.Origin

@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// offeredVersions returns the checksums of the new versions that package managers have put beside a configuration
-// file that was changed, by their paths.
+// offeredVersions returns the checksums of the new versions that package managers have put beside a locally modified
+// configuration file, such as FILE.dpkg-dist. The result is keyed by path.
 func (o *Object) offeredVersions(file string) map[string]string {
 	checksums := map[string]string{}
 
@@ -21,7 +21,8 @@ func (o *Object) offeredVersions(file string) map[string]string {
 	return checksums
 }
 
-// changeOf sums up the records of a file that Keel has left in one state, and that is now in another or the same.
+// changeOf merges the undo records of one file into a single change. left is the state in which Keel left the file, and
+// now is its current state.
 func changeOf(records []*host.UndoRecord, left, now host.Fingerprint) revert.Change {
 	// The first record has the original attributes, and the last the original content.
 	sum := *records[len(records)-1]
@@ -35,7 +36,7 @@ func changeOf(records []*host.UndoRecord, left, now host.Fingerprint) revert.Cha
 	switch {
 	case isHalfRestored:
 		sum.After = &now
-	case !left.Absent && left.Mode.IsRegular() && left.SHA256 == "": // Keel has only found this content
+	case !left.Absent && left.Mode.IsRegular() && left.SHA256 == "": // Keel has changed only the attributes
 		sum.After = nil
 	default:
 		sum.After = &left
@@ -44,7 +45,7 @@ func changeOf(records []*host.UndoRecord, left, now host.Fingerprint) revert.Cha
 	return revert.Change{Record: &sum}
 }
 
-// obsolescence returns why the content in a record must not return, or "".
+// obsolescence returns the reason why the original content in a record must not be restored, or "" if it may be.
 func (o *Object) obsolescence(original *host.UndoRecord) string {
 	if onlyMetadata(original) || original.File.Absent {
 		return ""
@@ -63,7 +64,7 @@ func (o *Object) obsolescence(original *host.UndoRecord) string {
 	return ""
 }
 
-// decide returns how a file or an edit is pruned now.
+// decide returns what pruning would do now with a changed file or an edit.
 func (o *Object) decide(c revert.Change) (revert.Decision, error) {
 	if c.Record != nil {
 		c.Obsolete = o.obsolescence(c.Record)

@@ -14,17 +14,18 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Preview shows what Restore would do. Only its Effects may hold secrets.
+// A Preview shows what Restore would do. Effects may hold secrets, and the other fields are safe to print.
 type Preview struct {
 	// Actions are phrases such as "remove /etc/motd".
 	Actions []string
 	Texts   []drift.Texts
 	Effects []drift.Effect
-	// Loss is as in handler.Preview.
+	// Loss says what pruning would destroy permanently. See handler.Preview.
 	Loss string
 }
 
-// PreviewOf returns what Restore would do with the restorations, and appends to the Kept of each what would stay.
+// PreviewOf returns what Restore would do with the restorations. If a handler would keep an object, PreviewOf adds that
+// to the Kept of the object's restoration.
 func PreviewOf(ctx context.Context, all []*Restoration) (p Preview, err error) {
 	if err := p.addEdits(all); err != nil {
 		return p, err
@@ -193,7 +194,7 @@ func (p *Preview) add(format string, args ...any) {
 
 func (p *Preview) addCommand(r *Restoration, argv []string) {
 	switch {
-	case r.Live: // such scripts say nothing to an operator
+	case r.Live: // the script would mean nothing to an operator
 		p.add("revert it in the running system")
 	case r.isSensitive():
 		p.add("run %s", argv[0])
@@ -202,7 +203,8 @@ func (p *Preview) addCommand(r *Restoration, argv []string) {
 	}
 }
 
-// addTexts withholds what not every user of the host may read.
+// addTexts adds the old and the new text of a file to the preview. It withholds them if they are sensitive, or if not
+// every user of the host may read the file.
 func (p *Preview) addTexts(r *Restoration, texts drift.Texts) {
 	switch {
 	case texts.Withheld != "":

@@ -23,20 +23,20 @@ const commandTimeout = 15 * time.Minute
 // therefore change.
 type Unclaimed func(files []string) ([]string, error)
 
-// A Restoration is the plan for pruning one object: which of its files are restored, and what has to stay.
+// A Restoration is the plan for pruning one object: which of its files are restored, and what is kept.
 type Restoration struct {
 	*Object
-	// Kept says what stays on the host, and why. Each entry completes the sentence "keeping ...".
+	// Kept says what remains on the host, and why. Each entry completes the sentence "keeping ...".
 	Kept []string
 	// Successor is the ID of an object in another NodeConfig that takes over the history, or "".
 	Successor string
 
 	label string
-	files map[string]revert.Change // those to restore
+	files map[string]revert.Change // the files to restore, by path
 }
 
-// Prepare decides what of the object can be restored. It changes nothing. Unless the result Acts, the
-// whole object stays.
+// Prepare decides which parts of the object can be restored, and changes nothing. label names the object in messages.
+// If Acts is false for the result, the whole object is kept.
 func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed) (*Restoration, error) {
 	r := &Restoration{Object: o, label: label}
 
@@ -49,7 +49,7 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 		return r, nil
 	}
 
-	// It may have failed because what it creates was there already.
+	// The script may have failed because the thing that it creates already existed.
 	if o.OnlyFailed {
 		r.keep(label, "it has never succeeded, so its undo might destroy what Keel has not made")
 		return r, nil
@@ -68,7 +68,8 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 	_, paths := o.fileRecords()
 	modified := slices.DeleteFunc(slices.Clone(paths), func(file string) bool { return conditions[file] != revert.Modified })
 
-	// The files of a setting belong together. Those of an archive or a glob do not.
+	// The files and commands of one setting belong together, so one modified file keeps the whole object. The files of
+	// an archive or a glob are independent, and only the modified ones are kept.
 	if rest == revert.Modified || o.Superseded || (len(modified) > 0 && o.hasCommands()) {
 		r.keep(label, "someone has changed it")
 		return r, nil
@@ -102,7 +103,7 @@ func (r *Restoration) chooseFiles(changes map[string]revert.Change, files []stri
 		switch d, err := r.decide(changes[file]); {
 		case err != nil:
 			return err
-		case d.Acts(), d.Verb == revert.Leave: // a directory may be empty when its turn comes
+		case d.Acts(), d.Verb == revert.Leave: // a directory may be empty by the time it is pruned
 			r.files[file] = changes[file]
 		case d.Verb != revert.Nothing:
 			r.keep(file+" as it is", d.Reason)
@@ -112,13 +113,14 @@ func (r *Restoration) chooseFiles(changes map[string]revert.Change, files []stri
 	return nil
 }
 
-// LeaveTo prepares to pass the history on to the object with the ID successor.
+// LeaveTo returns a Restoration that changes nothing, and only passes the history on to the object with the ID
+// successor.
 func (o *Object) LeaveTo(label, successor string) *Restoration {
 	return &Restoration{Object: o, label: label, Successor: successor}
 }
 
-// Repeat prepares to run a command that follows other resources once more, in the place of its undo script.
-// The object with the ID successor still needs its effect.
+// Repeat returns a Restoration for a command that watches other resources, and whose effect the object with the ID
+// successor still needs. Restore then runs the command once more instead of its undo script.
 func (o *Object) Repeat(label, successor string) *Restoration {
 	return &Restoration{Object: o, label: label, Successor: successor, files: map[string]revert.Change{}}
 }
@@ -137,7 +139,7 @@ func (r *Restoration) Stays() bool {
 	})
 }
 
-// HadEffect reports, after Restore, whether that may have changed the host.
+// HadEffect reports whether Restore may have changed the host. Call it after Restore.
 func (r *Restoration) HadEffect() bool {
 	isOfOthers := func(record *host.UndoRecord) bool { return record.Path() != r.label && !r.isNewDirectory(record) }
 
@@ -150,8 +152,8 @@ func (r *Restoration) keep(what, why string) {
 	}
 }
 
-// Restore reverts the changes to objects of one resource, and may be repeated. c is a call of their
-// handler. In a rollout, a rollback makes the changes again.
+// Restore prunes objects of one handler by reverting Keel's changes to them. It is safe to repeat. c gives the handler
+// access to the host. Restore records its own changes, so that a rollback can bring the objects back.
 func Restore(ctx context.Context, c handler.Call, all []*Restoration) error {
 	for _, r := range all {
 		if err := r.begin(ctx, c); err != nil {
@@ -217,7 +219,8 @@ func (r *Restoration) begin(ctx context.Context, c handler.Call) error {
 	return r.save(ctx)
 }
 
-// editsOf returns the changes to shared files. Keys of one file are one change, because they may only be valid together.
+// editsOf returns the changes to shared files. All keys of one file form a single change, because the file may be valid
+// only if they are restored together.
 func editsOf(all ...*Restoration) (changes []revert.Change) {
 	var parts revert.Edit
 
@@ -278,7 +281,8 @@ func (r *Restoration) write(ctx context.Context, c handler.Call, e *revert.Edit,
 	return err
 }
 
-// restoreLog reverts the records, newest first, except those of new directories.
+// restoreLog reverts the records of the undo log, newest first. It skips the directories that Keel has created, which
+// removeEmptyFiles removes at the end.
 func (r *Restoration) restoreLog(ctx context.Context, c handler.Call) error {
 	for _, record := range slices.Backward(r.records) {
 		var err error
@@ -319,7 +323,8 @@ func (r *Restoration) restoreFile(ctx context.Context, c handler.Call, record *h
 			err = c.Validate(ctx, r.handler, record.Reversal.Validator, record.Path(), d.File.WantText)
 		}
 
-		// No later attempt would fare better, so this is no failure. The program may have gone with its package.
+		// If the validator rejects the original, the file is kept. That is not a failure, because a retry would be
+		// rejected too. A validator that is missing is ignored, since it may have been removed with its package.
 		if err != nil && !host.IsMissing(err) && ctx.Err() == nil {
 			r.keep(record.Path()+" as it is", err.Error())
 			delete(r.files, record.Path())
@@ -340,7 +345,8 @@ func (r *Restoration) run(ctx context.Context, c handler.Call, record *host.Undo
 		}
 	}
 
-	// As a failure, this would let a user block every later run of the NodeConfig.
+	// If the paths are no longer safe, the object is kept. Failing instead would let a user block every later run of
+	// the NodeConfig.
 	if err := record.CheckPaths(c.Files); err != nil {
 		r.keep(r.label, err.Error())
 		return nil
@@ -354,7 +360,7 @@ func (r *Restoration) run(ctx context.Context, c handler.Call, record *host.Undo
 		Live:    r.Live,
 	})
 
-	// The script of the command says nothing to an operator.
+	// The error would quote the command's script, which means nothing to an operator, so only its output is shown.
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && !c.HidesOutput() {
 		return fmt.Errorf("%s: %s", r.label, strings.TrimSpace(exit.Stderr))
 	}
@@ -391,8 +397,7 @@ func restoreByHandler(ctx context.Context, c handler.Call, all []*Restoration) e
 	return all[0].handler.(handler.Restorer).Restore(ctx, c, states)
 }
 
-// removeEmptyFiles removes the shared files and the directories that Keel has created, unless they hold
-// something else.
+// removeEmptyFiles removes the shared files and the directories that Keel has created, if they are empty now.
 func (r *Restoration) removeEmptyFiles(ctx context.Context, c handler.Call) error {
 	for _, e := range r.Edits {
 		current, err := r.text(e.Path)

@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxBackupWithoutPrune limits the files that are copied for a NodeConfig that does not ask for pruning, in bytes.
+// maxBackupWithoutPrune is the size in bytes of the largest original that is copied if the NodeConfig does not ask for
+// pruning.
 const maxBackupWithoutPrune = 1 << 20
 
 // A Change records in an object's history what one call of a handler does to the object.
@@ -19,12 +20,13 @@ type Change struct {
 	*Object
 	Options
 
+	// captured is set if the handler has returned the object's state at the start of this change.
 	captured  bool
 	announced bool // see announceRewrite
 	touched   map[string]bool
-	rewritten map[string]bool // those of touched whose content changes
-	hadEffect bool            // before this call
-	resumed   bool            // a crash has kept a rewrite from being sealed
+	rewritten map[string]bool // the touched files whose content changes
+	hadEffect bool            // a script had already succeeded before this change
+	resumed   bool            // a crash interrupted an earlier rewrite before Seal
 	byPath    map[string][]*host.UndoRecord
 	sealedAs  map[string]host.Fingerprint
 }
@@ -33,16 +35,17 @@ type Change struct {
 type Options struct {
 	// Declared is the object as its handler describes it now.
 	Declared handler.Object
-	// Repair is set if the host has matched these parameters before. What a repair replaces is drift,
-	// and is not kept.
+	// Repair is set if the host has matched these parameters before. The change then only overwrites drift, which is
+	// not recorded as an original.
 	Repair bool
-	// KeepAll also keeps large files, and removed ones.
+	// KeepAll also keeps copies of large files and of removed files.
 	KeepAll bool
 	// WasSecret is set if the object has held Secret data, even if Keel has never had to change it.
 	WasSecret bool
 }
 
-// Change prepares for a change to the object. Call Seal afterwards.
+// Change starts recording a change to the object, and captures the original state if the handler supports that. Call
+// Seal after the handler has run.
 func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
 	c := &Change{
 		Object:    o,
@@ -71,7 +74,7 @@ func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
 
 	c.captured = true
 
-	// Parameters that are new have values to keep too.
+	// The stored originals take precedence. The new capture only adds the original values of newly declared parameters.
 	merged := before
 	if o.Before != nil && (o.Before.Absent() || before.Absent()) {
 		merged = o.Before
@@ -88,8 +91,8 @@ func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
 	return c, o.save(ctx)
 }
 
-// noteSupersededPart remembers that a repair overwrites someone's version of a part, which is newer than the
-// original.
+// noteSupersededPart sets Superseded if a repair is about to overwrite someone else's version of a part. That version
+// is newer than the original, so pruning must not restore the original.
 func (c *Change) noteSupersededPart(ctx context.Context) error {
 	if !c.Declared.ID.IsPart() || c.Before.Absent() || c.Superseded {
 		return nil
@@ -105,7 +108,8 @@ func (c *Change) noteSupersededPart(ctx context.Context) error {
 	return c.save(ctx)
 }
 
-// noteObsoleteFile does the same for a whole file, which may have come with a newer version of its package.
+// noteObsoleteFile is the equivalent of noteSupersededPart for a whole file. The version that is about to be
+// overwritten may have come with an upgrade of the file's package.
 func (c *Change) noteObsoleteFile(ctx context.Context, found *host.FileState) error {
 	file := string(found.Path)
 	if c.resumed || c.rewritten[file] {
@@ -115,7 +119,8 @@ func (c *Change) noteObsoleteFile(ctx context.Context, found *host.FileState) er
 	return c.noteVersion(ctx, c.byPath[file], c.sealedAs, found.Fingerprint())
 }
 
-// noteVersion marks the original in the records of a file as obsolete, if the version found is someone else's.
+// noteVersion marks the original of a file as obsolete if found is someone else's version, that is, neither the
+// original nor what Keel has written. records are the undo records of that file.
 func (o *Object) noteVersion(ctx context.Context, records []*host.UndoRecord, sealed map[string]host.Fingerprint, found host.Fingerprint) error {
 	if len(records) == 0 {
 		return nil
@@ -139,9 +144,11 @@ func (o *Object) noteVersion(ctx context.Context, records []*host.UndoRecord, se
 	return o.save(ctx)
 }
 
-// Record implements host.Recorder. It keeps only the first of the changes that are undone in the same way.
+// Record implements host.Recorder. If the same file is changed again, or the same undo command is recorded again, only
+// the first record is kept, because it leads back to the original.
 func (c *Change) Record(ctx context.Context, change host.Change) error {
-	if redo := change.Redo; redo != nil { // one list serves all records, and also an Undoer, which has none
+	// Redo commands are stored in the history and not in the records, because an Undoer has no records.
+	if redo := change.Redo; redo != nil {
 		others := slices.DeleteFunc(c.Redo, func(known []string) bool { return slices.Equal(known, redo) })
 		c.Redo = append(others, redo)
 		change.Redo = nil
@@ -162,7 +169,8 @@ func (c *Change) Record(ctx context.Context, change host.Change) error {
 		}
 	}
 
-	// One call of a handler with states changes all objects of its resource.
+	// A Restorer or Editor changes all objects of its resource in one call, so this change may belong to another
+	// object. The captured state is enough to restore this object.
 	isOfSibling := c.captured && !slices.ContainsFunc(c.Declared.Claims(), handler.Claim.IsFile) &&
 		!slices.Contains(c.Declared.Rewrites, change.Path())
 
@@ -180,8 +188,8 @@ func (c *Change) Record(ctx context.Context, change host.Change) error {
 	}
 }
 
-// needsUndo reports whether a handler.Undoer has to prune the change. Every run of a script may have a
-// new effect, but the repair of another object only brings back what was there.
+// needsUndo reports whether a handler.Undoer has to prune the change. For a script that is always so, because every run
+// may have a new effect. For other objects a repair is excluded, because it only brings back what was there.
 func (c *Change) needsUndo() bool {
 	_, isUndoer := c.handler.(handler.Undoer)
 
@@ -190,7 +198,7 @@ func (c *Change) needsUndo() bool {
 
 func (c *Change) recordCommand(ctx context.Context, change host.Change) error {
 	known := slices.ContainsFunc(c.records, func(r *host.UndoRecord) bool {
-		n := len(change.Command) // the record may have the path of its input too
+		n := len(change.Command) // the stored command may have the path of its input appended
 		return len(r.Command) >= n && slices.Equal(r.Command[:n], change.Command)
 	})
 	if known {
@@ -260,8 +268,9 @@ func (c *Change) recordFile(ctx context.Context, change host.Change) error {
 	return c.append(ctx, change)
 }
 
-// announceRewrite keeps the next content of a file from passing for someone else's after a crash. If the outcome is
-// known, it stores that at once, and Seal has nothing left to write.
+// announceRewrite stores in advance that Keel is about to rewrite a file, so that after a crash the new content is not
+// mistaken for someone else's. If the resulting state is known, announceRewrite stores that state at once, which saves
+// Seal a write. Otherwise it sets Rewriting.
 func (c *Change) announceRewrite(ctx context.Context, change host.Change) error {
 	at := slices.IndexFunc(c.Files, func(f sealedFile) bool { return string(f.Path) == change.Path() })
 
@@ -284,8 +293,9 @@ func (c *Change) recordLoss(ctx context.Context, file string) error {
 	return c.save(ctx)
 }
 
-// mayCopy reports whether the content of a file may be kept. Files are also removed to free their space,
-// or to get rid of a secret.
+// mayCopy reports whether the original content of a file may be copied into the inventory. Secret data is never copied.
+// Without KeepAll, neither are large or removed files, because a file may be removed to free its space or to get rid of
+// a secret.
 func (c *Change) mayCopy(change host.Change) bool {
 	if c.WasSecret {
 		return false
@@ -320,7 +330,7 @@ func (c *Change) noteParams() {
 	c.Live = c.Declared.Live
 	c.Params = nil
 
-	// The files say all there is to know about such an object.
+	// An object in a file is compared and restored from the file's records, and needs no parameters.
 	isInFile := c.Declared.ID.Location() != ""
 
 	if isUndoer || (!c.request.Sensitive && !isInFile) {
@@ -328,13 +338,14 @@ func (c *Change) noteParams() {
 	}
 }
 
-// Seal stores the state in which the object is now, so that later changes by others can be told from
-// Keel's. After a failure it leaves out what the handler has not touched.
+// Seal ends the change and stores the object's current state, so that later changes by others can be told apart from
+// Keel's. changed and succeeded are the result of the handler. After a failure, Seal does not update the state of
+// anything that the handler has not touched.
 func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
 	unrecorded := !c.Repair && !c.Changed() && !handler.HasStates(c.handler)
 
 	if !changed && c.isAnotherScript() {
-		c.Ran = false // its undo would destroy something that Keel has not made
+		c.Ran = false // the new undo script would destroy something that Keel has not made
 	}
 
 	if changed && (c.needsUndo() || unrecorded) {
@@ -360,7 +371,7 @@ func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
 		return err
 	}
 
-	// What is undone needs no copy of the file.
+	// An edit that has been cancelled out by later edits no longer needs its copy of the file.
 	c.Edits = slices.DeleteFunc(c.Edits, func(e edit) bool { return !e.Created && bytes.Equal(e.Before, e.After) })
 	c.Pruning = false
 	c.Rewriting = c.resumed && !succeeded
@@ -421,7 +432,7 @@ func (c *Change) sealFiles(all bool) error {
 				return err
 			}
 
-			// Content that Keel has only found must not pass for its own.
+			// Keel has not written this content, so it must not be recorded as Keel's. The earlier checksum is kept.
 			isOwnChange := !known || c.rewritten[file] || c.resumed
 			if !isOwnChange && now.SHA256 != "" {
 				now.SHA256 = state.SHA256

@@ -11,8 +11,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Merge returns a stored list with the entries of an earlier version that it has lost, for an undo that brings
-// their objects back. It returns nil for any other file.
+// Merge combines two versions of a stored list when keel undo reverts a change. It returns the current list, plus the
+// entries of the earlier version that have since been dropped or pruned, because the undo brings their objects back. It
+// returns nil if file is not a list, or cannot be decoded.
 func Merge(file string, earlier, now []byte) []byte {
 	var before, list List
 
@@ -32,13 +33,14 @@ func Merge(file string, earlier, now []byte) []byte {
 		}
 	}
 
-	merged, _ := format().Encode(list) // it was decoded
+	merged, _ := format().Encode(list) // a list that was decoded can be encoded
 
 	return merged
 }
 
-// NoteOverwritten marks the original of a file as obsolete, after an undo has replaced a later version. The file
-// is as Keel left it again, so pruning could not tell that its package has been upgraded.
+// NoteOverwritten marks the original of a file as obsolete after keel undo has overwritten someone else's later
+// version, which lost describes. The undo leaves the file as Keel had written it, so pruning could otherwise not detect
+// that the file's package has been upgraded.
 func NoteOverwritten(ctx context.Context, tree *host.Tree, file string, lost host.Fingerprint) error {
 	s := Open(tree, new(handler.Executor))
 
@@ -53,7 +55,7 @@ func NoteOverwritten(ctx context.Context, tree *host.Tree, file string, lost hos
 			continue
 		}
 
-		// What is unreadable cannot be pruned either.
+		// An unreadable history is skipped, because its object cannot be pruned either.
 		if o, loadErr := s.Object(id, nil, handler.Request{}); loadErr == nil {
 			byPath, _ := o.fileRecords()
 			err = errors.Join(err, o.noteVersion(ctx, byPath[file], o.sealed(), lost))
@@ -63,8 +65,9 @@ func NoteOverwritten(ctx context.Context, tree *host.Tree, file string, lost hos
 	return err
 }
 
-// NeededByOthers returns a function that says why the object of a record must stay when the named NodeConfigs
-// are undone, or "". Another one may declare it too, as after a rename.
+// NeededByOthers returns a function that keel undo calls for each record when it reverts the named NodeConfigs. The
+// function returns the reason why the record's object must be kept, or "". An object is kept if another NodeConfig
+// declares it too, as happens after a rename.
 func NeededByOthers(tree *host.Tree, undone []string) func(*host.UndoRecord) string {
 	lists, err := Open(tree, nil).Lists()
 	holders := map[string]string{} // by path, subject or trait
@@ -96,7 +99,8 @@ func NeededByOthers(tree *host.Tree, undone []string) func(*host.UndoRecord) str
 	}
 }
 
-// keysOf returns the texts by which an Entry would name the object of a record.
+// keysOf returns the keys under which NeededByOthers looks up the object of a record: its path, or its subject and the
+// traits of its undo script.
 func keysOf(r *host.UndoRecord) []string {
 	if r.File != nil {
 		return []string{r.Path()}
