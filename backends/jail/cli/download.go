@@ -26,7 +26,7 @@ type download struct {
 	to     localPath // what becomes of source
 	warn   func(text string)
 
-	written map[string]bool // the regular files so far, relative to the base of the destination
+	written map[string]fs.FileInfo // the regular files so far, relative to the base of the destination
 }
 
 // newDownload chooses the destination as cp does: an existing directory receives the source under its own name.
@@ -47,7 +47,7 @@ func newDownload(source string, isDir bool, to localPath, given string) (downloa
 		return download{}, fmt.Errorf("there is no directory %s: create it", given)
 	}
 
-	return download{source: source, to: to, written: map[string]bool{}}, nil
+	return download{source: source, to: to, written: map[string]fs.FileInfo{}}, nil
 }
 
 // extract reads an archive to its end.
@@ -144,11 +144,14 @@ func (d download) writeFile(name string, mode fs.FileMode, modified time.Time, c
 		}
 
 		_, err = io.Copy(file, content)
-		if err := errors.Join(err, file.Chmod(mode), file.Close()); err != nil {
+		err = errors.Join(err, file.Chmod(mode))
+
+		info, statErr := file.Stat()
+		if err := errors.Join(err, statErr, file.Close()); err != nil {
 			return err
 		}
 
-		d.written[name] = true
+		d.written[name] = info
 
 		return dir.Chtimes(base, modified, modified)
 	})
@@ -162,19 +165,19 @@ func (d download) copyLinked(name string, h *tar.Header) error {
 		return err
 	}
 
-	return d.to.inParent(earlier, func(dir *os.Root, base string) error {
-		info, err := dir.Lstat(base)
-		if err != nil || !info.Mode().IsRegular() || !d.written[earlier] {
-			d.skip(h)
-			return nil
-		}
+	info, wasWritten := d.written[earlier]
+	if !wasWritten {
+		d.skip(h)
+		return nil
+	}
 
-		file, err := dir.Open(base)
+	return d.to.inParent(earlier, func(dir *os.Root, base string) error {
+		file, err := openListed(dir, base, info)
 		if err != nil {
 			return err
 		}
 		defer file.Close() //nolint:errcheck // read-only
 
-		return d.writeFile(name, info.Mode().Perm(), info.ModTime(), file)
+		return d.writeFile(name, info.Mode().Perm(), h.ModTime, file)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path"
@@ -135,5 +136,21 @@ func TestDownload_toADirectoryThatIsReplacedLater(t *testing.T) {
 
 	if err := (download{source: "dump", to: to}).extract(packEntries(t, "dump")); err == nil {
 		t.Error("the download has followed the symlink")
+	}
+}
+
+// The jail can rename the entries of its directory while the archive arrives, including a private file of root.
+func TestDownload_copiesNoFileThatHasTakenThePlaceOfALinkTarget(t *testing.T) {
+	dir := t.TempDir()
+	d := download{source: ".", to: localPath{base: dir, rest: "."}, written: map[string]fs.FileInfo{}}
+
+	err := errors.Join(os.WriteFile(dir+"/private", nil, 0o600), d.extract(packEntries(t, "./a")), os.Rename(dir+"/private", dir+"/a"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	err = d.extract(packEntries(t, "./b=./a"))
+	if _, statErr := os.Stat(dir + "/b"); err == nil || statErr == nil {
+		t.Errorf("the other file was copied: %v", err)
 	}
 }
