@@ -38,8 +38,10 @@ func (m Metadata) inheritedLabels() map[string]string {
 func NeedsNewRoot(old, next *Spec) bool {
 	concernsCommand := func(d difference) bool {
 		switch d.path {
-		case "dependsOn", "updateTrial", "autoRollback", "recreateOnChange", "imagePullSecrets":
+		case "dependsOn", "updateTrial", "recreateOnChange", "imagePullSecrets":
 			return false
+		case "update":
+			return movesPort(old.Update, next.Update) // the new port has to be proven like a new version
 		case "volumes":
 			return slices.Contains(d.changes, Recreate)
 		default:

@@ -56,8 +56,8 @@ type Spec struct {
 	ImageVolumes bool   `json:"imageVolumes,omitempty" yaml:"imageVolumes,omitempty"`
 	ProjectDir   string `json:"projectDir,omitempty" yaml:"projectDir,omitempty"`
 
-	UpdateTrial  *UpdateTrial  `json:"updateTrial,omitempty" yaml:"updateTrial,omitempty"`
-	AutoRollback *AutoRollback `json:"autoRollback,omitempty" yaml:"autoRollback,omitempty"`
+	UpdateTrial *UpdateTrial `json:"updateTrial,omitempty" yaml:"updateTrial,omitempty"`
+	Update      *Update      `json:"update,omitempty" yaml:"update,omitempty"`
 
 	RecreateOnChange bool `json:"recreateOnChange,omitempty" yaml:"recreateOnChange,omitempty"`
 	Standby          bool `json:"standby,omitempty" yaml:"standby,omitempty"`
@@ -203,9 +203,9 @@ func (Spec) fields() []field {
 			Change:      Recreate,
 		},
 		{
-			Key: "autoRollback",
-			Description: "Not in a cluster: returns to the previous version if an update fails, unless both versions have " +
-				"writable volumes. {} selects the defaults.",
+			Key: "update",
+			Description: "Not in a cluster: how a new version replaces the jail, and what happens if that version fails. " +
+				"{} selects the defaults.",
 			Since:         1,
 			Change:        InPlace,
 			NotInTemplate: onlyOnOneHost(),
@@ -407,7 +407,7 @@ func (sv specValidator) workload(at document.Path, s *Spec) {
 	volumeValidator(sv).volumes(at.Key("volumes"), s.Volumes)
 	volumeValidator(sv).extraMounts(at.Key("extraMounts"), s)
 	sv.updateTrial(at, s)
-	sv.autoRollback(at.Key("autoRollback"), s)
+	sv.update(at.Key("update"), s)
 }
 
 // DefaultBridge is the bridge of a jail that does not name one.

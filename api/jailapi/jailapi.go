@@ -38,6 +38,7 @@ const (
 	// With ?follow=true the response continues until the client closes the connection.
 	// With ?tail=N it starts with the last N lines. ?since= takes a duration or an RFC 3339 time,
 	// and leaves out earlier lines. With ?timestamps=true each line begins with its time.
+	// With ?failedUpdate=true it returns only the last lines of the version that failedUpdate in the status is about.
 	GetLogs = "GET /jails/{name}/logs"
 	// ExecJail runs a command in a jail that runs or keeps crashing. The body is an Exec. After status
 	// 101 the connection has Frames. 409: the jail is stopped, or not created yet.

@@ -61,7 +61,8 @@ type JailStatus struct {
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
 	// Advice names something that works, but at a cost. Unlike a Warning, it is no problem to be solved.
 	Advice string `json:"advice,omitempty" yaml:"advice,omitempty"`
-	// FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
+	// FailedUpdate explains why the last update has failed, and says whether it was rolled back. It stays until the next
+	// apply.
 	FailedUpdate string `json:"failedUpdate,omitempty" yaml:"failedUpdate,omitempty"`
 	// ImageDigest identifies the OCI image. It is empty for a base image.
 	ImageDigest string `json:"imageDigest,omitempty" yaml:"imageDigest,omitempty"`

@@ -58,6 +58,7 @@ type agent struct {
 	statePool *freebsd.Options // nil unless the records are on a ZFS pool
 
 	nginx     *ingress.Controller
+	traffic   *ingress.Traffic
 	ingresses *ingress.Standalone // in a cluster, only those from before it joined
 
 	member       *member.Member // nil on a standalone host
@@ -226,6 +227,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	permission.MarkStateDir(dir)
 
 	a.ingresses = ingress.OpenStandalone(state)
+	a.traffic = ingress.NewTraffic(a.ingresses, a.drv.IsConnectedTo, a.env.Now)
 
 	membership, err := a.join(ctx, s.clusterSettings, dir, node)
 	if err != nil {
@@ -250,6 +252,8 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		HostsDir:    dir + hostsDir,
 		MinReady:    s.MinReady,
 		LastLines:   a.runs.LastLines,
+		Output:      a.recentOutput,
+		Traffic:     a.traffic,
 		ResolvConfs: dnsconfig.HostResolvers(),
 		Begin:       a.begin,
 		Options:     drift.Options{Hook: s.hook},
@@ -282,6 +286,27 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	}
 
 	return a.openMember(ctx, *membership)
+}
+
+// recentOutput returns the last lines that a jail has written since a time. It leaves out a line that is too long,
+// because a secret that was cut in two could not be recognized and withheld.
+func (a *agent) recentOutput(ctx context.Context, name string, since time.Time) string {
+	const (
+		maxLines      = 10
+		maxLineLength = 2000
+	)
+
+	var all, short strings.Builder
+
+	_ = a.runs.CopyOutput(ctx, name, &all, supervisor.Selection{Tail: maxLines, Since: since}) // the lines are only a help
+
+	for line := range strings.Lines(all.String()) {
+		if len(line) <= maxLineLength {
+			short.WriteString(line)
+		}
+	}
+
+	return strings.ToValidUTF8(short.String(), "")
 }
 
 // realPaths resolves the symlinks in the existing part of each path.

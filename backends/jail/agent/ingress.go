@@ -118,6 +118,7 @@ func (a *agent) openIngress(
 		Jail:         ingress.JailSpec(a.drv.OS, s.IngressImage, dir+"/ingress", resources),
 		Files:        files,
 		Manager:      a.manager,
+		Traffic:      a.traffic,
 		Jails:        a.drv.Jails,
 		Isolate:      a.drv.Isolate,
 		Certificates: acme.NewManager(certificates),

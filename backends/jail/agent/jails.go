@@ -38,6 +38,9 @@ func readJail(name string, body []byte) (*apijail.Jail, error) {
 	if err == nil && j.Metadata.Labels[clusterapi.ClusterLabel] != "" {
 		err = errors.New("metadata.labels: only a control plane sets " + clusterapi.ClusterLabel)
 	}
+	if err == nil && j.Metadata.Labels[apijail.SurgeLabel] != "" {
+		err = errors.New("metadata.labels: only the agent sets " + apijail.SurgeLabel)
+	}
 	if err == nil && j.Metadata.Name != name {
 		err = fmt.Errorf("metadata.name: is %s, but the request is for jail %s", j.Metadata.Name, document.Quote(name))
 	}

@@ -54,6 +54,12 @@ func (h sessionHandlers) logs(ctx context.Context, w http.ResponseWriter, r *htt
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	out := &stream{w, http.NewResponseController(w)}
 
+	if r.URL.Query().Get("failedUpdate") == "true" {
+		_, _ = out.Write([]byte(h.jails.manager.FailedOutput(name))) // the client may be gone
+
+		return nil
+	}
+
 	_, err = out.Write(nil) // flush the headers
 
 	reading, cancel := context.WithCancel(r.Context())

@@ -91,7 +91,7 @@ func (c *Client) follow(
 // settled reports whether there is no reason to wait any longer, and the error if the jail is
 // not as requested. first is the status in the response to the request.
 func (c *Client) settled(first, now *jailapi.JailStatus) (bool, error) {
-	mayRollBack := now.Monitoring && !now.Blocked && now.Record.Spec != nil && now.Record.Spec.Spec.AutoRollback != nil
+	mayRollBack := now.Monitoring && !now.Blocked && now.Record.Spec != nil && now.Record.Spec.Spec.Update != nil
 
 	switch {
 	case now.Progressing, mayRollBack, now.Waiting && c.goal.hasDependencies:
@@ -103,12 +103,13 @@ func (c *Client) settled(first, now *jailapi.JailStatus) (bool, error) {
 	if now.LastError == "" && (!now.Waiting || now.Record.Stopped) {
 		restarted := !now.Ready && now.Restarts > first.Restarts
 		crashed := now.LastExit != nil && (now.Phase == jailapi.BackOff || restarted)
+		mayRecover := now.FailedUpdate == "" && now.Restarts < first.Restarts+toleratedCrashes
 		needsReady := c.Wait || c.goal.condition == apijail.Ready
 
 		switch {
 		case now.Phase == jailapi.Stopped:
 			return true, c.stoppedError(first, now)
-		case crashed && c.goal.mayCrash && now.Restarts < first.Restarts+toleratedCrashes:
+		case crashed && c.goal.mayCrash && mayRecover:
 			return false, nil
 		case crashed:
 			return true, exitError(now)

@@ -290,7 +290,6 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 		env:       p.env,
 		results:   p.results,
 		isCompose: true,
-		began:     p.env.Now(),
 		noStart:   s.NoStart,
 		quietPull: s.QuietPull,
 		start:     p.startAtScale,

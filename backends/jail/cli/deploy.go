@@ -35,7 +35,6 @@ type deployment struct {
 	isCompose bool     // what has exited runs again, and a service may crash while the others start
 	noStart   bool     // see jailapi.NoStart
 	quietPull bool
-	began     time.Time // only set with isCompose
 
 	// start is for the workloads that the plan keeps as they are.
 	start func(context.Context, *Client, application.Object) drift.Result
@@ -341,7 +340,10 @@ func (d *deployment) await(ctx context.Context, o application.Object, stored sto
 		}
 	}
 
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+	// An Ingress does not become ready while its backend is down.
+	isHopeless := slices.ContainsFunc(d.failed, o.RoutesTo)
+
+	if isHopeless || errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		brief, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastLook)
 		defer cancel()
 
@@ -446,7 +448,7 @@ func (d *deployment) storeJail(ctx context.Context, o application.Object) stored
 		isStale := len(d.plan.Store) > 1
 
 		err := s.follow(ctx, d.env, jailapi.PutJail, o.Document, &applied.JailStatus, isStale)
-		if err != nil && o.Spec.AutoRollback != nil {
+		if err != nil && o.Spec.Update != nil {
 			d.printFailedOutput(ctx, o)
 		}
 

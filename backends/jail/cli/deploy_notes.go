@@ -3,10 +3,10 @@ package cli
 import (
 	"context"
 	"fmt"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
@@ -37,34 +37,24 @@ func (d *deployment) noteNewAccess(all verdicts) {
 	}
 }
 
-// printFailedOutput prints the last lines of a version with Secrets that was rolled back. Its agent leaves them out of
-// the error, which others can read. Here the Secrets are known, and are withheld.
+// printFailedOutput prints the last lines of a version that has failed. If the version has Secrets, the agent leaves
+// those lines out of the error, which others can read. Here the Secrets are known, and are withheld.
 func (d *deployment) printFailedOutput(ctx context.Context, o application.Object) {
-	const maxLines = 10
-
 	withholding, isComplete := d.secretsOf(o)
-
-	now, _ := fetch[jailapi.JailStatus](ctx, d.server, jailapi.GetJail, o.Name, nil) // its error is reported already
-	if now.FailedUpdate == "" || now.StartedAt == nil || !o.Spec.Sensitive() || !isComplete {
+	if o.Spec.Sensitive() && !isComplete {
 		return
 	}
 
-	var output strings.Builder
+	server := d.server.withQuery(url.Values{"failedUpdate": {"true"}})
+	output, _ := server.call(ctx, jailapi.GetLogs, o.Name, nil) // the lines are only a help
 
-	logs := logsSettings{Client: *d.server, Tail: 1000, Since: d.began.Format(time.RFC3339Nano), Timestamps: true}
-	_ = logs.copyAll(ctx, &output, []jailapi.JailStatus{now}, func(string) string { return "" }) // they are only a help
-
-	var lines []string
-
-	for line := range strings.Lines(output.String()) {
-		stamp, text, _ := strings.Cut(strings.TrimSpace(line), " ")
-
-		if written, err := time.Parse(time.RFC3339Nano, stamp); err == nil && written.Before(*now.StartedAt) {
-			lines = append(lines, composePrefix(o.Name)+document.Printable(withholding.Replace(text)))
+	for line := range strings.Lines(string(output.body)) {
+		if withholding != nil {
+			line = withholding.Replace(line)
 		}
-	}
 
-	_ = printLines(d.env.Err, lines[max(0, len(lines)-maxLines):])
+		_, _ = fmt.Fprintln(d.env.Err, composePrefix(o.Name)+document.Printable(strings.TrimSpace(line)))
+	}
 }
 
 // secretsOf returns what withholds the values in a workload's own Secret, and whether it has no others.

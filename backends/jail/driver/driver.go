@@ -137,6 +137,12 @@ type Driver struct {
 	// ShortenKeepAlive tunes TCP keep-alives in the jail of the given process, so that they detect a lost peer within
 	// seconds. It is nil if the system cannot do that.
 	ShortenKeepAlive func(pid int) error
+	// IsConnectedTo reports whether the jail of a process has an open TCP connection to an IPv4 address. It is nil if
+	// the system cannot tell.
+	IsConnectedTo func(pid int, peer netip.Addr) (bool, error)
+	// AvailableMemory returns the bytes that new processes can use without swapping. It is nil if the system cannot
+	// tell.
+	AvailableMemory func() (int64, error)
 	// CheckSandbox returns the error with which Jails.Create would reject a sandbox. The error names the field, and
 	// wraps ErrUnsupported if the system lacks the feature. CheckSandbox is nil in the memory driver.
 	CheckSandbox func(context.Context, Sandbox) error

@@ -146,6 +146,7 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	// New values say nothing about a document that has failed.
 	if !req.onlySecrets || old.FailedSecrets != nil {
 		old.FailedUpdate = ""
+		old.FailedOutput = ""
 		old.FailedSecrets = nil
 	}
 
@@ -159,7 +160,6 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	defer cancel()
 
 	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image, Secrets: req.secrets}.awaiting()
-	wanted.Fallback = current.fallbackFor(&req.jail.Spec)
 
 	listed, err := host.listFor(ctx, false, append(old.withNext(), wanted)...)
 	if err != nil {
@@ -171,6 +171,15 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	inPlace, err := a.checkAlone(ctx, listed, old, wanted, req)
 	if err != nil {
 		return err
+	}
+
+	wanted.AwaitsSurge = old.Spec != nil && !inPlace && !req.noStart && a.needsSurge(&current, wanted)
+	wanted.Rollout = current.rolloutFor(wanted)
+
+	if wanted.AwaitsSurge {
+		if err := a.checkRoomForSurge(ctx, name); err != nil {
+			return err
+		}
 	}
 
 	spaceErr := a.checkSpace(ctx, listed, req.jail)
@@ -266,6 +275,8 @@ func checkChangeable(current entry, j *apijail.Jail) error {
 	case old.Spec.Metadata.Labels[clusterapi.ClusterLabel] != j.Metadata.Labels[clusterapi.ClusterLabel]:
 		return driver.ErrExists.Withf(
 			"jail %s has another owner: change a cluster's jail with --context-file, and a local jail without it", name)
+	case old.standsInFor() != j.Metadata.Labels[apijail.SurgeLabel]:
+		return driver.ErrExists.Withf("the name %s is needed for both a jail and a surge replica: rename the jail", name)
 	case old.Phase == Deleting:
 		return driver.ErrBusy.Withf("apply jail %s: it is being deleted, apply it again when it is gone", name)
 	}

@@ -148,7 +148,7 @@ func (t *target) promote(ctx context.Context) error {
 
 	t.run.unfinished = true
 	t.stopping = stopProgress{}
-	t.history = history{restarts: t.history.restarts}
+	t.history = history{restarts: t.history.restarts, promoted: t.Now()}
 	t.backoff = drift.BackoffState{}
 
 	return nil

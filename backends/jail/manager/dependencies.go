@@ -16,11 +16,13 @@ import (
 // dependencyInterval is how often a jail looks at a dependency that is on its way.
 const dependencyInterval = 250 * time.Millisecond
 
-// An obstacle is a dependency that has not reached its condition. The zero value is none.
+// An obstacle is a dependency that has not reached its condition, or a surge replica that has not taken over. The zero
+// value is none.
 type obstacle struct {
 	reason string
 	// transient is false if the dependency is missing or failing, so that a client need not wait for it.
 	transient bool
+	isSurge   bool
 }
 
 // awaiting returns the record of a new or changed spec, which starts only after its dependencies. In a
@@ -31,9 +33,10 @@ func (r Record) awaiting() Record {
 	return r
 }
 
-// released returns the record, and its successor, as they are once their dependencies are met.
+// released returns the record, and its successor, as they are once they have nothing to wait for.
 func (r Record) released() Record {
 	r.AwaitsDependencies = false
+	r.AwaitsSurge = false
 
 	if r.Next != nil {
 		r.Next = new(r.Next.released())
@@ -94,6 +97,11 @@ func (r Record) hasReached(condition apijail.Condition, ready bool) bool {
 func (t *target) isHeldUp(record Record) bool {
 	t.run.obstacle = t.registry.obstacleOf(record, t.Now())
 
+	if t.run.obstacle.reason == "" && record.AwaitsSurge {
+		reason := "trying the new version in the surge replica " + apijail.SurgeName(t.name())
+		t.run.obstacle = obstacle{reason: reason, transient: true, isSurge: true}
+	}
+
 	return t.run.obstacle.reason != ""
 }
 
@@ -117,7 +125,7 @@ func (p *plan) awaitDependencies() error {
 
 func (o obstacle) wait(now time.Time) error {
 	delay := time.Second
-	if o.transient {
+	if o.transient && !o.isSurge { // the surgeController wakes the jail
 		delay = dependencyInterval
 	}
 

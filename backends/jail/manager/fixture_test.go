@@ -1,6 +1,7 @@
 package manager_test
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"os"
@@ -36,6 +37,7 @@ type fixture struct {
 	runOptions drift.Options
 	wrap       func(*driver.Driver)     // nil: use the machine's own driver
 	allowed    func(*permission.Policy) // may change what the agent allows
+	traffic    manager.Traffic          // nil: no Ingress
 	node       string
 	hostsDir   string
 	images     *jailimage.Store // nil: only base images
@@ -75,6 +77,8 @@ func (f *fixture) options() manager.Options {
 		Driver: drv, Store: f.store(), Pool: pool, Node: f.node, Subnet: netip.MustParsePrefix("10.77.0.0/29"), MinReady: 5 * time.Second,
 		Images: f.images, Allowed: allowed,
 		Options:   f.runOptions,
+		Traffic:   f.traffic,
+		Output:    func(context.Context, string, time.Time) string { return f.output },
 		HostsDir:  f.hostsDir,
 		LastLines: func(string) string { return f.output },
 		Now:       func() time.Time { return f.now },

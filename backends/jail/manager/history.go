@@ -20,7 +20,8 @@ type history struct {
 	portsBlocked bool
 	isolation    string // a warning
 
-	// These concern an update with a Fallback.
+	// These concern a Rollout.
+	promoted           time.Time // when this version replaced its predecessor, or zero
 	excusedRun         time.Time // the start of a command whose exit does not count
 	restartsWhenPassed int
 }

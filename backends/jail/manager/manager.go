@@ -71,6 +71,12 @@ type Options struct {
 	// LastLines, if set, returns the end of a jail's output, by its name on the host.
 	LastLines func(name string) string
 
+	// Output, if set, returns the last lines that a jail has written since a time, by the jail's name on the host.
+	Output func(ctx context.Context, name string, since time.Time) string
+
+	// Traffic knows the backends of the host's Ingresses. Without it, no jail gets a surge replica.
+	Traffic Traffic
+
 	// Options for every run of a jail. Runs of different jails are concurrent.
 	Options drift.Options
 
@@ -103,6 +109,7 @@ type Manager struct {
 	workers   *workerPool
 	collector *collector
 	presence  *presenceCheck
+	surges    *surgeController
 }
 
 // NewManager reads the records. It does not access the host. A jail whose record cannot be
@@ -133,6 +140,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	m.admission = newAdmission(m.options, m.registry)
 	m.presence = &presenceCheck{options: m.options, registry: m.registry}
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.admission, secrets)
+	m.surges = &surgeController{options: m.options, registry: m.registry, workers: m.workers, since: m.since}
 	m.Secrets = &Secrets{store: secrets, registry: m.registry, workers: m.workers}
 
 	m.Usage = usage.NewMeter(usage.Options{
@@ -196,7 +204,14 @@ func oneAtATime(done func(drift.Result)) func(drift.Result) {
 // Run manages the jails until ctx is done. It returns ctx.Err() once nothing is changing any more.
 // The jails keep running. Call it once.
 func (m *Manager) Run(ctx context.Context) error {
-	m.tasks.Run(ctx, m.workers.dispatch, m.collector.run, m.collectImagesRegularly, m.presence.run, m.Volumes.Run)
+	m.tasks.Run(ctx,
+		m.workers.dispatch,
+		m.collector.run,
+		m.collectImagesRegularly,
+		m.presence.run,
+		m.surges.run,
+		m.Volumes.Run,
+	)
 
 	return ctx.Err()
 }

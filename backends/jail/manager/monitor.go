@@ -29,14 +29,14 @@ type monitor struct {
 // newMonitor returns nil for a record that needs none.
 func newMonitor(r Record) *monitor {
 	labels := r.Spec.Metadata.Labels
-	rollback := r.Spec.Spec.AutoRollback
+	update := r.Spec.Spec.Update
 
 	switch period, err := time.ParseDuration(labels[clusterapi.MonitorLabel]); {
 	case err == nil:
 		return &monitor{period: period, isUpdate: labels[clusterapi.UpdateLabel] != ""}
-	case r.isMonitored():
-		return &monitor{period: rollback.Monitor(), isUpdate: true}
-	case rollback != nil && r.FailedUpdate != "":
+	case r.isMonitored() && !r.Rollout.Proven, r.Rollout.hasFailed():
+		return &monitor{period: update.MinReady(), isUpdate: true}
+	case r.isMonitored(), update != nil && r.FailedUpdate != "":
 		return &monitor{isUpdate: true}
 	default:
 		return nil
@@ -102,17 +102,24 @@ func (m *monitor) run(ctx context.Context, p *prober, w *watch) {
 }
 
 func (*monitor) checkReadiness(ctx context.Context, p *prober, w *watch) error {
-	if port, err := strconv.Atoi(w.record.Spec.Metadata.Labels[clusterapi.NewPortLabel]); err == nil {
+	check := w.record.workload().ReadinessProbe()
+	visit := w.record.Spec.Spec.Update.Request()
+
+	// A health check may pass although the program does not listen where its visitors will arrive.
+	port, _ := strconv.Atoi(w.record.Spec.Metadata.Labels[clusterapi.NewPortLabel]) // 0 without the label
+
+	switch {
+	case visit != nil && check == nil:
+		check = &apijail.Probe{HTTPGet: visit, TimeoutSeconds: 5}
+	case visit != nil:
+		port = visit.Port
+	}
+
+	if port != 0 {
 		listens := &apijail.Probe{TCPSocket: &apijail.TCPSocketAction{Port: port}}
 		if err := p.probeBetweenPauses(ctx, w, listens); err != nil {
 			return w.readinessError(err)
 		}
-	}
-
-	check := w.record.workload().ReadinessProbe()
-
-	if rollback := w.record.Spec.Spec.AutoRollback; check == nil && rollback != nil && rollback.HTTPGet != nil {
-		check = &apijail.Probe{HTTPGet: rollback.HTTPGet, TimeoutSeconds: 5}
 	}
 
 	if check == nil {

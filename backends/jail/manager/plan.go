@@ -12,7 +12,7 @@ import (
 )
 
 // A plan collects the steps of one run. It decides what the jail needs, and stops it if necessary. The other
-// steps come from a provisionPlan, a teardownPlan, a trialPlan or a fallbackPlan.
+// steps come from a provisionPlan, a teardownPlan, a trialPlan or a rolloutPlan.
 type plan struct {
 	t     *target
 	seen  observation
@@ -47,7 +47,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 		err = trialPlan{p}.proceed()
 
 	case p.seen.update.isDue():
-		fallbackPlan{p}.carryOut(p.seen.update)
+		rolloutPlan{p}.carryOut(p.seen.update)
 
 	case hasNextImage && !t.isHeldUp(*t.rec.Next):
 		err = p.replace(ctx)

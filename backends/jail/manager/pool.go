@@ -37,6 +37,7 @@ type workerPool struct {
 	throttle   throttle
 
 	rescheduled   wait.Signal               // a worker is due before the next regular pass
+	surgesChanged wait.Signal               // wakes the surgeController
 	shutdownBegan atomic.Pointer[time.Time] // see Manager.Shutdown
 
 	mu      sync.Mutex
@@ -57,6 +58,8 @@ func newWorkerPool(
 		throttle:    newThrottle(),
 		rescheduled: wait.NewSignal(),
 		workers:     map[string]*worker{},
+
+		surgesChanged: wait.NewSignal(),
 	}
 
 	p.prober = &prober{options: o, tasks: tasks, workers: p}

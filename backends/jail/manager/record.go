@@ -48,14 +48,20 @@ type Record struct {
 	// AwaitsDependencies is set from a new or changed spec until its dependencies are met.
 	AwaitsDependencies bool `json:"awaitsDependencies,omitempty"`
 
+	// AwaitsSurge is set on a successor until its surge replica has passed and has taken over the requests.
+	AwaitsSurge bool `json:"awaitsSurge,omitempty"`
+
 	// Trial is set while this version can be rolled back.
 	Trial *Trial `json:"trial,omitempty"`
 
-	// Fallback is set while this version can be rolled back without its data.
-	Fallback *Fallback `json:"fallback,omitempty"`
+	// Rollout is set while the agent observes whether this version works.
+	Rollout *Rollout `json:"rollout,omitempty"`
 
-	// FailedUpdate explains why an update has returned to this version.
+	// FailedUpdate explains why an update has returned to this version, or why this version has failed.
 	FailedUpdate string `json:"failedUpdate,omitempty"`
+
+	// FailedOutput has the last lines of the version that has failed. They may contain secrets.
+	FailedOutput string `json:"failedOutput,omitempty"`
 
 	// FailedSecrets are the new values that the FailedUpdate had. Only an apply tries them again.
 	FailedSecrets *apijail.BoundSecrets `json:"failedSecrets,omitempty"`
@@ -169,8 +175,8 @@ func (r Record) withSpec(j *apijail.Jail, secrets apijail.BoundSecrets) Record {
 	r.Secrets = secrets
 	r.Next = nil
 
-	if j.Spec.AutoRollback == nil {
-		r.Fallback = nil
+	if j.Spec.Update == nil || (r.Rollout.previous() != nil && !j.Spec.Update.AutoRollback) {
+		r.Rollout = nil
 	}
 
 	needsRestart := apijail.NeedsRestart(old, r.workload().EffectiveSpec())
@@ -222,6 +228,9 @@ func (r Record) withNext() []Record {
 
 	return []Record{r}
 }
+
+// latest returns the successor, or the record itself if it has none.
+func (r Record) latest() Record { return *cmp.Or(r.Next, &r) }
 
 func (r Record) name() string { return r.Spec.Metadata.Name }
 
@@ -328,8 +337,12 @@ func (r Record) validate(name string) error {
 		return err
 	}
 
-	if err := r.Fallback.validate(r); err != nil {
+	if err := r.Rollout.validate(r); err != nil {
 		return err
+	}
+
+	if r.AwaitsSurge && r.Rollout == nil {
+		return errors.New("awaits a surge replica, but has no rollout")
 	}
 
 	if r.Next == nil {

@@ -106,7 +106,9 @@ func (r *registry) volumeUsers(volume string) []string {
 // imageUsers returns the sorted names of the jails that use an image.
 func (r *registry) imageUsers(id string) []string {
 	return r.namesWhere(func(record Record) bool {
-		return record.imageID() == id || (record.Fallback != nil && record.Fallback.Previous.imageID() == id)
+		previous := record.Rollout.previous()
+
+		return record.imageID() == id || (previous != nil && previous.imageID() == id)
 	})
 }
 

@@ -175,10 +175,11 @@ func (s *Secrets) Delete(name string) error {
 	return s.store.Remove(name)
 }
 
-// usesLocalSecrets is false for a jail of a cluster, which gets its values from the control plane.
+// usesLocalSecrets is false for a jail of a cluster, which gets its values from the control plane, and for a surge
+// replica, which gets them from the version that it tries.
 func (r Record) usesLocalSecrets() bool {
 	spec := &r.Spec.Spec
 	refersToSecrets := len(spec.SecretKeys())+len(spec.ImagePullSecrets)+len(spec.BackupKeys()) > 0
 
-	return refersToSecrets && r.Phase != Deleting && r.isStandalone()
+	return refersToSecrets && r.Phase != Deleting && r.isStandalone() && !r.isSurge()
 }

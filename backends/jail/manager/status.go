@@ -29,6 +29,8 @@ type entry struct {
 	observed time.Time // when the command was last observed
 	shutdown bool      // the status takes Manager.Shutdown into account
 	watch    *watch    // of the running command, or nil
+
+	awaitsSurge bool // the successor waits for nothing but its surge replica
 }
 
 // unreadable returns the state of a jail whose record cannot be read.
@@ -40,12 +42,10 @@ func unreadable(err error) *entry {
 // waits for a run or for the host. Do not change what the results point to.
 func (m *Manager) Status() []jailapi.JailStatus {
 	entries := m.registry.all()
-	now := m.options.Now()
-	shuttingDown := m.workers.isShuttingDown()
 
 	list := make([]jailapi.JailStatus, len(entries))
 	for i, s := range entries {
-		list[i] = s.statusAt(now, m.since, shuttingDown)
+		list[i] = m.statusOf(s)
 	}
 
 	return list
@@ -58,7 +58,19 @@ func (m *Manager) StatusOf(name string) (status jailapi.JailStatus, exists bool)
 		return status, false
 	}
 
-	return s.statusAt(m.options.Now(), m.since, m.workers.isShuttingDown()), true
+	return m.statusOf(&s), true
+}
+
+// statusOf adds what depends on other jails to a status. An update is not over until its surge replica is gone.
+func (m *Manager) statusOf(e *entry) jailapi.JailStatus {
+	status := e.statusAt(m.options.Now(), m.since, m.workers.isShuttingDown())
+
+	if e.readErr == nil && e.record.Spec.Spec.Update != nil && !e.record.Rollout.hasFailed() {
+		_, hasSurge := m.registry.surgeOf(status.Name)
+		status.Monitoring = status.Monitoring || hasSurge
+	}
+
+	return status
 }
 
 // statusAt adds what changes between two runs to the status.
@@ -137,6 +149,8 @@ func (t *target) entry() *entry {
 		backoff:  t.backoff,
 		observed: t.history.observed,
 		shutdown: t.run.shutdown,
+
+		awaitsSurge: t.run.obstacle.isSurge && t.rec.latest().AwaitsSurge,
 	}
 }
 
@@ -156,7 +170,7 @@ func (t *target) status() jailapi.JailStatus {
 		Volumes:    t.volumeStatus(),
 		Limits:     t.limitStatus(),
 		OOMKills:   t.history.OOMKills,
-		Waiting:    t.run.obstacle.reason != "",
+		Waiting:    t.run.obstacle.reason != "" && !t.run.obstacle.isSurge,
 		PullFailed: t.lacksImage(),
 		Blocked:    t.run.refused,
 

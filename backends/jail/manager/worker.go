@@ -150,6 +150,10 @@ func (w *worker) publish() {
 	}
 
 	w.pool.registry.put(w.name, current)
+
+	if current.awaitsSurge || current.record.isSurge() {
+		w.pool.surgesChanged.Notify()
+	}
 }
 
 // run makes the host match the record, and publishes and reports the result.

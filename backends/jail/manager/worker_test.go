@@ -30,6 +30,7 @@ type live struct {
 	*fixture
 
 	stop     func() // returns after Run
+	settings manager.Options
 	requests sync.WaitGroup
 }
 
@@ -56,21 +57,37 @@ func runLiveAfter(t *testing.T, prepare func(*fixture), test func(*live)) {
 		l.do(err)
 		defer func() { l.do(options.Images.Close()) }()
 
-		l.manager, err = manager.NewManager(t.Context(), options)
-		l.do(err)
-
-		ctx, cancel := context.WithCancel(t.Context())
-		var running sync.WaitGroup
-		running.Go(func() { _ = l.manager.Run(ctx) })
-		l.stop = func() {
-			cancel()
-			running.Wait()
-		}
+		l.settings = options
+		l.run()
 
 		defer l.requests.Wait()
-		defer l.stop()
+		defer func() { l.stop() }()
 		test(l)
 	})
+}
+
+// run starts an agent.
+func (l *live) run() {
+	var err error
+	l.manager, err = manager.NewManager(l.Context(), l.settings)
+	l.do(err)
+
+	ctx, cancel := context.WithCancel(l.Context())
+	agent := l.manager
+
+	var running sync.WaitGroup
+	running.Go(func() { _ = agent.Run(ctx) })
+
+	l.stop = func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// restart replaces the agent, and keeps the host and the records.
+func (l *live) restart() {
+	l.stop()
+	l.run()
 }
 
 func runLive(t *testing.T, test func(*live)) { runLiveAfter(t, func(*fixture) {}, test) }

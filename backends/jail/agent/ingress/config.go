@@ -38,6 +38,7 @@ type route struct {
 	Service string         // names the upstream: web, or 8080.web for another port than the main one
 	VIP     netip.AddrPort // zero if the service is missing
 	Direct  netip.AddrPort // zero if nginx only uses the relay
+	Backup  netip.AddrPort // zero unless VIP is a surge replica; it is then the jail that is being replaced
 }
 
 type limits struct {

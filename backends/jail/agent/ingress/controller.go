@@ -34,6 +34,7 @@ type Options struct {
 	Jail         *apijail.Jail // from JailSpec
 	Files        *host.Tree    // the directory that Jail mounts
 	Manager      *manager.Manager
+	Traffic      *Traffic
 	Jails        driver.Jails
 	Isolate      isolation.Enforce
 	Certificates *acme.Manager
@@ -192,6 +193,8 @@ func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
 		return false
 	}
 
+	c.options.Traffic.expect(want.jails)
+
 	states, err := c.converge(ctx, want)
 	if errors.Is(err, errIsolated) {
 		states, err = c.converge(ctx, want)
@@ -201,10 +204,22 @@ func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
 		return false
 	}
 
+	c.confirmTraffic(want, err)
 	c.publish(want, states, err)
 	_, waiting = errors.AsType[waitError](err)
 
 	return waiting
+}
+
+// confirmTraffic records where the requests go after a pass. If the pass has failed and nginx is running, nginx may
+// still have its earlier configuration.
+func (c *Controller) confirmTraffic(want *desired, passErr error) {
+	switch status := c.nginx.server.status(); {
+	case !status.Running && status.Phase != jailapi.Unknown:
+		c.options.Traffic.confirm(want.jails, 0)
+	case status.Running && passErr == nil:
+		c.options.Traffic.confirm(want.jails, status.PID)
+	}
 }
 
 // publish makes the Report from the results of converge.
@@ -350,6 +365,13 @@ func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingr
 			} else {
 				jails = append(jails, route.Backend.Service)
 			}
+		}
+	}
+
+	// The firewall changes before nginx does, so a jail and its surge replica are both open during a switch.
+	for _, name := range slices.Sorted(maps.Keys(want.jails)) {
+		if surge := want.jails[name].surge; surge != "" {
+			jails = append(jails, surge)
 		}
 	}
 

@@ -102,6 +102,7 @@ func (f *fixture) restart() {
 	log, files, other := slog.New(slog.DiscardHandler), must.Get(host.OpenTree(f.dir)), must.Get(host.OpenTree(f.TempDir()))
 	certificates := acme.NewManager(acme.Options{Files: other, Log: log, Now: time.Now})
 	f.Controller = New(Options{Jail: JailSpec("linux", "", f.dir, apijail.Resources{CPU: "1"}), Files: files, Certificates: certificates, Dial: f.dial, Log: log, Now: time.Now})
+	f.options.Traffic = NewTraffic(OpenStandalone(other), nil, time.Now)
 	f.options.Isolate = func(context.Context, func(*isolation.Policy)) error { return nil }
 	f.nginx.server, f.step = f, func() {}
 	f.Cleanup(func() { certificates.Wait(); _, _ = files.Close(), other.Close() })
@@ -352,9 +353,10 @@ func TestOpenBackends(t *testing.T) {
 	}}}
 
 	documents := []*apijail.Ingress{{Spec: apijail.IngressSpec{Backend: apijail.Backend{Service: "web", Port: 80}}}}
+	withSurge := map[string]jailBackend{"web": {name: "web", surge: "web-surge"}}
 
-	for inCluster, want := range map[bool]string{false: "[web] []", true: "[] [web]"} {
-		must.Do(c.openBackends(t.Context(), documents, map[bool]*desired{true: {}, false: {jails: map[string]jailBackend{}}}[inCluster]))
+	for inCluster, want := range map[bool]string{false: "[web web-surge] []", true: "[] [web]"} {
+		must.Do(c.openBackends(t.Context(), documents, map[bool]*desired{true: {}, false: {jails: withSurge}}[inCluster]))
 
 		if got := fmt.Sprint(policy.BackendJails, policy.BackendServices); got != want {
 			t.Errorf("the jails and services are %s, want %s", got, want)

@@ -23,7 +23,7 @@ func (s *Standalone) KeepServing(manager *manager.Manager, c *Controller) {
 			return nil, err
 		}
 
-		return record.desired(manager.StatusOf), nil
+		return record.desired(manager.BackendOf), nil
 	}
 }
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/acme"
+	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/test/support/must"
 )
 
@@ -24,7 +24,7 @@ func TestKept_releasesOnlyTheHostsOfTheCluster(t *testing.T) {
 		}}
 
 		s.node = &Controller{kept: func() (*desired, error) {
-			return s.desired(func(string) (none jailapi.JailStatus, exists bool) { return none, false }), nil
+			return s.desired(func(string) (none manager.Backend, exists bool) { return none, false }), nil
 		}}
 		s.node.desired.Store(cluster)
 

@@ -230,25 +230,29 @@ func (s *Standalone) Run(ctx context.Context, manager *manager.Manager, c *Contr
 
 	// A probe changes the readiness of a backend without a run.
 	for s.wake.Wait(ctx, time.Second) == nil {
-		want := s.desired(manager.StatusOf)
+		want := s.desired(manager.BackendOf)
 		if want != nil && !reflect.DeepEqual(c.desired.Swap(want), want) {
 			c.wake.Notify()
 		}
 	}
 }
 
+// A backendLookup is [manager.Manager.BackendOf].
+type backendLookup func(jail string) (manager.Backend, bool)
+
 // desired returns nil if nginx and the certificates must be left as they are. Without a file, they may be those
 // of a cluster whose credentials are missing.
-func (s *Standalone) desired(statusOf func(jail string) (jailapi.JailStatus, bool)) *desired {
+func (s *Standalone) desired(backendOf backendLookup) *desired {
 	record, err := s.load() // List reports the error
 	if err != nil || record.Generation == 0 {
 		return nil
 	}
 
-	return record.desired(statusOf)
+	return record.desired(backendOf)
 }
 
-func (r standaloneRecord) desired(statusOf func(jail string) (jailapi.JailStatus, bool)) *desired {
+func (r standaloneRecord) desired(backendOf backendLookup) *desired {
+	chosen := map[string]manager.Backend{}
 	backends := map[string]jailBackend{}
 	served := maps.Clone(r.Ingresses)
 
@@ -256,11 +260,18 @@ func (r standaloneRecord) desired(statusOf func(jail string) (jailapi.JailStatus
 		routes := stored.Ingress.Spec.Routes()
 
 		for i, route := range routes {
-			// The address of a jail that is being deleted will soon be that of another.
-			status, exists := statusOf(route.Backend.Service)
-			if exists && status.Record.Spec != nil && !status.Record.Deleting {
-				backends[route.Backend.Service] = backendOf(status)
-				routes[i].Backend.Port = portOf(status, *stored.Ingress.Spec.Request(route))
+			jail := route.Backend.Service
+
+			// All routes to a jail must get the same answer, even if its surge replica takes over meanwhile.
+			backend, exists := chosen[jail]
+			if !exists {
+				backend, exists = backendOf(jail)
+			}
+
+			if exists {
+				chosen[jail] = backend
+				backends[jail] = newJailBackend(backend)
+				routes[i].Backend.Port = portOf(backend.Active, *stored.Ingress.Spec.Request(route))
 			}
 		}
 
@@ -273,16 +284,12 @@ func (r standaloneRecord) desired(statusOf func(jail string) (jailapi.JailStatus
 	return &desired{Assignments: &clusterapi.Assignments{Ingresses: served}, jails: backends}
 }
 
-// portOf returns where a jail gets the requests of a route. After a rollback, the Ingress is still that of the failed
-// release, but the running version names the port on which it has answered them.
+// portOf returns the port on which a jail gets the requests of a route. When a release changes that port, the jail and
+// its Ingress are not updated at the same moment, so the version that is serving decides.
 func portOf(status jailapi.JailStatus, request apijail.HTTPGetAction) int {
-	rollback := status.Record.Spec.Spec.AutoRollback
-	if status.FailedUpdate == "" || rollback == nil || rollback.HTTPGet == nil {
-		return request.Port
-	}
-
-	if answered := rollback.HTTPGet; answered.Host == request.Host && answered.Path == request.Path {
-		return answered.Port
+	declared := status.Record.Spec.Spec.Update.Request()
+	if declared != nil && declared.Host == request.Host && declared.Path == request.Path {
+		return declared.Port
 	}
 
 	return request.Port
@@ -290,21 +297,39 @@ func portOf(status jailapi.JailStatus, request apijail.HTTPGetAction) int {
 
 // A jailBackend is a jail that gets requests, whether or not it is ready: there is no other.
 type jailBackend struct {
+	name    string // of the jail that the Ingress names, or of its surge replica
 	address netip.Addr
+	backup  netip.Addr // see manager.Backend
+	surge   string     // see manager.Backend
 	bridge  string
 	ready   bool
 	pid     int
 }
 
-func backendOf(status jailapi.JailStatus) jailBackend {
-	address, _ := netip.ParseAddr(status.Address) // every record has one
-	bridge := cmp.Or(status.Record.Spec.Spec.Network.Bridge, apijail.DefaultBridge)
+func newJailBackend(chosen manager.Backend) jailBackend {
+	active := chosen.Active
 
-	if status.Record.Spec.Spec.HostNetwork {
-		address, _ = netip.ParseAddr(status.Gateway)
+	backend := jailBackend{
+		name:    active.Name,
+		address: addressOf(active),
+		surge:   chosen.Surge,
+		bridge:  cmp.Or(active.Record.Spec.Spec.Network.Bridge, apijail.DefaultBridge),
+		ready:   chosen.Ready,
+		pid:     active.PID,
 	}
 
-	return jailBackend{address: address, bridge: bridge, ready: status.Ready, pid: status.PID}
+	if chosen.Backup != nil {
+		backend.backup = addressOf(*chosen.Backup)
+	}
+
+	return backend
+}
+
+// addressOf returns the address at which nginx reaches a jail.
+func addressOf(status jailapi.JailStatus) netip.Addr {
+	address, _ := netip.ParseAddr(cmp.Or(status.Gateway, status.Address)) // every record has one
+
+	return address
 }
 
 // routeToJails returns all routes, and the first reason why one of them cannot work.
@@ -317,6 +342,7 @@ func routeToJails(declared []apijail.Route, jails map[string]jailBackend) (route
 			Prefix:  wanted.Prefix,
 			Service: fmt.Sprintf("%d.%s", wanted.Backend.Port, name),
 			VIP:     netip.AddrPortFrom(backend.address, uint16(wanted.Backend.Port)),
+			Backup:  netip.AddrPortFrom(backend.backup, uint16(wanted.Backend.Port)),
 		})
 
 		switch {

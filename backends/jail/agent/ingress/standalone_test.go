@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/test/support/must"
 	"github.com/tlspu/keel/test/support/statetest"
@@ -79,21 +80,27 @@ func TestStandalone_anUnreadableFileIsNotEmpty(t *testing.T) {
 	}
 }
 
-func TestStandalone_routesToNoAddressThatIsBeingReleased(t *testing.T) {
+func TestStandalone_routesToTheBackendThatTheManagerChooses(t *testing.T) {
 	s, _ := openStandalone(t)
 	doc := toWeb("a", "a.example.com")
 	must.Get(s.Apply(t.Context(), doc))
 
-	for _, deleting := range []bool{false, true} {
-		want := s.desired(func(string) (jailapi.JailStatus, bool) {
-			record := jailapi.Record{Spec: &apijail.Jail{}, Deleting: deleting}
+	record := jailapi.Record{Spec: &apijail.Jail{}}
+	web := jailapi.JailStatus{Name: "web", Address: "10.0.0.2", Record: record}
+	surge := jailapi.JailStatus{Name: "surge", Address: "10.0.0.3", Record: record}
 
-			return jailapi.JailStatus{Address: "10.0.0.2", Ready: true, Record: record}, true
-		})
+	for want, backend := range map[string]manager.Backend{
+		"return 503": {},
+		"server 10.0.0.2:80 max_fails=0;\n        server 10.0.0.2:80 max_fails=0 backup;": {Active: web, Surge: "surge"},
+		"server 10.0.0.3:80 max_fails=0;\n        server 10.0.0.2:80 max_fails=0 backup;": {Active: surge, Backup: &web},
+	} {
+		desired := s.desired(func(string) (manager.Backend, bool) { return backend, backend.Active.Name != "" })
 
-		routes, err := routeToJails(doc.Spec.Routes(), want.jails)
-		if routes[0].VIP.IsValid() == deleting || (err != nil) != deleting {
-			t.Errorf("deleting is %v: %v, %v", deleting, routes, err)
+		routes, _ := routeToJails(doc.Spec.Routes(), desired.jails)
+		text, _ := render([]site{{Hosts: []string{"a.example.com"}, Routes: routes}}, 1)
+
+		if !strings.Contains(string(text), want) {
+			t.Errorf("the configuration lacks %q:\n%s", want, text)
 		}
 	}
 }
@@ -130,10 +137,10 @@ func TestStandalone_comparesKeysWithoutShowingThem(t *testing.T) {
 	}
 }
 
-func TestStandalone_followsARollbackToThePreviousPort(t *testing.T) {
+func TestStandalone_usesThePortOfTheVersionThatServes(t *testing.T) {
 	s, _ := openStandalone(t)
 	doc := toWeb("a", "a.example.com")
-	previous := apijail.Spec{AutoRollback: &apijail.AutoRollback{HTTPGet: doc.Spec.Request(doc.Spec.Routes()[0])}}
+	serving := &apijail.Jail{Spec: apijail.Spec{Update: &apijail.Update{HTTPGet: doc.Spec.Request(doc.Spec.Routes()[0])}}}
 
 	doc.Spec.Backend.Port = 81
 	doc.Spec.Paths = []apijail.Route{{Prefix: "/api", Backend: apijail.Backend{Service: "web", Port: 90}}}
@@ -143,14 +150,12 @@ func TestStandalone_followsARollbackToThePreviousPort(t *testing.T) {
 	admin.Spec.Backend.Port = 91
 	must.Get(s.Apply(t.Context(), admin))
 
-	for failure, want := range map[string]int{"": 81, "it was rolled back": 80} {
-		served := s.desired(func(string) (jailapi.JailStatus, bool) {
-			return jailapi.JailStatus{FailedUpdate: failure, Record: jailapi.Record{Spec: &apijail.Jail{Spec: previous}}}, true
-		}).Ingresses
+	served := s.desired(func(string) (manager.Backend, bool) {
+		return manager.Backend{Active: jailapi.JailStatus{Record: jailapi.Record{Spec: serving}}}, true
+	}).Ingresses
 
-		got := served["a"].Ingress.Spec
-		if got.Backend.Port != want || got.Paths[0].Backend.Port != 90 || served["b"].Ingress.Spec.Backend.Port != 91 {
-			t.Errorf("%q: got %v", failure, got.Routes())
-		}
+	got := served["a"].Ingress.Spec
+	if got.Backend.Port != 80 || got.Paths[0].Backend.Port != 90 || served["b"].Ingress.Spec.Backend.Port != 91 {
+		t.Errorf("got %v", got.Routes())
 	}
 }

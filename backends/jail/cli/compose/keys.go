@@ -119,7 +119,7 @@ func InComposeTerms(message string) string {
 func keyOf(field string) string {
 	keys := map[string]string{
 		"allowPrivilegeEscalation": "security_opt",
-		"autoRollback":             "deploy.update_config",
+		"update":                   "deploy.update_config",
 		"extraMounts":              "volumes",
 		"hostNetwork":              "network_mode",
 		"hostPID":                  "pid",

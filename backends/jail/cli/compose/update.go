@@ -18,7 +18,13 @@ func (s *service) updateConfig() types.UpdateConfig {
 	return *s.config.Deploy.UpdateConfig
 }
 
-// convertUpdate gives a jail on a single host its automatic rollback. It must follow the conversion of the volumes.
+// updateOrder converts the key deploy.update_config.order.
+func (s *service) updateOrder() string {
+	return map[string]string{"start-first": apijail.StartFirst, "stop-first": apijail.StopFirst}[s.updateConfig().Order]
+}
+
+// convertUpdate gives a jail on a single host its surge replica and its automatic rollback. It must follow the conversion
+// of the volumes.
 func (s *service) convertUpdate() {
 	config := s.updateConfig()
 	key := s.key("deploy.update_config")
@@ -26,20 +32,30 @@ func (s *service) convertUpdate() {
 	s.checkUpdateConfig(key, config)
 
 	request := s.visitorsRequest()
+	isSite := request != nil
 	isAsked := config.FailureAction == "rollback"
-	isDefault := config.FailureAction == "" && request != nil
-	isJob := s.mustComplete(s.config.Name) || (request == nil && slices.Contains([]string{"no", "none"}, restartOf(s.config)))
-	startsFirst := s.isService(s.config) && config.Order == "start-first"
+	rollsBack := isAsked || (config.FailureAction == "" && isSite)
+	isJob := s.mustComplete(s.config.Name) || (!isSite && slices.Contains([]string{"no", "none"}, restartOf(s.config)))
+	sharesVolumes := config.Order == "start-first" && (!s.cluster || s.isService(s.config))
+
+	if config.Order == "start-first" && !s.cluster && !isSite {
+		s.warn(key+".order", "only a service behind an Ingress starts first: this one stops before its new version starts")
+	}
 
 	switch {
-	case s.spec.UpdateTrial != nil, isJob, !isAsked && !isDefault:
-	case isAsked && s.spec.IsStateful() && !startsFirst:
-		s.warn(key+".failure_action", "is left out, because the service has a writable volume: use x-keel.updateTrial")
-	case !s.cluster:
-		s.spec.AutoRollback = &apijail.AutoRollback{
-			MonitorSeconds: seconds(&config.Monitor, 0),
-			TimeoutSeconds: s.deadlineSeconds(),
-			HTTPGet:        request,
+	case s.spec.UpdateTrial != nil, isJob, !rollsBack && !isSite:
+		return
+	case isAsked && s.spec.IsStateful() && !sharesVolumes:
+		s.warn(key+".failure_action", "cannot roll back a service with a writable volume: use x-keel.updateTrial")
+	}
+
+	if !s.cluster {
+		s.spec.Update = &apijail.Update{
+			Order:                   s.updateOrder(),
+			AutoRollback:            rollsBack,
+			MinReadySeconds:         seconds(&config.Monitor, 0),
+			ProgressDeadlineSeconds: s.deadlineSeconds(),
+			HTTPGet:                 request,
 		}
 	}
 }
@@ -55,10 +71,6 @@ func (s *service) checkUpdateConfig(key string, config types.UpdateConfig) {
 		s.fail(key+".failure_action", "must be rollback, pause or continue")
 	}
 
-	if config.Order == "start-first" && !s.cluster {
-		s.warn(key+".order", "is left out: for updates without a pause, run keel cluster init --single-server")
-	}
-
 	isPaced := config.Delay != 0 || config.MaxFailureRatio != 0 || (config.Parallelism != nil && *config.Parallelism != 1)
 	if isPaced && s.config.GetScale() > 1 {
 		s.warn(key, "parallelism, delay and max_failure_ratio are left out: a cluster replaces one replica at a time")
@@ -68,10 +80,9 @@ func (s *service) checkUpdateConfig(key string, config types.UpdateConfig) {
 // setRollingUpdate is convertUpdate for a Service.
 func (s *service) setRollingUpdate(spec *apijail.ServiceSpec) {
 	config := s.updateConfig()
-	orders := map[string]string{"start-first": apijail.StartFirst, "stop-first": apijail.StopFirst}
 
 	spec.UpdateStrategy = apijail.RollingUpdate
-	spec.UpdateOrder = orders[config.Order]
+	spec.UpdateOrder = s.updateOrder()
 	spec.ProgressDeadlineSeconds = s.deadlineSeconds()
 
 	// A Service without ports has no virtual IP, and clients such as nginx look its name up only once. A replica keeps

@@ -23,15 +23,20 @@ func TestConvert_updateConfig(t *testing.T) {
 		rollback + ", restart: 'no'":      "none []",
 		rollback + ", volumes: [.:/a:ro]": "30s []",
 		rollback + ", volumes: [./a:/a]":  "x-keel.updateTrial",
-		site + ", deploy: {update_config: {failure_action: pause}}": "none []",
-		"deploy: {update_config: {order: start-first}}":             "--single-server",
+		site + ", deploy: {update_config: {failure_action: pause}}": "10s stays []",
+		site + ", deploy: {update_config: {order: stop-first}}":     "10s StopFirst []",
+		"deploy: {update_config: {order: start-first}}":             "only a service behind an Ingress",
 	} {
 		result, err := convert(t, "services: {web: {image: a, "+keys+"}}", false)
 		must.NoError(t, err)
 
 		monitor := "none"
-		if rollback := result.Workloads[0].(*apijail.Jail).Spec.AutoRollback; rollback != nil {
-			monitor = rollback.Monitor().String()
+		if update := result.Workloads[0].(*apijail.Jail).Spec.Update; update != nil {
+			monitor = strings.TrimSpace(update.MinReady().String() + " " + update.Order)
+
+			if !update.AutoRollback {
+				monitor += " stays"
+			}
 		}
 
 		if got := fmt.Sprint(monitor, " ", result.Warnings); !strings.Contains(got, want) {

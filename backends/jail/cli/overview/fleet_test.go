@@ -169,13 +169,13 @@ func TestProblems(t *testing.T) {
 		{
 			"an earlier update does not hide that a jail is not ready",
 			responses{jailapi.GetJails: `[{"name": "app", "node": "a", "phase": "Running", "failedUpdate": "bad"}]`},
-			[]string{"Update rolled back: keel get jails app -o yaml", "Jail not ready: keel get jails app -o yaml"},
+			[]string{"Update failed: keel get jails app -o yaml", "Jail not ready: keel get jails app -o yaml"},
 		},
 		{
 			"nor that a firewall blocks it",
 			responses{jailapi.GetJails: `[{"name": "app", "node": "a", "phase": "Running", "ready": true,
 				"failedUpdate": "bad", "warning": "blocked"}]`},
-			[]string{"Update rolled back: keel get jails app -o yaml", "Jail at risk: keel get jails app -o yaml"},
+			[]string{"Update failed: keel get jails app -o yaml", "Jail at risk: keel get jails app -o yaml"},
 		},
 		{
 			"an Ingress behind another firewall",

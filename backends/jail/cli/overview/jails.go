@@ -135,7 +135,7 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 	// A rolled-back update and a warning can persist for months. Report them in addition to the problems below, so that
 	// they do not hide a newer problem.
 	if j.FailedUpdate != "" {
-		add(ui.Warning, "Update rolled back", j.FailedUpdate)
+		add(ui.Warning, "Update failed", j.FailedUpdate)
 	}
 
 	if j.Warning != "" {

@@ -111,6 +111,8 @@ func New(o Options) (driver.Driver, error) {
 		Narrow:             s.narrow,
 		ConfigureCluster:   network{s}.configureCluster,
 		ShortenKeepAlive:   shortenKeepAlive,
+		IsConnectedTo:      isConnectedTo,
+		AvailableMemory:    availableMemory,
 		CheckSandbox:       s.admit,
 		DescribeHost:       DescribeHost,
 		RequireTunnel:      network{s}.requireTunnel,

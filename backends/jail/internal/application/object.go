@@ -77,6 +77,14 @@ func (o Object) DependsOn(other Object) bool {
 	return o.IsWorkload() && other.IsWorkload() && slices.ContainsFunc(o.Spec.DependsOn, isOther)
 }
 
+// RoutesTo reports whether the object is a declared Ingress that has the workload as a backend.
+func (o Object) RoutesTo(workload Object) bool {
+	ingress, isIngress := o.Document.(*apijail.Ingress)
+	leadsToIt := func(route apijail.Route) bool { return route.Backend.Service == workload.Name }
+
+	return isIngress && workload.IsWorkload() && slices.ContainsFunc(ingress.Spec.Routes(), leadsToIt)
+}
+
 // Objects is a list of objects. Its methods do not change it.
 type Objects []Object
 

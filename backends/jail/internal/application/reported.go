@@ -10,7 +10,7 @@ import (
 )
 
 // Reported returns the workloads of a host or cluster. A replica is part of its Service, whose Spec has only the
-// volumes and dependencies.
+// volumes and dependencies. Surge replicas are left out, because only the agent creates and removes them.
 func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Objects) {
 	indexOf := map[string]int{}
 
@@ -25,6 +25,10 @@ func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Ob
 	}
 
 	for _, jail := range jails {
+		if jail.Labels()[apijail.SurgeLabel] != "" {
+			continue
+		}
+
 		owner, _, _ := apijail.SplitReplicaName(jail.Name)
 		if i, isReplica := indexOf[owner]; isReplica {
 			all[i].Jails = append(all[i].Jails, jail)

@@ -20,7 +20,7 @@ func release(command string, edits ...func(*apijail.Spec)) *apijail.Jail {
 		s.Command = strings.Fields(command)
 		s.Volumes = nil
 		s.RecreateOnChange = true
-		s.AutoRollback = &apijail.AutoRollback{}
+		s.Update = &apijail.Update{AutoRollback: true}
 		s.ReadinessProbe = dockerCheck("0")
 
 		for _, edit := range edits {
@@ -105,11 +105,6 @@ func TestAutoRollback_leavesAlone(t *testing.T) {
 	}
 
 	for name, test := range map[string]func(*live){
-		"data that both versions write": func(b *live) {
-			b.ship(release("/old", withVolumes("data")), 20)
-			b.ship(release("/new", withVolumes("data")), 2)
-			crash(b)
-		},
 		"one crash after it has passed": func(b *live) {
 			b.ship(release("/new"), 20)
 			crash(b)
@@ -147,6 +142,17 @@ func TestAutoRollback_leavesAlone(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAutoRollback_onlyReportsAVersionThatMayHaveChangedTheData(t *testing.T) {
+	runLive(t, func(l *live) {
+		l.ship(release("/old", withVolumes("data")), 31)
+		l.ship(release("/exit 3", withVolumes("data")), 3)
+		l.runs("/exit", "stays in place: command exited with status 3")
+
+		l.ship(release("/exit 4", withVolumes("data")), 3)
+		l.runs("/exit", "")
+	})
 }
 
 func TestAutoRollback_returnsOnlyToAVersionThatHasWorked(t *testing.T) {
@@ -193,7 +199,7 @@ func TestMonitor_ofAReplica(t *testing.T) {
 	for _, tt := range tests {
 		runLive(t, func(l *live) {
 			replica := release("/new", func(s *apijail.Spec) {
-				s.AutoRollback = nil
+				s.Update = nil
 				s.ReadinessProbe.TimeoutSeconds = 30
 			})
 
@@ -239,7 +245,7 @@ func TestMonitor_requiresANewPortToListen(t *testing.T) {
 	}
 
 	runLiveAfter(t, refuse, func(l *live) {
-		replica := release("/new", func(s *apijail.Spec) { s.AutoRollback = nil })
+		replica := release("/new", func(s *apijail.Spec) { s.Update = nil })
 		replica.Metadata.Labels = map[string]string{
 			clusterapi.ClusterLabel: "any",
 			clusterapi.MonitorLabel: "10s",

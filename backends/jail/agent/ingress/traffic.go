@@ -1,0 +1,132 @@
+package ingress
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+const (
+	// settleTime is how long a jail still counts as busy after nginx has switched away from it. An old worker of nginx
+	// may have accepted a client whose request has not arrived yet, and sends that request to the old backend.
+	settleTime = 500 * time.Millisecond
+
+	// maxGrace is the longest grace period that a jail can have.
+	maxGrace = time.Hour
+)
+
+// Traffic tracks which jails nginx sends requests to, so that the manager stops a backend only after its requests have
+// finished. It implements manager.Traffic, and is safe for concurrent use.
+type Traffic struct {
+	stored        *Standalone
+	isConnectedTo func(pid int, peer netip.Addr) (bool, error)
+	now           func() time.Time
+
+	mu       sync.Mutex
+	nginxPID int                  // 0 if nginx is not running
+	known    time.Time            // when this agent first confirmed a configuration, or zero
+	active   map[string]bool      // the jails that may get new requests
+	left     map[string]time.Time // when the others stopped getting them
+}
+
+// NewTraffic returns a Traffic for the Ingresses of a single host. isConnectedTo is that of the driver. If it is nil, a
+// jail always gets its whole grace period.
+func NewTraffic(stored *Standalone, isConnectedTo func(int, netip.Addr) (bool, error), now func() time.Time) *Traffic {
+	return &Traffic{
+		stored:        stored,
+		isConnectedTo: isConnectedTo,
+		now:           now,
+		active:        map[string]bool{},
+		left:          map[string]time.Time{},
+	}
+}
+
+// IsBackend reports whether an Ingress routes requests to a jail. If the Ingresses are unreadable, any jail may be one.
+func (t *Traffic) IsBackend(jail string) bool {
+	record, err := t.stored.load()
+	if err != nil {
+		return true
+	}
+
+	leadsToJail := func(route apijail.Route) bool { return route.Backend.Service == jail }
+
+	for _, stored := range record.Ingresses {
+		if slices.ContainsFunc(stored.Ingress.Spec.Routes(), leadsToJail) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// IsDrained reports whether nginx sends a jail no new requests, and has either closed its connections to the jail or
+// has had the grace period to do so.
+func (t *Traffic) IsDrained(jail string, address netip.Addr, grace time.Duration) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if t.known.IsZero() || t.active[jail] {
+		return false
+	}
+
+	since, hasLeft := t.left[jail]
+	if !hasLeft {
+		since = t.known // an earlier agent may have used the jail
+	}
+
+	switch waited := t.now().Sub(since).Abs(); {
+	case t.nginxPID == 0, waited >= max(grace, settleTime):
+		return true
+	case waited < settleTime, t.isConnectedTo == nil:
+		return false
+	}
+
+	isConnected, err := t.isConnectedTo(t.nginxPID, address)
+
+	return err == nil && !isConnected
+}
+
+// expect records that nginx is about to be reloaded with these backends. Until confirm, the earlier ones count too.
+func (t *Traffic) expect(backends map[string]jailBackend) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	maps.Copy(t.active, activeJails(backends))
+}
+
+// confirm records that nginx sends new requests to no other backends than these.
+func (t *Traffic) confirm(backends map[string]jailBackend, nginxPID int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	now := t.now()
+	active := activeJails(backends)
+
+	maps.DeleteFunc(t.left, func(_ string, since time.Time) bool { return now.Sub(since) > maxGrace })
+
+	for jail := range t.active {
+		if !active[jail] {
+			t.left[jail] = now
+		}
+	}
+
+	t.active = active
+	t.nginxPID = nginxPID
+
+	if t.known.IsZero() {
+		t.known = now
+	}
+}
+
+func activeJails(backends map[string]jailBackend) map[string]bool {
+	active := map[string]bool{}
+	for _, backend := range backends {
+		active[backend.name] = true
+	}
+
+	return active
+}

@@ -1,0 +1,341 @@
+package manager
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/core/report"
+)
+
+// A Rollout is the stored state of a new version with spec.update, until the version's soak period is over.
+type Rollout struct {
+	// Previous is the last version that worked. It is nil if a failure cannot be rolled back.
+	Previous *Record `json:"previous,omitempty"`
+
+	// Proven is set if a surge replica of this version has passed. The jail itself then only has to become ready.
+	Proven bool `json:"proven,omitempty"`
+
+	// Passed is when the new version had worked for its minReadySeconds, or zero.
+	Passed time.Time `json:"passed,omitzero"`
+
+	// Failed is set if the version has failed, and stays in place because there is no Previous.
+	Failed bool `json:"failed,omitempty"`
+}
+
+func (r *Rollout) validate(record Record) error {
+	switch {
+	case r == nil:
+		return nil
+	case record.Spec.Spec.Update == nil:
+		return errors.New("is being updated, but its spec has no update")
+	case r.Previous == nil:
+		return nil
+	default:
+		return r.Previous.validate(record.name())
+	}
+}
+
+// hasFailed reports whether the version has failed and is still in place. The Rollout may be nil.
+func (r *Rollout) hasFailed() bool { return r != nil && r.Failed }
+
+// previous returns Previous. The Rollout may be nil.
+func (r *Rollout) previous() *Record {
+	if r == nil {
+		return nil
+	}
+
+	return r.Previous
+}
+
+// withRollout returns the record with a changed copy of its Rollout.
+func (r Record) withRollout(change func(*Rollout)) Record {
+	r.Rollout = new(*r.Rollout)
+	change(r.Rollout)
+
+	return r
+}
+
+// isMonitored reports whether this version has yet to pass, so that its first failure counts.
+func (r Record) isMonitored() bool {
+	return r.Rollout != nil && r.Rollout.Passed.IsZero() && !r.Rollout.Failed
+}
+
+// asPrevious returns what it takes to create this version again.
+func (r Record) asPrevious() *Record {
+	return &Record{Phase: Creating, Spec: r.Spec, Image: r.Image, Secrets: r.Secrets, Address: r.Address}
+}
+
+// isWorking reports whether the jail runs, and is not known to be failing. A jail that this agent has not observed yet
+// gets the benefit of the doubt.
+func (e *entry) isWorking() bool {
+	isUnobserved := e.status.Phase == jailapi.Unknown && e.record.Phase == Started
+
+	return isUnobserved || (e.status.Running && !e.watch.failsReadiness())
+}
+
+// lastGoodVersion returns the version of a jail that is worth returning to, or nil.
+func (e *entry) lastGoodVersion() *Record {
+	old := e.record
+
+	switch {
+	case old.isMonitored() && old.Rollout.Previous != nil:
+		return old.Rollout.Previous
+	case old.Next != nil && old.Next.Rollout.previous() != nil:
+		return old.Next.Rollout.Previous
+	case e.isWorking(), old.FailedUpdate != "" && !old.Rollout.hasFailed():
+		return old.asPrevious()
+	default:
+		return nil
+	}
+}
+
+// dataPreventsRollback reports whether next may write data that previous does not understand.
+func dataPreventsRollback(previous, next *apijail.Spec) bool {
+	return previous.IsStateful() && next.IsStateful() && !next.Update.SharesVolumes()
+}
+
+// rolloutFor returns the Rollout of a new jail or a successor, or nil if nothing depends on whether it passes.
+func (e *entry) rolloutFor(next Record) *Rollout {
+	spec := &next.Spec.Spec
+
+	var previous *Record
+	if spec.Update.RollsBack() {
+		previous = e.lastGoodVersion()
+	}
+
+	switch {
+	case previous != nil && !dataPreventsRollback(&previous.Spec.Spec, spec):
+		return &Rollout{Previous: previous}
+	case previous != nil, next.AwaitsSurge, next.isSurge():
+		return &Rollout{}
+	default:
+		return nil
+	}
+}
+
+// A rolloutPlan adds the step that records the result of a Rollout.
+type rolloutPlan struct{ *plan }
+
+// A verdict is the next change of a Rollout. The zero value means none.
+type verdict struct {
+	failure string // why the new version has failed
+	passed  bool   // the new version has worked for its minReadySeconds
+	isOver  bool   // nothing is left to observe
+}
+
+func (v verdict) isDue() bool { return v != verdict{} }
+
+// evaluateUpdate returns what the last observation means for the Rollout.
+func (t *target) evaluateUpdate() verdict {
+	rollout := t.rec.Rollout
+	isStopped := t.rec.Phase == Stopped || t.run.shutdown || t.run.evicted
+
+	if rollout == nil || rollout.Failed || t.workers == nil { // a comparison decides nothing
+		return verdict{}
+	}
+
+	if t.rec.Next != nil || t.tearsDown() || isStopped || t.history.listErr != nil {
+		return verdict{}
+	}
+
+	if !t.rec.isMonitored() && t.Now().Sub(rollout.Passed).Abs() > apijail.SoakPeriod {
+		return verdict{isOver: true}
+	}
+
+	w := t.run.watch
+	if w == nil || !w.covers(t) {
+		w = &watch{monitor: &monitor{}}
+	}
+
+	if t.rec.isMonitored() && t.history.Alive && !w.monitor.isPending(t.history.observed) {
+		return verdict{passed: true}
+	}
+
+	return verdict{failure: cmp.Or(t.startFailure(), t.healthFailure(w))}
+}
+
+// startFailure returns why the new version does not run, unless it gets another attempt.
+func (t *target) startFailure() string {
+	h := &t.history
+	hasEnded := exited(h.Running) && t.stopping.signalled.IsZero() && t.rec.Phase != Creating
+
+	if hasEnded && t.awaitsItsData() {
+		h.excusedRun = h.Started
+	}
+
+	// After it has passed, one crash may be an accident.
+	isFirstCrash := !t.rec.isMonitored() && h.restarts == h.restartsWhenPassed
+	getsAnotherStart := (isFirstCrash || h.excusedRun.Equal(h.Started)) && !t.rec.staysStopped(h.Exit)
+
+	switch {
+	case t.rec.Reason != "" && !isFirstCrash:
+		return t.rec.Reason
+	case hasEnded && !getsAnotherStart:
+		return h.lastExit.String()
+	case t.rec.isMonitored() && t.rec.Phase == Creating && t.lastErr != nil && !h.Alive:
+		return "it could not start: " + report.OneLine(t.lastErr)
+	default:
+		return ""
+	}
+}
+
+// healthFailure returns why a version that runs does not work, or "".
+func (t *target) healthFailure(w *watch) string {
+	if !t.history.Alive {
+		return ""
+	}
+
+	// Any other probe also fails while the command is starting.
+	probe := t.rec.workload().ReadinessProbe()
+	isFinal := probe == nil || probe.FollowsDocker()
+
+	if isFinal && w.failsReadiness() && !t.awaitsItsData() {
+		unready, _ := w.readiness()
+		return unready
+	}
+
+	update := t.rec.Spec.Spec.Update
+	observedFor := min(t.Now().Sub(t.history.Started).Abs(), t.Now().Sub(t.managedSince).Abs())
+
+	if t.rec.isMonitored() && observedFor > update.ProgressDeadline()+update.MinReady() {
+		failure := cmp.Or(w.monitor.failure.Load(), new("its probe does not return"))
+		return fmt.Sprintf("it has not passed within %s: %s", update.ProgressDeadline(), *failure)
+	}
+
+	return ""
+}
+
+// awaitsItsData reports whether a stateful jail of the same application is just starting, such as a database that was
+// updated too. A failure then says nothing about this one.
+func (t *target) awaitsItsData() bool {
+	application := t.rec.Spec.Metadata.Application()
+
+	return application != "" && slices.ContainsFunc(t.registry.all(), func(other *entry) bool {
+		j := other.record.Spec
+		if j == nil || j.Metadata.Application() != application || !j.Spec.IsStateful() {
+			return false
+		}
+
+		isSameService := cmp.Or(other.record.standsInFor(), j.Metadata.Name) == cmp.Or(t.rec.standsInFor(), t.name())
+		if isSameService {
+			return false
+		}
+
+		status := other.statusAt(t.Now(), time.Time{}, false)
+		isUnderWay := status.Phase == jailapi.Running || status.Phase == jailapi.Pending
+		isStuck := status.Waiting || status.Unhealthy || status.Blocked || status.LastExit != nil
+
+		return isUnderWay && !status.Ready && !isStuck
+	})
+}
+
+func (p rolloutPlan) carryOut(v verdict) {
+	t := p.t
+
+	if v.failure != "" {
+		p.fail(v.failure)
+		return
+	}
+
+	p.advance("", "record that the update of "+t.name()+" has passed", func(ctx context.Context) error {
+		next := t.rec.withRollout(func(rollout *Rollout) { rollout.Passed = t.Now().UTC() })
+		if v.isOver {
+			next.Rollout = nil
+		}
+
+		t.history.restartsWhenPassed = t.history.restarts
+
+		return t.save(ctx, next)
+	})
+}
+
+// rolledBack begins the FailedUpdate of a jail that runs its previous version.
+const rolledBack = "the update was rolled back: "
+
+// fail adds the step that returns to the previous version, or else records that the failed version stays.
+func (p rolloutPlan) fail(reason string) {
+	t := p.t
+	reason = document.Printable(reason)
+
+	if t.rec.Rollout.Previous == nil {
+		p.advance("", "record that the update of "+t.name()+" has failed", func(ctx context.Context) error {
+			next := t.rec.withRollout(func(rollout *Rollout) { rollout.Failed = true })
+			next.FailedOutput = t.outputOfVersion(ctx)
+			next.FailedUpdate = "the update has failed, and the new version stays in place: " + reason
+
+			if next.isSurge() {
+				next.FailedUpdate = reason
+			}
+
+			return t.save(ctx, next)
+		})
+
+		return
+	}
+
+	p.advance("", "return to the previous version of "+t.name(), func(ctx context.Context) error {
+		previous := p.previous()
+		previous.FailedUpdate = rolledBack + reason
+		previous.FailedOutput = t.outputOfVersion(ctx)
+
+		next := t.rec
+		next.Rollout = &Rollout{Previous: t.rec.Rollout.Previous}
+		next.Next = &previous
+		t.lastErr = nil
+
+		return t.save(ctx, next)
+	})
+}
+
+// outputOfVersion returns the last lines that the current version has written. They may contain secrets.
+func (t *target) outputOfVersion(ctx context.Context) string {
+	if t.Output == nil {
+		return ""
+	}
+
+	return t.Output(ctx, driver.JailName(t.name()), cmp.Or(t.history.promoted, t.managedSince))
+}
+
+// previous returns the successor of a version that has failed.
+func (p rolloutPlan) previous() Record {
+	t := p.t
+
+	// The same deployment may have given one of its ports to another jail.
+	previous := withoutPorts(*t.rec.Rollout.Previous, func(port apijail.Port) bool {
+		return slices.ContainsFunc(t.registry.records(), func(other Record) bool {
+			return other.name() != t.name() && slices.ContainsFunc(other.Spec.Spec.Ports, port.Conflicts)
+		})
+	})
+
+	previous.HadSecrets = t.rec.HadSecrets || t.rec.Spec.Spec.Sensitive()
+
+	return previous.keepingItsSecrets(t.workers.secrets)
+}
+
+// keepingItsSecrets returns the record of a version that must not get the stored values of its Secrets, because those
+// values came with an update that was rolled back.
+func (r Record) keepingItsSecrets(secrets *secret.Store) Record {
+	stored, err := secret.Bind(&r.Spec.Spec, secrets.Lookup)
+	if err == nil && !sameJSON(stored, r.Secrets) {
+		r.FailedSecrets = &stored
+	}
+
+	return r
+}
+
+// FailedOutput returns the last lines of the version that the FailedUpdate in a jail's status is about. Like the jail's
+// log, they may contain secrets.
+func (m *Manager) FailedOutput(name string) string {
+	current, _ := m.registry.get(name)
+
+	return current.record.latest().FailedOutput
+}

@@ -1,0 +1,393 @@
+package manager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/task"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/report"
+)
+
+// Traffic is what the Manager needs to know about the Ingresses of its host. Package ingress implements it.
+type Traffic interface {
+	// IsBackend reports whether an Ingress routes requests to a jail.
+	IsBackend(jail string) bool
+
+	// IsDrained reports whether a jail gets no new requests, and its requests in flight have either finished or used up
+	// the grace period.
+	IsDrained(jail string, address netip.Addr, grace time.Duration) bool
+}
+
+const (
+	// surgeInterval is how often the surgeController looks at the jails while a surge replica is needed.
+	surgeInterval = 100 * time.Millisecond
+
+	// switchTimeout is how long nginx may take to send the requests to a surge replica that has passed.
+	switchTimeout = time.Minute
+)
+
+// isSurge reports whether the jail is the surge replica of another.
+func (r Record) isSurge() bool { return r.standsInFor() != "" }
+
+// standsInFor returns the name of the jail whose surge replica this is, or "".
+func (r Record) standsInFor() string {
+	if r.Spec == nil {
+		return ""
+	}
+
+	return r.Spec.Metadata.Labels[apijail.SurgeLabel]
+}
+
+// surgeDocument returns the document of this version's surge replica. The replica has nothing that only one jail can
+// have: no published port, no alias and no fixed address.
+func (r Record) surgeDocument() *apijail.Jail {
+	doc := *r.Spec
+
+	doc.Metadata.Name = apijail.SurgeName(r.name())
+	doc.Metadata.Labels = map[string]string{apijail.SurgeLabel: r.name()}
+	maps.Copy(doc.Metadata.Labels, r.Spec.Metadata.Labels)
+
+	doc.Spec.Ports = nil
+	doc.Spec.Network.Aliases = nil
+	doc.Spec.Network.Address = ""
+	doc.Spec.DependsOn = nil // the jail itself has waited for them
+
+	return &doc
+}
+
+// awaits reports whether the successor of this jail is waiting for the given surge replica to pass.
+func (r Record) awaits(surge Record) bool {
+	if r.Next == nil || !r.Next.AwaitsSurge {
+		return false
+	}
+
+	isSameImage := r.Next.imageID() == surge.imageID()
+
+	return isSameImage && sameJSON(r.Next.surgeDocument(), surge.Spec) && sameJSON(r.Next.Secrets, surge.Secrets)
+}
+
+// surgeOf returns the entry of a jail's surge replica.
+func (r *registry) surgeOf(name string) (surge entry, exists bool) {
+	surge, _ = r.get(apijail.SurgeName(name))
+
+	return surge, surge.record.standsInFor() == name
+}
+
+// needsSurge reports whether a surge replica has to pass before a jail is replaced.
+func (a *admission) needsSurge(current *entry, next Record) bool {
+	old := current.record
+	spec := &next.Spec.Spec
+
+	if spec.Update == nil || spec.Update.Order == apijail.StopFirst || a.options.Traffic == nil {
+		return false
+	}
+
+	isServing := old.Phase == Started && current.isWorking()
+	hasData := old.Spec.Spec.IsStateful() || spec.IsStateful()
+	sharesPorts := old.Spec.Spec.HostNetwork || spec.HostNetwork
+
+	// A new volume gets its data from the old root. The surge replica would create that volume empty.
+	inheritsData := spec.IsStateful() && len(old.workload().InRoot(imageVolumes(old, next))) > 0
+
+	canOverlap := !sharesPorts && !inheritsData && (!hasData || spec.Update.SharesVolumes())
+
+	return isServing && canOverlap && a.options.Traffic.IsBackend(old.name())
+}
+
+// checkRoomForSurge refuses a surge replica that could make the kernel kill the version which is serving. The new
+// version is expected to need as much memory as the running one. A host that cannot tell is not refused.
+func (a *admission) checkRoomForSurge(ctx context.Context, name string) error {
+	drv := &a.options.Driver
+
+	if _, exists := a.registry.surgeOf(name); exists || drv.AvailableMemory == nil || drv.Meter == nil {
+		return nil
+	}
+
+	available, availableErr := drv.AvailableMemory()
+	usage, usageErr := drv.Meter.Processes(ctx, []string{driver.JailName(name)})
+	needed := usage[driver.JailName(name)].Memory
+
+	if isKnown := availableErr == nil && usageErr == nil; isKnown && needed > available {
+		return driver.ErrNoSpace.Withf("the new version of jail %s cannot start beside the old one, which uses %d MiB, "+
+			"because the host has only %d MiB of memory available: free some memory, or accept a pause by setting the "+
+			"order in spec.update to stop first", name, needed>>20, available>>20)
+	}
+
+	return nil
+}
+
+// answers reports whether the jail's current command has passed its checks, and still passes them.
+func (e *entry) answers() bool {
+	isRunning := e.status.Running && e.record.Phase == Started && e.watch != nil
+	if !isRunning || e.watch.monitor.isPending(e.lastSeen()) {
+		return false
+	}
+
+	unready, _ := e.watch.readiness()
+
+	return unready == "" || e.record.workload().ReadinessProbe() == nil
+}
+
+// canServe reports whether a surge replica has passed, and is not known to have failed since.
+func (e *entry) canServe() bool {
+	hasPassed := !e.record.isMonitored() && !e.record.Rollout.hasFailed()
+	mayBeRunning := e.status.Running || e.status.Phase == jailapi.Unknown
+
+	return hasPassed && mayBeRunning && e.record.Phase != Deleting
+}
+
+// yieldsTo reports whether a jail's requests go to its surge replica. The answer follows from the records and the
+// probes alone, so a restarted agent arrives at a working backend without any further state.
+func (e *entry) yieldsTo(surge *entry) bool {
+	record := e.record
+
+	switch {
+	case record.Spec == nil, record.Phase == Deleting, record.stoppedByOperator(), !surge.canServe():
+		return false
+	case record.awaits(surge.record), record.Next != nil && !record.Next.AwaitsSurge:
+		return true
+	default:
+		return !e.answers()
+	}
+}
+
+// A Backend says where an Ingress must send the requests for a jail.
+type Backend struct {
+	// Active gets the requests. It is the jail itself, or the jail's surge replica.
+	Active jailapi.JailStatus
+
+	// Backup gets the requests that Active does not accept. It is the jail itself while the surge replica is active, and
+	// nil otherwise.
+	Backup *jailapi.JailStatus
+
+	// Surge is the name of the surge replica, or "". The firewall must admit nginx to it for as long as it exists.
+	Surge string
+
+	Ready bool
+}
+
+// BackendOf returns the Backend for a jail. It reports false if the jail is missing, unreadable or being deleted,
+// because the address of such a jail may soon belong to another.
+func (m *Manager) BackendOf(name string) (Backend, bool) {
+	current, _ := m.registry.get(name)
+	if current.record.Spec == nil || current.record.Phase == Deleting {
+		return Backend{}, false
+	}
+
+	status := m.statusOf(&current)
+	isServingBeforeUpdate := current.record.Next != nil && current.answers()
+	backend := Backend{Active: status, Ready: status.Ready || isServingBeforeUpdate}
+
+	surge, exists := m.registry.surgeOf(name)
+	if !exists {
+		return backend, true
+	}
+
+	if current.yieldsTo(&surge) {
+		backend = Backend{Active: m.statusOf(&surge), Backup: &status, Ready: true}
+	}
+
+	backend.Surge = surge.record.name()
+
+	return backend, true
+}
+
+// A surgeController creates and removes surge replicas. A surge replica is a temporary jail with the new version of a
+// backend. If the replica fails, the backend keeps its version. If the replica passes, it gets the requests while the
+// backend is replaced.
+//
+// The controller stores nothing but Record.AwaitsSurge. It edits jails through their workers, as an operator would.
+type surgeController struct {
+	options  *Options
+	registry *registry
+	workers  *workerPool
+	since    time.Time
+}
+
+// run reconciles the surge replicas until ctx is done.
+func (c *surgeController) run(ctx context.Context) {
+	for pause := surgeInterval; c.workers.surgesChanged.Wait(ctx, pause) == nil; {
+		pause = time.Hour
+
+		if !c.workers.isShuttingDown() && c.reconcile(ctx) {
+			pause = surgeInterval
+		}
+	}
+}
+
+// reconcile takes the next step for each jail, and reports whether any surge replica exists or is needed.
+func (c *surgeController) reconcile(ctx context.Context) (isBusy bool) {
+	for _, e := range c.registry.all() {
+		var err error
+
+		switch {
+		case e.record.isSurge():
+			err = c.removeIfUnused(ctx, e)
+		case e.awaitsSurge && e.record.Next != nil:
+			err = c.advance(ctx, e)
+		default:
+			continue
+		}
+
+		isBusy = true
+
+		if err != nil && !isInterruption(err) {
+			c.options.Done(drift.Result{Target: "surge/" + e.status.Name, Err: err})
+		}
+	}
+
+	return isBusy
+}
+
+// isInterruption reports whether an edit has failed only because the jail was busy or the agent is stopping.
+func isInterruption(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, task.ErrStopped)
+}
+
+// advance takes the next step for a jail whose successor waits for nothing but a surge replica.
+func (c *surgeController) advance(ctx context.Context, e *entry) error {
+	record := e.record
+	surge, exists := c.registry.surgeOf(record.name())
+	isDown := record.Phase.keepsStopped() || record.Phase == Finished
+
+	switch {
+	case isDown, !c.options.Traffic.IsBackend(record.name()):
+		return c.letReplace(ctx, record, false)
+
+	case !exists:
+		return c.create(ctx, record)
+
+	case !record.awaits(surge.record) && e.yieldsTo(&surge): // the replica of an earlier update can serve meanwhile
+		return c.letReplace(ctx, record, false)
+
+	case !record.awaits(surge.record), surge.record.Phase == Deleting, surge.record.isMonitored():
+		return nil
+
+	case surge.record.Rollout.hasFailed():
+		return c.reject(ctx, record, surge.record.FailedUpdate, surge.record.FailedOutput)
+
+	case surge.canServe() && c.isDrained(record):
+		return c.letReplace(ctx, record, true)
+
+	case c.isOverdue(record, surge.record):
+		return c.reject(ctx, record, "nginx did not switch to the new version: see keel get ingresses", "")
+
+	default:
+		return nil
+	}
+}
+
+func graceOf(record Record) time.Duration {
+	grace, _ := record.Spec.Spec.StopGracePeriod.Duration() // records are valid
+
+	return grace
+}
+
+func (c *surgeController) isDrained(record Record) bool {
+	return c.options.Traffic.IsDrained(record.name(), addressingOf(&record).Address.Addr(), graceOf(record))
+}
+
+// isOverdue reports whether a jail should have been drained by now. Time without an agent does not count.
+func (c *surgeController) isOverdue(record, surge Record) bool {
+	now := c.options.Now()
+
+	waited := now.Sub(c.since).Abs()
+	if surge.Rollout != nil {
+		waited = min(waited, now.Sub(surge.Rollout.Passed).Abs())
+	}
+
+	return waited > switchTimeout+graceOf(record)
+}
+
+// edit changes a jail. A busy jail is skipped until the next round, so that it does not hold up the others.
+func (c *surgeController) edit(ctx context.Context, name string, change edit) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+
+	_, err := c.workers.submit(ctx, name, change)
+
+	return err
+}
+
+// editSuccessor stores a changed record, unless the jail has got another successor since seen was read.
+func (c *surgeController) editSuccessor(ctx context.Context, seen Record, change func(Record) Record) error {
+	return c.edit(ctx, seen.name(), func(ctx context.Context, w *worker) error {
+		if w.target == nil || w.target.rec.Next != seen.Next {
+			return nil
+		}
+
+		_, err := w.update(ctx, change(w.target.rec))
+
+		return err
+	})
+}
+
+func (c *surgeController) create(ctx context.Context, record Record) error {
+	next := record.Next
+	req := request{jail: next.surgeDocument(), image: next.Image, secrets: next.Secrets}
+
+	err := c.edit(ctx, req.jail.Metadata.Name, func(ctx context.Context, w *worker) error {
+		_, err := w.admit(ctx, req)
+		return err
+	})
+	if err == nil || isInterruption(err) {
+		return err
+	}
+
+	return c.reject(ctx, record, "its surge replica could not be created: "+report.OneLine(err), "")
+}
+
+// letReplace allows a jail's worker to replace the jail.
+func (c *surgeController) letReplace(ctx context.Context, seen Record, isProven bool) error {
+	return c.editSuccessor(ctx, seen, func(record Record) Record {
+		next := record.Next.withRollout(func(rollout *Rollout) { rollout.Proven = isProven })
+		next.AwaitsSurge = false
+		record.Next = &next
+
+		return record
+	})
+}
+
+// reject drops the successor of a jail. The jail itself has not been touched.
+func (c *surgeController) reject(ctx context.Context, seen Record, reason, output string) error {
+	return c.editSuccessor(ctx, seen, func(record Record) Record {
+		record.Next = nil
+		record.FailedUpdate = rolledBack + reason
+		record.FailedOutput = output
+
+		if record.Image != nil && c.options.Images != nil {
+			c.options.Images.MarkRun(record.workloadName(), record.Image, true)
+		}
+
+		return record.keepingItsSecrets(c.workers.secrets)
+	})
+}
+
+// removeIfUnused deletes a surge replica that no successor waits for, once the replica has been drained.
+func (c *surgeController) removeIfUnused(ctx context.Context, surge *entry) error {
+	original, _ := c.registry.get(surge.record.standsInFor())
+
+	isNeeded := original.record.awaits(surge.record) || original.yieldsTo(surge)
+	if isNeeded || surge.record.Phase == Deleting || !c.isDrained(surge.record) {
+		return nil
+	}
+
+	return c.edit(ctx, surge.record.name(), func(ctx context.Context, w *worker) error {
+		record, err := w.record()
+		if err != nil {
+			return fmt.Errorf("delete the surge replica: %w", err)
+		}
+
+		_, err = w.update(ctx, deleting(record))
+
+		return err
+	})
+}
