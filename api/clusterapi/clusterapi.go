@@ -409,6 +409,3 @@ type ScaleRequest struct {
 type Change struct {
 	Changed bool `json:"changed"`
 }
-
-// SingleServerAddress is that of a control plane which only its own host can reach.
-const SingleServerAddress = "127.0.0.1:7620"

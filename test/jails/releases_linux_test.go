@@ -102,12 +102,7 @@ func TestDeployGuide(t *testing.T) {
 		serves(step[1])
 	}
 
-	server.sudo("cd ../shop; " + server.commands(deployGuide, "Releases without a pause"))
-	server.sh("docker commit $(docker create localhost/shop:2) localhost/shop:2") // an image that the node has yet to report
-	server.follow(asCI, deployGuide, "Without a registry")
-	serves("2")
-
-	server.prints("xargs <~admin/shop/data/migrations", "^1 2 3 1 2$")
+	server.prints("xargs <~admin/shop/data/migrations", "^1 2 3 1$")
 	server.prints("keel status", "no problems")
 }
 
@@ -218,7 +213,7 @@ func (s *shop) underLoad(work func()) {
 	s.Logf("%s requests so far", s.sh("grep -c version pages"))
 }
 
-// TestSoakReleases ships 5 releases to a single server, or 50 with KEEL_SOAK=1. Every fifth one is bad.
+// TestSoakReleases ships 5 releases to one host, or 50 with KEEL_SOAK=1. Every fifth one is bad.
 func TestSoakReleases(t *testing.T) {
 	t.Parallel()
 
@@ -228,7 +223,6 @@ func TestSoakReleases(t *testing.T) {
 	}
 
 	s := bootShop(t)
-	s.sh("keel cluster init --single-server")
 	s.declare(defaultCheck + shortMonitor + "volumes: ['/etc/localtime:/etc/localtime:ro', './conf:/conf:ro'],")
 	s.publish("")
 	s.compose("up --wait", "")
@@ -251,82 +245,13 @@ func TestSoakReleases(t *testing.T) {
 			t.Logf("after %d releases: %s KiB", release, s.sh("du -sxk /var/db/keel 2>/dev/null | cut -f1"))
 		}
 	})
-
-	s.prints("journalctl -u keel-jail-agent | grep -c 'step=.clone .*shop-web'", fmt.Sprintf("^%d$", count+1))
 }
 
-// TestSingleServer makes the changes for which a Service had to be deleted.
-func TestSingleServer(t *testing.T) {
-	t.Parallel()
-
-	const db = `db: {image: '` + registry + `/shop:1', restart: always, volumes: ['./db:/db'], ` + shortMonitor + `
-    x-keel: {binds: [{source: ./db, backup: {secret: backups, every: 24h}}]}}
-x-keel: {secrets: {backups: {RESTIC_REPOSITORY: /srv/backups/shop, RESTIC_PASSWORD: example}}}`
-
-	s := bootShop(t)
-	s.declare(defaultCheck+shortMonitor, db)
-	s.publish("")
-	s.compose("up --wait; echo precious >db/row", "")
-
-	s.sh(s.prelude + s.commands(deployGuide, "Releases without a pause"))
-	s.eventually(shopPage)
-
-	volume := s.sh("keel get volumes | grep -o '^shop-db-[0-9a-f]*'")
-	s.eventually("keel volume backup " + volume + " >backup")
-	s.sh("rm shop/db/row; keel volume restore " + volume + " $(grep -owE '[0-9a-f]{8}' backup) --yes")
-	s.prints("cat shop/db/row", "^precious$")
-
-	s.underLoad(func() {
-		s.declare(defaultCheck+shortMonitor+"volumes: [data:/data],", db)
-		s.publish(crashes)
-		s.refuses("up -d", "was rolled back")
-
-		s.publish("")
-		s.compose("up -d", "")
-		s.compose("exec web touch /data/upload", "^$")
-
-		s.declare(defaultCheck+"deploy: {update_config: {monitor: 2s, order: start-first}}, volumes: [data:/data],", db)
-		s.publish("test -e /data/upload || exit")
-		s.compose("up -d", "")
-		s.serves(s.versions)
-	})
-
-	t.Log("another port, first with a version that does not listen on it")
-
-	s.sh("sed -i 's/port: 80/port: 81/' shop/compose.yaml")
-	s.publish(crashes)
-	s.refuses("up -d", "was rolled back")
-	s.eventually(shopPage)
-
-	s.publish("") // healthy, but on the old port
-	s.refuses("up -d", "was rolled back")
-	s.sh(shopPage)
-
-	s.publish("")
-	s.sh(s.prelude + "echo PORT=81 >>.env; keel compose up -d")
-	s.serves(s.versions)
-
-	s.must(s.Reboot(t.Context()))
-	s.eventually(shopPage + "; keel status")
-
-	s.compose("down -v web && keel compose up -d && keel compose exec web ls /data", "")
-	s.serves(s.versions)
-
-	t.Log("the project gets another path, without its data")
-
-	s.prints("RESTIC_REPOSITORY=/srv/backups/shop RESTIC_PASSWORD=example keel volume backups --from-env", volume)
-	s.compose("down; mkdir -p ../new/shop; cp compose.yaml .env ../new/shop", "")
-	s.sh(s.prelude + `cd ../new/shop; keel compose up --wait --wait-timeout 20 db 2>&1 | tee printed
-		$(grep -om1 'keel volume restore [^,]*' printed) $(grep -owE '[0-9a-f]{8}' /root/backup)`) // the host has had two names
-	s.eventually("grep precious new/shop/db/row")
-}
-
-// BenchmarkRollingUpdate measures up -d with the default timings, for replicas that start in three seconds.
-func BenchmarkRollingUpdate(b *testing.B) {
+// BenchmarkSurge measures up -d with the default timings, for a program that starts in three seconds.
+func BenchmarkSurge(b *testing.B) {
 	s := bootShop(b)
-	s.sh("keel cluster init --single-server")
 
-	for _, kind := range [][2]string{{"one", ""}, {"healthcheck", defaultCheck}, {"three", "scale: 3,"}} {
+	for _, kind := range [][2]string{{"one", ""}, {"healthcheck", defaultCheck}} {
 		s.declare(kind[1])
 		s.publish("")
 		s.compose("up -d", "")

@@ -12,10 +12,8 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli/compose"
-	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/backends/jail/internal/application"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/core/plugin"
@@ -47,23 +45,15 @@ type ProjectSettings struct {
 	restrict string // the setting of this host's agent; see askAgent
 }
 
-// askAgent learns the policy of this host's agent, unless the application runs on other hosts. The agent may have it
+// askAgent learns the policy of this host's agent, unless the application runs in a cluster. The agent may have it
 // from a flag or a variable, so its configuration file would not tell.
 func (s *ProjectSettings) askAgent(ctx context.Context) error {
 	if s.Context != "" {
-		saved, _ := clusterclient.Load(s.Context) // the first request reports the error
-		if !slices.Equal(saved.Servers, []string{clusterapi.SingleServerAddress}) {
-			return nil
-		}
+		return nil
 	}
 
 	host, err := fetch[jailapi.Host](ctx, &Client{Socket: s.Socket}, jailapi.GetHost, "", nil)
 	s.restrict = host.Restrict
-
-	// The address of a single server may also be that of a tunnel, or of a control plane without an agent.
-	if s.Context != "" && isUnreachable(err) {
-		return nil
-	}
 
 	return err
 }
@@ -76,14 +66,11 @@ func isUnreachable(err error) bool {
 
 // target returns where the application runs.
 func (s *ProjectSettings) target() compose.Target {
-	switch {
-	case s.Context == "":
+	if s.Context == "" {
 		return compose.Host
-	case s.restrict == permission.RestrictNone:
-		return compose.SingleServer
-	default:
-		return compose.Cluster
 	}
+
+	return compose.Cluster
 }
 
 // trustsPaths reports whether the application may read the files that it names outside its project. Without a known
@@ -91,7 +78,7 @@ func (s *ProjectSettings) target() compose.Target {
 func (s *ProjectSettings) trustsPaths() bool {
 	isUnrestricted := s.restrict == permission.RestrictCluster || s.restrict == permission.RestrictNone
 
-	return s.purpose != compose.ToConvert || (isUnrestricted && s.target() != compose.Cluster)
+	return s.purpose != compose.ToConvert || isUnrestricted
 }
 
 func projectSettings() ProjectSettings {

@@ -65,8 +65,7 @@ type Target int
 
 // The targets.
 const (
-	Host         Target = iota // this machine, without a control plane
-	SingleServer               // a cluster whose only node is this machine
+	Host Target = iota // this machine, without a control plane
 	Cluster
 )
 
@@ -74,7 +73,6 @@ const (
 type converter struct {
 	project   *types.Project
 	cluster   bool
-	remote    bool     // the jails may run on another machine than the one with the project
 	passwords []string // the longest first
 	hostPorts map[uint32]bool
 	owners    map[string]string // see claim
@@ -90,8 +88,7 @@ type converter struct {
 func newConverter(project *types.Project, target Target) *converter {
 	return &converter{
 		project:   project,
-		cluster:   target != Host,
-		remote:    target == Cluster,
+		cluster:   target == Cluster,
 		passwords: findPasswords(project),
 		hostPorts: publishedPorts(project),
 		owners:    map[string]string{},

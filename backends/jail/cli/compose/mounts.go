@@ -128,7 +128,7 @@ func (s *service) convertBind(mount types.ServiceVolumeConfig) {
 	source := path.Clean(mount.Source)
 
 	// The nodes of a cluster do not have the project's directory.
-	mayCopy := s.remote && mount.ReadOnly && strings.HasPrefix(source, s.project.WorkingDir+"/")
+	mayCopy := s.cluster && mount.ReadOnly && strings.HasPrefix(source, s.project.WorkingDir+"/")
 
 	switch {
 	case permission.IsEngineSocket(source):
@@ -139,7 +139,7 @@ func (s *service) convertBind(mount types.ServiceVolumeConfig) {
 		s.warn(s.key("volumes"), "%s is left out: the service has its own", source)
 	case rootfs.Within(source, "/dev") && rootfs.Within(mount.Target, "/dev"):
 		s.convertDeviceBind(source, mount)
-	case !s.remote && lacksTimeZone(source):
+	case !s.cluster && lacksTimeZone(source):
 	case mayCopy && s.copyFile(source, mount.Target):
 	default:
 		s.addHostPath(source, mount)
@@ -185,9 +185,9 @@ func lacksTimeZone(source string) bool {
 
 func (s *service) addHostPath(source string, mount types.ServiceVolumeConfig) {
 	volume := apijail.Volume{HostPath: source, MountPath: mount.Target, ReadOnly: mount.ReadOnly}
-	volume.Create = !s.remote && mount.Bind != nil && bool(mount.Bind.CreateHostPath)
+	volume.Create = !s.cluster && mount.Bind != nil && bool(mount.Bind.CreateHostPath)
 
-	if dir := s.project.WorkingDir; !s.remote && dir != "/" && rootfs.Within(source, dir) {
+	if dir := s.project.WorkingDir; !s.cluster && dir != "/" && rootfs.Within(source, dir) {
 		s.spec.ProjectDir = realPath(dir)
 		volume.HostPath = s.realSource(source)
 
@@ -332,9 +332,8 @@ func (s *service) addVolume(volume apijail.Volume, source string) {
 func (c *converter) isData(source string, readOnlyBind bool) bool {
 	ofTheSystem := strings.HasPrefix(source, "/etc/") || strings.HasPrefix(source, "/usr/")
 	_, isProtected := c.protected[path.Clean(source)]
-	isSingleServer := c.cluster && !c.remote
 
-	isOnEveryNode := readOnlyBind && !isProtected && (ofTheSystem || isSingleServer)
+	isOnEveryNode := readOnlyBind && !isProtected && ofTheSystem
 
 	return source != "" && !isOnEveryNode
 }

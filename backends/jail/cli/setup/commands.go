@@ -38,8 +38,7 @@ type initSettings struct {
 	repositorySettings
 	clusterSettings `inherit:"controlplane"`
 
-	SingleServer bool `flag:"single-server" usage:"make a cluster of only this server, for updates without a pause; it needs no NAME"`
-	Others       int  `flag:"others" usage:"number of further servers for which to print a command"`
+	Others int `flag:"others" usage:"number of further servers for which to print a command"`
 }
 
 type joinSettings struct {
@@ -54,19 +53,15 @@ func Commands() []plugin.Command {
 
 	return []plugin.Command{{
 		Name:    "cluster init",
-		Args:    "[NAME[:PORT]]",
+		Args:    "NAME[:PORT]",
 		Summary: "make this server the control plane and the first node",
 		Long: `Check this server, and start a control plane and a node on it. Its jails, volumes
 and Ingresses stay. Then print the ports to open, and a command for each further
 server.
 
 NAME is how the nodes find the control plane. With a DNS name, another server can
-take its place. This needs systemd, and edits /etc/keel/keel.yaml.
-
-With --single-server, only root on this server can reach the control plane. All
-commands then use it, and its jails get what they name of the host.`,
-		Example: "  keel cluster init --single-server\n" +
-			"  keel cluster init keel.example.com --network wireguard --backup-credentials /etc/keel/backup.env",
+take its place. This needs systemd, and edits /etc/keel/keel.yaml.`,
+		Example:  "  keel cluster init keel.example.com --network wireguard --backup-credentials /etc/keel/backup.env",
 		Settings: func() any { return &initSettings{clusterSettings: ranges, Others: 2} },
 		Run:      onServer(initCluster),
 	}, {

@@ -24,10 +24,6 @@ import (
 )
 
 func initCluster(ctx context.Context, s *server, set *initSettings) error {
-	if set.SingleServer {
-		return initSingleServer(ctx, s, set)
-	}
-
 	node, err := s.startCluster(ctx, set)
 	if err != nil {
 		return err
@@ -37,28 +33,6 @@ func initCluster(ctx context.Context, s *server, set *initSettings) error {
 	s.printf("\nTo manage the cluster:\n  export KEEL_CONTEXT=%s\n", s.operatorFile())
 
 	return s.invite(ctx, node.controlPlane, set.Others)
-}
-
-func initSingleServer(ctx context.Context, s *server, set *initSettings) error {
-	if len(s.env.Args) > 0 || set.Advertise != "" || set.Network != "" {
-		return usage("--single-server takes no name, address or network: for a cluster that can grow, leave it out")
-	}
-
-	s.isSingle = true
-	s.env.Args = []string{clusterapi.SingleServerAddress}
-
-	if _, err := s.startCluster(ctx, set); err != nil {
-		return err
-	}
-
-	if err := s.settings.update(ctx, "client", map[string]any{"context-file": s.operatorFile()}); err != nil {
-		return err
-	}
-
-	s.printf("\nkeel compose now uses this cluster. To move an application that runs here already, with its data:\n")
-	s.printf("  keel compose down --context-file= && keel compose up -d\n")
-
-	return nil
 }
 
 // startCluster starts the control plane, and its first node.
@@ -162,9 +136,7 @@ func (s *server) checkRepeatable(address string, set clusterSettings) error {
 // prepareRepository returns the zero value if none is wanted.
 func (s *server) prepareRepository(ctx context.Context, set backupSettings) (backup.Repository, error) {
 	if set.Credentials == "" {
-		if !s.isSingle { // where keel compose up creates everything again
-			_, _ = fmt.Fprintln(s.env.Err, "Warning: without --backup-credentials, the control plane is lost with this server")
-		}
+		_, _ = fmt.Fprintln(s.env.Err, "Warning: without --backup-credentials, the control plane is lost with this server")
 
 		return backup.Repository{}, nil
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux"
-	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/core/report"
 )
@@ -74,7 +73,7 @@ func (s *server) checkNode(ctx context.Context, set nodeSettings) (node candidat
 		return node, report.Invalid(fmt.Errorf("determine this node's address: %w", err))
 	}
 
-	if address := node.Address.Addr(); (address.IsLoopback() && !s.isSingle) || member.LacksAddress(address) {
+	if address := node.Address.Addr(); address.IsLoopback() || member.LacksAddress(address) {
 		return node, report.Invalid(fmt.Errorf("other nodes cannot reach this one at %s: "+
 			"set --advertise-addr to the address of one of its interfaces, with port 7621", address))
 	}
@@ -103,10 +102,6 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 	// With join, an agent without its credentials does not start as a single host. An earlier token would be
 	// redeemed again.
 	settings := map[string]any{"node-id": node.NodeID, "advertise-addr": node.Advertise, "join": servers, "token": nil}
-	if s.isSingle {
-		settings["restrict"] = cmp.Or(s.settings.text(agentSection, "restrict"), permission.RestrictNone)
-	}
-
 	if err := s.settings.update(ctx, agentSection, settings); err != nil {
 		return err
 	}
@@ -128,10 +123,7 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 	s.printf("\n%s has joined at %s. Open these ports, also in the provider's firewall:\n", node.NodeID, node.Address.Addr())
 	s.printf("  TCP and UDP %d only from the interfaces keel*, for its own jails\n", driver.RelayPort)
 	s.printf("  TCP 80, 443  for visitors, if it serves an Ingress\n")
-
-	if !s.isSingle {
-		s.printf("  TCP %-8d for the other servers\n", node.Address.Port())
-	}
+	s.printf("  TCP %-8d for the other servers\n", node.Address.Port())
 
 	if network.Encrypted {
 		s.printf("  UDP %-8d for the other servers\n", clusterapi.TunnelPort)

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/agent"
 	"github.com/tlspu/keel/backends/jail/controlplane"
@@ -31,7 +30,6 @@ const (
 type server struct {
 	env      plugin.Env
 	settings *settingsFile
-	isSingle bool // its cluster listens only on loopback
 }
 
 func openServer(env plugin.Env) (*server, error) {
@@ -116,10 +114,6 @@ func (s *server) call(ctx context.Context, port, pattern string, body, into any)
 }
 
 func (s *server) listenAddress(port string) string {
-	if s.isSingle {
-		return clusterapi.SingleServerAddress
-	}
-
 	return cmp.Or(s.settings.text(controlPlaneSection, "addr"), ":"+port)
 }
 

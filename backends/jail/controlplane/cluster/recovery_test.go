@@ -457,7 +457,7 @@ func TestLostNode_discardsItsStandaloneJails(t *testing.T) {
 	contains(t, s.state.Jails["pinned"] == nil, "true")
 }
 
-func TestRecovery_needsNoNodeOnASingleServer(t *testing.T) {
+func TestRecovery_needsNoNodeIfThereIsOnlyOne(t *testing.T) {
 	for nodes, want := range map[int]string{1: "node-1<nil>", 2: "with --node"} {
 		s := simulate(nodes)
 

@@ -251,7 +251,7 @@ func inSection(path string, file map[string]any, section string, settings []Sett
 // checkFile warns of sections that no subcommand reads: from another build, misspelt,
 // or a setting outside its section.
 func (l *Loader) checkFile(path string, file map[string]any, cmd *cobra.Command, section string) {
-	known := append(sections(cmd.Root()), "client") // see SettingsOf
+	known := sections(cmd.Root())
 	for _, name := range slices.Sorted(maps.Keys(file)) {
 		switch {
 		case slices.Contains(known, name):

@@ -50,7 +50,6 @@ const AnnotationEnv = "keel-env"
 // "alias" adds flag spellings. The value "-" is an error, unless "dash" says that the command reads
 // it as standard input or output. If the flag in "unless" is given, the setting keeps its default.
 // An embedded struct with inherit:"SUBCOMMAND" also reads that subcommand's section and variables.
-// A field with inherit:"client" also reads that section, which belongs to no subcommand.
 // Fields with the same name and type share a setting. SettingsOf panics on an
 // invalid struct.
 //
@@ -128,7 +127,6 @@ func newSetting(section string, tag reflect.StructTag, value reflect.Value) Sett
 		env:     []string{envName(section, name)},
 		value:   value,
 		unless:  tag.Get("unless"),
-		inherit: tag.Get("inherit"),
 		dash:    tag.Get("dash") == "true",
 		binding: tag.Get("binding"),
 		off:     strings.Split(tag.Get("off"), "|"),
