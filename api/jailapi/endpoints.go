@@ -32,6 +32,11 @@ func Endpoints() []Endpoint {
 		{Pattern: CheckSet, Callers: Local | Operator, Route: NodeScoped},
 		{Pattern: LockApplication, Callers: Local | Operator, Response: Streamed},
 
+		{Pattern: BeginRelease, Callers: Local, Response: Streamed},
+		{Pattern: GetRelease, Callers: Local},
+		{Pattern: CompleteRelease, Callers: Local},
+		{Pattern: RollBackRelease, Callers: Local},
+
 		{Pattern: GetImages, Callers: Local | readers, Route: ToNamedNode},
 		{Pattern: PullImage, Callers: Local, Response: Streamed},
 		{Pattern: ImportImage, Callers: Local, Response: LongRunning},

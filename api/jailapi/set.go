@@ -40,6 +40,9 @@ type Set struct {
 	Jails    []*jail.Jail    `json:"jails,omitempty" yaml:"jails,omitempty"`
 	Services []*jail.Service `json:"services,omitempty" yaml:"services,omitempty"`
 
+	// Ingresses is only sent to BeginRelease.
+	Ingresses []*jail.Ingress `json:"ingresses,omitempty" yaml:"ingresses,omitempty"`
+
 	// Ingress is the ID of one of the Ingresses, if there are any. They all need the image of nginx.
 	Ingress string `json:"ingress,omitempty" yaml:"ingress,omitempty"`
 	// Leaving has the IDs of the objects that will be deleted first.
@@ -98,6 +101,8 @@ func (s *Set) read(key string, value *document.Value) (err error) {
 		s.Jails, err = readEach(value, jail.Read)
 	case "services":
 		s.Services, err = readEach(value, jail.ReadService)
+	case "ingresses":
+		s.Ingresses, err = readEach(value, jail.ReadIngress)
 	case "ingress":
 		s.Ingress = value.Text
 	case "leaving":

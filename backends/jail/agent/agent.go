@@ -254,6 +254,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		LastLines:   a.runs.LastLines,
 		Output:      a.recentOutput,
 		Traffic:     a.traffic,
+		Ingresses:   a.ingresses,
 		ResolvConfs: dnsconfig.HostResolvers(),
 		Begin:       a.begin,
 		Options:     drift.Options{Hook: s.hook},

@@ -42,7 +42,7 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 	jails := jailHandlers{manager: a.manager, now: a.now}
 	images := imageHandlers{manager: a.manager, images: a.images, drv: a.drv}
 	sets := setHandlers{manager: a.manager, images: a.images, nginx: a.ingresses.nginx}
-	locks := new(application.Locks)
+	applications := applicationHandlers{locks: new(application.Locks), releases: a.manager.Releases}
 	secrets := secretHandlers{secrets: a.manager.Secrets}
 	volumes := volumeHandlers{log: a.log, volumes: a.manager.Volumes, restrict: a.manager.Restrict()}
 	moves := moveHandlers{log: a.log, member: a.member, now: a.now}
@@ -75,7 +75,12 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.PullSet:         sets.pull,
 		jailapi.PrepareJail:     sets.prepare,
 		jailapi.CheckSet:        sets.check,
-		jailapi.LockApplication: func(w http.ResponseWriter, r *http.Request) error { return locks.Serve(ctx, w, r) },
+		jailapi.LockApplication: func(w http.ResponseWriter, r *http.Request) error { return applications.lock(ctx, w, r) },
+
+		jailapi.BeginRelease:    func(w http.ResponseWriter, r *http.Request) error { return applications.beginRelease(ctx, w, r) },
+		jailapi.GetRelease:      buffered(applications.getRelease),
+		jailapi.CompleteRelease: buffered(applications.completeRelease),
+		jailapi.RollBackRelease: buffered(applications.rollBack),
 
 		jailapi.GetImages:    buffered(images.list),
 		jailapi.DeleteImage:  buffered(images.remove),
@@ -145,7 +150,7 @@ func (a *api) local(handlers map[string]handler) http.Handler {
 			"this version of keel does not replicate volumes, and has its backups below /volumes"))
 	}
 
-	return withClientLogin(mux)
+	return withClientLogin(withinRelease(a.manager.Releases, mux))
 }
 
 // withClientLogin implements [jailapi.LoginHeader].

@@ -44,6 +44,7 @@ type Client struct {
 	query    string // of every request
 	grace    string // see jailapi.Grace
 	login    []byte // see jailapi.LoginHeader
+	release  string // see jailapi.ReleaseHeader
 	pollNode bool   // wait for the status that Node has, not for that of the control plane
 }
 
@@ -178,6 +179,10 @@ func (c *Client) send(
 
 	if len(c.login) > 0 {
 		req.Header.Set(jailapi.LoginHeader, base64.StdEncoding.EncodeToString(c.login))
+	}
+
+	if c.release != "" && method != http.MethodGet {
+		req.Header.Set(jailapi.ReleaseHeader, c.release)
 	}
 
 	for i := 0; i < len(headers); i += 2 {

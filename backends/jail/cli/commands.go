@@ -28,6 +28,7 @@ func Commands() []plugin.Command {
 		moveCommands(),
 		adminCommands(),
 		composeUpCommands(),
+		[]plugin.Command{composeRollbackCommand()},
 		composeInfoCommands(),
 		composeRemovalCommands(),
 		composeLifecycleCommands(),

@@ -35,7 +35,8 @@ type shopAgent struct {
 	broken  string // the request that fails
 	refused string // the ID that does not pass its check
 
-	restrict string // the agent's setting
+	restrict string          // the agent's setting
+	release  jailapi.Release // the answer to BeginRelease
 
 	mu      sync.Mutex
 	changes []string
@@ -77,6 +78,10 @@ func (a *shopAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		response(w, http.StatusOK, []string{})
 	case jailapi.PullSet:
 		_, _ = io.WriteString(w, `{"done": true}`)
+	case "POST /applications/shop/release":
+		_ = json.NewEncoder(w).Encode(a.release)
+	case "GET /applications/shop/release":
+		response(w, http.StatusOK, jailapi.Release{State: jailapi.ReleaseRolledBack, Failure: "it is broken"})
 	case jailapi.CheckSet:
 		response(w, http.StatusOK, []jailapi.Verdict{{ID: "jail/shop-db"}, {ID: "jail/shop-web"}, {ID: a.refused, Refusal: "no"}})
 	default:
@@ -148,6 +153,7 @@ func TestCompose_changesOnlyWhatItMay(t *testing.T) {
 		{line: up, broken: jailapi.PullSet},
 		{line: up, broken: jailapi.CheckSet},
 		{line: up, broken: "POST /secrets/shop-db/diff"},
+		{line: up, broken: "POST /applications/shop/release"},
 		{line: up, broken: orphan, want: orphan},
 		{line: "up Detach", broken: "PUT /secrets/shop-db", want: "PUT /secrets/shop-db"},
 		{line: "diff"},
@@ -167,6 +173,20 @@ func TestCompose_changesOnlyWhatItMay(t *testing.T) {
 		wantErr := tt.broken+tt.refused != ""
 		if got := strings.Join(agent.changes, ", "); got != tt.want || (err != nil) != wantErr {
 			t.Errorf("%+v: got %q, %v\n%s", tt, got, err, out)
+		}
+	}
+}
+
+func TestComposeUp_removesNoOrphanAfterAFailedRelease(t *testing.T) {
+	const stores = "PUT /secrets/shop-db, PUT /jails/shop-db, PUT /jails/shop-web"
+
+	for _, broken := range []string{"PUT /jails/shop-web", "POST /applications/shop/release/complete", "GET /jails/web"} {
+		agent := &shopAgent{broken: broken, release: jailapi.Release{Number: 1, Automatic: true, Guarded: []string{"shop-web"}}}
+		out, err := runCompose(t, agent, shop, "up Detach RemoveOrphans")
+
+		isReported := err != nil && strings.Contains(out, "was rolled back, because it is broken")
+		if got := strings.Join(agent.changes, ", "); got != stores || !isReported {
+			t.Errorf("%s: got %q, %v\n%s", broken, got, err, out)
 		}
 	}
 }

@@ -38,6 +38,9 @@ all images are there and all services have passed their checks.
 A changed service gets a new root and keeps its volumes. One that has exited
 runs again. A tag moves only with a pull.
 
+If the application has an Ingress, its sites are updated first, without a pause.
+If any changed service then fails, the whole release is rolled back.
+
 Without --detach, this prints the output of the services until they have exited,
 and stops them when it is interrupted.`,
 			Example: "  keel compose up -d\n  keel compose -f compose.yaml -f prod.yaml up --wait --remove-orphans",
@@ -84,6 +87,7 @@ type upSettings struct {
 	ForceRecreate bool     `flag:"force-recreate" usage:"give the services new roots even if they are unchanged"`
 	NoRecreate    bool     `flag:"no-recreate" usage:"leave the deployed services as they are, and only start them"`
 	NoStart       bool     `flag:"no-start" for:"compose-up" usage:"leave the new and the changed services stopped"`
+	Retry         bool     `flag:"retry" for:"compose-up" usage:"repeat a release that was rolled back"`
 	NoDeps        bool     `flag:"no-deps" usage:"leave the dependencies of the named services alone"`
 	Pull          string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image; policy follows each service's pull_policy"`
 	Scale         []string `flag:"scale" usage:"SERVICE=NUMBER of replicas, instead of that in the file"`
@@ -133,6 +137,11 @@ func (s *upSettings) deploy(ctx context.Context, p *project, request application
 	d, err := s.prepare(ctx, p, request)
 	if err != nil {
 		return false, err
+	}
+
+	if !p.isCluster() {
+		d.application = p.name
+		d.retry = s.Retry
 	}
 
 	return d.run(ctx), nil

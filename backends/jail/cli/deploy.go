@@ -24,6 +24,9 @@ import (
 // A deployment applies a set of documents as one change. It checks all of them first, then removes what leaves,
 // stores everything, and waits once. Every step can be repeated, so the next deployment completes one that was
 // killed.
+//
+// The deployment of an application to a single host is also a release. If the agent would roll that release back, the
+// deployment proceeds in stages instead, and waits after each.
 type deployment struct {
 	server  *Client
 	env     plugin.Env
@@ -35,6 +38,10 @@ type deployment struct {
 	isCompose bool     // what has exited runs again, and a service may crash while the others start
 	noStart   bool     // see jailapi.NoStart
 	quietPull bool
+
+	application string // only set for a Compose application on a single host
+	retry       bool   // the release may repeat one that was rolled back
+	release     openRelease
 
 	// start is for the workloads that the plan keeps as they are.
 	start func(context.Context, *Client, application.Object) drift.Result
@@ -87,7 +94,7 @@ func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *r
 	default: // the server checks it anyway
 		d.warnOfDowntime(ctx)
 		d.warnOfDroppedBackups(ctx)
-		d.storeAndWait(ctx)
+		d.storeAndWait(ctx, application.Stage{Store: objects})
 	}
 }
 
@@ -186,20 +193,37 @@ func (d *deployment) run(ctx context.Context) bool {
 		verdicts.warn(d.env)
 	}
 
-	if verdicts.anyRefused() || ctx.Err() != nil || !d.makeRoom(ctx) {
+	if verdicts.anyRefused() || ctx.Err() != nil {
 		d.refuse(verdicts)
 		return false
 	}
 
 	d.verdicts = verdicts
+	defer d.endRelease(ctx)
+
+	if err := d.beginRelease(ctx); err != nil {
+		d.results.Add(drift.Result{Target: applicationID(d.application), Err: err})
+		d.refuse(nil)
+
+		return false
+	}
+
+	stages := []application.Stage{{Remove: d.plan.Remove, Store: d.plan.Store}}
+
+	var removeLast application.Objects
+	if d.release.Automatic {
+		stages, removeLast = d.plan.Stages()
+	}
+
+	d.noteStatefulServices()
 	d.noteNewAccess(verdicts)
 
-	if !d.storeAndWait(ctx) {
+	if !d.storeAndWait(ctx, stages...) {
 		return false
 	}
 
 	// A failed update may go back to a version that needs them.
-	if len(d.failed) == 0 {
+	if len(d.failed) == 0 && d.remove(ctx, removeLast) {
 		d.prune(ctx)
 	}
 
@@ -245,13 +269,12 @@ func (c *Client) logIn(objects application.Objects) {
 	}
 }
 
-// makeRoom reports whether everything that leaves is gone or stopped.
-func (d *deployment) makeRoom(ctx context.Context) bool {
+// remove deletes objects, and reports whether all are gone.
+func (d *deployment) remove(ctx context.Context, leaving application.Objects) bool {
 	d.results.Deleting = true
-	isRemoved := inStopOrder(ctx, d.env, d.plan.Remove, d.results, deleteObject)
-	d.results.Deleting = false
+	defer func() { d.results.Deleting = false }()
 
-	return isRemoved && inStopOrder(ctx, d.env, d.plan.Stop, d.results, stopWorkload)
+	return inStopOrder(ctx, d.env, leaving, d.results, deleteObject)
 }
 
 func (d *deployment) prune(ctx context.Context) {
@@ -272,25 +295,21 @@ type storedObject struct {
 	await func(context.Context) error
 }
 
-// storeAndWait reports whether all documents were stored.
-func (d *deployment) storeAndWait(ctx context.Context) bool {
-	// An interrupt must not leave new passwords with half of the services.
-	storing := ctx
-	if len(d.plan.Store) > 1 {
-		storing = context.WithoutCancel(ctx)
-	}
-
+// storeAndWait reports whether all documents were stored, and the release has not failed.
+func (d *deployment) storeAndWait(ctx context.Context, stages ...application.Stage) bool {
 	backups := watchBackups(ctx, d)
 
-	var stored []storedObject
+	for i, stage := range stages {
+		isLast := i == len(stages)-1
 
-	for _, o := range d.plan.Store {
-		next := d.store(storing, o)
-		next.Err = d.explain(o, next.Err)
-		stored = append(stored, next)
+		isStored := d.makeRoom(ctx, stage, i == 0) && d.carryOut(ctx, stage, isLast, backups)
+		isInterrupted := !isLast && ctx.Err() != nil
 
-		if next.Err != nil {
-			d.reportIncomplete(stored)
+		if !isStored || isInterrupted || d.release.failure != "" {
+			for _, later := range stages[i+1:] {
+				d.reportNotStarted(later.Store)
+			}
+
 			return false
 		}
 	}
@@ -298,29 +317,87 @@ func (d *deployment) storeAndWait(ctx context.Context) bool {
 	ctx, cancel := d.server.withTimeout(ctx)
 	defer cancel()
 
-	for i, o := range d.plan.Store {
+	backups.report(ctx)
+
+	return true
+}
+
+// makeRoom reports whether everything that is in the way of a stage is gone or stopped.
+func (d *deployment) makeRoom(ctx context.Context, stage application.Stage, isFirst bool) bool {
+	hasRoom := d.remove(ctx, stage.Remove)
+	if hasRoom && isFirst {
+		hasRoom = inStopOrder(ctx, d.env, d.plan.Stop, d.results, stopWorkload)
+	}
+
+	if !hasRoom {
+		d.reportNotStarted(stage.Store)
+	}
+
+	return hasRoom
+}
+
+// carryOut stores the documents of a stage and waits for them. It reports whether all were stored.
+func (d *deployment) carryOut(ctx context.Context, stage application.Stage, isLast bool, backups backupWatch) bool {
+	// An interrupt must not leave new passwords with half of the services.
+	storing := ctx
+	if len(d.plan.Store) > 1 {
+		storing = context.WithoutCancel(ctx)
+	}
+
+	var stored []storedObject
+
+	for i, o := range stage.Store {
+		next := d.store(storing, o)
+		next.Err = d.explain(o, next.Err)
+		stored = append(stored, next)
+
+		if next.Err != nil {
+			d.reportStored(stored)
+			d.reportNotStarted(stage.Store[i+1:])
+
+			return false
+		}
+	}
+
+	if isLast {
+		if err := d.completeRelease(storing); err != nil {
+			d.reportStored(stored)
+			d.results.Add(drift.Result{Target: applicationID(d.application), Err: err})
+
+			return false
+		}
+	}
+
+	ctx, cancel := d.server.withTimeout(ctx)
+	defer cancel()
+
+	for i, o := range stage.Store {
+		err := d.await(ctx, o, stored[i])
+		d.release.noteResult(o, err)
+
 		result := stored[i].Result
-		result.Err = d.explain(o, d.await(ctx, o, stored[i]))
+		result.Err = d.explain(o, err)
 		d.results.Add(result)
 		backups.advise(ctx, o)
 
-		if result.Err != nil {
+		if err != nil {
 			d.failed = append(d.failed, o)
 		}
 	}
 
-	backups.report(ctx)
 	d.nameServicesToUndo(stored)
 
 	return true
 }
 
-func (d *deployment) reportIncomplete(stored []storedObject) {
+func (d *deployment) reportStored(stored []storedObject) {
 	for _, s := range stored {
 		d.results.Add(s.Result)
 	}
+}
 
-	for _, o := range d.plan.Store[len(stored):] {
+func (d *deployment) reportNotStarted(objects application.Objects) {
+	for _, o := range objects {
 		d.results.NotStarted(o.ID())
 	}
 }

@@ -82,9 +82,9 @@ func (c *Client) awaitFailedOutput(ctx context.Context, name string) string {
 }
 
 // nameServicesToUndo tells the user which Services run the new release although another part of it has failed. A
-// control plane rolls back each Service on its own.
+// control plane rolls back each Service on its own. A deployment to a cluster has one stage, so stored covers the plan.
 func (d *deployment) nameServicesToUndo(stored []storedObject) {
-	if !d.isCompose || len(d.failed) == 0 {
+	if !d.isCompose || d.application != "" || len(d.failed) == 0 {
 		return
 	}
 

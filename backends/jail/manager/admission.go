@@ -49,6 +49,12 @@ type request struct {
 	noStart  bool // see jailapi.NoStart
 	newRoot  bool // see jailapi.NewRoot
 
+	// isGuarded is set if a failure of this version rolls back its whole release.
+	isGuarded bool
+
+	// rollback is set if the request returns to a previous version. It amends that version's record.
+	rollback func(Record) Record
+
 	// onlySecrets is set if the spec has been admitted before, with other values.
 	onlySecrets bool
 
@@ -173,14 +179,17 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 		return err
 	}
 
-	wanted.AwaitsSurge = old.Spec != nil && !inPlace && !req.noStart && a.needsSurge(&current, wanted)
-	wanted.Rollout = current.rolloutFor(wanted)
-
-	if wanted.AwaitsSurge {
-		if err := a.checkRoomForSurge(ctx, name); err != nil {
+	if old.Spec != nil && !inPlace && !req.noStart && a.needsSurge(&current, wanted) {
+		// A rollback is too urgent to be refused, so it accepts a pause.
+		err := a.checkRoomForSurge(ctx, name)
+		if err != nil && req.rollback == nil {
 			return err
 		}
+
+		wanted.AwaitsSurge = err == nil
 	}
+
+	wanted.Rollout = current.rolloutFor(wanted, req.isGuarded || req.rollback != nil)
 
 	spaceErr := a.checkSpace(ctx, listed, req.jail)
 

@@ -100,13 +100,15 @@ func (m *Manager) Collect(ctx context.Context) { m.collector.collect(ctx) }
 func LinkName(name string) string { return linkName(name) }
 
 type (
-	StoredRecord = storedRecord
-	RetiredRoot  = retiredRoot
+	StoredRecord  = storedRecord
+	RetiredRoot   = retiredRoot
+	StoredRelease = release
 )
 
 var (
 	RecordFormat  = recordFormat
 	RetiredFormat = retiredFormat
+	ReleaseFormat = releaseFormat
 )
 
 // RecordUnhealthy records a failed liveness probe.

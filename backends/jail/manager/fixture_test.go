@@ -38,6 +38,7 @@ type fixture struct {
 	wrap       func(*driver.Driver)     // nil: use the machine's own driver
 	allowed    func(*permission.Policy) // may change what the agent allows
 	traffic    manager.Traffic          // nil: no Ingress
+	ingresses  manager.IngressStore
 	node       string
 	hostsDir   string
 	images     *jailimage.Store // nil: only base images
@@ -79,6 +80,7 @@ func (f *fixture) options() manager.Options {
 		Options:   f.runOptions,
 		Traffic:   f.traffic,
 		Output:    func(context.Context, string, time.Time) string { return f.output },
+		Ingresses: f.ingresses,
 		HostsDir:  f.hostsDir,
 		LastLines: func(string) string { return f.output },
 		Now:       func() time.Time { return f.now },

@@ -39,6 +39,10 @@ func TestState_keepsItsKeys(t *testing.T) {
 
 	statetest.CheckFiles[manager.StoredRecord](t, manager.RecordFormat(), "testdata/state-*/*.jail.json", spec)
 	statetest.CheckFiles[manager.RetiredRoot](t, manager.RetiredFormat(), "testdata/state-*/*.retired.json")
+
+	// The previous version in a release has only a few fields of a record, whose keys are guarded above.
+	statetest.CheckFiles[manager.StoredRelease](t, manager.ReleaseFormat(), "testdata/state-*/*.release.json",
+		reflect.TypeFor[manager.Record](), reflect.TypeFor[apijail.Ingress]())
 }
 
 // openState opens a state directory as the agent does, with the simulated host in it.

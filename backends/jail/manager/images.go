@@ -163,6 +163,8 @@ func (m *Manager) neededImages(ctx context.Context) (needs image.Needs, isKnown 
 		needs.Digests, err = m.options.ClusterImages(ctx)
 	}
 
+	needs.Digests = append(needs.Digests, m.Releases.previousImages()...)
+
 	for _, record := range m.registry.records() {
 		if record.Image != nil {
 			needs.Digests = append(needs.Digests, record.Image.Digest)

@@ -77,6 +77,9 @@ type Options struct {
 	// Traffic knows the backends of the host's Ingresses. Without it, no jail gets a surge replica.
 	Traffic Traffic
 
+	// Ingresses, if set, lets a rollback restore the Ingresses of an application.
+	Ingresses IngressStore
+
 	// Options for every run of a jail. Runs of different jails are concurrent.
 	Options drift.Options
 
@@ -96,9 +99,10 @@ type Options struct {
 //
 // Methods that change something wait until Run is running, and return task.ErrStopped after it.
 type Manager struct {
-	Secrets *Secrets
-	Volumes *volume.Manager
-	Usage   *usage.Meter
+	Secrets  *Secrets
+	Releases *Releases
+	Volumes  *volume.Manager
+	Usage    *usage.Meter
 
 	options   *Options
 	since     time.Time
@@ -142,6 +146,13 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.admission, secrets)
 	m.surges = &surgeController{options: m.options, registry: m.registry, workers: m.workers, since: m.since}
 	m.Secrets = &Secrets{store: secrets, registry: m.registry, workers: m.workers}
+
+	m.Releases, err = openReleases(m)
+	if err != nil {
+		return nil, err
+	}
+
+	m.workers.releases = m.Releases
 
 	m.Usage = usage.NewMeter(usage.Options{
 		Host:  o.Driver.Meter,
@@ -210,6 +221,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		m.collectImagesRegularly,
 		m.presence.run,
 		m.surges.run,
+		m.Releases.run,
 		m.Volumes.Run,
 	)
 
@@ -285,6 +297,7 @@ func (m *Manager) submit(
 
 	req.start = o.Start
 	req.noStart = o.NoStart
+	req.isGuarded = m.Releases.guards(j)
 	req.newRoot = req.newRoot || o.NewRoot
 
 	m.Volumes.Moves.DropStaleFences(ctx, req.volumes())

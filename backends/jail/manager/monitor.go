@@ -35,7 +35,7 @@ func newMonitor(r Record) *monitor {
 	case err == nil:
 		return &monitor{period: period, isUpdate: labels[clusterapi.UpdateLabel] != ""}
 	case r.isMonitored() && !r.Rollout.Proven, r.Rollout.hasFailed():
-		return &monitor{period: update.MinReady(), isUpdate: true}
+		return &monitor{period: update.MinReady(), isUpdate: !r.Rollout.FirstStart}
 	case r.isMonitored(), update != nil && r.FailedUpdate != "":
 		return &monitor{isUpdate: true}
 	default:

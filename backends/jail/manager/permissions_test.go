@@ -82,6 +82,8 @@ func TestNeededImages_areUnknownWithoutTheControlPlaneOrARecord(t *testing.T) {
 		{options: &Options{ClusterImages: away}, registry: newRegistry()},
 		{options: &Options{}, registry: damaged},
 	} {
+		m.Releases = &Releases{}
+
 		if _, isKnown := m.neededImages(t.Context()); isKnown != (i == 0) {
 			t.Errorf("%d: known %t", i, isKnown)
 		}

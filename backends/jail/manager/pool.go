@@ -34,6 +34,7 @@ type workerPool struct {
 	hostsFiles *hostsFiles
 	prober     *prober
 	volumes    *volume.Manager
+	releases   *Releases
 	throttle   throttle
 
 	rescheduled   wait.Signal               // a worker is due before the next regular pass

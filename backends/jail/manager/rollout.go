@@ -24,6 +24,9 @@ type Rollout struct {
 	// Proven is set if a surge replica of this version has passed. The jail itself then only has to become ready.
 	Proven bool `json:"proven,omitempty"`
 
+	// FirstStart is set for a jail that has no earlier version. See monitor.isUpdate.
+	FirstStart bool `json:"firstStart,omitempty"`
+
 	// Passed is when the new version had worked for its minReadySeconds, or zero.
 	Passed time.Time `json:"passed,omitzero"`
 
@@ -104,7 +107,8 @@ func dataPreventsRollback(previous, next *apijail.Spec) bool {
 }
 
 // rolloutFor returns the Rollout of a new jail or a successor, or nil if nothing depends on whether it passes.
-func (e *entry) rolloutFor(next Record) *Rollout {
+// isInRelease says that the result of a release does.
+func (e *entry) rolloutFor(next Record, isInRelease bool) *Rollout {
 	spec := &next.Spec.Spec
 
 	var previous *Record
@@ -117,6 +121,8 @@ func (e *entry) rolloutFor(next Record) *Rollout {
 		return &Rollout{Previous: previous}
 	case previous != nil, next.AwaitsSurge, next.isSurge():
 		return &Rollout{}
+	case isInRelease && spec.Update != nil:
+		return &Rollout{FirstStart: e.record.Spec == nil}
 	default:
 		return nil
 	}
@@ -148,6 +154,12 @@ func (t *target) evaluateUpdate() verdict {
 	}
 
 	if !t.rec.isMonitored() && t.Now().Sub(rollout.Passed).Abs() > apijail.SoakPeriod {
+		return verdict{isOver: true}
+	}
+
+	// A script without a restart policy cannot be told from a service until it has done its work.
+	hasSucceeded := t.hasFinished() && t.history.Exit != nil && *t.history.Exit == 0
+	if hasSucceeded && t.rec.Spec.Spec.Update.Request() == nil {
 		return verdict{isOver: true}
 	}
 
@@ -204,11 +216,18 @@ func (t *target) healthFailure(w *watch) string {
 	}
 
 	update := t.rec.Spec.Spec.Update
+	deadline := update.ProgressDeadline()
+
+	// The start period may come from the image, which the client that has set the deadline does not know.
+	if probe.FollowsDocker() {
+		deadline = max(deadline, seconds(probe.StartPeriodSeconds+probe.PeriodSeconds))
+	}
+
 	observedFor := min(t.Now().Sub(t.history.Started).Abs(), t.Now().Sub(t.managedSince).Abs())
 
-	if t.rec.isMonitored() && observedFor > update.ProgressDeadline()+update.MinReady() {
+	if t.rec.isMonitored() && observedFor > deadline+update.MinReady() {
 		failure := cmp.Or(w.monitor.failure.Load(), new("its probe does not return"))
-		return fmt.Sprintf("it has not passed within %s: %s", update.ProgressDeadline(), *failure)
+		return fmt.Sprintf("it has not passed within %s: %s", deadline, *failure)
 	}
 
 	return ""
@@ -268,6 +287,8 @@ func (p rolloutPlan) fail(reason string) {
 
 	if t.rec.Rollout.Previous == nil {
 		p.advance("", "record that the update of "+t.name()+" has failed", func(ctx context.Context) error {
+			t.workers.releases.noteFailure(ctx, t.rec, reason)
+
 			next := t.rec.withRollout(func(rollout *Rollout) { rollout.Failed = true })
 			next.FailedOutput = t.outputOfVersion(ctx)
 			next.FailedUpdate = "the update has failed, and the new version stays in place: " + reason
@@ -283,6 +304,9 @@ func (p rolloutPlan) fail(reason string) {
 	}
 
 	p.advance("", "return to the previous version of "+t.name(), func(ctx context.Context) error {
+		// This comes first, so that a crash cannot roll back this jail without the others.
+		t.workers.releases.noteFailure(ctx, t.rec, reason)
+
 		previous := p.previous()
 		previous.FailedUpdate = rolledBack + reason
 		previous.FailedOutput = t.outputOfVersion(ctx)

@@ -60,6 +60,7 @@ func (l *live) runs(command, failure string) {
 func TestAutoRollback(t *testing.T) {
 	unhealthy := func(s *apijail.Spec) { s.ReadinessProbe = dockerCheck("1") }
 	unscheduled := func(s *apijail.Spec) { s.ReadinessProbe.Schedule = "" }
+	visited := func(s *apijail.Spec) { s.Update.HTTPGet = &apijail.HTTPGetAction{Port: 80} }
 	dead := func(s *apijail.Spec) { s.LivenessProbe = &apijail.Probe{Exec: dockerCheck("1").Exec} }
 
 	tests := []struct {
@@ -70,7 +71,8 @@ func TestAutoRollback(t *testing.T) {
 	}{
 		{"a good version", release("/new"), 12, ""},
 		{"a crash", release("/exit 3"), 3, "status 3"},
-		{"a crash without a restart", release("/exit 0", policy(apijail.Never)), 3, "status 0"},
+		{"a crash without a restart", release("/exit 1", policy(apijail.Never)), 3, "status 1"},
+		{"a site that ends", release("/exit 0", policy(apijail.Never), visited), 3, "status 0"},
 		{"a crash with a first volume", release("/exit 3", withVolumes("new")), 3, "status 3"},
 		{"a crash while it is monitored", release("/exit 3 after 8s"), 12, "status 3"},
 		{"crashes after it has passed", release("/exit 3 after 40s"), 95, "status 3"},

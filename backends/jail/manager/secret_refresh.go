@@ -68,7 +68,10 @@ func (w *worker) refreshVersion(ctx context.Context, version Record, requested b
 	hasFailed := sameJSON(version.FailedSecrets, bound)
 	isEarly := hasCostlyUpdates(version) && w.expectsDocument()
 
-	if !requested && (hasFailed || isEarly) {
+	// A release that is rolled back must not leave its new values behind.
+	isInRelease := w.pool.releases.CheckIdle(version.Spec.Metadata.Application()) != nil
+
+	if !requested && (hasFailed || isEarly || isInRelease) {
 		return nil
 	}
 

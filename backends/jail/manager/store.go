@@ -19,6 +19,7 @@ import (
 //
 //	NAME.jail.json      the Record of a jail
 //	ROOT.retired.json   the root of a deleted jail, which still has to be destroyed
+//	APP.release.json    the latest release of an application
 //
 // Packages secret and volume keep their files in the same directory.
 //

@@ -359,6 +359,8 @@ func (c *surgeController) letReplace(ctx context.Context, seen Record, isProven 
 // reject drops the successor of a jail. The jail itself has not been touched.
 func (c *surgeController) reject(ctx context.Context, seen Record, reason, output string) error {
 	return c.editSuccessor(ctx, seen, func(record Record) Record {
+		c.workers.releases.noteFailure(ctx, *record.Next, reason)
+
 		record.Next = nil
 		record.FailedUpdate = rolledBack + reason
 		record.FailedOutput = output

@@ -251,6 +251,8 @@ func (p trialPlan) returnToPrevious(message string) {
 	t := p.t
 
 	p.advance("", "return to the previous version of "+t.name(), func(ctx context.Context) error {
+		t.workers.releases.noteFailure(ctx, t.rec, t.rec.Trial.Failure)
+
 		if err := t.save(ctx, afterRestore(t.rec, message)); err != nil {
 			return err
 		}

@@ -75,6 +75,7 @@ func (w *worker) drop() {
 	w.target = nil
 	w.readErr = nil
 	w.pool.registry.remove(w.name)
+	w.pool.releases.wake.Notify() // the application may be gone
 }
 
 // admit stores the record that a request leads to. It reports whether the record changed.
@@ -86,6 +87,10 @@ func (w *worker) admit(ctx context.Context, req request) (changed bool, err erro
 	err = w.pool.admission.admit(ctx, w.pool.host, req, func(record Record) (err error) {
 		if err := w.pool.volumes.Guard.CheckUnfenced(req.volumes()); err != nil {
 			return err
+		}
+
+		if req.rollback != nil {
+			record = record.withLatest(req.rollback)
 		}
 
 		changed, err = w.update(ctx, record)

@@ -139,6 +139,62 @@ func (s *Standalone) Delete(ctx context.Context, name string) error {
 	return s.save(ctx, record)
 }
 
+// OfApplication returns the Ingresses of an application, sorted by name.
+func (s *Standalone) OfApplication(application string) (docs []*apijail.Ingress, err error) {
+	record, err := s.load()
+
+	for _, name := range slices.Sorted(maps.Keys(record.Ingresses)) {
+		if doc := record.Ingresses[name].Ingress; err == nil && doc.Metadata.Application() == application {
+			docs = append(docs, doc)
+		}
+	}
+
+	return docs, err
+}
+
+// Restore replaces all Ingresses of an application in one step. It changes nothing if another application has taken
+// one of their names or hosts meanwhile.
+func (s *Standalone) Restore(ctx context.Context, application string, docs []*apijail.Ingress) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	record, err := s.load()
+	if err != nil {
+		return err
+	}
+
+	before := maps.Clone(record.Ingresses)
+
+	maps.DeleteFunc(record.Ingresses, func(_ string, stored clusterapi.IngressAssignment) bool {
+		return stored.Ingress.Metadata.Application() == application
+	})
+
+	for _, doc := range docs {
+		name := doc.Metadata.Name
+
+		if _, isTaken := record.Ingresses[name]; isTaken {
+			return jailapi.Conflict.Errorf("ingress %s now belongs to another application", name)
+		}
+
+		if err := record.checkHosts(doc); err != nil {
+			return err
+		}
+
+		record.Ingresses[name] = before[name]
+
+		if !reflect.DeepEqual(before[name].Ingress, doc) {
+			record.Generation++
+			record.Ingresses[name] = clusterapi.IngressAssignment{Generation: record.Generation, Ingress: doc}
+		}
+	}
+
+	if reflect.DeepEqual(before, record.Ingresses) {
+		return nil
+	}
+
+	return s.save(ctx, record)
+}
+
 func noIngress(name string) error {
 	return jailapi.NotFound.Errorf("there is no ingress %s: keel get ingresses lists them", document.Quote(name))
 }

@@ -159,3 +159,33 @@ func TestStandalone_usesThePortOfTheVersionThatServes(t *testing.T) {
 		t.Errorf("got %v", got.Routes())
 	}
 }
+
+func TestStandalone_Restore(t *testing.T) {
+	s, _ := openStandalone(t)
+
+	ofShop := func(name, host string) *apijail.Ingress {
+		doc := toWeb(name, host)
+		doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop"}
+
+		return doc
+	}
+
+	must.Get(s.Apply(t.Context(), ofShop("web", "a.example.com")))
+	previous := must.Get(s.OfApplication("shop"))
+
+	must.Do(s.Delete(t.Context(), "web"))
+	must.Get(s.Apply(t.Context(), ofShop("app", "b.example.com")))
+	must.Get(s.Apply(t.Context(), toWeb("other", "a.example.com")))
+
+	if err := s.Restore(t.Context(), "shop", previous); err == nil {
+		t.Error("the host of another application was taken")
+	}
+
+	must.Get(s.Apply(t.Context(), toWeb("other", "c.example.com")))
+	must.Do(s.Restore(t.Context(), "shop", previous))
+
+	all := must.Get(s.List(clusterapi.IngressReport{}))
+	if len(all) != 2 || all[0].Name != "other" || all[1].Name != "web" {
+		t.Errorf("got %v", all)
+	}
+}

@@ -9,43 +9,43 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// updateConfig returns the key deploy.update_config, or its zero value.
-func (s *service) updateConfig() types.UpdateConfig {
-	if s.config.Deploy == nil || s.config.Deploy.UpdateConfig == nil {
+// updateConfigOf returns the key deploy.update_config, or its zero value.
+func updateConfigOf(config types.ServiceConfig) types.UpdateConfig {
+	if config.Deploy == nil || config.Deploy.UpdateConfig == nil {
 		return types.UpdateConfig{}
 	}
 
-	return *s.config.Deploy.UpdateConfig
+	return *config.Deploy.UpdateConfig
 }
 
 // updateOrder converts the key deploy.update_config.order.
 func (s *service) updateOrder() string {
-	return map[string]string{"start-first": apijail.StartFirst, "stop-first": apijail.StopFirst}[s.updateConfig().Order]
+	return map[string]string{"start-first": apijail.StartFirst, "stop-first": apijail.StopFirst}[updateConfigOf(s.config).Order]
 }
 
 // convertUpdate gives a jail on a single host its surge replica and its automatic rollback. It must follow the conversion
 // of the volumes.
 func (s *service) convertUpdate() {
-	config := s.updateConfig()
+	config := updateConfigOf(s.config)
 	key := s.key("deploy.update_config")
 
 	s.checkUpdateConfig(key, config)
 
-	request := s.visitorsRequest()
+	request := s.visitorsRequest(s.config.Name)
 	isSite := request != nil
 	isAsked := config.FailureAction == "rollback"
-	rollsBack := isAsked || (config.FailureAction == "" && isSite)
+	rollsBack := isAsked || (config.FailureAction == "" && s.rollsBackByDefault())
 	isJob := s.mustComplete(s.config.Name) || (!isSite && slices.Contains([]string{"no", "none"}, restartOf(s.config)))
-	sharesVolumes := config.Order == "start-first" && (!s.cluster || s.isService(s.config))
+	sharesVolumes := config.Order == "start-first" && s.isService(s.config)
 
-	if config.Order == "start-first" && !s.cluster && !isSite {
+	if config.Order == "start-first" && !s.cluster && !isSite && !s.spec.IsStateful() {
 		s.warn(key+".order", "only a service behind an Ingress starts first: this one stops before its new version starts")
 	}
 
 	switch {
 	case s.spec.UpdateTrial != nil, isJob, !rollsBack && !isSite:
 		return
-	case isAsked && s.spec.IsStateful() && !sharesVolumes:
+	case isAsked && s.cluster && s.spec.IsStateful() && !sharesVolumes: // on a host, up says so when the service changes
 		s.warn(key+".failure_action", "cannot roll back a service with a writable volume: use x-keel.updateTrial")
 	}
 
@@ -79,7 +79,7 @@ func (s *service) checkUpdateConfig(key string, config types.UpdateConfig) {
 
 // setRollingUpdate is convertUpdate for a Service.
 func (s *service) setRollingUpdate(spec *apijail.ServiceSpec) {
-	config := s.updateConfig()
+	config := updateConfigOf(s.config)
 
 	spec.UpdateStrategy = apijail.RollingUpdate
 	spec.UpdateOrder = s.updateOrder()
@@ -110,11 +110,25 @@ func (s *service) deadlineSeconds() int {
 	return min(startup, maxSeconds)
 }
 
-// visitorsRequest returns one that an Ingress would send to the service, or nil.
-func (s *service) visitorsRequest() *apijail.HTTPGetAction {
-	for _, ingress := range s.ingresses() {
+// rollsBackByDefault reports whether a service without a failure_action takes part in automatic rollbacks. That is so if
+// any service asks for them, or is behind an Ingress and does not turn them off.
+func (c *converter) rollsBackByDefault() bool {
+	for name, config := range c.project.Services {
+		action := updateConfigOf(config).FailureAction
+
+		if action == "rollback" || (action == "" && c.visitorsRequest(name) != nil) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// visitorsRequest returns one that an Ingress would send to a service, or nil.
+func (c *converter) visitorsRequest(service string) *apijail.HTTPGetAction {
+	for _, ingress := range c.ingresses() {
 		for _, route := range ingress.Routes() {
-			if route.Backend.Service == s.config.Name {
+			if route.Backend.Service == service {
 				return ingress.Request(route)
 			}
 		}

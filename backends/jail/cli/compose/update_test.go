@@ -22,7 +22,6 @@ func TestConvert_updateConfig(t *testing.T) {
 		rollback:                          "30s []",
 		rollback + ", restart: 'no'":      "none []",
 		rollback + ", volumes: [.:/a:ro]": "30s []",
-		rollback + ", volumes: [./a:/a]":  "x-keel.updateTrial",
 		site + ", deploy: {update_config: {failure_action: pause}}": "10s stays []",
 		site + ", deploy: {update_config: {order: stop-first}}":     "10s StopFirst []",
 		"deploy: {update_config: {order: start-first}}":             "only a service behind an Ingress",
@@ -41,6 +40,34 @@ func TestConvert_updateConfig(t *testing.T) {
 
 		if got := fmt.Sprint(monitor, " ", result.Warnings); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s, want %s", keys, got, want)
+		}
+	}
+}
+
+func TestConvert_rollsBackAWholeApplication(t *testing.T) {
+	const site = "x-keel: {ingress: {host: example.com, port: 80, tls: {email: a@example.com}}}"
+
+	action := func(name string) string { return "deploy: {update_config: {failure_action: " + name + "}}" }
+
+	tests := []struct {
+		web    string
+		worker string
+		want   bool
+	}{
+		{site, "", true},
+		{action("rollback"), "", true},
+		{"", "", false},
+		{site + ", " + action("continue"), "", false},
+		{site, action("continue"), false},
+		{site, "restart: 'no'", false},
+	}
+
+	for _, tt := range tests {
+		result, err := convert(t, "services: {web: {image: a, "+tt.web+"}, worker: {image: a, "+tt.worker+"}}", false)
+		must.NoError(t, err)
+
+		if got := result.Workloads[1].(*apijail.Jail).Spec.Update.RollsBack(); got != tt.want {
+			t.Errorf("%+v: got %t", tt, got)
 		}
 	}
 }

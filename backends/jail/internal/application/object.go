@@ -1,5 +1,5 @@
 // Package application treats several Jails, Services, Secrets and Ingresses as one thing. An application is
-// the objects that have its name in a label; nothing else about it is stored.
+// the objects that have its name in a label. On a single host, the agent also records its latest release.
 //
 // [NewPlan] decides what a deployment does, without any I/O. Package cli carries that out.
 package application

@@ -1,0 +1,68 @@
+package application
+
+import (
+	"slices"
+
+	apijail "github.com/tlspu/keel/api/jail"
+)
+
+// A Stage is the part of a release that has to succeed before the next part begins.
+type Stage struct {
+	// Remove is deleted before the stage's documents are stored.
+	Remove Objects
+	// Store has documents, in start order.
+	Store Objects
+}
+
+// Stages divides a plan for a release that may be rolled back, so that a bad version of a site changes as little as
+// possible. The first stage has the backends of the Ingresses and everything that those depend on, and the second has the
+// rest. last is what can be removed after both have succeeded.
+func (p *Plan) Stages() (stages []Stage, last Objects) {
+	sites := p.Store.Where(func(o Object) bool {
+		routesToIt := func(ingress Object) bool { return ingress.RoutesTo(o) }
+
+		return slices.ContainsFunc(p.Store, routesToIt) || (o.IsWorkload() && o.Spec.Update.Request() != nil)
+	})
+
+	early := p.Store.WithDependencies(sites)
+
+	// A Secret is stored together with its users, who would otherwise get the new values without their new documents.
+	isEarly := func(o Object) bool {
+		usesIt := func(user Object) bool { return user.IsWorkload() && user.Spec.UsesSecret(o.Name) }
+
+		return early.Has(o) || (o.Kind == apijail.SecretKind && slices.ContainsFunc(early, usesIt))
+	}
+
+	first := Stage{Remove: p.Remove.Where(p.isInTheWay), Store: p.Store.Where(isEarly)}
+
+	second := Stage{
+		Remove: p.Remove.OfKind(apijail.IngressKind), // another Ingress may need their hosts
+		Store:  p.Store.Where(func(o Object) bool { return !isEarly(o) }),
+	}
+
+	last = p.Remove.Where(func(o Object) bool { return !first.Remove.Has(o) && !second.Remove.Has(o) })
+
+	return []Stage{first, second}, last
+}
+
+// isInTheWay reports whether a workload that leaves has a port or data that one of the documents needs.
+func (p *Plan) isInTheWay(leaving Object) bool {
+	if !leaving.IsWorkload() {
+		return false
+	}
+
+	return slices.ContainsFunc(p.Store, func(o Object) bool {
+		if o.Kind == apijail.IngressKind {
+			return slices.ContainsFunc(leaving.Spec.Ports, apijail.Port.ConflictsWithIngress)
+		}
+
+		if !o.IsWorkload() {
+			return false
+		}
+
+		needsPort := func(port apijail.Port) bool { return slices.ContainsFunc(o.Spec.Ports, port.Conflicts) }
+		needsVolume := func(v apijail.Volume) bool { return writes(o, v) }
+
+		return slices.ContainsFunc(leaving.Spec.Ports, needsPort) || slices.ContainsFunc(volumesOf(leaving), needsVolume)
+	})
+}

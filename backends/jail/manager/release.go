@@ -1,0 +1,361 @@
+package manager
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// A release is the stored record of the latest change of an application. It is passed by value, and what it points to
+// never changes.
+type release struct {
+	Application string               `json:"application"`
+	Number      int                  `json:"number"`
+	State       jailapi.ReleaseState `json:"state"`
+
+	// Automatic is set if a failure, or a client that disappears, rolls the release back.
+	Automatic bool `json:"automatic,omitempty"`
+
+	// Changes has the jails that the release adds, updates or removes, by name.
+	Changes map[string]jailChange `json:"changes,omitempty"`
+
+	// Ingresses are those that the application had before.
+	Ingresses []*apijail.Ingress `json:"ingresses,omitempty"`
+
+	// Failure says why the release was rolled back. It is empty after a rollback on request.
+	Failure string `json:"failure,omitempty"`
+
+	// Rejected is set if a rollback was due to the new versions, and not to an interruption.
+	Rejected bool `json:"rejected,omitempty"`
+
+	Result rollbackResult `json:"result,omitzero"`
+}
+
+// A jailChange is what a release does to one jail.
+type jailChange struct {
+	// Version is the [Record.version] that the jail gets. It is empty if the release removes the jail.
+	Version string `json:"version,omitempty"`
+
+	// Previous has the document, the image and the values of the Secrets from before. It is nil for a new jail.
+	Previous *Record `json:"previous,omitempty"`
+
+	// WasStopped is set if an operator had stopped the previous version.
+	WasStopped bool `json:"wasStopped,omitempty"`
+
+	// Automatic is set if the jail takes part in an automatic rollback, which its failure also causes.
+	Automatic bool `json:"automatic,omitempty"`
+
+	// HasData and IsJob keep a rollback from undoing the change once the jail has been replaced.
+	HasData bool `json:"hasData,omitempty"`
+	IsJob   bool `json:"isJob,omitempty"`
+}
+
+// A rollbackResult is the outcome of a finished rollback. See jailapi.Release.
+type rollbackResult struct {
+	Restored []string `json:"restored,omitempty"`
+	Stopped  []string `json:"stopped,omitempty"`
+	Problems []string `json:"problems,omitempty"`
+}
+
+// version identifies the document, the image and the values of the Secrets. It would confirm a guessed secret, so it
+// never leaves the agent.
+func (r Record) version() string {
+	text, _ := json.Marshal([]any{r.Spec, r.imageID(), r.Secrets}) // plain data
+
+	return fmt.Sprintf("%x", sha256.Sum256(text))
+}
+
+func (r release) changedJails() []string { return slices.Sorted(maps.Keys(r.Changes)) }
+
+// isOpen reports whether the application's jails may still be changed on behalf of this release, so that nothing else
+// should change them.
+func (r release) isOpen() bool {
+	return r.State == jailapi.ReleaseRollingBack || (r.State == jailapi.ReleaseStoring && r.Automatic)
+}
+
+// rollingBack returns the release at the beginning of its rollback.
+func (r release) rollingBack(failure string) release {
+	r.State = jailapi.ReleaseRollingBack
+	r.Failure = failure
+	r.Rejected = true
+
+	return r
+}
+
+// interrupted returns the release after its client has disappeared. Nothing is known to be wrong with the new versions,
+// so the next deployment may try them again.
+func (r release) interrupted() release {
+	if r.State != jailapi.ReleaseStoring || !r.Automatic {
+		return r
+	}
+
+	r = r.rollingBack("keel compose up ended before it had stored all services")
+	r.Rejected = false
+
+	return r
+}
+
+// isRepeatedBy reports whether next would only bring back versions that this release was rejected for.
+func (r release) isRepeatedBy(next release) bool {
+	repeats := false
+
+	for name, change := range next.Changes {
+		if change.Version != r.Changes[name].Version && change.Version != "" {
+			return false
+		}
+
+		repeats = repeats || change.Version != ""
+	}
+
+	return repeats && r.Rejected
+}
+
+// undoes reports whether the rollback of this release concerns a jail. A rollback on request concerns all.
+func (r release) undoes(change jailChange) bool { return change.Automatic || r.Failure == "" }
+
+func (r release) status() jailapi.Release {
+	status := jailapi.Release{
+		Number:    r.Number,
+		State:     r.State,
+		Automatic: r.Automatic,
+		Failure:   r.Failure,
+		Restored:  r.Result.Restored,
+		Stopped:   r.Result.Stopped,
+		Problems:  r.Result.Problems,
+	}
+
+	for _, name := range r.changedJails() {
+		change := r.Changes[name]
+
+		if change.Automatic && r.Automatic {
+			status.Guarded = append(status.Guarded, name)
+		}
+
+		isUpdated := change.Previous != nil && change.Version != ""
+		if isUpdated && change.HasData && !change.IsJob && !slices.Contains(r.Result.Restored, name) {
+			status.Stateful = append(status.Stateful, name)
+		}
+	}
+
+	return status
+}
+
+// A releasePlanner compares a set of documents with the jails of their application.
+type releasePlanner struct {
+	set     *jailapi.Set
+	dryRun  *DryRun
+	members map[string]*entry // by name
+}
+
+// changes returns what the set does to each jail.
+func (p releasePlanner) changes(ctx context.Context) (map[string]jailChange, error) {
+	changes := map[string]jailChange{}
+
+	for _, doc := range p.set.Jails {
+		if isOneOff(doc) {
+			continue
+		}
+
+		req, err := p.dryRun.request(ctx, doc)
+		if err != nil {
+			return nil, err
+		}
+
+		next := Record{Spec: req.jail, Image: req.image, Secrets: req.secrets}
+		current := p.members[next.name()]
+
+		if current == nil || current.record.latest().version() != next.version() {
+			changes[next.name()] = p.update(current, next)
+		}
+	}
+
+	for _, id := range p.set.Leaving {
+		name := strings.TrimPrefix(id, idPrefix)
+
+		if current := p.members[name]; current != nil {
+			change := p.update(current, current.record)
+			change.Version = ""
+			change.Automatic = true
+			changes[name] = change
+		}
+	}
+
+	return changes, nil
+}
+
+// update returns the change from the current version of a jail, which is nil for a new one, to the next.
+func (p releasePlanner) update(current *entry, next Record) jailChange {
+	spec := &next.Spec.Spec
+
+	change := jailChange{
+		Version:   next.version(),
+		Automatic: spec.Update.RollsBack() || spec.UpdateTrial != nil,
+		HasData:   spec.IsStateful(),
+		IsJob:     p.mustComplete(next.name()),
+	}
+
+	if current != nil {
+		change.Previous = cmp.Or(current.lastGoodVersion(), current.record.asPrevious())
+		change.WasStopped = current.record.stoppedByOperator()
+		change.HasData = dataPreventsRollback(&change.Previous.Spec.Spec, spec)
+		change.IsJob = change.IsJob || (current.record.Phase == Finished && spec.Update.Request() == nil)
+	}
+
+	return change
+}
+
+// mustComplete reports whether another jail of the set waits for this one to exit.
+func (p releasePlanner) mustComplete(name string) bool {
+	awaitsExit := func(d apijail.Dependency) bool { return d.Name == name && d.Awaits() == apijail.Completed }
+
+	return slices.ContainsFunc(p.set.Jails, func(j *apijail.Jail) bool { return slices.ContainsFunc(j.Spec.DependsOn, awaitsExit) })
+}
+
+// isAutomatic reports whether a failure should roll the release back. That needs a previous release that works. While
+// someone is still trying to get a site up, each attempt stays in place, where it can be examined.
+func (p releasePlanner) isAutomatic() bool {
+	members := slices.Collect(maps.Values(p.members))
+	sites := slices.DeleteFunc(slices.Clone(members), func(e *entry) bool { return e.record.Spec.Spec.Update.Request() == nil })
+
+	if len(sites) > 0 {
+		members = sites
+	}
+
+	isWanted := slices.ContainsFunc(p.set.Jails, func(j *apijail.Jail) bool { return j.Spec.Update.RollsBack() })
+
+	return isWanted && slices.ContainsFunc(members, func(e *entry) bool { return e.lastGoodVersion() != nil })
+}
+
+// changesIngresses reports whether the set adds, updates or removes an Ingress.
+func (p releasePlanner) changesIngresses(stored []*apijail.Ingress) bool {
+	isNew := func(doc *apijail.Ingress) bool {
+		return !slices.ContainsFunc(stored, func(old *apijail.Ingress) bool { return sameJSON(old, doc) })
+	}
+
+	isIngress := func(id string) bool { return strings.HasPrefix(id, "ingress/") }
+
+	return slices.ContainsFunc(p.set.Ingresses, isNew) || slices.ContainsFunc(p.set.Leaving, isIngress)
+}
+
+// isHalfStored reports whether a release was abandoned before all of its jails had got their documents.
+func (p releasePlanner) isHalfStored(last release) bool {
+	for name, change := range last.Changes {
+		current := p.members[name]
+		isMissing := current == nil || current.record.latest().version() != change.Version
+
+		if isMissing && change.Version != "" {
+			return last.State == jailapi.ReleaseStoring
+		}
+	}
+
+	return false
+}
+
+// completing returns a release that also takes over the previous versions of one that was only half stored. A rollback
+// then returns to versions that have run together.
+func (r release) completing(half release) release {
+	changes := maps.Clone(half.Changes)
+
+	for name, change := range r.Changes {
+		if earlier, exists := half.Changes[name]; exists {
+			change.Previous = earlier.Previous
+		}
+
+		changes[name] = change
+	}
+
+	r.Changes = changes
+	r.Ingresses = half.Ingresses
+
+	return r
+}
+
+const releaseSuffix = ".release.json"
+
+// releaseFormat is strict for the same reason as recordFormat.
+func releaseFormat() statefile.Format {
+	return statefile.Format{Version: 1, MaxSize: 64 << 20, Strict: true}
+}
+
+func releaseFile(application string) string { return url.PathEscape(application) + releaseSuffix }
+
+// loadReleases returns the releases by application, and for each unreadable one the reason.
+func (s *Store) loadReleases() (releases map[string]release, unreadable map[string]error, err error) {
+	names, err := s.list(releaseSuffix)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read releases: %w", err)
+	}
+
+	releases = map[string]release{}
+	unreadable = map[string]error{}
+
+	for _, name := range names {
+		var stored release
+
+		err := releaseFormat().Load(s.files, name+releaseSuffix, &stored)
+		if err == nil {
+			err = stored.validate()
+		}
+
+		switch {
+		case statefile.IsCorrupt(err): // the error could quote a secret
+			unreadable[name] = errors.New("its file is damaged")
+		case err != nil:
+			unreadable[name] = err
+		default:
+			releases[stored.Application] = stored
+		}
+	}
+
+	return releases, unreadable, nil
+}
+
+func (r release) validate() error {
+	for name, change := range r.Changes {
+		if change.Previous == nil {
+			continue
+		}
+
+		if err := change.Previous.validate(name); err != nil {
+			return fmt.Errorf("the previous version of jail %s %w", name, err)
+		}
+	}
+
+	return nil
+}
+
+func (s *Store) saveRelease(ctx context.Context, r release) error {
+	write := func() error {
+		private := host.Attr{Mode: new(fs.FileMode(0o600)), Private: true}
+
+		return releaseFormat().Save(ctx, s.files, releaseFile(r.Application), r, private)
+	}
+
+	err := write()
+	if host.IsNoSpace(err) && r.State.IsUndone() {
+		err = s.Ballast().Use(write)
+	}
+
+	if err != nil {
+		return fmt.Errorf("write the release of %s: %w", r.Application, err)
+	}
+
+	return nil
+}
+
+func (s *Store) removeRelease(application string) error {
+	return releaseFormat().Remove(s.files, releaseFile(application))
+}

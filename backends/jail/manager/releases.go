@@ -1,0 +1,440 @@
+package manager
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/wait"
+)
+
+// IngressStore holds the Ingresses of a single host. Package ingress implements it.
+type IngressStore interface {
+	// OfApplication returns the Ingresses of an application.
+	OfApplication(application string) ([]*apijail.Ingress, error)
+
+	// Restore replaces all Ingresses of an application in one step.
+	Restore(ctx context.Context, application string, docs []*apijail.Ingress) error
+}
+
+// Releases makes each change of an application succeed or fail as a whole. It keeps one record for each application,
+// with the versions that the latest release has replaced, and returns to those versions if the release fails or an
+// operator asks for it. It is safe for concurrent use.
+//
+// A client calls Begin, stores the documents as usual, and calls Complete.
+type Releases struct {
+	manager *Manager
+	wake    wait.Signal
+
+	mu         sync.Mutex
+	latest     map[string]release // by application
+	unreadable map[string]error   // by application
+	requests   map[string]int     // see Enter
+	running    map[string]bool    // the applications whose rollback has a goroutine
+}
+
+func openReleases(m *Manager) (*Releases, error) {
+	latest, unreadable, err := m.options.Store.loadReleases()
+	if err != nil {
+		return nil, err
+	}
+
+	// The connections of all clients have ended with the previous agent.
+	for application, stored := range latest {
+		latest[application] = stored.interrupted()
+	}
+
+	return &Releases{
+		manager:    m,
+		wake:       wait.NewSignal(),
+		latest:     latest,
+		unreadable: unreadable,
+		requests:   map[string]int{},
+		running:    map[string]bool{},
+	}, nil
+}
+
+// membersOf returns the jails of an application by name, without one-off jails and surge replicas.
+func (r *registry) membersOf(application string) map[string]*entry {
+	members := map[string]*entry{}
+
+	for _, e := range r.all() {
+		record := e.record
+		isService := e.readErr == nil && record.isStandalone() && !record.isSurge() && !isOneOff(record.Spec)
+
+		if isService && record.Spec.Metadata.Application() == application {
+			members[record.name()] = e
+		}
+	}
+
+	return members
+}
+
+// Begin records what a set is about to change. It returns the zero value if the set changes nothing, or if the
+// application is new. Unless retry is set, it refuses to repeat a release that was rolled back.
+func (r *Releases) Begin(ctx context.Context, application string, set *jailapi.Set, retry bool) (none jailapi.Release, err error) {
+	planner := releasePlanner{set: set, dryRun: r.manager.DryRun(set), members: r.manager.registry.membersOf(application)}
+	next := release{Application: application, State: jailapi.ReleaseStoring, Automatic: planner.isAutomatic()}
+
+	next.Changes, err = planner.changes(ctx)
+	if err != nil {
+		return none, err
+	}
+
+	if store := r.manager.options.Ingresses; store != nil {
+		next.Ingresses, err = store.OfApplication(application)
+		if err != nil {
+			return none, err
+		}
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	last := r.latest[application]
+	next.Number = last.Number + 1
+
+	switch {
+	case last.isOpen():
+		return none, last.busy()
+	case len(planner.members) == 0:
+		return none, r.forget(application)
+	case len(next.Changes) == 0 && !planner.changesIngresses(next.Ingresses):
+		return none, nil
+	case last.isRepeatedBy(next) && !retry:
+		return none, jailapi.Conflict.Errorf("this would repeat release %d, which was rolled back (%s): "+
+			"deploy another version, or try this one again with keel compose up --retry",
+			last.Number, cmp.Or(last.Failure, "on request"))
+	case planner.isHalfStored(last):
+		next = next.completing(last)
+	}
+
+	return next.status(), r.save(ctx, next)
+}
+
+func (r release) busy() error {
+	if r.State == jailapi.ReleaseRollingBack {
+		return jailapi.Conflict.Errorf("release %d of %s is being rolled back", r.Number, r.Application)
+	}
+
+	return jailapi.Conflict.Errorf("another command is storing release %d of %s", r.Number, r.Application)
+}
+
+// save is called with r.mu held.
+func (r *Releases) save(ctx context.Context, next release) error {
+	if err := r.manager.options.Store.saveRelease(ctx, next); err != nil {
+		return err
+	}
+
+	r.latest[next.Application] = next
+	delete(r.unreadable, next.Application)
+	r.wake.Notify()
+
+	return nil
+}
+
+// beginRollback is save for a release that has failed. Its rollback must begin even if the record cannot be written.
+func (r *Releases) beginRollback(ctx context.Context, next release) {
+	if err := r.save(ctx, next); err != nil {
+		r.latest[next.Application] = next
+		r.wake.Notify()
+	}
+}
+
+// forget is called with r.mu held.
+func (r *Releases) forget(application string) error {
+	if _, exists := r.latest[application]; !exists {
+		return nil
+	}
+
+	if err := r.manager.options.Store.removeRelease(application); err != nil {
+		return fmt.Errorf("remove the release of %s: %w", application, err)
+	}
+
+	delete(r.latest, application)
+
+	return nil
+}
+
+// find is called with r.mu held.
+func (r *Releases) find(application string) (release, error) {
+	name := document.Printable(application)
+
+	if err := r.unreadable[application]; err != nil {
+		return release{}, jailapi.Conflict.Errorf("the release of %s is unreadable: %v: "+
+			"deploy the version that you want with keel compose up", name, err)
+	}
+
+	found, exists := r.latest[application]
+	if !exists {
+		return found, jailapi.NotFound.Errorf("application %s has no previous release, because it has not been updated yet", name)
+	}
+
+	return found, nil
+}
+
+// Get returns the latest release of an application.
+func (r *Releases) Get(application string) (jailapi.Release, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	found, err := r.find(application)
+
+	return found.status(), err
+}
+
+// CheckIdle returns an error while an automatic release is being stored, or any release is being rolled back. No other
+// command should change the application meanwhile.
+func (r *Releases) CheckIdle(application string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if last := r.latest[application]; last.isOpen() {
+		return last.busy()
+	}
+
+	return nil
+}
+
+// Enter admits a request that belongs to a release, unless that release has been rolled back or replaced. A rollback
+// waits until leave is called, so it cannot overlook what the request stores.
+func (r *Releases) Enter(application string, number int) (leave func(), err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if last := r.latest[application]; last.Number != number || last.State.IsUndone() {
+		return nil, jailapi.Conflict.Errorf("release %d has been rolled back or replaced", number)
+	}
+
+	r.requests[application]++
+
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+
+		r.requests[application]--
+		if r.requests[application] == 0 {
+			delete(r.requests, application)
+		}
+
+		r.wake.Notify()
+	}, nil
+}
+
+// Complete records that the client has stored all documents, and is no longer needed.
+func (r *Releases) Complete(ctx context.Context, application string) (jailapi.Release, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	last, err := r.find(application)
+	if err == nil && last.State == jailapi.ReleaseStoring {
+		last.State = jailapi.ReleaseStored
+		err = r.save(ctx, last)
+	}
+
+	return last.status(), err
+}
+
+// Abandon records that the client of a release is gone. An automatic release that is not complete is rolled back.
+func (r *Releases) Abandon(ctx context.Context, application string, number int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	last := r.latest[application]
+	if next := last.interrupted(); last.Number == number && next.State != last.State {
+		r.beginRollback(ctx, next)
+	}
+}
+
+// RollBack begins to return an application to its previous release. failure is empty if an operator asks for that.
+// Such a rollback is refused if a previous image is missing, or if all updated jails have data.
+func (r *Releases) RollBack(ctx context.Context, application, failure string) (none jailapi.Release, err error) {
+	datasets, err := r.manager.options.Driver.Datasets.List(ctx)
+	if err != nil && failure == "" {
+		return none, fmt.Errorf("look for the previous images: %w", err)
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	last, err := r.find(application)
+
+	switch {
+	case err != nil:
+		return none, err
+	case last.State.IsUndone() && failure != "":
+		return last.status(), nil
+	case last.State.IsUndone():
+		return none, jailapi.Conflict.Errorf("release %d of %s has been rolled back already, and Keel keeps no earlier one: "+
+			"deploy the version that you want with keel compose up", last.Number, application)
+	}
+
+	next := last.rollingBack(document.Printable(failure))
+	if failure != "" {
+		r.beginRollback(ctx, next)
+
+		return next.status(), nil
+	}
+
+	if err := next.checkReversible(datasets, r.manager.options.Pool); err != nil {
+		return none, err
+	}
+
+	return next.status(), r.save(ctx, next)
+}
+
+// checkReversible returns an error if a rollback would lack an image, or could only pretend to go back.
+func (r release) checkReversible(datasets map[string]driver.Dataset, pool string) error {
+	restoresAJail := false
+
+	for _, name := range r.changedJails() {
+		change := r.Changes[name]
+		if change.Previous == nil || change.HasData || change.IsJob {
+			continue
+		}
+
+		if _, exists := datasets[imageDataset(pool, change.Previous.imageID())]; !exists {
+			return jailapi.Conflict.Errorf("cannot roll back jail %s, because its previous image %s has been removed: "+
+				"deploy that image with keel compose up", name, change.Previous.Spec.Spec.Image)
+		}
+
+		restoresAJail = true
+	}
+
+	if stateful := r.status().Stateful; len(stateful) > 0 && !restoresAJail {
+		return jailapi.Conflict.Errorf("cannot roll back %s, because the new version may have changed the data in its "+
+			"volumes: if the previous version can use that data, deploy it with keel compose up", strings.Join(stateful, " and "))
+	}
+
+	return nil
+}
+
+// guards reports whether a jail is about to get a version whose failure would roll its release back.
+func (r *Releases) guards(j *apijail.Jail) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	last := r.latest[j.Metadata.Application()]
+
+	return last.State == jailapi.ReleaseStoring && last.Automatic && last.Changes[j.Metadata.Name].Automatic
+}
+
+// noteFailure rolls back the release that has brought a failed version, if there is one.
+func (r *Releases) noteFailure(ctx context.Context, failed Record, reason string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	last := r.latest[failed.Spec.Metadata.Application()]
+	change := last.Changes[failed.name()]
+
+	if last.Automatic && !last.State.IsUndone() && change.Automatic && change.Version == failed.version() {
+		r.beginRollback(ctx, last.rollingBack(fmt.Sprintf("%s has failed: %s", failed.name(), reason)))
+	}
+}
+
+// previousImages returns the digests of the images that a rollback would need.
+func (r *Releases) previousImages() (digests []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for _, last := range r.latest {
+		for _, change := range last.Changes {
+			if change.Previous != nil && change.Previous.Image != nil {
+				digests = append(digests, change.Previous.Image.Digest)
+			}
+		}
+	}
+
+	return digests
+}
+
+// run starts the rollbacks, and removes the records of applications that are gone, until ctx is done.
+func (r *Releases) run(ctx context.Context) {
+	for {
+		r.startRollbacks()
+
+		if err := r.forgetDeleted(); err != nil {
+			r.manager.options.Done(drift.Result{Target: "releases", Err: err})
+		}
+
+		if r.wake.Wait(ctx, time.Minute) != nil {
+			return
+		}
+	}
+}
+
+func (r *Releases) startRollbacks() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for application, last := range r.latest {
+		if last.State != jailapi.ReleaseRollingBack || r.running[application] || r.requests[application] > 0 {
+			continue
+		}
+
+		r.running[application] = r.manager.tasks.TryStart(func(ctx context.Context) {
+			r.finish(ctx, last, rollback{manager: r.manager, release: last}.run(ctx))
+		})
+	}
+}
+
+// finish records the result of a rollback. If the agent is stopping, the next agent repeats the rollback.
+func (r *Releases) finish(ctx context.Context, last release, result rollbackResult) {
+	if ctx.Err() != nil {
+		return
+	}
+
+	last.State = jailapi.ReleaseRolledBack
+	last.Result = result
+
+	r.mu.Lock()
+	err := r.save(ctx, last)
+	r.latest[last.Application] = last // to repeat the rollback after a restart does no harm
+	delete(r.running, last.Application)
+	r.mu.Unlock()
+
+	text := fmt.Sprintf("roll back release %d (%s)", last.Number, cmp.Or(last.Failure, "on request"))
+	step := drift.Outcome{Step: drift.Step{Text: text}, Changed: true}
+
+	r.manager.options.Done(drift.Result{Target: "application/" + last.Application, Steps: []drift.Outcome{step}, Err: err})
+}
+
+// forgetDeleted removes the releases of applications that have no jail left, because a release holds old secrets.
+func (r *Releases) forgetDeleted() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	inUse := map[string]bool{}
+
+	for _, e := range r.manager.registry.all() {
+		if e.readErr != nil {
+			return nil // the jail may belong to any application
+		}
+
+		if !isOneOff(e.record.Spec) {
+			inUse[e.record.Spec.Metadata.Application()] = true
+		}
+	}
+
+	for application, last := range r.latest {
+		// A release may remove the only jail of an application before it adds another.
+		isOver := last.State == jailapi.ReleaseStored || last.State == jailapi.ReleaseRolledBack
+		if inUse[application] || !isOver {
+			continue
+		}
+
+		if err := r.forget(application); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
