@@ -12,7 +12,7 @@ import (
 
 // Defaults and limits of an UpdateTrial, in seconds.
 const (
-	defaultTrialTimeout  = 240
+	defaultTrialDeadline = 240
 	defaultTrialMinReady = 3
 	maxTrialSeconds      = 24 * 60 * 60
 )
@@ -20,17 +20,17 @@ const (
 // An UpdateTrial starts a new version of a jail where no client can reach it, after a snapshot of its volumes. If the
 // new version does not become ready, the agent restores the snapshot and starts the previous version.
 type UpdateTrial struct {
-	TimeoutSeconds  int `json:"timeoutSeconds,omitempty" yaml:"timeoutSeconds,omitempty"`
-	MinReadySeconds int `json:"minReadySeconds,omitempty" yaml:"minReadySeconds,omitempty"`
+	ProgressDeadlineSeconds int `json:"progressDeadlineSeconds,omitempty" yaml:"progressDeadlineSeconds,omitempty"`
+	MinReadySeconds         int `json:"minReadySeconds,omitempty" yaml:"minReadySeconds,omitempty"`
 }
 
 func (UpdateTrial) fields() []field {
 	return []field{
 		{
-			Key:         "timeoutSeconds",
-			Description: "How long the new version has to pass, including any migration of its data.",
+			Key:         "progressDeadlineSeconds",
+			Description: "How long the new version has to become ready, including any migration of its data.",
 			Since:       1,
-			Default:     defaultTrialTimeout,
+			Default:     defaultTrialDeadline,
 			Schema:      integer(0, maxTrialSeconds),
 		},
 		{
@@ -43,9 +43,9 @@ func (UpdateTrial) fields() []field {
 	}
 }
 
-// Timeout returns TimeoutSeconds, or its default.
-func (t UpdateTrial) Timeout() time.Duration {
-	return time.Duration(cmp.Or(t.TimeoutSeconds, defaultTrialTimeout)) * time.Second
+// ProgressDeadline returns ProgressDeadlineSeconds, or its default.
+func (t UpdateTrial) ProgressDeadline() time.Duration {
+	return time.Duration(cmp.Or(t.ProgressDeadlineSeconds, defaultTrialDeadline)) * time.Second
 }
 
 // MinReady returns MinReadySeconds, or its default.
@@ -67,7 +67,7 @@ func (sv specValidator) updateTrial(spec document.Path, s *Spec) {
 		sv.require(inRange, at.Key(key), strconv.Itoa(value), fmt.Sprintf("must be from 0 to %d", maxTrialSeconds))
 	}
 
-	checkSeconds("timeoutSeconds", trial.TimeoutSeconds)
+	checkSeconds("progressDeadlineSeconds", trial.ProgressDeadlineSeconds)
 	checkSeconds("minReadySeconds", trial.MinReadySeconds)
 
 	hasVolume := slices.ContainsFunc(s.Volumes, Volume.IsManaged)
@@ -80,9 +80,9 @@ func (sv specValidator) updateTrial(spec document.Path, s *Spec) {
 		return
 	}
 
-	earliest := trial.MinReady() + time.Duration(s.ReadinessProbe.InitialDelaySeconds)*time.Second
-	sv.require(trial.Timeout() > earliest, at.Key("timeoutSeconds"), "",
-		"must be longer than minReadySeconds and the probe's initialDelaySeconds together")
+	earliest := time.Duration(s.ReadinessProbe.InitialDelaySeconds) * time.Second
+	sv.require(trial.ProgressDeadline() > earliest, at.Key("progressDeadlineSeconds"), "",
+		"must be longer than the probe's initialDelaySeconds")
 }
 
 // sharedTrial rejects replicas that would roll back each other's writes. An agent does so for other jails.

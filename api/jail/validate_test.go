@@ -34,7 +34,7 @@ func TestRead_protectsDataAndTheHost(t *testing.T) {
 		{volume("hostPath: /srv") + trial, "needs a volume"},
 		{volume("") + trial + ", restartPolicy: Never", "needs restartPolicy Always"},
 		{volume("") + ", updateTrial: {}", "needs a readinessProbe"},
-		{volume("") + probe + ", updateTrial: {timeoutSeconds: 9, minReadySeconds: 9}", "must be longer"},
+		{volume("") + ", readinessProbe: {exec: {command: [a]}, initialDelaySeconds: 9}, updateTrial: {progressDeadlineSeconds: 9}", "must be longer"},
 		{volume("") + probe + ", updateTrial: {minReadySeconds: -1}", "must be from 0"},
 		{`files: [{path: /a, content: (withheld), sensitive: true}]`, "placeholder"},
 		{`files: [{path: /a, content: x}, {path: /a/b, content: x}]`, "overlaps"},

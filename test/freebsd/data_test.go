@@ -49,7 +49,7 @@ func (o rowObserver) expectOnly(file string) { o.run("cp " + file + " acknowledg
 
 // rowStore returns the fields of a jail that stores rows. Its probe notices damage.
 func rowStore(command, backup string) string {
-	return `image: base/system, command: ` + command + `, updateTrial: {timeoutSeconds: 45},
+	return `image: base/system, command: ` + command + `, updateTrial: {progressDeadlineSeconds: 45},
 		volumes: [{name: rows, mountPath: /data, size: 32M` + backup + `}],
 		readinessProbe: {exec: {command: [sh, -c, "test ! -e /data/damaged && nc -z 127.0.0.1 80"]}, timeoutSeconds: 30}`
 }

@@ -46,7 +46,7 @@ func (h host) snapshot() string {
 func (h host) failUpdate(script string) {
 	h.Helper()
 
-	const trial = `updateTrial: {timeoutSeconds: 120}, readinessProbe: {exec: {command: ["false"]}}`
+	const trial = `updateTrial: {progressDeadlineSeconds: 120}, readinessProbe: {exec: {command: ["false"]}}`
 
 	bad := fmt.Sprintf("command: [/bin/sh, -c, %q], %s", script+"; exit 1", trial)
 	h.write("bad.yaml", []byte(strings.Replace(h.run("cat keeper.yaml"), keeperCommand, bad, 1)))

@@ -44,7 +44,7 @@ func TestUpdateTrial_thatFillsTheDisk(t *testing.T) {
 	node := bootWithSmallDisk(t)
 
 	declare := func(script string) string {
-		return node.declare("app", script, "stopGracePeriod: 0s", "resources: {}", "updateTrial: {timeoutSeconds: 60}",
+		return node.declare("app", script, "stopGracePeriod: 0s", "resources: {}", "updateTrial: {progressDeadlineSeconds: 60}",
 			"volumes: [{name: data, mountPath: /data}]", "readinessProbe: {exec: {command: [test, -e, /data/rows]}, timeoutSeconds: 9}")
 	}
 
@@ -129,7 +129,7 @@ func TestMove_refusals(t *testing.T) {
 	t.Log("during a trial that then fails")
 
 	fields := []string{
-		"updateTrial: {timeoutSeconds: 20}",
+		"updateTrial: {progressDeadlineSeconds: 20}",
 		"volumes: [{name: tried, mountPath: /data}]",
 		"readinessProbe: {exec: {command: [test, -e, /data/rows]}, timeoutSeconds: 9}",
 	}

@@ -226,7 +226,7 @@ func testDownDuringATrial(p project) {
 }
 
 func testComposeTrial(p project) {
-	const db = "db: {SITE, volumes: [data:/data], x-keel: {updateTrial: {timeoutSeconds: 8, minReadySeconds: 1}}, " +
+	const db = "db: {SITE, volumes: [data:/data], x-keel: {updateTrial: {progressDeadlineSeconds: 8, minReadySeconds: 1}}, " +
 		"healthcheck: {test: grep good /generated, interval: 1s, timeout: 2s, retries: 2}, environment: {MODE: %s}}"
 
 	p.edit(fmt.Sprintf(db, "good"))

@@ -61,7 +61,7 @@ func withCommand(example, command string) string {
 	return strings.NewReplacer(
 		"  user:", "  "+strings.Trim(command, "{}")+"\n  user:",
 		"[pg_isready, --host, 127.0.0.1]", strictProbe,
-		"timeoutSeconds: 120", "timeoutSeconds: 15",
+		"progressDeadlineSeconds: 120", "progressDeadlineSeconds: 15",
 	).Replace(example)
 }
 
@@ -133,7 +133,7 @@ func TestUpdateTrial_inACluster(t *testing.T) {
 				env: [{name: POSTGRES_PASSWORD, value: change-me}],
 				volumes: [{name: data, mountPath: /var/lib/postgresql/data}],
 				readinessProbe: {exec: {command: `+strictProbe+`}, timeoutSeconds: 9},
-				updateTrial: {timeoutSeconds: 15}}}}`)
+				updateTrial: {progressDeadlineSeconds: 15}}}}`)
 
 		return asOperator + "keel apply -f db.yaml --wait"
 	}

@@ -15,6 +15,9 @@ import (
 
 // A monitor observes a new version of a jail closely, so that an update need not wait for the periods of its probes.
 // It runs them every second, until they have all succeeded for some time. Their regular schedule goes on beside it.
+//
+// The monitor alone decides whether a version has passed: for spec.update, for spec.updateTrial, and for the replicas of
+// a cluster, whose control plane reads the result from the status.
 type monitor struct {
 	period time.Duration
 
@@ -32,6 +35,8 @@ func newMonitor(r Record) *monitor {
 	update := r.Spec.Spec.Update
 
 	switch period, err := time.ParseDuration(labels[clusterapi.MonitorLabel]); {
+	case r.Trial.is(Probing):
+		return &monitor{period: r.Spec.Spec.UpdateTrial.MinReady(), isUpdate: true}
 	case err == nil:
 		return &monitor{period: period, isUpdate: labels[clusterapi.UpdateLabel] != ""}
 	case r.isMonitored() && !r.Rollout.Proven, r.Rollout.hasFailed():
@@ -53,6 +58,18 @@ func (m *monitor) isPending(seen time.Time) bool {
 	passed := m.passed.Load()
 
 	return passed == nil || seen.Before(*passed)
+}
+
+// overdue returns why a command has missed its deadline, or "" if it may still pass. The deadline is for becoming ready,
+// so the command also gets the time for which it has to stay ready.
+func (m *monitor) overdue(elapsed, deadline, minReady time.Duration) string {
+	if elapsed <= deadline+minReady {
+		return ""
+	}
+
+	failure := cmp.Or(m.failure.Load(), new("its probe does not return"))
+
+	return fmt.Sprintf("it has not passed within %s: %s", deadline, *failure)
 }
 
 func (m *monitor) run(ctx context.Context, p *prober, w *watch) {
@@ -132,7 +149,7 @@ func (*monitor) checkReadiness(ctx context.Context, p *prober, w *watch) error {
 // checkLiveness restarts nothing: only the regular schedule gives a command the time that its spec allows.
 func (*monitor) checkLiveness(ctx context.Context, p *prober, w *watch) error {
 	check := w.record.Spec.Spec.LivenessProbe
-	if check == nil {
+	if check == nil || w.record.Trial.is(Probing) {
 		return nil
 	}
 

@@ -41,9 +41,6 @@ type watch struct {
 	// passedTrial is set if this start of the command has been probed in a trial.
 	passedTrial bool
 
-	// readyFor is the time.Duration for which the readiness probe has succeeded without a failure.
-	readyFor atomic.Int64
-
 	// resumed is closed at the end of the latest pause for a snapshot. It is nil before the first.
 	resumed atomic.Pointer[chan struct{}]
 
@@ -120,8 +117,9 @@ func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch 
 func (p *prober) watch(ctx context.Context, w *watch) {
 	spec := &w.record.Spec.Spec
 
+	// A trial has no regular probes, because a migration may take longer than those allow.
 	if w.record.Trial.is(Probing) {
-		p.watchTrial(ctx, w)
+		w.monitor.run(ctx, p, w)
 		return
 	}
 
@@ -175,37 +173,6 @@ func (w *watch) readinessError(err error) error {
 	default:
 		return fmt.Errorf("readiness probe failed: %w", err)
 	}
-}
-
-// watchTrial runs the readiness probe every second, and tolerates no failure. There is no liveness probe,
-// because a migration may take longer than that allows.
-func (p *prober) watchTrial(ctx context.Context, w *watch) {
-	probe := *w.record.workload().ReadinessProbe()
-	probe.Schedule = ""
-	probe.StartPeriodSeconds = 0
-	probe.PeriodSeconds = 1
-	probe.FailureThreshold = 1
-
-	var readySince time.Time
-
-	p.poll(ctx, w, &probe, false, func(err error) {
-		now := p.options.Now()
-
-		if err != nil {
-			readySince = time.Time{}
-			w.readyFor.Store(0)
-			w.unready.Store(new("readiness probe failed: " + err.Error()))
-
-			return
-		}
-
-		if readySince.IsZero() {
-			readySince = now
-		}
-
-		w.readyFor.Store(int64(now.Sub(readySince)))
-		w.unready.Store(new(""))
-	})
 }
 
 // remaining returns how much of a delay after the command's start is left.

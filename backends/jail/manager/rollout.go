@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -163,16 +162,25 @@ func (t *target) evaluateUpdate() verdict {
 		return verdict{isOver: true}
 	}
 
-	w := t.run.watch
-	if w == nil || !w.covers(t) {
-		w = &watch{monitor: &monitor{}}
-	}
-
-	if t.rec.isMonitored() && t.history.Alive && !w.monitor.isPending(t.history.observed) {
+	if t.rec.isMonitored() && t.hasPassed() {
 		return verdict{passed: true}
 	}
 
-	return verdict{failure: cmp.Or(t.startFailure(), t.healthFailure(w))}
+	return verdict{failure: cmp.Or(t.startFailure(), t.healthFailure())}
+}
+
+// currentWatch returns the watch of the running command. A command that has just started gets one without results.
+func (t *target) currentWatch() *watch {
+	if w := t.run.watch; w != nil && w.covers(t) {
+		return w
+	}
+
+	return &watch{monitor: &monitor{}}
+}
+
+// hasPassed reports whether the running command has been ready for its minReadySeconds.
+func (t *target) hasPassed() bool {
+	return t.history.Alive && !t.currentWatch().monitor.isPending(t.history.observed)
 }
 
 // startFailure returns why the new version does not run, unless it gets another attempt.
@@ -201,10 +209,12 @@ func (t *target) startFailure() string {
 }
 
 // healthFailure returns why a version that runs does not work, or "".
-func (t *target) healthFailure(w *watch) string {
+func (t *target) healthFailure() string {
 	if !t.history.Alive {
 		return ""
 	}
+
+	w := t.currentWatch()
 
 	// Any other probe also fails while the command is starting.
 	probe := t.rec.workload().ReadinessProbe()
@@ -213,6 +223,10 @@ func (t *target) healthFailure(w *watch) string {
 	if isFinal && w.failsReadiness() && !t.awaitsItsData() {
 		unready, _ := w.readiness()
 		return unready
+	}
+
+	if !t.rec.isMonitored() {
+		return ""
 	}
 
 	update := t.rec.Spec.Spec.Update
@@ -225,12 +239,7 @@ func (t *target) healthFailure(w *watch) string {
 
 	observedFor := min(t.Now().Sub(t.history.Started).Abs(), t.Now().Sub(t.managedSince).Abs())
 
-	if t.rec.isMonitored() && observedFor > deadline+update.MinReady() {
-		failure := cmp.Or(w.monitor.failure.Load(), new("its probe does not return"))
-		return fmt.Sprintf("it has not passed within %s: %s", deadline, *failure)
-	}
-
-	return ""
+	return w.monitor.overdue(observedFor, deadline, update.MinReady())
 }
 
 // awaitsItsData reports whether a stateful jail of the same application is just starting, such as a database that was

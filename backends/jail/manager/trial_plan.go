@@ -1,7 +1,6 @@
 package manager
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -110,7 +109,7 @@ func (p trialPlan) probe() error {
 		p.provisioning().restart()
 	case p.seen.command.recorded.drifts():
 		p.provisioning().recordStarted(new(true))
-	case p.hasPassed():
+	case t.hasPassed():
 		p.setStage("record that the update of "+t.name()+" has passed", func(trial *Trial) {
 			trial.Stage = Admitting
 		})
@@ -124,7 +123,7 @@ func (p trialPlan) probe() error {
 // failure returns why the new version has failed, or "".
 func (p trialPlan) failure() string {
 	t := p.t
-	timeout := t.rec.Spec.Spec.UpdateTrial.Timeout()
+	trial := t.rec.Spec.Spec.UpdateTrial
 
 	// Nothing was probed while there was no agent, which says nothing about the new version.
 	elapsed := min(t.Now().Sub(t.rec.Trial.Began).Abs(), t.Now().Sub(t.managedSince).Abs())
@@ -140,20 +139,11 @@ func (p trialPlan) failure() string {
 		return "the trial was interrupted, as by a reboot"
 	case t.rec.Phase == Creating && t.lastErr != nil && !t.history.Alive:
 		return "it could not start: " + report.OneLine(t.lastErr)
-	case elapsed > timeout && !p.hasPassed():
-		unready, _ := t.run.watch.readiness()
-		return fmt.Sprintf("it has not passed within %s: %s", timeout, cmp.Or(unready, "it has just become ready"))
+	case t.hasPassed():
+		return ""
 	}
 
-	return ""
-}
-
-// hasPassed reports whether the current command has been ready for long enough.
-func (p trialPlan) hasPassed() bool {
-	t := p.t
-	w := t.run.watch
-
-	return w != nil && w.covers(t) && time.Duration(w.readyFor.Load()) >= t.rec.Spec.Spec.UpdateTrial.MinReady()
+	return t.currentWatch().monitor.overdue(elapsed, trial.ProgressDeadline(), trial.MinReady())
 }
 
 func (p trialPlan) await() error {

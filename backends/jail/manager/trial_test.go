@@ -49,7 +49,7 @@ func (v version) jail() *apijail.Jail {
 		s.Ports = []apijail.Port{{ContainerPort: 5432, HostPort: 5432}}
 		s.Volumes = []apijail.Volume{{Name: "data", MountPath: "/data"}}
 		s.ReadinessProbe = &apijail.Probe{Exec: &apijail.ExecAction{Command: strings.Fields(v.probe)}}
-		s.UpdateTrial = &apijail.UpdateTrial{TimeoutSeconds: 60}
+		s.UpdateTrial = &apijail.UpdateTrial{ProgressDeadlineSeconds: 60}
 	})
 }
 

@@ -15,7 +15,7 @@ spec:
     exec: {command: [pg_isready, --host, 127.0.0.1]}
     timeoutSeconds: 5
   updateTrial:
-    timeoutSeconds: 120
+    progressDeadlineSeconds: 120
   resources: {cpu: 1, memory: 512M}
   restartPolicy: Always
   stopGracePeriod: 1m

@@ -126,7 +126,7 @@ func (d *serviceDraft) deadline() time.Duration {
 	}
 
 	if trial := spec.Template.UpdateTrial; trial != nil {
-		deadline += trial.Timeout()
+		deadline += trial.ProgressDeadline() + trial.MinReady()
 	}
 
 	// Withdrawing a replica may take up to MaxWithdrawal, which is not the fault of the new template.
