@@ -3,8 +3,12 @@ package jails
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"fmt"
+	"math/rand/v2"
 	"os"
+	"strconv"
+	"strings"
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -12,6 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"github.com/tlspu/keel/test/support/doctest"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // A layerEntry is one entry of a layer's archive.
@@ -61,6 +66,7 @@ func (h host) release(version int, first string) []v1.Layer {
 
 	return []v1.Layer{h.baseLayer("busybox"), h.layerOf(
 		program("app/serve", fmt.Sprintf(serve, first, version)),
+		program("app/work", fmt.Sprintf("trap exit TERM; echo version-%d >/tmp/version; sleep 9d & wait $!", version)),
 		program("app/migrate", fmt.Sprintf("echo %d >>/data/migrations", version)),
 	)}
 }
@@ -97,12 +103,15 @@ func TestDeployGuide(t *testing.T) {
 	server.follow(asCI, deployGuide, "Install the script")
 	server.fails("ssh server sudo shop/deploy "+registry+"/acme/shop:1", "run docker login "+registry)
 
-	for _, step := range [][2]string{{"With a private registry", "1"}, {"Without a registry", "2"}, {"A bad release", "2"}, {"Go back", "1"}} {
+	for _, step := range [][2]string{{"With a private registry", "1"}, {"Without a registry", "2"}, {"Go back", "1"}, {"A bad release", "1"}} {
 		server.follow(asCI, deployGuide, step[0])
 		serves(step[1])
 	}
 
-	server.prints("xargs <~admin/shop/data/migrations", "^1 2 3 1$")
+	server.prints("xargs <~admin/shop/data/migrations", "^1 2 3$")
+	server.fails("keel status", "rolled back")
+
+	server.sh("ssh server sudo shop/deploy " + registry + "/acme/shop:1")
 	server.prints("keel status", "no problems")
 }
 
@@ -120,9 +129,8 @@ func bootShop(t testing.TB) *shop {
 	node, sites := bootWithSites(t)
 	sites.pushLayers("nginx:1", images["nginx"].config, node.baseLayer("nginx"))
 
-	node.installRestic()
-	node.write("/etc/keel/keel.yaml", `jail-agent: {insecure-registry: ["`+registry+`"], ingress-image: "`+registry+`/nginx:1", `+backupPathFlag+`}`)
-	node.sh(`systemctl restart keel-jail-agent; mkdir -p shop /srv/backups
+	node.write("/etc/keel/keel.yaml", `jail-agent: {insecure-registry: ["`+registry+`"], ingress-image: "`+registry+`/nginx:1"}`)
+	node.sh(`systemctl restart keel-jail-agent; mkdir -p shop
 		openssl req -x509 -newkey ed25519 -nodes -keyout key -out cert -subj /CN=shop -addext subjectAltName=DNS:shop.test`)
 
 	return &shop{project: node.newProject("shop", `export CERT="$(cat cert)" KEY="$(cat key)"; `), registry: sites}
@@ -137,10 +145,16 @@ func (s *shop) declare(keys string, lines ...string) {
 }
 
 // publish pushes the next version, and selects it.
-func (s *shop) publish(first string) {
+func (s *shop) publish(first string, files ...layerEntry) {
 	s.versions++
-	s.registry.pushLayers(fmt.Sprint("shop:", s.versions), releaseConfig, s.release(s.versions, first)...)
-	s.write(s.dir+"/.env", fmt.Sprintf("VERSION=%d\nDB_PASSWORD=hunter2-%[1]d\n", s.versions))
+
+	layers := s.release(s.versions, first)
+	if len(files) > 0 {
+		layers = append(layers, s.layerOf(files...))
+	}
+
+	s.registry.pushLayers(fmt.Sprint("shop:", s.versions), releaseConfig, layers...)
+	s.write(s.dir+"/.env", fmt.Sprintf("VERSION=%d\nIMAGE=%s/shop:%[1]d\nDB_PASSWORD=hunter2-%[1]d\n", s.versions, registry))
 }
 
 func (s *shop) serves(version int) {
@@ -189,6 +203,8 @@ func TestReleases_onOneHost(t *testing.T) {
 	s.serves(s.versions)
 	s.sh("touch /var/db/keel/data/jails+shop-web/fs/crash")
 	s.eventually(shopPage + " | grep -x version-1")
+	s.refuses("up -d", "would repeat release .* --retry")
+	s.serves(1)
 
 	t.Log("only three images stay, and nginx follows its tag")
 
@@ -213,38 +229,190 @@ func (s *shop) underLoad(work func()) {
 	s.Logf("%s requests so far", s.sh("grep -c version pages"))
 }
 
-// TestSoakReleases ships 5 releases to one host, or 50 with KEEL_SOAK=1. Every fifth one is bad.
+// useGuide writes the Compose file of the guide, with a certificate that needs no authority.
+func (s *shop) useGuide() {
+	file := doctest.Page(s, deployGuide).Blocks(s, "yaml")[0]
+
+	s.write(s.dir+"/compose.yaml", strings.NewReplacer(
+		"host: example.com", "host: shop.test",
+		"{email: ops@example.com}", `{certificate: "$CERT", key: "$KEY"}`,
+	).Replace(file))
+}
+
+// runsOnly requires that the site and the worker have the same version, and that no surge replica is left.
+func (s *shop) runsOnly(version int) {
+	s.Helper()
+	s.serves(version)
+	s.compose("exec worker cat /tmp/version", fmt.Sprintf("^version-%d$", version))
+	s.prints("keel get jails | grep -c ^shop-web-surge || true", "^0$")
+}
+
+// answeringWith returns a version of /app/serve that runs a script for each request.
+func answeringWith(script string) []layerEntry {
+	return []layerEntry{
+		program("app/serve", "trap exit TERM; httpd -f -h /app -p 80 & wait $!"),
+		program("app/cgi-bin/index.cgi", script),
+	}
+}
+
+// TestSoakReleases ships releases of a site and a worker under load, with the guide's file and the default settings.
+// Every third release is bad. It ships 6, or 50 with KEEL_SOAK=1. KEEL_SEED=N resumes at release N.
 func TestSoakReleases(t *testing.T) {
 	t.Parallel()
 
-	count := 5
+	first := must.Get(strconv.Atoi(cmp.Or(os.Getenv("KEEL_SEED"), "1")))
+
+	last := first + 5
 	if os.Getenv("KEEL_SOAK") == "1" {
-		count = 50
+		last = 50
 	}
 
 	s := bootShop(t)
-	s.declare(defaultCheck + shortMonitor + "volumes: ['/etc/localtime:/etc/localtime:ro', './conf:/conf:ro'],")
+	s.useGuide()
 	s.publish("")
 	s.compose("up --wait", "")
 
-	s.underLoad(func() {
-		for release := 1; release <= count && !t.Failed(); release++ {
-			if release%5 != 0 {
-				s.publish("")
-				s.compose("up -d", "")
-				s.serves(s.versions)
+	good := s.versions
 
-				continue
+	s.underLoad(func() {
+		for seed := first; seed <= last && !t.Failed(); seed++ {
+			random := rand.New(rand.NewPCG(uint64(seed), 0))
+			delay := fmt.Sprintf("sleep %.1f", 3*random.Float64())
+
+			faults := []struct {
+				name  string
+				files []layerEntry
+				want  string
+			}{
+				{"a bad worker", []layerEntry{program("app/work", delay+"; echo no queue; exit 1")}, "shop-worker has failed.*no queue"},
+				{"status 500", answeringWith(`printf 'Status: 500 Error\r\n\r\n'`), "shop-web has failed: readiness probe failed"},
+				{"a crash", []layerEntry{program("app/serve", delay+"; "+crashes)}, "shop-web has failed.*no such column"},
+				{"a hang", answeringWith("sleep 9d"), "shop-web has failed"},
 			}
 
-			s.publish(crashes)
-			s.refuses("up -d", "was rolled back")
-			s.serves(s.versions - 1)
+			if seed%3 == 0 {
+				fault := faults[(seed/3-1)%len(faults)]
+				t.Logf("release %d has %s", seed, fault.name)
 
-			s.eventually("test $(ls /var/db/keel/*/layers | wc -l) -le 5")
-			t.Logf("after %d releases: %s KiB", release, s.sh("du -sxk /var/db/keel 2>/dev/null | cut -f1"))
+				s.publish("", fault.files...)
+				s.refuses("up --wait", "was rolled back, because "+fault.want)
+			} else {
+				s.publish(delay)
+				s.compose("up --wait", "")
+				good = s.versions
+			}
+
+			s.runsOnly(good)
 		}
 	})
+
+	s.eventually("test $(keel image list | grep -c /shop:) -le 4")
+}
+
+// TestReleases_interrupted ends releases at their steps. The load only stops for the reboot.
+func TestReleases_interrupted(t *testing.T) {
+	t.Parallel()
+
+	const (
+		inBackground = "keel compose up -d >/root/printed 2>&1 </dev/null & echo $! >/root/pid"
+		hasSurge     = "keel get jails | grep 'shop-web-surge.*Running'"
+	)
+
+	s := bootShop(t)
+	s.declare(defaultCheck+shortMonitor, "worker: {image: '"+registry+"/shop:$VERSION', command: /app/work, "+shortMonitor+"}")
+	s.publish("")
+	s.compose("up --wait", "")
+
+	// start waits for every command that is in the way, and changes nothing.
+	settle := func(version int) {
+		t.Helper()
+		s.compose("start", "")
+		s.runsOnly(version)
+	}
+
+	s.underLoad(func() {
+		t.Log("the client is killed while the surge replica is starting")
+		s.publish("sleep 5")
+		s.sh(s.prelude + inBackground)
+		s.eventually(hasSurge)
+		s.sh("kill -9 $(cat pid)")
+		settle(1)
+
+		t.Log("the agent is killed while the surge replica serves")
+		s.sh(s.prelude + inBackground)
+		s.eventually(shopPage + " | grep -x version-2")
+		s.sh("systemctl kill -s KILL --kill-whom=main keel-jail-agent")
+		s.eventually("grep 'was rolled back, because keel compose up ended' printed")
+		settle(1)
+
+		t.Log("a second up waits for the first")
+		s.publish("")
+		s.sh(s.prelude + inBackground)
+		s.eventually(hasSurge)
+		s.compose("up -d", "(?s)Waiting: shop: .*unchanged +jail/shop-web")
+		s.runsOnly(3)
+
+		t.Log("the previous release needs neither a file nor the stored password")
+		s.sh("keel compose -p shop rollback")
+		s.runsOnly(1)
+		s.compose("exec web sh -c 'echo $DB_PASSWORD'", "^hunter2-1$")
+		s.refuses("up -d", "would repeat release")
+		s.compose("up -d --retry", "")
+		s.runsOnly(3)
+	})
+
+	t.Log("the host reboots while the surge replica serves")
+	s.publish("sleep 5")
+	s.sh(s.prelude + inBackground)
+	s.eventually(shopPage + " | grep -x version-4")
+	s.must(s.Reboot(t.Context()))
+	s.eventually(shopPage + " | grep -x version-3")
+	settle(3)
+
+	t.Log("a site with uploads cannot go back, and up says so")
+	s.declare(defaultCheck + shortMonitor + "volumes: [data:/uploads],")
+	s.publish("")
+	s.compose("up --wait --remove-orphans", "")
+	s.publish(crashes)
+	s.refuses("up --wait --wait-timeout 30", "(?s)Note: services.web cannot be rolled back.*except for shop-web")
+}
+
+// TestReleases_drainConnections has a download that ends during a release, and a WebSocket that never ends.
+func TestReleases_drainConnections(t *testing.T) {
+	t.Parallel()
+
+	const (
+		download = `printf 'Content-Type: text/plain\r\n\r\n'; until test -e /tmp/enough; do echo data; sleep 0.2; done; echo complete`
+		socket   = `printf 'HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n'
+			while printf '\201\005tick\n'; do sleep 0.2; done`
+
+		handshake = "GET /cgi-bin/socket HTTP/1.1\r\nHost: shop.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n"
+	)
+
+	programs := []layerEntry{program("tmp/cgi-bin/download", download), program("tmp/cgi-bin/socket", socket)}
+
+	s := bootShop(t)
+	s.declare(defaultCheck + shortMonitor + "stop_grace_period: 20s,")
+	s.publish("", programs...)
+	s.compose("up --wait", "")
+
+	s.write("/root/handshake", handshake)
+	s.sh(`systemd-run -q -u socket sh -c 'openssl s_client -quiet -servername shop.test 192.0.2.1:443 </root/handshake >/root/frames'
+		systemd-run -q -u download sh -c '` + shopPage + `/cgi-bin/download -N -m 100 >/root/download && touch /root/downloaded'`)
+	s.eventually("grep -a '101 Switching' frames; grep -aq tick frames; grep -q data download")
+
+	s.publish("", programs...)
+	s.sh(s.prelude + "(keel compose up -d && touch /root/released) >/root/printed 2>&1 </dev/null &")
+	s.eventually(shopPage + " | grep -x version-2")
+
+	t.Log("both connections continue on the old version, long after the switch")
+	s.eventually("test $(grep -ac tick frames) -gt " + s.sh("echo $(($(grep -ac tick frames) + 15))"))
+	s.compose("exec web touch /tmp/enough", "")
+	s.eventually("test -e downloaded; tail -1 download | grep -x complete")
+
+	t.Log("the WebSocket is closed after the grace period")
+	s.eventually("test -e released; ! systemctl is-active socket")
+	s.serves(2)
 }
 
 // BenchmarkSurge measures up -d with the default timings, for a program that starts in three seconds.
