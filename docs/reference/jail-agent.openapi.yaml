@@ -23,7 +23,7 @@ components:
                     description: the record or the host
                     type: boolean
                 failedUpdate:
-                    description: FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
+                    description: FailedUpdate explains why the last update has failed, and says whether it was rolled back. It stays until the next apply.
                     type: string
                 gateway:
                     description: 'with hostNetwork: where jails reach it'
@@ -112,16 +112,6 @@ components:
                 - restarts
                 - running
                 - steps
-            type: object
-        AutoRollback:
-            properties:
-                httpGet:
-                    $ref: '#/components/schemas/HTTPGetAction'
-                monitorSeconds:
-                    type: integer
-                timeoutSeconds:
-                    type: integer
-            required: []
             type: object
         Backoff:
             description: Backoff says when the agent next tries to start a jail that keeps failing. Both fields are nil if the agent is not waiting.
@@ -477,7 +467,7 @@ components:
                     description: Blocked is set if the jail is not ready because another firewall drops the traffic to its ports, or because an operator has to look at one of its volumes.
                     type: boolean
                 failedUpdate:
-                    description: FailedUpdate explains why the jail has returned to its previous version. It stays until the next apply.
+                    description: FailedUpdate explains why the last update has failed, and says whether it was rolled back. It stays until the next apply.
                     type: string
                 gateway:
                     description: 'with hostNetwork: where jails reach it'
@@ -775,6 +765,47 @@ components:
             properties: {}
             required: []
             type: object
+        Release:
+            description: A Release is one change of an application on a single host. Its lists hold the names of jails.
+            properties:
+                automatic:
+                    description: Automatic is true if the agent rolls the release back by itself when it fails.
+                    type: boolean
+                failure:
+                    description: Failure says why the release was rolled back. It is empty after a rollback on request.
+                    type: string
+                guarded:
+                    description: Guarded lists the changed jails whose failure makes an automatic release fail.
+                    items:
+                        type: string
+                    type: array
+                number:
+                    type: integer
+                problems:
+                    description: Problems has a sentence for each thing that a finished rollback could not restore.
+                    items:
+                        type: string
+                    type: array
+                restored:
+                    description: Restored lists the jails that a finished rollback has returned to their previous versions.
+                    items:
+                        type: string
+                    type: array
+                state:
+                    type: string
+                stateful:
+                    description: Stateful lists the changed jails that a rollback leaves on the new version, because they have a writable volume.
+                    items:
+                        type: string
+                    type: array
+                stopped:
+                    description: Stopped lists the jails that the release has added, and that its rollback has stopped.
+                    items:
+                        type: string
+                    type: array
+            required:
+                - number
+            type: object
         Requests:
             properties:
                 cpu:
@@ -824,6 +855,14 @@ components:
                     type: integer
                 weekly:
                     type: integer
+            required: []
+            type: object
+        Rollback:
+            description: A Rollback is the body of RollBackRelease.
+            properties:
+                failure:
+                    description: Failure says why the release has failed. It is empty if an operator asks for the rollback.
+                    type: string
             required: []
             type: object
         SecretChange:
@@ -968,6 +1007,11 @@ components:
                 ingress:
                     description: Ingress is the ID of one of the Ingresses, if there are any. They all need the image of nginx.
                     type: string
+                ingresses:
+                    description: Ingresses is only sent to BeginRelease.
+                    items:
+                        $ref: ingress.schema.json
+                    type: array
                 jails:
                     items:
                         $ref: jail.schema.json
@@ -1026,8 +1070,6 @@ components:
                     items:
                         type: string
                     type: array
-                autoRollback:
-                    $ref: '#/components/schemas/AutoRollback'
                 command:
                     items:
                         type: string
@@ -1124,6 +1166,8 @@ components:
                     type: array
                 tty:
                     type: boolean
+                update:
+                    $ref: '#/components/schemas/Update'
                 updateTrial:
                     $ref: '#/components/schemas/UpdateTrial'
                 user:
@@ -1220,11 +1264,25 @@ components:
             required:
                 - mountPath
             type: object
+        Update:
+            properties:
+                autoRollback:
+                    type: boolean
+                httpGet:
+                    $ref: '#/components/schemas/HTTPGetAction'
+                minReadySeconds:
+                    type: integer
+                order:
+                    type: string
+                progressDeadlineSeconds:
+                    type: integer
+            required: []
+            type: object
         UpdateTrial:
             properties:
                 minReadySeconds:
                     type: integer
-                timeoutSeconds:
+                progressDeadlineSeconds:
                     type: integer
             required: []
             type: object
@@ -1375,6 +1433,139 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: LockApplication holds the advisory lock of an application until the client closes the connection
+    /applications/{name}/release:
+        get:
+            description: GetRelease returns the latest Release of an application.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Release'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Release'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetRelease returns the latest Release of an application
+        post:
+            description: 'BeginRelease records what a Set is about to change, and the versions to return to. The response is one line of JSON with the Release, whose number is 0 if there is nothing to record. The connection then stays open. If the client closes it before CompleteRelease, an automatic release is rolled back. 409: the Set repeats a release that was rolled back, and ?retry=true is missing.'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/Set'
+                    application/yaml:
+                        schema:
+                            $ref: '#/components/schemas/Set'
+                required: true
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Release'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Release'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: BeginRelease records what a Set is about to change, and the versions to return to
+    /applications/{name}/release/complete:
+        post:
+            description: CompleteRelease records that all documents of the latest release are stored. The response is the Release.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Release'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Release'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: CompleteRelease records that all documents of the latest release are stored
+    /applications/{name}/release/rollback:
+        post:
+            description: 'RollBackRelease begins to roll back the latest release. The body is a Rollback, and the response is the Release. 409: the release has been rolled back already, or a previous image is missing. Nothing has changed then.'
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/Rollback'
+                    application/yaml:
+                        schema:
+                            $ref: '#/components/schemas/Rollback'
+                required: true
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Release'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Release'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: RollBackRelease begins to roll back the latest release
     /host:
         get:
             description: ""
@@ -1882,7 +2073,7 @@ paths:
             summary: ExecJail runs a command in a jail that runs or keeps crashing
     /jails/{name}/logs:
         get:
-            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the response continues until the client closes the connection. With ?tail=N it starts with the last N lines. ?since= takes a duration or an RFC 3339 time, and leaves out earlier lines. With ?timestamps=true each line begins with its time.
+            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the response continues until the client closes the connection. With ?tail=N it starts with the last N lines. ?since= takes a duration or an RFC 3339 time, and leaves out earlier lines. With ?timestamps=true each line begins with its time. With ?failedUpdate=true it returns only the last lines of the version that failedUpdate in the status is about.
             parameters:
                 - in: path
                   name: name
