@@ -182,10 +182,15 @@ func (r *rented) adoptImageVolume() {
 	const up = "cd /root/cache; keel compose up --wait"
 
 	r.nodes[0].fails(asOperator+up, "has its own jail cache-main")
-	r.operate("cd cache; " + r.guide("Adopt an application that runs already"))
-	r.await(up + " 2>&1 | grep -o 'name: [^ ]*' >name")
-	r.operate(`cd cache; echo "{services: {main: {volumes: [old:/cache]}}, volumes: {old: {$(cat name)}}}" >compose.override.yaml
-` + up + "; keel exec cache-main-0 -- ls /cache/kept; keel exec cache-bound-0 -- ls /data/kept; keel compose down --volumes")
+
+	handOver := r.guide("Adopt an application that runs already")
+	r.nodes[0].fails("cd cache; "+handOver, "without its data in /cache")
+
+	r.operate(`cd cache; name=$(keel compose down --hand-over --context-file= 2>&1 | grep -o '{name: [^ ]*}')
+echo "{services: {main: {volumes: [old:/cache]}}, volumes: {old: $name}}" >compose.override.yaml
+` + handOver)
+	r.await("keel get volumes | grep cache-main-image")
+	r.operate(up + "; keel exec cache-main-0 -- ls /cache/kept; keel exec cache-bound-0 -- ls /data/kept; keel compose down --volumes")
 }
 
 func (r *rented) growToThree() {
