@@ -49,7 +49,7 @@ func accessOf(metadata Metadata, network Network) Access {
 	return access
 }
 
-// Equal treats empty and missing lists alike.
+// Equal reports whether both values are the same. An empty list equals a nil list.
 func (a Access) Equal(other Access) bool {
 	sameNetworks := slices.Equal(a.Networks, other.Networks) && slices.Equal(a.InternalNetworks, other.InternalNetworks)
 
@@ -57,13 +57,14 @@ func (a Access) Equal(other Access) bool {
 		slices.Equal(a.AllowFrom, other.AllowFrom)
 }
 
-// IsZero reports whether this is the Access of a jail that declares nothing.
+// IsZero reports whether a is the zero value, as for a jail that declares no application and no network rules.
 func (a Access) IsZero() bool { return a.Equal(Access{}) }
 
-// maxAccessSize, in bytes, bounds what every node of a cluster is told about one jail.
+// maxAccessSize is the maximum size of one jail's Access, in bytes. It limits the data about that jail that is sent to
+// every node of a cluster.
 const maxAccessSize = 8 << 10
 
-// IsOversized reports whether the Access is larger than that of any valid document can be.
+// IsOversized reports whether the Access exceeds the size limit of 8 KiB. The Access of a valid document never does.
 func (a Access) IsOversized() bool {
 	const punctuation = len(`"",`)
 
@@ -75,7 +76,7 @@ func (a Access) IsOversized() bool {
 	return size > maxAccessSize
 }
 
-// IsInternal reports whether there are networks, and all are declared as internal.
+// IsInternal reports whether the jail declares at least one network, and all of its networks are internal.
 func (n Network) IsInternal() bool {
 	leadsOut := func(name string) bool { return !slices.Contains(n.InternalNetworks, name) }
 
@@ -107,7 +108,7 @@ func (v networkValidator) access(at document.Path, s *Spec) {
 		"cannot be published from internal networks: add a network that is not internal")
 }
 
-// accessSize checks the Access of a whole document.
+// accessSize checks that the Access of a document does not exceed maxAccessSize.
 func (v networkValidator) accessSize(at document.Path, access Access) {
 	v.require(!access.IsOversized(), at, "", "names more than 8 KiB of networks and applications")
 }

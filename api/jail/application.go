@@ -5,16 +5,18 @@ import (
 	"slices"
 )
 
-// The labels that make Jails, Services, Secrets and Ingresses one application. The replicas of a Service
-// inherit them.
+// The labels that group Jails, Services, Secrets and Ingresses into an application. The replicas of a Service inherit
+// ApplicationLabel and ComponentLabel.
 const (
-	// ApplicationLabel is the name of the Compose project.
+	// ApplicationLabel holds the name of the Compose project.
 	ApplicationLabel = "keel.tlspu.io/application"
-	// ComponentLabel is the service of the Compose file. It is missing from what belongs to no single service.
+	// ComponentLabel holds the name of the service in the Compose file. Objects that do not belong to a single service
+	// do not have this label.
 	ComponentLabel = "keel.tlspu.io/component"
-	// OneOffLabel is "true" on what keel compose run has created.
+	// OneOffLabel is "true" on objects that keel compose run has created.
 	OneOffLabel = "keel.tlspu.io/one-off"
-	// HostFilesLabel lists the files outside the project whose content a workload gets, separated by colons.
+	// HostFilesLabel lists the files outside the project directory whose content was copied into a workload, such as
+	// the file of a Compose secret. The paths are separated by colons.
 	HostFilesLabel = "keel.tlspu.io/host-files"
 )
 
@@ -33,15 +35,17 @@ func (m Metadata) inheritedLabels() map[string]string {
 	return labels
 }
 
-// NeedsNewRoot reports whether RecreateOnChange replaces a jail that goes from old to next. Both must have the
-// values of their Secrets.
+// NeedsNewRoot reports whether a jail needs a new root file system when its spec changes from old to next. That is the
+// case if next sets RecreateOnChange, and the specs differ in a field that affects the command. A change to dependsOn,
+// for example, does not affect the command. Both specs must already contain the values of their Secrets; see
+// [Spec.WithSecrets].
 func NeedsNewRoot(old, next *Spec) bool {
 	concernsCommand := func(d difference) bool {
 		switch d.path {
 		case "dependsOn", "updateTrial", "recreateOnChange", "imagePullSecrets":
 			return false
 		case "update":
-			return movesPort(old.Update, next.Update) // the new port has to be proven like a new version
+			return movesPort(old.Update, next.Update) // a new port must be tested like a new version
 		case "volumes":
 			return slices.Contains(d.changes, Recreate)
 		default:

@@ -115,7 +115,7 @@ func (Retention) fields() []field {
 	}
 }
 
-// Rules yields the key and the number of each rule that is set.
+// Rules is an iterator over the rules that are set. It yields each rule's key, such as "daily", and its count.
 func (r Retention) Rules(yield func(key string, count int) bool) {
 	counts := []int{r.Last, r.Hourly, r.Daily, r.Weekly, r.Monthly}
 
@@ -162,7 +162,8 @@ func parseBackupInterval(text string) (time.Duration, error) {
 	return interval, nil
 }
 
-// WithBackupsOf returns a copy of the spec whose volumes have the backup settings of their namesakes in another.
+// WithBackupsOf returns a copy of the spec in which each volume has the backup settings of the volume with the same
+// name in other. A volume that other does not declare keeps its own settings.
 func (s Spec) WithBackupsOf(other Spec) Spec {
 	s.Volumes = slices.Clone(s.Volumes)
 
@@ -186,7 +187,8 @@ func (s Spec) WithoutBackups() Spec {
 	return s
 }
 
-// BackupKeys returns the values of Secrets without which the backups of a spec cannot work.
+// BackupKeys returns references to the Secret keys that the spec's backups require: the repository and the password for
+// each volume that declares a backup.
 func (s *Spec) BackupKeys() (refs []SecretKeyRef) {
 	for _, v := range s.Volumes {
 		if v.Backup.IsSet() {

@@ -17,8 +17,7 @@ type Dependency struct {
 // A Condition is the state that a [Dependency] waits for, such as being ready.
 type Condition string
 
-// The conditions. They are Compose's service_started, service_healthy and
-// service_completed_successfully.
+// The conditions. They correspond to service_started, service_healthy and service_completed_successfully in Compose.
 const (
 	Started   Condition = "Started"
 	Ready     Condition = "Ready"
@@ -27,7 +26,7 @@ const (
 
 func conditions() []Condition { return []Condition{Started, Ready, Completed} }
 
-// Awaits returns the condition, or its default.
+// Awaits returns the condition that the dependency must reach. The default is Ready.
 func (d Dependency) Awaits() Condition { return cmp.Or(d.Condition, Ready) }
 
 func (Dependency) fields() []field {
@@ -64,8 +63,9 @@ func (sv specValidator) dependencies(list document.Path, all []Dependency) {
 	}
 }
 
-// FindCycle returns a chain of names through which something with these dependencies would wait for
-// itself, or nil. The chain begins and ends with name. dependenciesOf returns the dependencies of any other workload.
+// FindCycle checks whether the workload called name would wait for itself if it had the given dependencies. It returns
+// the cycle as a chain that begins and ends with name, such as [web db web], or nil if there is no such cycle.
+// dependenciesOf must return the dependencies of any other workload.
 func FindCycle(name string, dependencies []Dependency, dependenciesOf func(name string) []Dependency) []string {
 	visited := map[string]bool{}
 

@@ -6,16 +6,16 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Codes of validation, in addition to those of package document.
+// The codes of validation problems, in addition to the codes that package document defines.
 const (
 	WrongKind    document.Code = "kind" // invalid apiVersion or kind
 	BadName      document.Code = "name"
 	BadImage     document.Code = "image"
 	BadCommand   document.Code = "command"
-	BadNetwork   document.Code = "network" // vnet or bridge
+	BadNetwork   document.Code = "network" // invalid vnet or bridge, or hostNetwork in a Service
 	BadAddress   document.Code = "address"
 	BadCPU       document.Code = "cpu"
-	BadMemory    document.Code = "memory" // also the size of a volume
+	BadMemory    document.Code = "memory" // also used for other sizes, such as the size of a volume
 	BadPolicy    document.Code = "restart policy"
 	BadPeriod    document.Code = "stop grace period"
 	Duplicate    document.Code = "duplicate volume"
@@ -29,7 +29,7 @@ const (
 // An ImmutableError reports an attempt to change a field that cannot change while the jail exists, such as its image
 // without --recreate.
 type ImmutableError struct {
-	Path string // "spec.image", "spec.network.address" or "spec.volumes"
+	Path string // the field, such as "spec.image", "spec.network.address" or "spec.volumes"
 	Old  string
 	New  string
 }

@@ -9,10 +9,10 @@ import (
 type FieldDoc struct {
 	Path        string // such as "volumes[].size"
 	Description string
-	Required    bool   // in the struct that contains it
-	Default     string // empty: none, or Description explains it
-	Change      Change // empty for a struct whose fields differ in that
-	Observed    bool   // the agent compares it with the host
+	Required    bool   // the field is required whenever its enclosing struct is present
+	Default     string // empty if there is no default, or if Description explains the default
+	Change      Change // the effect of editing the field; empty for a struct whose fields have different effects
+	Observed    bool   // the agent compares the field with the actual state of the host
 }
 
 // SpecFields returns the documentation of all fields of a Spec. A field comes before the fields nested in it.

@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// ExtensionKey is the key under which a Compose file has what Compose lacks.
+// ExtensionKey is the key in a Compose file that holds the settings which only Keel has, such as backups.
 const ExtensionKey = "x-keel"
 
-// A ProjectExtension is x-keel at the top level of a Compose file.
+// A ProjectExtension is the value of x-keel at the top level of a Compose file.
 type ProjectExtension struct {
 	Secrets map[string]map[string]string `json:"secrets,omitempty" yaml:"secrets,omitempty"`
 }
@@ -21,7 +21,7 @@ func (ProjectExtension) fields() []field {
 	}}
 }
 
-// A VolumeExtension is x-keel on a volume of a Compose file.
+// A VolumeExtension is the value of x-keel on a volume of a Compose file.
 type VolumeExtension struct {
 	Backup Backup `json:"backup,omitempty,omitzero" yaml:"backup,omitempty"`
 }
@@ -30,7 +30,7 @@ func (VolumeExtension) fields() []field {
 	return []field{{Key: "backup", Description: "Copies the volume to a restic repository regularly."}}
 }
 
-// A ServiceExtension is x-keel on a service of a Compose file.
+// A ServiceExtension is the value of x-keel on a service of a Compose file.
 type ServiceExtension struct {
 	UpdateTrial *UpdateTrial      `json:"updateTrial,omitempty" yaml:"updateTrial,omitempty"`
 	Ingress     *IngressExtension `json:"ingress,omitempty" yaml:"ingress,omitempty"`
@@ -92,7 +92,8 @@ func (IngressExtension) fields() []field {
 	})
 }
 
-// Spec returns the Ingress for a service. It shares no routes with e.
+// Spec returns the IngressSpec that has the named service as its default backend. Paths is a copy, so the caller may
+// change the routes without affecting e.
 func (e *IngressExtension) Spec(service string) IngressSpec {
 	return IngressSpec{
 		Host:                e.Host,

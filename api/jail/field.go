@@ -17,28 +17,32 @@ type field struct {
 	Key         string
 	Description string // whole sentences, in plain text
 
-	// Default is the value that an omitted field is equivalent to, or nil.
+	// Default is the value that applies if the field is omitted, or nil if there is no such value.
 	Default any
 
-	// Schema is the JSON Schema of a value that is no struct. Nil accepts every value of its Go type.
+	// Schema is the JSON Schema of a field that is not a struct. If Schema is nil, every value of the field's Go type
+	// is accepted.
 	Schema Schema
 
-	// Template marks a Spec that is the template of several jails.
+	// Template is true for a field that holds the Spec from which several jails are created.
 	Template bool
 
-	// Since is the CapabilityVersion that introduced a field of a Spec or an IngressSpec, at any depth.
+	// Since is the CapabilityVersion that introduced the field. It applies to the fields of a Spec or an IngressSpec,
+	// including nested fields.
 	Since int
 
-	// The rest only applies to the fields of a Spec, at any depth.
+	// The remaining settings only apply to the fields of a Spec, including nested fields.
 
-	// Change is what changing the field does to a jail. The default is that of the enclosing field.
+	// Change says what happens to a jail when the field is edited. If Change is empty, the field inherits the Change of
+	// the enclosing field.
 	Change Change
 
 	// Observed means that the agent compares this value with the host. Otherwise keel diff
 	// compares it with the stored spec.
 	Observed bool
 
-	// NotInTemplate, if set, is the problem of a Service whose template has the field.
+	// NotInTemplate forbids the field in the template of a Service. It is the problem that validation reports if a
+	// template sets the field, or nil if the field is allowed.
 	NotInTemplate *document.Problem
 }
 
@@ -46,12 +50,12 @@ type field struct {
 // restarts the command. The reference prints the value after the words "A change".
 type Change string
 
-// The effects.
+// The effects of a change. Grow only applies to fields of type Memory.
 const (
 	InPlace  Change = "applies at once"
 	Restart  Change = "restarts the command"
 	Recreate Change = "needs --recreate"
-	Grow     Change = "applies at once if it is an increase, and otherwise needs --recreate" // of a Memory
+	Grow     Change = "applies at once if it is an increase, and otherwise needs --recreate"
 )
 
 // described is implemented by every struct in a document.
@@ -66,9 +70,9 @@ type member struct {
 	required bool
 }
 
-// members returns the fields of a struct in their order, without those that are always refused.
-// They inherit parent unless they have their own Change. A field that nobody has described has only
-// its Key, which a test rejects.
+// members returns the fields of a struct type in declaration order, except for fields of type document.Refused. A
+// member without its own Change inherits parent. If the type's fields method does not describe a field, the member has
+// only a Key, and a test fails.
 func members(t reflect.Type, parent Change) []member {
 	var descriptions []field
 	if value, ok := reflect.Zero(t).Interface().(described); ok {
@@ -100,8 +104,8 @@ func members(t reflect.Type, parent Change) []member {
 	return all
 }
 
-// nested returns the struct that the member is, points to or is a list of. It returns nil for a
-// plain value.
+// nested returns the struct type of a member that is a struct, a pointer to a struct or a list of structs. It returns
+// nil for any other member.
 func (m member) nested() reflect.Type {
 	t := m.goType
 	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
@@ -120,7 +124,8 @@ func (m member) isList() bool {
 	return m.goType.Kind() == reflect.Slice && m.nested() != nil
 }
 
-// structs returns the nested structs in a value of the member: none, one, or the items of a list.
+// structs returns the structs that a value of the member contains: one for a struct or a non-nil pointer, each item for
+// a list, and none otherwise.
 func (m member) structs(value reflect.Value) []reflect.Value {
 	switch {
 	case m.nested() == nil:
@@ -141,7 +146,7 @@ func (m member) structs(value reflect.Value) []reflect.Value {
 	return items
 }
 
-// isSet reports whether a value differs from an omitted one.
+// isSet reports whether a field has a value, which means that it is neither zero nor an empty list or map.
 func isSet(value reflect.Value) bool {
 	if value.Kind() == reflect.Slice || value.Kind() == reflect.Map {
 		return value.Len() > 0
@@ -150,7 +155,8 @@ func isSet(value reflect.Value) bool {
 	return !value.IsZero()
 }
 
-// setFields yields the fields that are set in a struct, at any depth, each before those in it.
+// setFields yields the path and the description of each field that is set in root, including nested fields. A field is
+// yielded before the fields nested in it.
 func setFields(root described) iter.Seq2[document.Path, field] {
 	return func(yield func(document.Path, field) bool) {
 		yieldSetFields(nil, reflect.ValueOf(root), yield)
@@ -183,9 +189,9 @@ func yieldSetFields(at document.Path, parent reflect.Value, yield func(document.
 	return true
 }
 
-// RequiredCapability returns the lowest CapabilityVersion that understands every field that is set,
-// and the first field that needs it, such as "image" or "volumes[0].readOnly". It returns 0 and ""
-// for an empty spec.
+// RequiredCapability returns the lowest CapabilityVersion that an agent needs to understand every field that the spec
+// sets. It also returns the first field that requires this version, such as "image" or "volumes[0].readOnly". For an
+// empty spec, it returns 0 and "".
 func (s Spec) RequiredCapability() (version int, field string) {
 	version, field = requiredCapability(s)
 

@@ -15,8 +15,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// An Ingress is a document of kind Ingress: public host names, with a certificate, that lead to
-// services. Fields are required as in a Jail.
+// An Ingress is a document of kind Ingress. It declares public host names and their certificate, and routes the
+// requests for those names to services. As in a [Jail], fields without omitempty are required.
 type Ingress struct {
 	APIVersion string      `json:"apiVersion" yaml:"apiVersion"`
 	Kind       string      `json:"kind" yaml:"kind"`
@@ -37,9 +37,10 @@ type IngressSpec struct {
 	// Backend receives the requests that match none of Paths.
 	Backend Backend `json:"backend" yaml:"backend"`
 	Paths   []Route `json:"paths,omitempty" yaml:"paths,omitempty"`
-	// Node serves the ingress. If it is empty, the control plane chooses one, once.
+	// Node is the node that serves the ingress. If Node is empty, the control plane chooses a node once, and keeps that
+	// choice.
 	Node string `json:"node,omitempty" yaml:"node,omitempty"`
-	// NodeSelector takes the place of Node, and names all nodes with these labels.
+	// NodeSelector is an alternative to Node. All nodes with these labels serve the ingress.
 	NodeSelector map[string]string `json:"nodeSelector,omitempty" yaml:"nodeSelector,omitempty"`
 	TLS          TLS               `json:"tls" yaml:"tls"`
 
@@ -134,7 +135,8 @@ func (s *IngressSpec) Hosts() []string {
 	return hosts
 }
 
-// CheckHostsAgainst fails if an Ingress with another name has one of the same hosts.
+// CheckHostsAgainst returns an error if i and other declare the same host. If both have the same name, they are
+// versions of one Ingress, and do not conflict.
 func (i *Ingress) CheckHostsAgainst(other *Ingress) error {
 	hosts := i.Spec.Hosts()
 
@@ -148,12 +150,13 @@ func (i *Ingress) CheckHostsAgainst(other *Ingress) error {
 	return nil
 }
 
-// Routes returns Backend, with an empty prefix, and then Paths.
+// Routes returns all routes: first the default Backend as a route with an empty prefix, and then Paths.
 func (s *IngressSpec) Routes() []Route {
 	return append([]Route{{Backend: s.Backend}}, s.Paths...)
 }
 
-// A Route sends a path and everything below it to a backend. The longest prefix wins.
+// A Route sends the requests for a path, and for everything below that path, to a backend. If several routes match, the
+// route with the longest prefix is used.
 type Route struct {
 	Prefix  string  `json:"prefix" yaml:"prefix"`
 	Backend Backend `json:"backend" yaml:"backend"`
@@ -198,7 +201,8 @@ func (Backend) fields() []field {
 	}
 }
 
-// TLS has either the Email of an ACME account, or a Certificate chain and its Key in PEM.
+// TLS says where the certificate of an Ingress comes from. Either Email is the contact of an ACME account that obtains
+// the certificate, or Certificate and Key hold the user's own chain and private key in PEM.
 type TLS struct {
 	Email       string `json:"email,omitempty" yaml:"email,omitempty"`
 	Certificate string `json:"certificate,omitempty" yaml:"certificate,omitempty"`
@@ -232,13 +236,15 @@ func (TLS) fields() []field {
 	}
 }
 
-// Leaf returns the first of the supplied certificates. It fails unless Key belongs to it.
+// Leaf parses the supplied certificate chain, and returns its first certificate. It returns an error if the chain is
+// missing or malformed, or if Key does not match the certificate.
 func (t TLS) Leaf() (*x509.Certificate, error) {
 	pair, err := tls.X509KeyPair([]byte(t.Certificate), []byte(t.Key))
 	return pair.Leaf, err
 }
 
-// CheckValidity returns an error if clients would refuse the supplied certificate, for example because it has expired.
+// CheckValidity returns an error if the supplied certificate has expired or is not valid yet. It returns nil if the
+// certificate comes from ACME.
 func (t TLS) CheckValidity(now time.Time) error {
 	leaf, _ := t.Leaf()
 	if leaf == nil { // the certificate comes from ACME
@@ -253,7 +259,7 @@ func (t TLS) CheckValidity(now time.Time) error {
 	return nil
 }
 
-// Covers reports whether a certificate is for a host, which may be a wildcard.
+// Covers reports whether a certificate is valid for a host name. The name may be a wildcard, such as *.example.net.
 func Covers(leaf *x509.Certificate, host string) bool {
 	return leaf.VerifyHostname(host) == nil
 }
@@ -266,11 +272,11 @@ func IngressPorts() []Port {
 	return []Port{{ContainerPort: 80, HostPort: 80}, {ContainerPort: 443, HostPort: 443}}
 }
 
-// ConflictsWithIngress reports whether a host cannot have both the port and an Ingress.
+// ConflictsWithIngress reports whether p needs one of the host ports that the IngressJail publishes.
 func (p Port) ConflictsWithIngress() bool { return slices.ContainsFunc(IngressPorts(), p.Conflicts) }
 
 const (
-	maxHosts      = 100 // in a certificate of Let's Encrypt
+	maxHosts      = 100 // the number of names that Let's Encrypt allows in one certificate
 	maxPaths      = 100
 	maxPrefix     = 255
 	prefixPattern = `(/[A-Za-z0-9._~@:+-]+)+`
@@ -279,7 +285,7 @@ const (
 // ReadIngress decodes and validates a document of kind Ingress, as Read does.
 func ReadIngress(v *document.Value) (*Ingress, error) { return read[Ingress](v) }
 
-// Validate returns all problems of an ingress from any source.
+// Validate returns all problems of the Ingress. It also works on an Ingress that was not read from a document.
 func (i *Ingress) Validate() document.Problems {
 	v := ingressValidator{&validator{}}
 	v.head(i.APIVersion, i.Kind, IngressKind, i.Metadata)
@@ -367,7 +373,7 @@ func (v ingressValidator) tls(at document.Path, t TLS, hosts []string) {
 	}
 }
 
-// certificate validates a supplied certificate, which must be for all hosts.
+// certificate checks that a supplied certificate matches its key, and is valid for all hosts.
 func (v ingressValidator) certificate(at document.Path, t TLS, hosts []string) {
 	leaf, err := t.Leaf()
 	if err != nil {
@@ -419,8 +425,9 @@ func checkEmail(email string) error {
 	return nil
 }
 
-// Request returns one that the Ingress would send along a route. Only a server error fails it, because the page may
-// need a login, or not exist.
+// Request returns an HTTP probe that imitates a request which the Ingress would send along the given route. The probe
+// accepts any status from 200 to 499, because a working backend may require a login for the page, or may not have the
+// page at all.
 func (s *IngressSpec) Request(route Route) *HTTPGetAction {
 	return &HTTPGetAction{
 		Path:      route.Prefix + "/",

@@ -1,5 +1,9 @@
-// Package jail defines documents of the kinds Jail, Service, Ingress and Secret, and their rules.
-// It does not access a machine.
+// Package jail defines the documents that describe jails and related objects: [Jail], [Service], [Ingress] and
+// [Secret]. It decodes and validates these documents, generates their JSON Schemas, and decides whether a change to a
+// [Spec] restarts or recreates a jail.
+//
+// The command line, the jail agent and the control plane all use this package, so they apply the same rules. The
+// package never accesses a machine.
 package jail
 
 import "github.com/tlspu/keel/api/document"
@@ -13,8 +17,8 @@ const (
 	SecretKind  = "Secret"
 )
 
-// A Jail is a document of kind Jail. Fields with omitempty are optional in a document,
-// all others are required.
+// A Jail is a document of kind Jail, which declares one isolated workload. Fields that are tagged omitempty are
+// optional in a document, and all other fields are required.
 type Jail struct {
 	APIVersion string   `json:"apiVersion" yaml:"apiVersion"`
 	Kind       string   `json:"kind" yaml:"kind"`
@@ -26,7 +30,7 @@ func (Jail) fields() []field {
 	return documentFields(Kind, "An isolated workload on a FreeBSD or Linux host.")
 }
 
-// documentFields describes the top level of a document.
+// documentFields describes the top-level fields of a document. spec is the description of the spec field.
 func documentFields(kind, spec string) []field {
 	return append(headFields(kind), field{Key: "spec", Description: spec})
 }
@@ -71,8 +75,8 @@ func (Metadata) fields() []field {
 	}
 }
 
-// Read decodes and validates a document of kind Jail. The error joins all problems in
-// line order; each is a document.Problem with path, line and value.
+// Read decodes and validates a document of kind Jail. The returned error joins all problems in the order of their
+// lines. Each problem is a document.Problem with a path, a line and a value.
 func Read(v *document.Value) (*Jail, error) {
 	j, err := read[Jail](v)
 	if err != nil {
@@ -81,7 +85,7 @@ func Read(v *document.Value) (*Jail, error) {
 
 	var c validator
 
-	// Not part of Validate, which the agent's own jail must pass.
+	// This check is not part of Validate, because the agent's own ingress jail must pass Validate.
 	if j.Metadata.Name == IngressJail {
 		c.fail(BadName, document.Path{"metadata", "name"}, IngressJail,
 			"is reserved for the jail that serves Ingresses: choose another name")

@@ -6,7 +6,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// An ExtraMount shows one of a jail's volumes at a further path.
+// An ExtraMount mounts one of a jail's volumes at an additional path.
 type ExtraMount struct {
 	Name      string `json:"name" yaml:"name"`
 	MountPath string `json:"mountPath" yaml:"mountPath"`
@@ -24,8 +24,9 @@ func (ExtraMount) fields() []field {
 // String formats the mount for messages, such as "data at /srv".
 func (m ExtraMount) String() string { return m.Name + " at " + m.MountPath }
 
-// Mounts returns the volumes, and a copy of its volume for each extra mount. Each comes before those that lie in it.
-// Do not change the result.
+// Mounts returns all volume mounts of the jail: the declared volumes, and for each extra mount a copy of its volume
+// with the extra path. A mount comes before the mounts nested in it, so /srv precedes /srv/cache. The caller must not
+// modify the result, which may share memory with the spec.
 func (s *Spec) Mounts() []Volume {
 	mounts := s.Volumes
 
@@ -45,7 +46,8 @@ func (s *Spec) Mounts() []Volume {
 	return mounts
 }
 
-// InsertVolume returns a copy of a list with a further volume, which comes before those that lie in it.
+// InsertVolume returns a copy of volumes that also contains added. The new volume is inserted before any volume that is
+// mounted inside it, or otherwise at the end.
 func InsertVolume(volumes []Volume, added Volume) []Volume {
 	at := slices.IndexFunc(volumes, func(v Volume) bool { return within(v.MountPath, added.MountPath) })
 	if at < 0 {
@@ -55,7 +57,8 @@ func InsertVolume(volumes []Volume, added Volume) []Volume {
 	return slices.Insert(slices.Clone(volumes), at, added)
 }
 
-// RenameVolume changes the name of the volume at an index, also in the extra mounts. It changes no copy of the spec.
+// RenameVolume renames the volume at the given index, and updates the extra mounts that refer to it. It clones both
+// lists first, so that shallow copies of the spec are not affected.
 func (s *Spec) RenameVolume(index int, name string) {
 	s.Volumes = slices.Clone(s.Volumes)
 	s.ExtraMounts = slices.Clone(s.ExtraMounts)
@@ -69,7 +72,8 @@ func (s *Spec) RenameVolume(index int, name string) {
 	s.Volumes[index].Name = name
 }
 
-// IsStateful reports whether the jail can write to a volume. An earlier version may not understand what it writes.
+// IsStateful reports whether the jail has a writable volume. This matters for rollbacks, because an earlier version may
+// not understand the data that a newer version has written.
 func (s *Spec) IsStateful() bool {
 	return slices.ContainsFunc(s.Volumes, func(v Volume) bool { return !v.ReadOnly })
 }

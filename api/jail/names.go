@@ -13,7 +13,7 @@ type HostAlias struct {
 	Hostnames []string `json:"hostnames" yaml:"hostnames"`
 }
 
-// HostGateway is the IP of a HostAlias that stands for the host's address on the jail's bridge.
+// HostGateway is a special value for the IP of a HostAlias. It stands for the host's address on the jail's bridge.
 const HostGateway = "host-gateway"
 
 func (HostAlias) fields() []field {
@@ -48,7 +48,7 @@ func hostnamesSchema() Schema {
 // networkValidator checks the addresses, names and ports of a jail.
 type networkValidator struct{ *validator }
 
-// names validates the names of a jail, and those that it gives to other addresses.
+// names validates a jail's host name, its network aliases and its additional entries in /etc/hosts.
 func (v networkValidator) names(at document.Path, s *Spec) {
 	if s.Hostname != "" {
 		v.hostname(at.Key("hostname"), s.Hostname)

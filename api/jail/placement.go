@@ -8,13 +8,14 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Requests are what the scheduler of a cluster reserves for a jail.
+// Requests are the CPU and memory that the scheduler of a cluster reserves for a jail.
 type Requests struct {
 	CPU    CPU    `json:"cpu,omitempty" yaml:"cpu,omitempty"`
 	Memory Memory `json:"memory,omitempty" yaml:"memory,omitempty"`
 }
 
-// What a jail with neither a request nor a limit counts for. With nothing, all would go to one node.
+// The resources that the scheduler reserves for a jail that declares neither a request nor a limit. If such jails
+// reserved nothing, the scheduler would place all of them on one node.
 const (
 	DefaultCPURequest    CPU    = "0.1"
 	DefaultMemoryRequest Memory = "128M"
@@ -38,7 +39,7 @@ func (Requests) fields() []field {
 	}
 }
 
-// placement validates what only the scheduler of a cluster reads.
+// placement validates the fields that only the scheduler of a cluster reads.
 func (sv specValidator) placement(at document.Path, s *Spec) {
 	for _, key := range slices.Sorted(maps.Keys(s.NodeSelector)) {
 		value := s.NodeSelector[key]
@@ -74,13 +75,14 @@ func (sv specValidator) requests(at document.Path, r Resources) {
 	}
 }
 
-// The syntax of the labels of nodes, as in Kubernetes.
+// The syntax of node labels, as in Kubernetes.
 const (
 	labelValuePattern = `[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?`
 	labelKeyPattern   = `([a-z0-9][a-z0-9.-]{0,252}/)?` + labelValuePattern
 )
 
-// CheckLabel checks a label of a node. The error text continues "KEY=VALUE …".
+// CheckLabel checks the key and the value of a node label. The error message has no subject, so the caller should put
+// KEY=VALUE in front of it.
 func CheckLabel(key, value string) error {
 	switch {
 	case !matches(labelKeyPattern, key):
@@ -110,8 +112,8 @@ func nodeSelectorSchema() Schema {
 	}
 }
 
-// ForAgent returns the spec without the fields that only a control plane acts on. They therefore need no
-// upgrade of the nodes.
+// ForAgent returns a copy of the spec without the fields that only a control plane uses. Agents never see these fields,
+// so using them does not require an upgrade of the nodes.
 func (s Spec) ForAgent() Spec {
 	s.NodeSelector = nil
 	s.Resources.Requests = Requests{}

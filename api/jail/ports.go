@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// A ServicePort is a port on which each replica listens, and the Service too.
+// A ServicePort is a port of a Service. The Service and each of its replicas listen on the same port number.
 type ServicePort struct {
 	Port     int    `json:"port" yaml:"port"`
 	Protocol string `json:"protocol,omitempty" yaml:"protocol,omitempty"`
@@ -39,7 +39,8 @@ func (p ServicePort) String() string {
 	return fmt.Sprintf("%d/%s", p.Port, cmp.Or(p.Protocol, "TCP"))
 }
 
-// AllPorts returns Ports, or Port as a list. It is empty for a Service without ports.
+// AllPorts returns the ports of the Service, whether they are declared in Port or in Ports. The result is empty for a
+// Service without ports.
 func (s *ServiceSpec) AllPorts() []ServicePort {
 	if s.Port != 0 {
 		return []ServicePort{{Port: s.Port}}
@@ -59,7 +60,7 @@ func (s *ServiceSpec) TCPPorts() (numbers []int) {
 	return numbers
 }
 
-// MainPort returns the first TCP port, or 0. It shows whether a replica works.
+// MainPort returns the first TCP port, or 0 if there is none. Keel uses this port to check whether a replica works.
 func (s *ServiceSpec) MainPort() int {
 	if s.Port != 0 {
 		return s.Port
@@ -68,7 +69,8 @@ func (s *ServiceSpec) MainPort() int {
 	return cmp.Or(s.TCPPorts()...)
 }
 
-// CheckBackendPort returns an error unless an Ingress can reach the named Service at a port.
+// CheckBackendPort returns an error unless port is one of the Service's TCP ports, which an Ingress can use as a
+// backend. service is the name of the Service, for the error message.
 func (s *ServiceSpec) CheckBackendPort(service string, port int) error {
 	ports := s.TCPPorts()
 	switch {
@@ -83,7 +85,8 @@ func (s *ServiceSpec) CheckBackendPort(service string, port int) error {
 
 const maxServicePorts = 100
 
-// reservedPorts are those of a virtual IP through which an Ingress bypasses the relay.
+// reservedPorts returns the ports of a Service's virtual IP that are reserved for Ingresses. An Ingress connects to
+// these ports to bypass the relay.
 func reservedPorts() []int { return []int{7626, 7627} }
 
 func (sv serviceValidator) servicePorts(at document.Path, s *ServiceSpec) {

@@ -11,14 +11,13 @@ import (
 // CPU is a decimal number of cores: "2", "0.5".
 type CPU string
 
-// Limits of a CPU value in percent: a hundredth of a core, and more cores than any
-// machine has.
+// The range of a CPU value, in cores. The maximum is more than any machine has.
 const (
 	minCores = 0.01
 	maxCores = 65536
 )
 
-// Percent returns the limit in percent of one core, at least 1.
+// Percent parses the value, and returns it as a percentage of one core: "0.5" is 50. A valid result is at least 1.
 func (c CPU) Percent() (int64, error) {
 	if !only(string(c), digits+".eE+-") {
 		return 0, fmt.Errorf("is not a decimal number of cores, such as 2 or 0.5")
@@ -39,14 +38,14 @@ func (c CPU) Percent() (int64, error) {
 	return int64(math.Round(cores * 100)), nil
 }
 
-// Number allows a number in documents.
+// Number tells the document decoder to accept an unquoted number as well as a string.
 func (CPU) Number() {}
 
-// Memory is a number of bytes with an optional suffix K, M, G or T in either case,
-// always in powers of 1024: "512M". Kubernetes' "512Mi" means the same.
+// Memory is a number of bytes with an optional suffix K, M, G or T, such as "512M". The suffix may be upper or lower
+// case, and always means a power of 1024. The Kubernetes notation "512Mi" means the same.
 type Memory string
 
-// Bytes returns the amount, at least 1.
+// Bytes parses the value, and returns the number of bytes. A valid result is at least 1.
 func (m Memory) Bytes() (int64, error) {
 	number := string(m)
 	unit := int64(1)
@@ -75,8 +74,8 @@ func (m Memory) Bytes() (int64, error) {
 	return n * unit, nil
 }
 
-// MemoryOf returns a number of bytes in the largest unit that is exact, such as 8G. It returns "" unless
-// the number is positive.
+// MemoryOf formats a number of bytes in the largest unit that needs no rounding, such as 8G. It returns "" if bytes is
+// zero or negative.
 func MemoryOf(bytes int64) Memory {
 	if bytes <= 0 {
 		return ""
@@ -91,10 +90,10 @@ func MemoryOf(bytes int64) Memory {
 	return Memory(strconv.FormatInt(bytes, 10) + units[0])
 }
 
-// Number allows a number in documents.
+// Number tells the document decoder to accept an unquoted number as well as a string.
 func (Memory) Number() {}
 
-// octal reports whether a number has a leading 0, which some readers take for octal.
+// octal reports whether a number has a leading zero, which some parsers interpret as octal.
 func octal(number string) bool {
 	return len(number) > 1 && number[0] == '0' && only(number[1:2], digits)
 }
@@ -102,13 +101,13 @@ func octal(number string) bool {
 // Period is a duration such as "30s" or "1m30s".
 type Period string
 
-// The default Period and the longest one.
+// The default and the maximum of a Period.
 const (
 	defaultPeriod = 10 * time.Second
 	maxPeriod     = time.Hour
 )
 
-// Duration returns the length: 10 s if the document has none.
+// Duration parses the period. An empty Period means 10 seconds.
 func (p Period) Duration() (time.Duration, error) {
 	if p == "" {
 		return defaultPeriod, nil
@@ -122,5 +121,6 @@ func (p Period) Duration() (time.Duration, error) {
 	return d, nil
 }
 
-// Number allows a number in documents, so that the error can ask for its unit.
+// Number tells the document decoder to accept an unquoted number. Validation can then report that the unit is missing,
+// instead of a wrong type.
 func (Period) Number() {}

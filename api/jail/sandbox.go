@@ -62,7 +62,8 @@ func (SecurityContext) fields() []field {
 
 const groupPattern = `[A-Za-z0-9_][A-Za-z0-9_.-]*`
 
-// UnisolatedField returns the first field by which a jail leaves its isolation, such as "hostPID", or "".
+// UnisolatedField returns the first field that removes part of the jail's isolation from the host, such as "hostPID".
+// It returns "" if the spec sets no such field.
 func (s *Spec) UnisolatedField() string {
 	switch {
 	case s.HostNetwork:
@@ -106,7 +107,7 @@ func (c Capabilities) Drops(name string) bool {
 	return slices.Contains(c.Drop, name) || slices.Contains(c.Drop, allCapabilities)
 }
 
-// Effective returns the capabilities of a jail, sorted.
+// Effective returns the sorted capabilities that the jail gets: the defaults, minus Drop, plus Add.
 func (c Capabilities) Effective() []string {
 	kept := slices.DeleteFunc(DefaultCapabilities(), c.Drops)
 
@@ -125,8 +126,8 @@ func DefaultCapabilities() []string {
 	}
 }
 
-// KnownCapabilities returns all capabilities of Linux 5.12, the oldest that runs jails. The index of each is its number
-// in linux/capability.h.
+// KnownCapabilities returns all capabilities of Linux 5.12, the oldest kernel that can run jails. The index of each
+// name is the capability's number in linux/capability.h.
 func KnownCapabilities() []string {
 	return []string{
 		"CHOWN", "DAC_OVERRIDE", "DAC_READ_SEARCH", "FOWNER", "FSETID", "KILL", "SETGID", "SETUID", "SETPCAP",
@@ -144,7 +145,7 @@ type Sysctl struct {
 	Value string `json:"value" yaml:"value"`
 }
 
-// sysctlPattern has no slashes, which could lead out of /proc/sys/net.
+// sysctlPattern allows no slashes, because a name with slashes could refer to a file outside /proc/sys/net.
 const sysctlPattern = `net(\.[a-zA-Z0-9_-]+)+`
 
 func (Sysctl) fields() []field {
@@ -235,7 +236,8 @@ func (Tmpfs) fields() []field {
 
 const defaultTmpfsMode = "1777"
 
-// Perm returns the permission bits and the sticky bit, with their values in chmod(2).
+// Perm parses Mode, which defaults to 1777. The result uses the bit values of chmod(2), so the sticky bit is 0o1000 and
+// not fs.ModeSticky.
 func (t Tmpfs) Perm() (fs.FileMode, error) {
 	mode, err := strconv.ParseUint(cmp.Or(t.Mode, defaultTmpfsMode), 8, 10)
 	if err != nil {
@@ -245,12 +247,12 @@ func (t Tmpfs) Perm() (fs.FileMode, error) {
 	return fs.FileMode(mode), nil
 }
 
-// Lifecycle is how a jail's command is stopped.
+// Lifecycle configures how a jail's command is stopped.
 type Lifecycle struct {
 	StopSignal string `json:"stopSignal,omitempty" yaml:"stopSignal,omitempty"`
 }
 
-// stopSignalPattern has the signals that both systems know, and that programs use for stopping.
+// stopSignalPattern matches the signals that programs use for stopping, and that exist on both Linux and FreeBSD.
 const stopSignalPattern = `SIG(HUP|INT|QUIT|ABRT|KILL|USR1|USR2|TERM|WINCH)`
 
 func (Lifecycle) fields() []field {
@@ -264,10 +266,11 @@ func (Lifecycle) fields() []field {
 	}
 }
 
-// sandboxValidator checks what a jail may use of the kernel.
+// sandboxValidator checks the fields that give a jail access to features of the kernel.
 type sandboxValidator struct{ *validator }
 
-// sandbox validates what a jail may do, and its stop signal.
+// sandbox validates a jail's security context, its use of the host's network, its devices, its tmpfs mounts and its
+// stop signal.
 func (v sandboxValidator) sandbox(at document.Path, s *Spec) {
 	security := at.Key("securityContext")
 	v.capabilities(security.Key("capabilities"), s.SecurityContext.Capabilities)

@@ -10,9 +10,9 @@ import (
 // A Schema is a JSON Schema.
 type Schema = map[string]any
 
-// Schemas returns the JSON Schema of each kind. They have every field with its description and
-// default, and most rules; Validate also compares fields, and computes limits of quantities and
-// networks.
+// Schemas returns the JSON Schema of each document kind, by kind. A schema contains every field with its description
+// and default, and most validation rules. The Validate methods are stricter: they also compare fields with each other,
+// and check limits of quantities and networks that have to be computed.
 func Schemas() map[string]Schema {
 	kinds := map[string]reflect.Type{
 		Kind:        reflect.TypeFor[Jail](),
@@ -40,7 +40,8 @@ func Schemas() map[string]Schema {
 	return all
 }
 
-// objectSchema returns the schema of a struct.
+// objectSchema returns the schema of a struct type. If inTemplate is true, the schema omits the fields that the
+// template of a Service must not set.
 func objectSchema(t reflect.Type, inTemplate bool) Schema {
 	properties := Schema{}
 	required := []string{}
@@ -63,7 +64,8 @@ func objectSchema(t reflect.Type, inTemplate bool) Schema {
 	return schema
 }
 
-// propertySchema returns the documented schema of a member. An optional one may also be empty.
+// propertySchema returns the schema of a member, including its description and default. An optional member also accepts
+// null, and an optional string also accepts "".
 func (m member) propertySchema(inTemplate bool) Schema {
 	schema := m.valueSchema(inTemplate)
 
@@ -75,7 +77,8 @@ func (m member) propertySchema(inTemplate bool) Schema {
 		schema = anyOf(schema, Schema{"type": "null"})
 	}
 
-	// The Service's updateStrategy decides what a change of a template does.
+	// Do not describe the effect of a change inside a template, because there the Service's updateStrategy decides the
+	// effect.
 	schema["description"] = m.Description
 	if m.Change != "" && !inTemplate {
 		schema["description"] = m.Description + " A change " + string(m.Change) + "."
@@ -101,7 +104,7 @@ func (m member) valueSchema(inTemplate bool) Schema {
 	return typeSchema(m.goType)
 }
 
-// typeSchema accepts every value of a Go type that contains no struct.
+// typeSchema returns a schema that accepts every value of a Go type. The type must not contain a struct.
 func typeSchema(t reflect.Type) Schema {
 	switch t.Kind() {
 	case reflect.Pointer:
@@ -143,7 +146,7 @@ func rulesAcrossFields(t reflect.Type) Schema {
 	return nil
 }
 
-// valueOrSource returns the rule that an object has its value either in a key or in valueFrom.
+// valueOrSource returns the rule that an object must set either the given key or valueFrom, but not both.
 func valueOrSource(key string) Schema {
 	return Schema{
 		"if":   has("valueFrom", Schema{"type": "object"}),
@@ -161,7 +164,7 @@ func has(key string, value Schema) Schema {
 	return Schema{"required": []string{key}, "properties": Schema{key: value}}
 }
 
-// matching returns the schema of a string that matches a whole regular expression.
+// matching returns the schema of a string that matches the regular expression from beginning to end.
 func matching(expression string) Schema {
 	return Schema{"type": "string", "pattern": "^(" + expression + ")$"}
 }
@@ -173,7 +176,8 @@ func integer(minimum, maximum int64) Schema {
 // labelPattern matches what CheckName accepts.
 const labelPattern = `[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?`
 
-// segmentPattern matches a path segment of the given characters, dots and hyphens, but not . and ..
+// segmentPattern returns a pattern for one path segment that consists of the given characters, dots and hyphens. The
+// pattern does not match "." or "..".
 func segmentPattern(characters string) string {
 	return strings.ReplaceAll(`(\.{0,2}[%-]|\.{3})[.%-]*`, "%", characters)
 }

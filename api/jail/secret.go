@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// A Secret is a document of kind Secret: values that jails refer to, so that their own documents can
-// be shared. Fields are required as in a Jail.
+// A Secret is a document of kind Secret. It holds confidential values, such as passwords. Jails only refer to these
+// values, so the documents of the jails can be shared safely. As in a [Jail], fields without omitempty are required.
 type Secret struct {
 	APIVersion string            `json:"apiVersion" yaml:"apiVersion"`
 	Kind       string            `json:"kind" yaml:"kind"`
@@ -44,10 +44,10 @@ func (Secret) fields() []field {
 
 const (
 	secretKeyPattern = `[A-Za-z0-9._-]{1,253}`
-	maxSecret        = 128 << 10 // bytes in all keys and values
+	maxSecret        = 128 << 10 // the maximum total size of all keys and values, in bytes
 )
 
-// ReadSecret decodes and validates a document of kind Secret, as Read does. Its errors contain no value.
+// ReadSecret decodes and validates a document of kind Secret, as Read does. Its errors never quote a secret value.
 func ReadSecret(v *document.Value) (*Secret, error) {
 	secret := new(Secret)
 
@@ -59,8 +59,8 @@ func ReadSecret(v *document.Value) (*Secret, error) {
 	return secret, nil
 }
 
-// Validate returns all problems of a secret from any source. It names no key that is invalid,
-// because that may be a misplaced value.
+// Validate returns all problems of the Secret. It also works on a Secret that was not read from a document. An invalid
+// key is never quoted, because it may be a secret value that was written in the wrong place.
 func (s *Secret) Validate() document.Problems {
 	const badKey = "has an invalid key: use 1 to 253 letters, digits, hyphens, underscores and dots"
 
@@ -95,10 +95,10 @@ func (s *Secret) Validate() document.Problems {
 	return v.problems
 }
 
-// SecretData has the values of one Secret, by key.
+// SecretData holds the values of one Secret, by key.
 type SecretData map[string][]byte
 
-// Values returns the content of StringData and Data.
+// Values returns all values of the Secret: the entries of StringData, and the decoded entries of Data.
 func (s *Secret) Values() SecretData {
 	values := SecretData{}
 	for key, encoded := range s.Data {
@@ -175,7 +175,8 @@ func (SecretRef) fields() []field {
 // LoginKey is the key of a Secret that holds registry logins, in the format of Docker's config.json.
 const LoginKey = ".dockerconfigjson"
 
-// valueSource checks the source, which may be nil, of a variable or a file whose own value is in a key.
+// valueSource checks the valueFrom of an environment variable or a file. source may be nil. key and value are the name
+// and the content of the literal field ("value" or "content"), which must be empty if source is set.
 func (sv specValidator) valueSource(at document.Path, source *ValueSource, key, value string) {
 	if source == nil {
 		return
@@ -190,7 +191,8 @@ func (sv specValidator) valueSource(at document.Path, source *ValueSource, key, 
 		"must have 1 to 253 letters, digits, hyphens, underscores and dots")
 }
 
-// valuesAreGiven checks that each item of a written list has either a key or valueFrom.
+// valuesAreGiven checks that each item of a list sets either the given key or valueFrom. It inspects the list as the
+// user wrote it, because an omitted value and an empty value look the same after decoding.
 func (sv specValidator) valuesAreGiven(at document.Path, list *document.Value, key string) {
 	if list == nil {
 		return
@@ -205,7 +207,7 @@ func (sv specValidator) valuesAreGiven(at document.Path, list *document.Value, k
 	}
 }
 
-// SecretKeys returns the values of Secrets that env and files refer to.
+// SecretKeys returns the references to Secret keys in env and files.
 func (s *Spec) SecretKeys() (refs []SecretKeyRef) {
 	for _, variable := range s.Env {
 		if variable.ValueFrom != nil {
@@ -222,7 +224,7 @@ func (s *Spec) SecretKeys() (refs []SecretKeyRef) {
 	return refs
 }
 
-// LoginKeys returns the values of Secrets that imagePullSecrets refers to.
+// LoginKeys returns a reference to the [LoginKey] of each Secret in imagePullSecrets.
 func (s *Spec) LoginKeys() (refs []SecretKeyRef) {
 	for _, secret := range s.ImagePullSecrets {
 		refs = append(refs, SecretKeyRef{Name: secret.Name, Key: LoginKey})
@@ -250,14 +252,17 @@ type SecretValues map[string]SecretData
 // logins.
 type BoundSecrets struct {
 	Values SecretValues `json:"values,omitempty"` // for env and files
-	Logins Logins       `json:"logins,omitempty"` // for the pull of its image
+	Logins Logins       `json:"logins,omitempty"` // for pulling the jail's image
 }
 
 // Logins are registry credentials: the value of [LoginKey] from each Secret in imagePullSecrets, in that order.
 type Logins [][]byte
 
-// WithSecrets returns the spec that the command runs with: each reference has become a sensitive value.
-// As in Kubernetes, $(NAME) in an argument stands for a variable, but only for one from a Secret.
+// WithSecrets returns the spec that the command actually runs with. In this copy, each reference to a Secret in env and
+// files is replaced by its value, and marked as sensitive.
+//
+// As in Kubernetes, $(NAME) in an argument is replaced by the value of the environment variable NAME. Unlike in
+// Kubernetes, this only applies to variables whose value comes from a Secret.
 func (s Spec) WithSecrets(values SecretValues) Spec {
 	if len(values) == 0 {
 		return s
@@ -286,7 +291,7 @@ func (s Spec) WithSecrets(values SecretValues) Spec {
 		}
 	}
 
-	// The name of the program appears in messages, so it stays as it is.
+	// Do not substitute variables in Command[0], because the name of the program appears in messages.
 	variables := strings.NewReplacer(placeholders...)
 
 	s.Command = slices.Clone(s.Command)

@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// A Service is a document of kind Service: several jails with the same template behind
-// one address. Fields are required as in a Jail.
+// A Service is a document of kind Service. It declares several jails that are created from one template, and are
+// reachable at one address. As in a [Jail], fields without omitempty are required.
 type Service struct {
 	APIVersion string      `json:"apiVersion" yaml:"apiVersion"`
 	Kind       string      `json:"kind" yaml:"kind"`
@@ -31,19 +31,20 @@ type ServiceSpec struct {
 	Port     int           `json:"port,omitempty" yaml:"port,omitempty"`
 	Ports    []ServicePort `json:"ports,omitempty" yaml:"ports,omitempty"`
 	Template Template      `json:"template" yaml:"template"`
-	// UpdateStrategy is RollingUpdate, or empty for an immutable template.
+	// UpdateStrategy is RollingUpdate, or empty if the template must not change.
 	UpdateStrategy string `json:"updateStrategy,omitempty" yaml:"updateStrategy,omitempty"`
-	// UpdateOrder is StartFirst, StopFirst, or empty to let the volumes decide.
+	// UpdateOrder is StartFirst or StopFirst. If it is empty, the order is StopFirst for a template with a writable
+	// volume, and otherwise StartFirst.
 	UpdateOrder string `json:"updateOrder,omitempty" yaml:"updateOrder,omitempty"`
 
 	MinReadySeconds         *int `json:"minReadySeconds,omitempty" yaml:"minReadySeconds,omitempty"`
 	ProgressDeadlineSeconds int  `json:"progressDeadlineSeconds,omitempty" yaml:"progressDeadlineSeconds,omitempty"`
 
-	// DataPath is Relay, Kernel, or empty for Relay.
+	// DataPath is Relay or Kernel. The default is Relay.
 	DataPath string `json:"dataPath,omitempty" yaml:"dataPath,omitempty"`
 }
 
-// The ways in which a connection gets from the address of a service to a replica.
+// The values of DataPath, which says how a connection to the address of a service is forwarded to a replica.
 const (
 	Relay  = "Relay"
 	Kernel = "Kernel"
@@ -57,7 +58,7 @@ const (
 	maxSeconds = 86400
 )
 
-// MinReady returns how long a new replica must stay ready before an update goes on.
+// MinReady returns how long a new replica must remain ready before the update continues.
 func (s *ServiceSpec) MinReady() time.Duration {
 	if s.MinReadySeconds == nil {
 		return DefaultMinReadySeconds * time.Second
@@ -130,10 +131,11 @@ func (ServiceSpec) fields() []field {
 	}
 }
 
-// RollingUpdate replaces replicas one at a time when the template changes.
+// RollingUpdate is the UpdateStrategy that replaces replicas one at a time when the template changes.
 const RollingUpdate = "RollingUpdate"
 
-// The orders of a rolling update: a new replica starts beside the one that it replaces, or after it has stopped.
+// The orders of a rolling update. With StartFirst, the new replica starts while the old replica is still running. With
+// StopFirst, the new replica starts after the old replica has stopped.
 const (
 	StartFirst = "StartFirst"
 	StopFirst  = "StopFirst"
@@ -151,7 +153,7 @@ func ReadService(v *document.Value) (*Service, error) {
 
 	var c validator
 
-	// Only a port that is left out means none.
+	// Reject an explicit "port: 0". To declare a Service without a port, the user must omit the field.
 	if port := v.Get("spec").Get("port"); port != nil && !port.IsNull() {
 		c.port(document.Path{"spec", "port"}, s.Spec.Port)
 	}
@@ -171,7 +173,7 @@ const (
 	replicaName = len("-9999")
 )
 
-// Validate returns all problems of a service from any source.
+// Validate returns all problems of the Service. It also works on a Service that was not read from a document.
 func (s *Service) Validate() document.Problems {
 	sv := serviceValidator{&validator{}}
 	sv.head(s.APIVersion, s.Kind, ServiceKind, s.Metadata)
@@ -241,10 +243,10 @@ func (s *Service) Validate() document.Problems {
 	return sv.problems
 }
 
-// serviceValidator checks what a Service adds to its template.
+// serviceValidator checks the rules that apply to a Service, but not to a Jail.
 type serviceValidator struct{ *validator }
 
-// template rejects the fields that only a single jail may have.
+// template rejects the fields that a Jail may set, but the template of a Service may not.
 func (sv serviceValidator) template(at document.Path, t *Template) {
 	for path, f := range setFields(*t) {
 		if problem := f.NotInTemplate; problem != nil {
@@ -264,7 +266,8 @@ func (v *validator) port(at document.Path, port int) {
 	}
 }
 
-// Replica returns the jail with the given index. It has its own volumes, except for shared ones.
+// Replica returns the Jail document of the replica with the given index. Each replica gets its own volumes, except for
+// volumes that are marked as shared. For example, the volume data of replica web-0 is named web-0-data.
 func (s *Service) Replica(index int) Jail {
 	name := fmt.Sprintf("%s-%d", s.Metadata.Name, index)
 	spec := s.Spec.Template
@@ -281,8 +284,9 @@ func (s *Service) Replica(index int) Jail {
 	return Jail{APIVersion: APIVersion, Kind: Kind, Metadata: metadata, Spec: spec}
 }
 
-// SplitReplicaName returns the service and the index of the replica that would have a name, such as
-// web-0. ok is false if no replica can have it, as for web and web-01.
+// SplitReplicaName splits the name of a replica, such as web-0, into the name of the service and the index. ok is false
+// if the name does not have that form, as with web and web-01. It does not check that the replica exists, or that the
+// index is in range.
 func SplitReplicaName(name string) (service string, index int, ok bool) {
 	dash := strings.LastIndexByte(name, '-')
 	suffix := name[dash+1:]

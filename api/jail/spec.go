@@ -16,8 +16,8 @@ import (
 //   - 1: the first version
 const CapabilityVersion = 1
 
-// Spec is the declared state of a jail. Fields that a Kubernetes container also has use
-// its names and meaning. To add one, see docs/develop/adding-a-jail-field.md.
+// Spec is the declared state of a jail. A field that also exists in a Kubernetes container has the same name and
+// meaning here. To add a field, see docs/develop/adding-a-jail-field.md.
 type Spec struct {
 	Image           string            `json:"image" yaml:"image"`
 	Command         []string          `json:"command,omitempty" yaml:"command,omitempty"`
@@ -344,7 +344,8 @@ func onlyOnOneHost() *document.Problem {
 	return &document.Problem{Code: document.Invalid, Reason: "only applies to a single host; remove it"}
 }
 
-// SingleHostField returns the first field that is set and that a cluster cannot honour, or "".
+// SingleHostField returns the path of the first field that is set but only works on a single host, such as "update". It
+// returns "" if the spec sets no such field.
 func (s *Spec) SingleHostField() string {
 	for path, f := range setFields(*s) {
 		if f.NotInTemplate != nil && f.NotInTemplate.Reason == onlyOnOneHost().Reason {
@@ -355,10 +356,10 @@ func (s *Spec) SingleHostField() string {
 	return ""
 }
 
-// specValidator checks the spec of a jail, or a template.
+// specValidator checks the spec of a Jail, or the template of a Service.
 type specValidator struct{ *validator }
 
-// workload checks everything in a spec but its address.
+// workload checks everything in a spec except the address, for which Jails and Services have different rules.
 func (sv specValidator) workload(at document.Path, s *Spec) {
 	sv.check(BadImage, at.Key("image"), s.Image, CheckImage(s.Image))
 
@@ -410,11 +411,11 @@ func (sv specValidator) workload(at document.Path, s *Spec) {
 	sv.update(at.Key("update"), s)
 }
 
-// DefaultBridge is the bridge of a jail that does not name one.
+// DefaultBridge is the bridge that a jail uses if its spec names no bridge.
 const DefaultBridge = "keel0"
 
-// Network is a jail's own network stack on a bridge of the host. The agent assigns an
-// address if there is none.
+// Network configures a jail's own network stack, which is attached to a bridge of the host. If Address is empty, the
+// agent assigns an address.
 type Network struct {
 	VNET    *bool  `json:"vnet,omitempty" yaml:"vnet,omitempty"`
 	Bridge  string `json:"bridge,omitempty" yaml:"bridge,omitempty"`
@@ -593,13 +594,14 @@ func (sv specValidator) resources(at document.Path, r Resources) {
 	sv.require(inRange, at.Key("pids"), fmt.Sprint(pids), fmt.Sprintf("must be from %d to %d", minPIDs, maxPIDs))
 }
 
-// newWorkload checks the rules that only apply to a document as it is read. They are not part of
-// Validate, so that a record stays readable when a rule is added.
+// newWorkload checks the rules that only apply when a user's document is read. written is the spec as the user wrote
+// it. These rules are not part of Validate, so that adding a rule does not make stored records unreadable.
 func (sv specValidator) newWorkload(at document.Path, s *Spec, written *document.Value) {
 	sv.valuesAreGiven(at.Key("env"), written.Get("env"), "value")
 	sv.valuesAreGiven(at.Key("files"), written.Get("files"), "content")
 
-	// A variable that a script forgot to set must not remove a limit.
+	// Reject an empty limit. It may come from a variable that a script forgot to set, and such a mistake must not
+	// remove the limit.
 	isEmpty := func(key string) bool {
 		value := written.Get("resources").Get(key)
 		return value != nil && !value.IsNull() && value.Text == ""
@@ -629,7 +631,7 @@ func (sv specValidator) newWorkload(at document.Path, s *Spec, written *document
 	}
 }
 
-// Limits of a jail that does not declare them, and the lowest memory limit.
+// The default limits for a jail that declares none, and the lowest allowed memory limit in bytes.
 const (
 	DefaultPIDs                    = 4096
 	DefaultEphemeralStorage Memory = "16G"
@@ -639,8 +641,9 @@ const (
 // A RestartPolicy determines what happens when a jail's command exits.
 type RestartPolicy string
 
-// Always restarts it. OnFailure restarts it unless its exit status is known to be 0.
-// Never does not restart it. A command that has finished stays finished after a reboot.
+// The restart policies. Always restarts the command after every exit. OnFailure restarts the command unless its exit
+// status is known to be 0. Never does not restart the command. A command that has finished is not started again after a
+// reboot.
 const (
 	Always    RestartPolicy = "Always"
 	OnFailure RestartPolicy = "OnFailure"

@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// RecreateHint is the remedy for a change to an immutable field.
+// RecreateHint is the advice that Keel gives to a user who tries to change an immutable field.
 const RecreateHint = "use keel apply --recreate, which replaces the root file system and keeps the volumes"
 
-// Transition returns an error if the jail old cannot be changed to next. It joins an
-// *ImmutableError for each field that cannot change, and a last error that describes what to do.
+// Transition returns an error if a jail cannot be changed from old to next without being recreated. The error joins one
+// *ImmutableError for each changed field that is immutable, and a final error with the RecreateHint.
 func Transition(old, next *Jail) error {
 	var errs []error
 	for _, d := range differences(old.Spec, next.Spec) {
@@ -29,22 +29,23 @@ func Transition(old, next *Jail) error {
 	return errors.Join(append(errs, errors.New(RecreateHint))...)
 }
 
-// NeedsRestart reports whether two specs differ in a field that only applies when the command starts.
+// NeedsRestart reports whether two specs differ in a field that only takes effect when the command is restarted.
 func NeedsRestart(old, next *Spec) bool {
 	return slices.ContainsFunc(differences(*old, *next), func(d difference) bool {
 		return slices.Contains(d.changes, Restart)
 	})
 }
 
-// A difference is a field with two values. A list or an optional struct counts as one field.
+// A difference is a field whose value differs between two specs. A list or a pointer to a struct is treated as a single
+// field.
 type difference struct {
 	path    string // such as "network.address"
 	old     reflect.Value
 	next    reflect.Value
-	changes []Change // of everything that differs in it; never Grow
+	changes []Change // the effects of all changes within the field; Grow is resolved to InPlace or Recreate
 }
 
-// differences compares two structs of the same type.
+// differences returns the fields that differ between two structs of the same type.
 func differences(old, next described) []difference {
 	return structDifferences(reflect.ValueOf(old), reflect.ValueOf(next), "")
 }
@@ -72,7 +73,8 @@ func structDifferences(old, next reflect.Value, parent Change) []difference {
 	return all
 }
 
-// changes returns the effects of replacing one value of the member by another.
+// changes returns the effects of changing the member's value from old to next. The result is empty if the values are
+// equivalent.
 func (m member) changes(old, next reflect.Value) []Change {
 	if m.nested() == nil {
 		return m.plainChanges(old, next)
@@ -111,7 +113,7 @@ func (m member) plainChanges(old, next reflect.Value) []Change {
 	return []Change{InPlace}
 }
 
-// room returns the bytes that a quota allows.
+// room returns the number of bytes that a quota allows. An empty quota is unlimited.
 func room(quota Memory) int64 {
 	if quota == "" {
 		return math.MaxInt64
@@ -122,7 +124,8 @@ func room(quota Memory) int64 {
 	return bytes
 }
 
-// effective returns a plain value of the member, or its default, or nil.
+// effective returns the value of a member that is not a struct. If the value is not set, it returns the member's
+// default, which may be nil.
 func (m member) effective(value reflect.Value) any {
 	if isSet(value) {
 		return reflect.Indirect(value).Interface()

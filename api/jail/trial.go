@@ -53,7 +53,7 @@ func (t UpdateTrial) MinReady() time.Duration {
 	return time.Duration(cmp.Or(t.MinReadySeconds, defaultTrialMinReady)) * time.Second
 }
 
-// updateTrial checks the trial of a spec, which is at the given path.
+// updateTrial checks the updateTrial field of s. spec is the path of s in the document.
 func (sv specValidator) updateTrial(spec document.Path, s *Spec) {
 	trial := s.UpdateTrial
 	if trial == nil {
@@ -85,7 +85,9 @@ func (sv specValidator) updateTrial(spec document.Path, s *Spec) {
 		"must be longer than the probe's initialDelaySeconds")
 }
 
-// sharedTrial rejects replicas that would roll back each other's writes. An agent does so for other jails.
+// sharedTrial rejects an update trial if several replicas can write to a shared volume at the same time. Restoring the
+// volume after one replica's failed trial would discard the writes of the other replicas. The agent makes the same
+// check for other jails that share a volume.
 func (sv serviceValidator) sharedTrial(template document.Path, s *ServiceSpec) {
 	isShared := func(v Volume) bool { return v.IsManaged() && v.Shared }
 	sharesVolume := (s.Replicas > 1 || s.UpdateOrder == StartFirst) && slices.ContainsFunc(s.Template.Volumes, isShared)

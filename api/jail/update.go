@@ -10,15 +10,16 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// SoakPeriod is how long a finished update is still rolled back if the new version keeps failing.
+// SoakPeriod is the time after a successful update during which Keel still rolls the update back if the new version
+// keeps failing.
 const SoakPeriod = 5 * time.Minute
 
 // SurgeLabel marks a surge replica, and holds the name of the jail that the replica stands in for. Only an agent sets
 // this label.
 const SurgeLabel = "keel.tlspu.io/surge-of"
 
-// SurgeName returns the name of a jail's surge replica, such as web-surge-4b5e. The hash keeps the name apart from the
-// names that users choose.
+// SurgeName returns the name of a jail's surge replica, such as web-surge-4b5e. The hash makes it unlikely that the
+// name collides with a name that a user has chosen.
 func SurgeName(jail string) string {
 	sum := sha256.Sum256([]byte(jail))
 	suffix := fmt.Sprintf("-surge-%x", sum[:2])
@@ -89,11 +90,11 @@ func (u *Update) ProgressDeadline() time.Duration {
 // RollsBack reports whether a failed update is rolled back automatically. The Update may be nil.
 func (u *Update) RollsBack() bool { return u != nil && u.AutoRollback }
 
-// SharesVolumes reports whether the user has declared that two versions can use the same volumes. The Update may be
-// nil.
+// SharesVolumes reports whether the old and the new version can use the same volumes. The user declares this by setting
+// Order to StartFirst. The Update may be nil.
 func (u *Update) SharesVolumes() bool { return u != nil && u.Order == StartFirst }
 
-// Request returns HTTPGet. The Update may be nil.
+// Request returns HTTPGet, or nil if the Update is nil.
 func (u *Update) Request() *HTTPGetAction {
 	if u == nil {
 		return nil
@@ -102,7 +103,8 @@ func (u *Update) Request() *HTTPGetAction {
 	return u.HTTPGet
 }
 
-// movesPort reports whether the visitors of next arrive on another port than those of old.
+// movesPort reports whether both versions declare an HTTPGet, and the ports differ. Visitors then reach the new version
+// on another port.
 func movesPort(old, next *Update) bool {
 	return old.Request() != nil && next.Request() != nil && old.HTTPGet.Port != next.HTTPGet.Port
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// A validator collects problems, and has the checks that all kinds share. Each part of a document has its
-// own type for its rules, such as specValidator.
+// A validator collects the problems of a document, and implements the checks that all kinds share. The rules for each
+// part of a document are methods of a separate type that embeds validator, such as specValidator.
 type validator struct{ problems document.Problems }
 
 func (v *validator) fail(code document.Code, path document.Path, value, reason string) {
@@ -38,7 +38,8 @@ func (v *validator) head(apiVersion, kind, want string, m Metadata) {
 	v.check(BadName, document.Path{"metadata", "name"}, m.Name, CheckName(m.Name))
 }
 
-// Validate returns all problems of a jail from any source.
+// Validate returns all problems of the Jail. It also works on a Jail that was not read from a document, such as a
+// stored record.
 func (j *Jail) Validate() document.Problems {
 	v := &validator{}
 	v.head(j.APIVersion, j.Kind, Kind, j.Metadata)
@@ -61,7 +62,7 @@ func (j *Jail) Validate() document.Problems {
 	return v.problems
 }
 
-// The container runtime needs a few threads to start, and Linux has at most 2^22 PIDs.
+// The range of resources.pids. The container runtime needs a few threads to start, and Linux has at most 2^22 PIDs.
 const (
 	minPIDs = 16
 	maxPIDs = 1 << 22
@@ -70,8 +71,9 @@ const (
 // maxName is the maximum length of a name.
 const maxName = 63
 
-// CheckName checks the name of a jail or volume, which becomes part of names of
-// datasets, interfaces and files. The error text continues "NAME …".
+// CheckName checks the name of a jail or a volume. The rules are strict because the name becomes part of the names of
+// datasets, network interfaces and files. The error message has no subject, so the caller should put the name in front
+// of it.
 func CheckName(name string) error {
 	switch {
 	case name == "":
@@ -93,16 +95,17 @@ const (
 	digits = "0123456789"
 )
 
-// only reports whether s consists of characters in set.
+// only reports whether every character of s is in set.
 func only(s, set string) bool {
 	return strings.IndexFunc(s, func(r rune) bool { return !strings.ContainsRune(set, r) }) < 0
 }
 
-// IsBaseImage reports whether a name is a root file system on the host, rather than a
-// reference to an OCI image.
+// IsBaseImage reports whether an image name refers to a root file system on the host (base/NAME), rather than to an OCI
+// image.
 func IsBaseImage(image string) bool { return strings.HasPrefix(image, "base/") }
 
-// CheckImage checks the name of an image. The error text continues "NAME …".
+// CheckImage checks that image is an OCI image reference or the name of a base image. The error message has no subject,
+// so the caller should put the name in front of it.
 func CheckImage(image string) error {
 	rest, ok := strings.CutPrefix(image, "base/")
 	if !ok {
@@ -122,8 +125,8 @@ func CheckImage(image string) error {
 	return nil
 }
 
-// maxCommand is the maximum size of a command in bytes. With aliases a small document could
-// declare one that no record can hold.
+// maxCommand is the maximum size of a command, in bytes. Without this limit, a small document could use YAML aliases to
+// declare a command that is too large for a stored record.
 const maxCommand = 64 << 10
 
 func (sv specValidator) command(at document.Path, argv []string) {
@@ -158,7 +161,8 @@ func (sv specValidator) arguments(at document.Path, argv []string) {
 	}
 }
 
-// checkBridge checks that the name fits an interface.
+// checkBridge checks that a bridge is named keel followed by one to four digits, which fits into the name of a network
+// interface.
 func checkBridge(bridge string) error {
 	number, ok := strings.CutPrefix(bridge, "keel")
 	if !ok || len(number) < 1 || len(number) > 4 || !only(number, digits) {
@@ -168,13 +172,14 @@ func checkBridge(bridge string) error {
 	return nil
 }
 
-// Gateway returns the first address of p's network with p's length. The bridge has this
-// address, and jails on the bridge route through it.
+// Gateway returns the first usable address in p's network, with p's prefix length. For 10.0.60.5/24, that is
+// 10.0.60.1/24. The bridge has this address, and the jails on the bridge use it as their gateway.
 func Gateway(p netip.Prefix) netip.Prefix {
 	return netip.PrefixFrom(p.Masked().Addr().Next(), p.Bits())
 }
 
-// CheckAddress checks a jail's address with its prefix length. The error text continues "ADDRESS …".
+// CheckAddress checks a jail's IPv4 address and prefix length, such as 10.0.60.5/24. The error message has no subject,
+// so the caller should put the address in front of it.
 func CheckAddress(text string) error {
 	p, err := netip.ParsePrefix(text)
 	switch {
@@ -199,7 +204,8 @@ func CheckAddress(text string) error {
 	return nil
 }
 
-// unicast reports whether a host may use an IPv4 address to be reachable for others.
+// unicast reports whether other machines could reach a host at an IPv4 address. That excludes 0.0.0.0/8, loopback
+// addresses, and the multicast and reserved addresses from 224.0.0.0 up.
 func unicast(a netip.Addr) bool {
 	first := a.As4()[0]
 	return first != 0 && first != 127 && first < 224
@@ -234,7 +240,7 @@ func CheckMountPath(p string) error {
 }
 
 func checkHostPath(p string) error {
-	if within(p, "/dev/shm") { // it is an ordinary tmpfs
+	if within(p, "/dev/shm") { // allow /dev/shm, which is an ordinary tmpfs
 		p = strings.TrimPrefix(p, "/dev")
 	}
 
@@ -245,7 +251,7 @@ func checkHostPath(p string) error {
 	return nil
 }
 
-// IsPlainPath reports whether a path has only ASCII letters, digits and the characters /-._.
+// IsPlainPath reports whether a path consists only of ASCII letters, digits, slashes, hyphens, dots and underscores.
 func IsPlainPath(p string) bool { return only(p, lower+strings.ToUpper(lower)+digits+"/-._") }
 
 // within reports whether path is dir or below it.

@@ -11,20 +11,21 @@ import (
 type Value struct {
 	Path      []string // such as {"user"} or {"env", "PGDATA"}
 	Value     any      // a string or a []string
-	Sensitive bool     // Value must not be shown
+	Sensitive bool     // true if Value must not be shown
 }
 
-// summarized is implemented by list items that keel diff shows as one value, under their own name.
+// summarized is implemented by list items that keel diff shows as a single value, and identifies by name instead of by
+// index. An example is the environment variable at env.PGDATA.
 type summarized interface{ summary() Value }
 
-// StoredValues returns the values that are set and that keel diff compares with the stored spec,
-// because the host cannot report them. Fields that need --recreate are left to Transition.
+// StoredValues returns the values that keel diff compares with the stored spec, because the agent cannot observe them
+// on the host. It omits fields that are not set, and fields that need --recreate, which [Transition] compares.
 func (s Spec) StoredValues() []Value { return storedValues(nil, reflect.ValueOf(s), "") }
 
 func storedValues(at []string, parent reflect.Value, change Change) []Value {
 	if item, ok := parent.Interface().(summarized); ok {
 		value := item.summary()
-		list := at[:len(at)-1] // its name replaces its index
+		list := at[:len(at)-1] // drop the item's index, which its name replaces
 		value.Path = slices.Concat(list, value.Path)
 
 		return []Value{value}
@@ -52,7 +53,8 @@ func storedValues(at []string, parent reflect.Value, change Change) []Value {
 	return all
 }
 
-// displayed returns a string or a list of strings as it is, and anything else as JSON.
+// displayed converts a value for keel diff. It returns a string or a list of strings unchanged, and encodes anything
+// else as JSON.
 func displayed(value reflect.Value) any {
 	if value.Kind() == reflect.String {
 		return value.String()

@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// A Volume is storage that outlives the jail. Its name is valid on the whole node: two
-// jails with the same volume name share it. With HostPath it is a directory of the host.
+// A Volume is storage that outlives the jail. Volume names are global to a node, so two jails that declare the same
+// name share one volume. If HostPath is set, the volume is a directory or a file of the host.
 type Volume struct {
 	Name      string `json:"name" yaml:"name"`
 	MountPath string `json:"mountPath" yaml:"mountPath"`
@@ -111,13 +111,15 @@ func (Volume) fields() []field {
 // IsManaged reports whether the volume can have snapshots and backups.
 func (v Volume) IsManaged() bool { return v.HostPath == "" || v.Managed }
 
-// ImageVolumeName returns the name of the volume that Spec.ImageVolumes gives a jail for a path.
+// ImageVolumeName returns the name of the volume that is created for one of the image's VOLUME paths if a jail sets
+// Spec.ImageVolumes.
 func ImageVolumeName(jail, mountPath string) string {
 	return fmt.Sprintf("%s%.4x", imageVolumePrefix(jail), sha256.Sum256([]byte(mountPath)))
 }
 
-// ImageVolumeName is like [ImageVolumeName], but keeps the services of an application apart. The second replica of db
-// and a service named db-2 have the same jail name, and must not get the same volume.
+// ImageVolumeName is like the function [ImageVolumeName], but also distinguishes the services of an application. For
+// example, the second replica of the service db and a service named db-2 have the same jail name, but must not get the
+// same volume.
 func (m Metadata) ImageVolumeName(mountPath string) string {
 	if _, _, isNumbered := SplitReplicaName(m.Name); isNumbered {
 		return ImageVolumeName(m.Name, m.Labels[ComponentLabel]+mountPath)
@@ -126,7 +128,7 @@ func (m Metadata) ImageVolumeName(mountPath string) string {
 	return ImageVolumeName(m.Name, mountPath)
 }
 
-// IsImageVolume reports whether the name of a volume is an ImageVolumeName of a jail.
+// IsImageVolume reports whether a volume has a name that [ImageVolumeName] generates for the given jail.
 func IsImageVolume(jail, volume string) bool {
 	return strings.HasPrefix(volume, imageVolumePrefix(jail))
 }
@@ -178,7 +180,8 @@ func (vv volumeValidator) volumes(volumes document.Path, list []Volume) {
 	}
 }
 
-// volumeSource checks that a volume has at most one of a size and a directory of the host.
+// volumeSource checks the fields that say where a volume's storage comes from. A volume may set size or hostPath, but
+// not both, and two volumes must not have the same hostPath.
 func (vv volumeValidator) volumeSource(at document.Path, v Volume, earlier []Volume) {
 	vv.require(v.HostPath != "" || !v.Create, at.Key("create"), "", "needs a hostPath")
 	vv.require(v.HostPath != "" || !v.Managed, at.Key("managed"), "", "needs a hostPath")
@@ -204,7 +207,8 @@ func (vv volumeValidator) volumeSource(at document.Path, v Volume, earlier []Vol
 	}
 }
 
-// MountPaths returns the paths in a jail whose content does not come from its root.
+// MountPaths returns the paths in the jail at which something is mounted over the root file system: volumes, extra
+// mounts, tmpfs mounts and files.
 func (s *Spec) MountPaths() []string {
 	paths := VolumePaths(s.Mounts())
 	for _, tmpfs := range s.Tmpfs {
@@ -218,7 +222,7 @@ func (s *Spec) MountPaths() []string {
 	return paths
 }
 
-// VolumePaths returns where volumes are mounted in their jail.
+// VolumePaths returns the mount path of each volume.
 func VolumePaths(volumes []Volume) (paths []string) {
 	for _, v := range volumes {
 		paths = append(paths, v.MountPath)

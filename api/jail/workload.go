@@ -26,7 +26,8 @@ type EnvVar struct {
 	ValueFrom *ValueSource `json:"valueFrom,omitempty" yaml:"valueFrom,omitempty"`
 }
 
-// MarshalYAML writes an empty value too, because a document must have either that or valueFrom.
+// MarshalYAML writes the value key even if the value is empty, unless ValueFrom is set. Otherwise the output could not
+// be read back, because a document must contain either value or valueFrom.
 func (e EnvVar) MarshalYAML() (any, error) {
 	type plain EnvVar
 
@@ -79,7 +80,7 @@ func (e EnvVar) summary() Value {
 	return Value{Path: []string{e.Name}, Value: text, Sensitive: e.Sensitive}
 }
 
-// A File is mounted read-only into the jail.
+// A File is a file whose content comes from the spec or from a Secret. It is mounted read-only into the jail.
 type File struct {
 	Path      string `json:"path" yaml:"path"`
 	Content   string `json:"content" yaml:"content,omitempty"`
@@ -90,7 +91,7 @@ type File struct {
 	ValueFrom *ValueSource `json:"valueFrom,omitempty" yaml:"valueFrom,omitempty"`
 }
 
-// MarshalYAML is like [EnvVar.MarshalYAML].
+// MarshalYAML writes the content key even if the content is empty, for the same reason as [EnvVar.MarshalYAML].
 func (f File) MarshalYAML() (any, error) {
 	type plain File
 
@@ -162,7 +163,7 @@ func (f File) summary() Value {
 	return Value{Path: []string{f.Path}, Value: strings.TrimSpace(text), Sensitive: f.Sensitive}
 }
 
-// Perm returns the mode. The default is 0644, or 0600 for a sensitive file.
+// Perm parses Mode. The default is 0644, or 0600 if the file is sensitive or comes from a Secret.
 func (f File) Perm() (fs.FileMode, error) {
 	text := cmp.Or(f.Mode, "644")
 
@@ -224,10 +225,11 @@ func (Port) fields() []field {
 // Network returns "tcp" or "udp".
 func (p Port) Network() string { return strings.ToLower(cmp.Or(p.Protocol, "TCP")) }
 
-// OnLoopback reports whether the port is published for the host alone.
+// OnLoopback reports whether the port is published on a loopback address, which only the host itself can reach.
 func (p Port) OnLoopback() bool { return p.Address().IsLoopback() }
 
-// Conflicts reports whether both ports need the same port of the host.
+// Conflicts reports whether p and q cannot both be published, because they need the same host port and protocol on
+// overlapping addresses.
 func (p Port) Conflicts(q Port) bool {
 	samePort := p.HostPort == q.HostPort && p.Network() == q.Network()
 	sameAddress := p.covers(q.Address()) || q.covers(p.Address())
@@ -235,14 +237,15 @@ func (p Port) Conflicts(q Port) bool {
 	return samePort && sameAddress
 }
 
-// Address returns HostIP. The address is invalid if HostIP is empty.
+// Address parses HostIP. It returns the zero netip.Addr if HostIP is empty.
 func (p Port) Address() netip.Addr {
 	address, _ := netip.ParseAddr(p.HostIP) // validation reports the error
 
 	return address
 }
 
-// covers reports whether the port is published on an address.
+// covers reports whether the port is published on the given address. An empty HostIP covers all addresses, and 0.0.0.0
+// or :: covers all addresses of that family.
 func (p Port) covers(address netip.Addr) bool {
 	own := p.Address()
 	wholeFamily := own.IsUnspecified() && own.Is4() == address.Is4()
@@ -250,7 +253,8 @@ func (p Port) covers(address netip.Addr) bool {
 	return p.HostIP == "" || own == address || wholeFamily
 }
 
-// IsPortable reports whether FreeBSD can publish the port too.
+// IsPortable reports whether the port can be published on FreeBSD as well as on Linux. FreeBSD requires HostIP to be
+// empty, or an IPv4 unicast address other than loopback.
 func (p Port) IsPortable() bool { return p.HostIP == "" || isUnicast(p.HostIP) }
 
 // String formats the port as [HOSTIP:]HOSTPORT:CONTAINERPORT/PROTOCOL.
@@ -284,8 +288,8 @@ func (DNSConfig) fields() []field {
 	}
 }
 
-// A Probe is a periodic health check. Exactly one of TCPSocket, HTTPGet and Exec is set, unless it only
-// changes the timing of the image's HEALTHCHECK.
+// A Probe is a periodic health check. Exactly one of TCPSocket, HTTPGet and Exec must be set. The exception is a probe
+// with the DockerSchedule, which may set none of them, and then only changes the timing of the image's HEALTHCHECK.
 type Probe struct {
 	TCPSocket           *TCPSocketAction `json:"tcpSocket,omitempty" yaml:"tcpSocket,omitempty"`
 	HTTPGet             *HTTPGetAction   `json:"httpGet,omitempty" yaml:"httpGet,omitempty"`
@@ -305,13 +309,14 @@ type Probe struct {
 // DockerSchedule is the Schedule of a Probe that runs when Docker would run a HEALTHCHECK.
 const DockerSchedule = "Docker"
 
-// DefaultStartIntervalSeconds is that of Docker.
+// DefaultStartIntervalSeconds is the default time between two checks during a probe's start period. Docker has the same
+// default.
 const DefaultStartIntervalSeconds = 5
 
-// FollowsDocker reports whether a probe, which may be nil, has the DockerSchedule.
+// FollowsDocker reports whether the probe uses the DockerSchedule. The probe may be nil.
 func (p *Probe) FollowsDocker() bool { return p != nil && p.Schedule == DockerSchedule }
 
-// HasAction reports whether a probe, which may be nil, says what to check.
+// HasAction reports whether one of TCPSocket, HTTPGet and Exec is set. The probe may be nil.
 func (p *Probe) HasAction() bool {
 	return p != nil && (p.TCPSocket != nil || p.HTTPGet != nil || p.Exec != nil)
 }
@@ -412,10 +417,11 @@ func (TCPSocketAction) fields() []field {
 	}
 }
 
-// DefaultMaxStatus is that of Kubernetes.
+// DefaultMaxStatus is the highest HTTP status that a probe accepts as a success by default. Kubernetes has the same
+// limit.
 const DefaultMaxStatus = 399
 
-// An HTTPGetAction succeeds with a status from 200 to MaxStatus.
+// An HTTPGetAction sends a GET request, and succeeds if the response has a status from 200 to MaxStatus.
 type HTTPGetAction struct {
 	Path      string `json:"path,omitempty" yaml:"path,omitempty"`
 	Port      int    `json:"port" yaml:"port"`
@@ -471,7 +477,7 @@ func (ExecAction) fields() []field {
 	}
 }
 
-// Withheld replaces sensitive values in everything that the agent returns.
+// Withheld is the placeholder that replaces sensitive values in the agent's responses.
 const Withheld = "(withheld)"
 
 // Sensitive reports whether the command gets a sensitive value, from the spec or from a Secret.
@@ -481,7 +487,7 @@ func (s *Spec) Sensitive() bool {
 		slices.ContainsFunc(s.Files, func(f File) bool { return f.Sensitive })
 }
 
-// Redacted returns a shallow copy in which sensitive values are Withheld.
+// Redacted returns a shallow copy of the jail in which each sensitive value in env and files is replaced by [Withheld].
 func (j *Jail) Redacted() *Jail {
 	out := *j
 	out.Spec.Env = slices.Clone(j.Spec.Env)
@@ -513,13 +519,13 @@ const (
 
 // A parameter is a jail(8) parameter that a spec may set.
 type parameter struct {
-	pattern     string // of its values
+	pattern     string // the regular expression that a value must match
 	description string
 	since       int // the CapabilityVersion that introduced it
 }
 
-// parameters is the allow-list of jail(8) parameters, with a pattern for their values.
-// System V IPC can only be private, and ruleset 0 would expose all devices.
+// parameters returns the jail(8) parameters that a spec may set, by name. The patterns exclude unsafe values: a jail
+// cannot share the host's System V IPC, and cannot use devfs ruleset 0, which would expose all devices.
 func parameters() map[string]parameter {
 	return map[string]parameter{
 		"sysvmsg": {
@@ -569,7 +575,7 @@ func matches(pattern, text string) bool {
 	return regexp.MustCompile("^(" + pattern + ")$").MatchString(text)
 }
 
-// require records a problem unless ok.
+// require records a problem with the code document.Invalid, unless ok is true.
 func (v *validator) require(ok bool, at document.Path, value, reason string) {
 	if !ok {
 		v.fail(document.Invalid, at, value, reason)
@@ -579,10 +585,11 @@ func (v *validator) require(ok bool, at document.Path, value, reason string) {
 const (
 	badUser       = "must be a user and optionally a group, by name or ID, such as www or 80:80"
 	stillRedacted = "is the placeholder from keel get: replace it with the real value"
-	maxInline     = 192 << 10 // bytes in env and files together
+	maxInline     = 192 << 10 // the maximum total size of env and files, in bytes
 )
 
-// process validates what the command runs with.
+// process validates the environment of the command: its user, working directory, variables, files and jail(8)
+// parameters.
 func (sv specValidator) process(at document.Path, s *Spec) {
 	sv.require(s.User == "" || matches(userPattern, s.User), at.Key("user"), s.User, badUser)
 
@@ -608,7 +615,8 @@ func (sv specValidator) process(at document.Path, s *Spec) {
 	sv.parameters(at.Key("parameters"), s.Parameters)
 }
 
-// envVar quotes nothing, because even the name may be NAME=secret.
+// envVar checks one environment variable. Its messages quote neither the value nor the name, because a user may have
+// written NAME=secret as the name.
 func (sv specValidator) envVar(at document.Path, e EnvVar, earlier []EnvVar) {
 	sv.require(matches(envPattern, e.Name), at.Key("name"), "", "must be a variable name, such as PGDATA")
 

@@ -2,17 +2,21 @@ package jailapi
 
 import "time"
 
-// The endpoints for backups. {name} is a volume, which must have a backup plan. 502: restic has failed.
+// The endpoints for backups. {name} is the name of a volume, which must have a backup plan. Status 502 means that
+// restic has failed.
 const (
-	// GetBackups lists the []Backup of all volumes with that name in the repository, the oldest first.
+	// GetBackups lists the backups in a volume's repository that have the volume's name. That includes the backups of
+	// other volumes with the same name. The response is a []Backup, oldest first.
 	GetBackups = "GET /volumes/{name}/backups"
-	// TakeBackup backs up a volume at once, and the other volumes of its jail that declare a backup. The
-	// response is the []Backup that were made. With ?retry=true it only repeats a scheduled backup that has
-	// failed, and responds with its error or an empty list. That backup outlasts the request.
+	// TakeBackup immediately backs up a volume, together with the other volumes of its jail that declare a backup. The
+	// response is a []Backup with the new backups.
+	//
+	// With ?retry=true, the agent only repeats a scheduled backup that has failed. The response is then the error of
+	// that backup, or an empty list on success. The repeated backup continues even if the request is cancelled.
 	TakeBackup = "POST /volumes/{name}/backups"
-	// VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without
-	// a network, and waits for its readiness probe for the duration ?wait=. The response is the []Backup
-	// that were used.
+	// VerifyBackup tests whether a jail works on the latest backups of its volumes. The agent restores the backups into
+	// a temporary copy of the jail that has no network, and waits for the readiness probe to succeed. ?wait= is the
+	// longest time to wait, such as 5m. The response is a []Backup with the backups that were tested.
 	VerifyBackup = "POST /volumes/{name}/backups/verify"
 )
 
@@ -22,48 +26,65 @@ type Backup struct {
 	Volume  string    `json:"volume" yaml:"volume"`
 	Created time.Time `json:"created" yaml:"created"`
 	Host    string    `json:"host" yaml:"host"`
-	// Machine identifies the host, whose name may change, for example when it joins a cluster.
+	// Machine identifies the host permanently. The name in Host may change, for example when the host joins a cluster.
 	Machine string `json:"machine" yaml:"machine"`
-	// Series and Epoch are the VolumeIdentity of the copy that it is from.
+	// Series is the ID of the volume that was backed up. See VolumeIdentity.
 	Series string `json:"series" yaml:"series"`
-	Epoch  uint64 `json:"epoch" yaml:"epoch"`
-	// Origin is that of the volume. See VolumeCopy.
+	// Epoch is the epoch of the copy that was backed up.
+	Epoch uint64 `json:"epoch" yaml:"epoch"`
+	// Origin is the Origin of the volume that was backed up. See VolumeCopy.
 	Origin string `json:"origin,omitempty" yaml:"origin,omitempty"`
-	// Own is false for a backup of another volume with the same name, such as one that was lost.
+	// Own is true if the backup belongs to the volume that currently has this name. Own is false for the backup of
+	// another volume with the same name, such as a volume that was lost.
 	Own bool `json:"own" yaml:"own"`
 
-	// Application is the application of the volume's jail, or else the name of the Service or the jail.
+	// Application is the application of the volume's jail. If the jail belongs to no application, this is the name of
+	// its Service, or of the jail itself.
 	Application string `json:"application" yaml:"application"`
-	// Schedule is the same for volumes that are backed up at one instant.
+	// Schedule identifies a group of volumes that are backed up at the same instant. It consists of the jail's name and
+	// the backup interval, such as db/24h.
 	Schedule string `json:"schedule" yaml:"schedule"`
 
-	Manual bool `json:"manual" yaml:"manual"` // no retention removes it
-	Ready  bool `json:"ready" yaml:"ready"`   // its jail was ready
-	Dump   bool `json:"dump" yaml:"dump"`     // it has the output of a command, and no files
+	// Manual is true for a backup that was made on request. The retention never removes such a backup.
+	Manual bool `json:"manual" yaml:"manual"`
+	// Ready is true if the volume's jail was ready at the time of the backup.
+	Ready bool `json:"ready" yaml:"ready"`
+	// Dump is true if the backup contains the output of a dump command instead of the volume's files.
+	Dump bool `json:"dump" yaml:"dump"`
 
-	Directory bool `json:"directory,omitempty" yaml:"directory,omitempty"` // the volume is a directory of its host
+	// Directory is true if the volume is a directory of its host (a hostPath).
+	Directory bool `json:"directory,omitempty" yaml:"directory,omitempty"`
 }
 
 // BackupStatus is the state of the backups of a volume.
 type BackupStatus struct {
-	// Secret and Every are the volume's backup settings.
+	// Secret is the name of the Secret with the address and the credentials of the repository.
 	Secret string `json:"secret" yaml:"secret"`
-	Every  string `json:"every" yaml:"every"`
+	// Every is the declared time between two backups.
+	Every string `json:"every" yaml:"every"`
 
-	Last  *time.Time `json:"last,omitempty" yaml:"last,omitempty"` // when the data of the last one was captured
-	Bytes int64      `json:"bytes" yaml:"bytes"`                   // the size of its files
-	// Due is when the next one should begin, or should have begun.
+	// Last is when the data of the last backup was captured.
+	Last *time.Time `json:"last,omitempty" yaml:"last,omitempty"`
+	// Bytes is the size of the files in the last backup.
+	Bytes int64 `json:"bytes" yaml:"bytes"`
+	// Due is when the next backup should begin. The time is in the past if that backup is overdue.
 	Due time.Time `json:"due" yaml:"due"`
-	// Error says why the last backup failed, or the retention after it.
+	// Error says why the last backup failed, or why the removal of old backups failed afterwards.
 	Error string `json:"error,omitempty" yaml:"error,omitempty"`
-	// Untried is set while the first attempt with the current credentials and dump command is imminent or under way.
+	// Untried is true while the first attempt with the current credentials and dump command is about to begin, or is
+	// running.
 	Untried bool `json:"untried,omitempty" yaml:"untried,omitempty"`
-	// HasWorked is set if the last successful backup had the current credentials and dump command.
+	// HasWorked is true if the last successful backup used the current credentials and dump command.
 	HasWorked bool `json:"hasWorked,omitempty" yaml:"hasWorked,omitempty"`
-	// OtherWriter describes another host that backs up this very volume, if there is one. No jail is held up by that.
+	// OtherWriter describes another host that backs up its own copy of the same volume, if there is such a host. This
+	// conflict does not prevent any jail from starting.
 	OtherWriter string `json:"otherWriter,omitempty" yaml:"otherWriter,omitempty"`
 
-	Verified    time.Time `json:"verified,omitzero" yaml:"verified,omitempty"`        // when a backup last passed
-	VerifyDue   time.Time `json:"verifyDue,omitzero" yaml:"verifyDue,omitempty"`      // zero without a schedule or a jail
-	VerifyError string    `json:"verifyError,omitempty" yaml:"verifyError,omitempty"` // of the last attempt
+	// Verified is when a backup last passed a verification.
+	Verified time.Time `json:"verified,omitzero" yaml:"verified,omitempty"`
+	// VerifyDue is when the next verification should begin. It is zero if the volume declares no verifyEvery, has no
+	// jail, or has no backup yet.
+	VerifyDue time.Time `json:"verifyDue,omitzero" yaml:"verifyDue,omitempty"`
+	// VerifyError says why the last verification failed.
+	VerifyError string `json:"verifyError,omitempty" yaml:"verifyError,omitempty"`
 }

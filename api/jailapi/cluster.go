@@ -27,10 +27,11 @@ const (
 	GetIdentity   = "GET /identities/{name}"
 	Revoke        = "POST /identities/{name}/revoke"
 	BackUpStore   = "GET /snapshot"
-	// ResolveImage is served by nodes, which have the registry credentials. The body is empty, or
-	// the jail.Logins of a spec.
+	// ResolveImage asks a node to resolve an image reference to a digest. Nodes serve this endpoint because they have
+	// the registry credentials. The body is empty, or contains the jail.Logins of a spec.
 	ResolveImage = "POST /images/{name}/resolve"
-	// PrepareJail has a node check a clusterapi.Preparation, and pull its image. The response is as for PullSet.
+	// PrepareJail asks a node to check whether it could run a jail, and to pull the jail's image. The body is a
+	// clusterapi.Preparation. The response is the same as for PullSet.
 	PrepareJail = "POST /jails/{name}/prepare"
 )
 
@@ -43,36 +44,44 @@ const (
 	GetEvents      = "GET /events"
 )
 
-// The endpoints for Ingresses.
+// The endpoints for Ingresses. Both control planes and the agents of single hosts serve them.
 const (
-	GetIngresses  = "GET /ingresses"
-	GetIngress    = "GET /ingresses/{name}"
-	PutIngress    = "PUT /ingresses/{name}"
-	DiffIngress   = "POST /ingresses/{name}/diff"
+	// GetIngresses lists all Ingresses. The response is a []clusterapi.Ingress.
+	GetIngresses = "GET /ingresses"
+	// GetIngress returns the status of one Ingress. The response is a clusterapi.Ingress.
+	GetIngress = "GET /ingresses/{name}"
+	// PutIngress stores a document of kind Ingress. The response is a clusterapi.Change.
+	PutIngress = "PUT /ingresses/{name}"
+	// DiffIngress compares a document with the stored Ingress, without changing anything. The response is a Comparison.
+	DiffIngress = "POST /ingresses/{name}/diff"
+	// DeleteIngress deletes an Ingress. The response is a clusterapi.Change.
 	DeleteIngress = "DELETE /ingresses/{name}"
 )
 
-// The endpoints for moving volumes. {name} is a volume.
+// The endpoints for moving volumes between nodes. {name} is the name of a volume.
 const (
-	// MoveVolume takes a MoveRequest, and returns the Move that it has begun or that is under way.
+	// MoveVolume begins to move a volume to another node. The body is a MoveRequest. The response is the new Move, or
+	// the Move that is already under way.
 	MoveVolume = "POST /volumes/{name}/move"
 	// GetMove returns the last Move of a volume.
 	GetMove = "GET /volumes/{name}/move"
-	// GetMoves lists the []Move that are under way, and the last one of each volume, the oldest first.
+	// GetMoves lists the moves that are under way, and the last move of each volume. The response is a []Move, oldest
+	// first.
 	GetMoves = "GET /moves"
-	// CancelMove ends a move whose target has not taken over yet, and returns it.
+	// CancelMove cancels a move, which is only possible until the target node has taken over. The response is the Move.
 	CancelMove = "DELETE /volumes/{name}/move"
-	// SendVolume is served by the source of the move ?move=, and only to its target. The response is the
-	// stream of volumefs.Send.
+	// SendVolume streams a volume from the source node of a move to the target node. ?move= identifies the move, and
+	// the source refuses every caller except that move's target. The response is the stream that volumefs.Send writes.
 	SendVolume = "GET /volumes/{name}/transfer"
 )
 
-// The endpoints that let one node at a time create a backup repository. {name} is that node. Both take a
-// LeaseRequest, and return the Lease as it is afterwards.
+// The endpoints for the lease that lets only one node at a time create a backup repository. {name} is the name of the
+// calling node. The body of both requests is a LeaseRequest, and the response is the resulting Lease.
 const (
-	// AcquireLease does not wait if another node holds the lease. For its holder, it renews it.
+	// AcquireLease acquires the lease, or renews it if the node already holds it. If another node holds the lease, the
+	// request returns without waiting.
 	AcquireLease = "PUT /nodes/{name}/lease"
-	// ReleaseLease has no effect on the lease of another node.
+	// ReleaseLease gives up the lease. The request has no effect if another node holds the lease.
 	ReleaseLease = "DELETE /nodes/{name}/lease"
 )
 

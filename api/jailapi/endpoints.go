@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Endpoints returns the whole API. Agents and control planes serve nothing else, and refuse every caller
-// that a row does not name.
+// Endpoints returns the table of all endpoints. Agents and control planes serve only these endpoints, and refuse any
+// caller that an endpoint's row does not allow.
 func Endpoints() []Endpoint {
 	const readers = Operator | Viewer
 
@@ -24,7 +24,7 @@ func Endpoints() []Endpoint {
 		{Pattern: SignalJail, Callers: Local | Operator, Route: ToJail},
 		{Pattern: Shutdown, Callers: Local},
 
-		// Logs may contain secrets, and a diff confirms guessed ones, so viewers get neither.
+		// Viewers may use neither of these: logs may contain secrets, and a diff would confirm a guessed secret.
 		{Pattern: GetLogs, Callers: Local | Operator, Route: ToJail, Response: Streamed},
 		{Pattern: DiffJail, Callers: Local | Operator, Route: NodeScoped},
 
@@ -121,7 +121,8 @@ func Endpoints() []Endpoint {
 	}
 }
 
-// Lookup returns the endpoint with a pattern. An unknown one allows no caller.
+// Lookup returns the endpoint with the given pattern. For an unknown pattern, it returns an Endpoint that allows no
+// caller.
 func Lookup(pattern string) Endpoint {
 	for _, e := range Endpoints() {
 		if e.Pattern == pattern {
@@ -140,8 +141,8 @@ type Endpoint struct {
 	Response ResponseKind
 }
 
-// Allows reports whether at least one of the callers may use the endpoint. A [ControlPlane] may also use
-// those that it forwards.
+// Allows reports whether at least one of the given roles may use the endpoint. In addition to the roles in e.Callers, a
+// [ControlPlane] may use every endpoint that it forwards to a node.
 func (e Endpoint) Allows(callers Callers) bool {
 	allowed := e.Callers
 	if e.Route.forwards() && allowed&ClusterCallers != 0 {
@@ -151,7 +152,8 @@ func (e Endpoint) Allows(callers Callers) bool {
 	return allowed&callers != 0
 }
 
-// HeaderTimeout returns how long a client waits for a response to begin: usual, or 0 for no limit.
+// HeaderTimeout returns how long a client should wait for the response headers. The result is 0, which means no limit,
+// for a [LongRunning] endpoint, and usual for all others.
 func (e Endpoint) HeaderTimeout(usual time.Duration) time.Duration {
 	if e.Response == LongRunning {
 		return 0
@@ -160,7 +162,9 @@ func (e Endpoint) HeaderTimeout(usual time.Duration) time.Duration {
 	return usual
 }
 
-// LiftDeadlines removes those deadlines of a server that the endpoint may exceed. Call it after authorization.
+// LiftDeadlines removes the HTTP server's deadlines for one request, if the endpoint may take longer than they allow.
+// It removes both deadlines for a [LongRunning] endpoint, and the write deadline for a [Streamed] one. Call it only
+// after the request is authorized.
 func (e Endpoint) LiftDeadlines(w http.ResponseWriter) error {
 	control := http.NewResponseController(w)
 
@@ -180,20 +184,20 @@ type Callers uint
 
 // The roles.
 const (
-	Local Callers = 1 << iota // at an agent's socket: root, or the agent's user
+	Local Callers = 1 << iota // root or the agent's own user, who connect to the agent's socket
 
-	ControlPlane // at a node's address
-	MoveTarget   // at a node's address: another node, which the handler must match with a move
+	ControlPlane // the control plane, which connects to a node's address
+	MoveTarget   // another node, at the same address; the handler must check that it is the target of a move
 
-	Operator  // at a control plane, like all below
-	Viewer    // must learn no secret, and change nothing
+	Operator  // administers the cluster; this role and all below connect to a control plane
+	Viewer    // may only read, and must never learn a secret
 	AnyNode   // any node of the cluster
-	NamedNode // the node whose {name} is in the path
+	NamedNode // only the node that {name} in the path refers to
 	Anonymous // needs no certificate
 
-	// Members have joined the cluster.
+	// Members are the roles of callers that have joined the cluster.
 	Members = Operator | Viewer | AnyNode
-	// ClusterCallers are all callers of a control plane.
+	// ClusterCallers are all roles that connect to a control plane.
 	ClusterCallers = Members | NamedNode | Anonymous
 )
 
@@ -203,11 +207,11 @@ type Route int
 
 // The routes.
 const (
-	NotRouted   Route = iota // the control plane
-	NodeScoped               // the control plane, for a jail on the node of the prefix
-	ToNamedNode              // the node of the prefix; without one the control plane, if it knows the answer
-	ToJail                   // the node of the jail {name}
-	ToVolume                 // the node of the volume {name}
+	NotRouted   Route = iota // the control plane answers
+	NodeScoped               // the control plane answers, and the prefix selects the node of the jail
+	ToNamedNode              // forwarded to the node in the prefix; without one, the control plane answers if it can
+	ToJail                   // forwarded to the node that runs the jail {name}
+	ToVolume                 // forwarded to the node that stores the volume {name}
 )
 
 func (r Route) forwards() bool { return r == ToNamedNode || r == ToJail || r == ToVolume }
@@ -217,13 +221,13 @@ type ResponseKind int
 
 // The kinds of responses.
 const (
-	// Bounded is complete within ResponseTimeout.
+	// Bounded means that the response is complete within ResponseTimeout.
 	Bounded ResponseKind = iota
-	// Streamed begins within ResponseTimeout, and may continue without end.
+	// Streamed means that the response begins within ResponseTimeout, and may continue indefinitely.
 	Streamed
-	// Upgraded has status 101 within ResponseTimeout. The connection then carries Frames.
+	// Upgraded means that the server sends status 101 within ResponseTimeout. The connection then carries Frames.
 	Upgraded
-	// LongRunning takes as long as the data or a repository needs. The request is cancelled if its client
-	// disconnects, and is never repeated at another control plane.
+	// LongRunning means that there is no timeout, because the duration depends on the amount of data or on a backup
+	// repository. The request is cancelled if the client disconnects, and is never retried at another control plane.
 	LongRunning
 )

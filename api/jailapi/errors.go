@@ -24,8 +24,8 @@ const (
 	NoCapacity      Reason = http.StatusInsufficientStorage   // space, memory, CPU or addresses are used up
 )
 
-// An Error is the body of a response with status 400 or more. The text names the object,
-// and describes what is wrong and what to do.
+// An Error is the body of a response with status 400 or higher. The message names the object, and says what is wrong
+// and what to do.
 type Error struct {
 	Reason  Reason `json:"-" yaml:"-"` // sent as the status
 	Message string `json:"error" yaml:"error"`
@@ -33,19 +33,21 @@ type Error struct {
 	cause error
 }
 
-// NewError returns a sentinel, for callers that must tell errors with the same reason apart.
+// NewError returns an error for use as a sentinel. Callers can then use [errors.Is] to distinguish it from other errors
+// with the same reason.
 func NewError(reason Reason, message string) *Error {
 	return &Error{Reason: reason, Message: message}
 }
 
-// Errorf returns an *[Error] with this reason, even if it wraps an error with another reason.
+// Errorf formats a message like [fmt.Errorf], and returns an *[Error] with reason r. If the result wraps an error that
+// has another reason, r takes precedence.
 func (r Reason) Errorf(format string, args ...any) error {
 	err := fmt.Errorf(format, args...)
 
 	return &Error{Reason: r, Message: err.Error(), cause: err}
 }
 
-// Withf returns an *[Error] with the reason of e and another message. It matches e in [errors.Is].
+// Withf returns an *[Error] with the reason of e and a new message. The result matches e in [errors.Is].
 func (e *Error) Withf(format string, args ...any) error {
 	return &Error{Reason: e.Reason, Message: fmt.Sprintf(format, args...), cause: e}
 }
@@ -55,7 +57,8 @@ func (e *Error) Error() string { return e.Message }
 // Unwrap returns the cause, which is not sent to clients.
 func (e *Error) Unwrap() error { return e.cause }
 
-// ReasonOf returns the reason of the first *[Error] that err wraps, or else [Internal]. It returns 0 for nil.
+// ReasonOf returns the reason of the first *[Error] in err's chain, or [Internal] if the chain contains none. It
+// returns 0 if err is nil.
 func ReasonOf(err error) Reason {
 	if err == nil {
 		return 0

@@ -7,26 +7,28 @@ import (
 	"sync"
 )
 
-// Exec is the request of ExecJail. It has the headers "Connection: Upgrade" and "Upgrade:
+// Exec is the body of an ExecJail request. The request must also have the headers "Connection: Upgrade" and "Upgrade:
 // keel-exec".
 type Exec struct {
-	// Command is empty for the own command of a jail on standby.
-	Command  []string  `json:"command" yaml:"command"`
-	Terminal *Terminal `json:"terminal,omitempty" yaml:"terminal,omitempty"` // nil: the command gets no terminal
-	// User is USER[:GROUP] of the jail, by name or ID. Default: that of the jail's command.
+	// Command is the program to run, and its arguments. For a jail on standby, an empty Command runs the jail's own
+	// command.
+	Command []string `json:"command" yaml:"command"`
+	// Terminal describes the client's terminal. If it is omitted, the command gets no terminal.
+	Terminal *Terminal `json:"terminal,omitempty" yaml:"terminal,omitempty"`
+	// User is USER[:GROUP] in the jail, by name or ID. The default is the user of the jail's command.
 	User string `json:"user,omitempty" yaml:"user,omitempty"`
-	// Env has further variables, as NAME=VALUE.
+	// Env lists additional environment variables, as NAME=VALUE.
 	Env []string `json:"env,omitempty" yaml:"env,omitempty"`
-	// Dir is the working directory. Default: that of the jail's command.
+	// Dir is the working directory. The default is the working directory of the jail's command.
 	Dir string `json:"dir,omitempty" yaml:"dir,omitempty"`
 }
 
-// Protocol is the value of the header Upgrade.
+// Protocol is the value of the Upgrade header in an ExecJail request.
 const Protocol = "keel-exec"
 
 // Terminal describes the client's terminal.
 type Terminal struct {
-	Type    string `json:"type" yaml:"type"` // $TERM
+	Type    string `json:"type" yaml:"type"` // the value of $TERM
 	Rows    int    `json:"rows" yaml:"rows"`
 	Columns int    `json:"columns" yaml:"columns"`
 }
@@ -34,32 +36,32 @@ type Terminal struct {
 // A FrameType identifies the payload of a frame.
 type FrameType byte
 
-// The frames. The client sends Stdin and Resize. The agent sends Stdout, Stderr and at last
-// Exited or Failed. If the client closes the connection earlier, the agent exits the command.
+// The types of frames. The client sends Stdin and Resize. The agent sends Stdout and Stderr, and finally either Exited
+// or Failed. If the client closes the connection before that, the agent terminates the command.
 const (
-	Stdin  FrameType = 'i' // input; an empty frame ends it
+	Stdin  FrameType = 'i' // standard input; an empty frame marks the end of the input
 	Resize FrameType = 'w' // new size of the terminal: "ROWS COLUMNS"
-	Stdout FrameType = 'o' // with a terminal: all output
+	Stdout FrameType = 'o' // standard output, or all output if the command has a terminal
 	Stderr FrameType = 'e'
-	Exited FrameType = 'x' // the exit code as a decimal number; 128 and the signal after a signal
-	Failed FrameType = 'f' // why the command did not run or was lost
+	Exited FrameType = 'x' // the exit code in decimal, or 128 plus the number of the signal that killed the command
+	Failed FrameType = 'f' // a message that says why the command did not run, or why the agent lost track of it
 )
 
-// maxFrame is the maximum size of the data in a frame.
+// maxFrame is the maximum size of the data in one frame, in bytes.
 const maxFrame = 32 << 10
 
-// Frames sends and receives the frames of a connection: the type, the size of the data as
-// four bytes in big-endian order, and the data.
+// Frames sends and receives the frames of an exec connection. A frame consists of one byte for the type, four bytes for
+// the size of the data in big-endian order, and the data.
 type Frames struct {
 	r  io.Reader
 	mu sync.Mutex
 	w  io.Writer
 }
 
-// NewFrames returns the frames of a connection.
+// NewFrames returns a Frames that receives from r and sends to w.
 func NewFrames(r io.Reader, w io.Writer) *Frames { return &Frames{r: r, w: w} }
 
-// Receive returns the next frame. io.EOF: the connection was closed between two frames.
+// Receive returns the next frame. It returns io.EOF if the connection was closed between two frames.
 func (f *Frames) Receive() (t FrameType, data []byte, err error) {
 	var head [5]byte
 	if _, err := io.ReadFull(f.r, head[:]); err != nil {
@@ -79,7 +81,7 @@ func (f *Frames) Receive() (t FrameType, data []byte, err error) {
 	return FrameType(head[0]), data, nil
 }
 
-// Send sends one frame, or several if data is large. It is safe for concurrent use.
+// Send sends data as one frame of type t, or as several frames if data exceeds 32 KiB. It is safe for concurrent use.
 func (f *Frames) Send(t FrameType, data []byte) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -98,7 +100,7 @@ func (f *Frames) Send(t FrameType, data []byte) error {
 	}
 }
 
-// Writer returns a writer that sends what is written as frames of type t.
+// Writer returns an io.Writer that sends everything written to it as frames of type t.
 func (f *Frames) Writer(t FrameType) io.Writer { return frameWriter{f, t} }
 
 type frameWriter struct {

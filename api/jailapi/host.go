@@ -2,24 +2,26 @@ package jailapi
 
 import "fmt"
 
-// GetHost returns a Host.
+// GetHost describes the agent's host. The response is a Host.
 const GetHost = "GET /host"
 
-// A Host is what an agent tells its local clients about its host.
+// A Host is the response to GetHost: the host's disk space, and the agent's settings that local clients need.
 type Host struct {
 	Disk `yaml:",inline"`
 
-	// Restrict is the agent's setting of that name: cluster, all or none.
+	// Restrict is the value of the agent's restrict setting: cluster, all or none. The setting says whose jails may use
+	// only the paths, devices, capabilities and sysctls that the agent allows.
 	Restrict string `json:"restrict" yaml:"restrict"`
 }
 
-// A Disk is the space of the file system or ZFS pool that has a host's images, jails and volumes, in bytes. The zero
-// value means that it is unknown.
+// A Disk describes the space on the file system or ZFS pool that stores a host's images, jails and volumes. All sizes
+// are in bytes. The zero value means that the space is unknown.
 type Disk struct {
-	Size int64 `json:"size" yaml:"size"` // what is used and what is free, without a reserve for root
+	// Size is the sum of the used and the free space, in bytes. It excludes space that is reserved for root.
+	Size int64 `json:"size" yaml:"size"`
 	Free int64 `json:"free" yaml:"free"`
 
-	// LowSpace is the agent's setting low-disk-space, or 0 if the default applies.
+	// LowSpace is the value of the agent's low-disk-space setting in bytes, or 0 if the default applies.
 	LowSpace int64 `json:"lowSpace,omitempty" yaml:"lowSpace,omitempty"`
 }
 
@@ -38,7 +40,7 @@ func (d Disk) IsLow() bool {
 	return d.Size > 0 && d.Free < d.Threshold()
 }
 
-// FreeText formats the free space, such as "3.2G (8%)". It is empty if that is unknown.
+// FreeText formats the free space for display, such as "3.2G (8%)". It returns "" if the space is unknown.
 func (d Disk) FreeText() string {
 	if d.Size <= 0 {
 		return ""

@@ -1,8 +1,15 @@
-// Package jailapi defines the HTTP API of jail agents and control planes. [Endpoints] says
-// who may call what.
+// Package jailapi defines the HTTP API of jail agents and control planes. Both implement their handlers against this
+// package, and the keel command line uses it as a client.
 //
-// Bodies are YAML, or JSON if the header Accept requests it. Requests may have either.
-// Names are as in package jail. A response with status 400 or more has an [Error].
+// Each endpoint is a constant, such as [PutJail]. [Endpoints] returns an [Endpoint] for each, which says who may call
+// it. The other types are the bodies of requests and responses, such as [JailStatus]. A response with status 400 or
+// higher contains an [Error].
+//
+// Responses are YAML, or JSON if the Accept header asks for it. Requests may use either format. The names of objects
+// follow the rules of package jail.
+//
+// The agent's OpenAPI document is generated from the comments on the endpoint constants, and on the body types and
+// their fields. The first sentence about an endpoint becomes its summary.
 package jailapi
 
 import (
@@ -11,87 +18,99 @@ import (
 	"strings"
 )
 
-// Socket is the default path of the agent's socket. Its directory belongs to the agent.
+// Socket is the default path of the agent's Unix socket. The agent owns the directory that contains the socket.
 const Socket = "/var/run/keel/jail-agent.sock"
 
-// The endpoints, as patterns of [net/http.ServeMux]. An unknown name is 404. A response does
-// not wait for the host unless its comment reports it.
+// The endpoints for jails, images and volumes, as patterns of [net/http.ServeMux]. A request for an unknown name gets
+// status 404. The agent responds without waiting for an operation on the host, unless the endpoint's comment says
+// otherwise.
 const (
-	// PutJail stores a document of kind Jail, and runs the jail once. The response is
-	// Applied: 200 if the jail is as declared, 202 if it is stored and the agent still
-	// works on it (see LastError). It comes within ResponseTimeout, even if the run takes longer.
-	// Nothing is stored after 400 (invalid), 409 (a field that cannot change, or the
-	// address of another jail), 503 (the agent is busy) and 507 (does not fit the host).
-	// With ?recreate=true, immutable fields may change and the image's tag is resolved again.
+	// PutJail stores a document of kind Jail, and reconciles the jail once. The response is an Applied. The status is
+	// 200 if the jail is as declared, or 202 if the document is stored but the agent is still working on the jail (see
+	// LastError). The agent responds within ResponseTimeout, even if reconciling takes longer.
+	//
+	// Nothing is stored if the status is 400 (the document is invalid), 409 (an immutable field would change, or
+	// another jail has the address), 503 (the agent is busy) or 507 (the jail does not fit on the host).
+	//
+	// With ?recreate=true, immutable fields may change, and the image's tag is resolved again.
 	PutJail = "PUT /jails/{name}"
-	// GetJails lists []JailStatus, sorted by name.
+	// GetJails lists all jails. The response is a []JailStatus, sorted by name.
 	GetJails = "GET /jails"
-	// GetJail returns a JailStatus.
+	// GetJail returns the JailStatus of one jail.
 	GetJail = "GET /jails/{name}"
-	// DeleteJail deletes a jail and keeps its volumes. 200: it is gone. 202: the agent
-	// still works on it, and the response is a JailStatus. It comes within ResponseTimeout.
+	// DeleteJail deletes a jail, but keeps its volumes. Status 200 means that the jail is gone. Status 202 means that
+	// the agent is still deleting the jail, and the response is then a JailStatus. The agent responds within
+	// ResponseTimeout.
 	DeleteJail = "DELETE /jails/{name}"
-	// DiffJail compares a document with the host and changes nothing. The response is a
-	// Comparison. The jail need not exist. It comes within ResponseTimeout.
+	// DiffJail compares a document of kind Jail with the host, without changing anything. The response is a Comparison.
+	// The jail need not exist. The agent responds within ResponseTimeout.
 	DiffJail = "POST /jails/{name}/diff"
-	// GetLogs returns the output of the jail's command as text/plain, the oldest first.
-	// With ?follow=true the response continues until the client closes the connection.
-	// With ?tail=N it starts with the last N lines. ?since= takes a duration or an RFC 3339 time,
-	// and leaves out earlier lines. With ?timestamps=true each line begins with its time.
-	// With ?failedUpdate=true it returns only the last lines of the version that failedUpdate in the status is about.
+	// GetLogs returns the output of the jail's command as text/plain, oldest line first.
+	//
+	// With ?follow=true, the response continues until the client closes the connection. With ?tail=N, the response
+	// starts with the last N lines. ?since= takes a duration or an RFC 3339 time, and omits earlier lines. With
+	// ?timestamps=true, each line begins with its time. With ?failedUpdate=true, the response contains only the last
+	// lines of the version whose update has failed (see failedUpdate in the jail's status).
 	GetLogs = "GET /jails/{name}/logs"
-	// ExecJail runs a command in a jail that runs or keeps crashing. The body is an Exec. After status
-	// 101 the connection has Frames. 409: the jail is stopped, or not created yet.
+	// ExecJail runs a command in a jail that is running or keeps crashing. The body is an Exec. After the response with
+	// status 101, the connection carries Frames. Status 409 means that the jail is stopped, or has not been created
+	// yet.
 	ExecJail = "POST /jails/{name}/exec"
-	// StopJail stops a jail until StartJail, even across reboots. It responds like PutJail.
+	// StopJail stops a jail. The jail remains stopped until StartJail, even across reboots. The response is the same as
+	// for PutJail.
 	StopJail = "POST /jails/{name}/stop"
-	// StartJail starts a stopped or finished jail. It responds like PutJail.
+	// StartJail starts a jail that was stopped, or whose command has finished. The response is the same as for PutJail.
 	StartJail = "POST /jails/{name}/start"
-	// RestartJail stops a jail and starts it again. It responds like PutJail.
+	// RestartJail stops a jail and starts it again. The response is the same as for PutJail.
 	RestartJail = "POST /jails/{name}/restart"
-	// SignalJail sends the signal in the query parameter signal, such as SIGHUP, to the command of a jail.
+	// SignalJail sends a signal to the command of a jail. ?signal= names the signal, such as SIGHUP.
 	SignalJail = "POST /jails/{name}/signal"
-	// Shutdown begins to stop all jails gracefully. They start again with the next agent.
+	// Shutdown begins to stop all jails gracefully. The jails start again the next time that the agent starts.
 	Shutdown = "POST /shutdown"
-	// GetUsage lists []Usage, sorted by name. It measures for one to six seconds.
+	// GetUsage measures the resources that each jail uses. The response is a []Usage, sorted by name. Measuring takes
+	// one to six seconds.
 	GetUsage = "GET /usage"
-	// GetImages lists []Image, sorted by name. It waits for the host.
+	// GetImages lists the images on the host. The response is an []Image, sorted by name. The agent queries the host
+	// before it responds.
 	GetImages = "GET /images"
 	// PullImage pulls an image. The response is a stream of Progress, one JSON value per line.
 	PullImage = "POST /images/{name}/pull"
-	// ImportImage imports the archive in the body, and responds with 200 when it is unpacked.
+	// ImportImage imports an image from the archive in the request body. The agent responds with status 200 once the
+	// archive is unpacked.
 	ImportImage = "PUT /images/{name}"
-	// DeleteImage removes an image by name or digest. 409: a jail uses it.
+	// DeleteImage removes an image by name or digest. Status 409 means that a jail uses the image.
 	DeleteImage = "DELETE /images/{name}"
-	// PruneImages removes the pulled images that no jail uses, and unfinished downloads. The response is Pruned.
+	// PruneImages removes unfinished downloads, and the pulled images that no jail uses. The response is a Pruned.
 	PruneImages = "POST /images/prune"
-	// GetVolumes lists []Volume, sorted by name. It waits for the host.
+	// GetVolumes lists all volumes. The response is a []Volume, sorted by name. The agent queries the host before it
+	// responds.
 	GetVolumes = "GET /volumes"
-	// GetVolume returns a Volume. It waits for the host.
+	// GetVolume returns one Volume. The agent queries the host before it responds.
 	GetVolume = "GET /volumes/{name}"
-	// DeleteVolume destroys a volume with its data, and waits for the host. 409: a jail
-	// declares it.
+	// DeleteVolume destroys a volume and its data. The agent responds once the volume is gone. Status 409 means that a
+	// jail declares the volume.
 	DeleteVolume = "DELETE /volumes/{name}"
 )
 
-// Grace is a query parameter of PutJail, StopJail, RestartJail and DeleteJail on a host: a duration that replaces the
-// jail's stopGracePeriod this once.
+// Grace is a query parameter that an agent accepts for PutJail, StopJail, RestartJail and DeleteJail. Its value is a
+// duration, which overrides the jail's stopGracePeriod for this request only.
 const Grace = "grace"
 
-// Expand returns the method and the path of an endpoint. name is ignored if the endpoint
-// has none.
+// Expand returns the HTTP method and the path for an endpoint's pattern, with name in place of {name}. If the pattern
+// contains no {name}, name is ignored.
 func Expand(pattern, name string) (method, path string) {
 	method, path, _ = strings.Cut(pattern, " ")
 	return method, strings.Replace(path, "{name}", url.PathEscape(name), 1)
 }
 
-// Types of a body.
+// The content types of a request or response body.
 const (
 	YAML = "application/yaml"
 	JSON = "application/json"
 )
 
-// Accepted returns the type of body that a header Accept requests.
+// Accepted returns the content type of the response for the value of an Accept header: JSON if the header mentions
+// JSON, and otherwise YAML.
 func Accepted(accept string) string {
 	if strings.Contains(accept, JSON) {
 		return JSON
@@ -99,7 +118,7 @@ func Accepted(accept string) string {
 	return YAML
 }
 
-// Marshal encodes v as YAML or JSON.
+// Marshal encodes v as JSON if contentType is [JSON], and otherwise as YAML.
 func Marshal(v any, contentType string) ([]byte, error) {
 	if contentType != JSON {
 		return marshalYAML(v)

@@ -4,8 +4,8 @@ import "strings"
 
 // The endpoint for the owners of volumes.
 const (
-	// SetVolumeOwner hands a volume over to the owner in ?owner=, which is host or cluster. No jail may declare the
-	// volume meanwhile. The response is a HandedOver.
+	// SetVolumeOwner hands a volume over to another owner. ?owner= is the new owner, either host or cluster. The
+	// request fails if a jail declares the volume. The response is a HandedOver.
 	SetVolumeOwner = "PUT /volumes/{name}/owner"
 )
 
@@ -21,10 +21,11 @@ const (
 
 // HandedOver is the response to SetVolumeOwner.
 type HandedOver struct {
-	Changed bool `json:"changed" yaml:"changed"` // false if the volume had that owner already
+	Changed bool `json:"changed" yaml:"changed"` // false if the volume already had that owner
 }
 
-// An ObjectKind says what the {name} in the path of an [Endpoint] refers to, if that has an [Owner].
+// An ObjectKind says whether {name} in the path of an [Endpoint] refers to a jail or to a volume. These are the objects
+// that have an [Owner].
 type ObjectKind int
 
 // The kinds of objects.
@@ -34,12 +35,12 @@ const (
 	VolumeObject
 )
 
-// Object returns the kind of object that the endpoint names. The kind is derived from the path, so a new endpoint is
-// subject to the agent's check of ownership without further work.
+// Object returns the kind of object that {name} in the endpoint's path refers to. The kind is derived from the path, so
+// that the agent's ownership check automatically covers new endpoints.
 func (e Endpoint) Object() ObjectKind {
 	switch {
 	case e.Pattern == PrepareJail:
-		return NoObject // the name is that of a workload which has no jail yet, and the body names its volumes
+		return NoObject // {name} is a workload that has no jail yet, and the request body names its volumes
 	case strings.Contains(e.Pattern, " /jails/{name}"):
 		return JailObject
 	case strings.Contains(e.Pattern, " /volumes/{name}"):

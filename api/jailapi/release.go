@@ -3,26 +3,28 @@ package jailapi
 // The endpoints for the releases of an application on a single host. A release is one change of an application, which
 // the agent can roll back as a whole. The agent keeps only the latest release of each application.
 const (
-	// BeginRelease records what a Set is about to change, and the versions to return to. The response is one line of
-	// JSON with the Release, whose number is 0 if there is nothing to record. The connection then stays open. If the
-	// client closes it before CompleteRelease, an automatic release is rolled back.
-	// 409: the Set repeats a release that was rolled back, and ?retry=true is missing.
+	// BeginRelease records what a Set is about to change, and the versions that a rollback would restore. The response
+	// is one line of JSON with the Release, whose number is 0 if there is nothing to record. The connection then
+	// remains open. If the client closes the connection before it calls CompleteRelease, an automatic release is rolled
+	// back. Status 409 means that the Set repeats a release that was rolled back; pass ?retry=true to allow that.
 	BeginRelease = "POST /applications/{name}/release"
 	// GetRelease returns the latest Release of an application.
 	GetRelease = "GET /applications/{name}/release"
 	// CompleteRelease records that all documents of the latest release are stored. The response is the Release.
 	CompleteRelease = "POST /applications/{name}/release/complete"
 	// RollBackRelease begins to roll back the latest release. The body is a Rollback, and the response is the Release.
-	// 409: the release has been rolled back already, or a previous image is missing. Nothing has changed then.
+	// Status 409 means that the release has already been rolled back, or that the image of a previous version is
+	// missing. In both cases, nothing is changed.
 	RollBackRelease = "POST /applications/{name}/release/rollback"
 )
 
-// ReleaseHeader is a header of a request to an agent's socket, with a value such as shop/3. The agent refuses the request
-// with 409 if that release is no longer the application's latest, or has been rolled back. A client therefore cannot
-// store the rest of a release that has failed meanwhile.
+// ReleaseHeader is an HTTP header that ties a request at an agent's socket to a release. Its value is the application
+// and the release number, such as shop/3. The agent refuses the request with status 409 if that release is no longer
+// the application's latest, or has been rolled back. This prevents a client from storing the remaining documents of a
+// release that has failed in the meantime.
 const ReleaseHeader = "Keel-Release"
 
-// A ReleaseState says how far a [Release] has got.
+// A ReleaseState says how far a [Release] has progressed.
 type ReleaseState string
 
 // The states of a release.
@@ -30,7 +32,7 @@ const (
 	ReleaseStoring     ReleaseState = "Storing"     // the client has not sent all documents yet
 	ReleaseStored      ReleaseState = "Stored"      // the agent has all documents
 	ReleaseRollingBack ReleaseState = "RollingBack" // the agent is returning to the previous versions
-	ReleaseRolledBack  ReleaseState = "RolledBack"  // the rollback is over, successfully unless it has problems
+	ReleaseRolledBack  ReleaseState = "RolledBack"  // the rollback has ended; it succeeded if Problems is empty
 )
 
 // IsUndone reports whether a rollback has begun or ended.
@@ -46,13 +48,13 @@ type Release struct {
 	Guarded []string `json:"guarded,omitempty" yaml:"guarded,omitempty"`
 	// Stateful lists the changed jails that a rollback leaves on the new version, because they have a writable volume.
 	Stateful []string `json:"stateful,omitempty" yaml:"stateful,omitempty"`
-	// Failure says why the release was rolled back. It is empty after a rollback on request.
+	// Failure says why the release was rolled back. It is empty if an operator asked for the rollback.
 	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
 	// Restored lists the jails that a finished rollback has returned to their previous versions.
 	Restored []string `json:"restored,omitempty" yaml:"restored,omitempty"`
 	// Stopped lists the jails that the release has added, and that its rollback has stopped.
 	Stopped []string `json:"stopped,omitempty" yaml:"stopped,omitempty"`
-	// Problems has a sentence for each thing that a finished rollback could not restore.
+	// Problems contains one sentence for each thing that a finished rollback could not restore.
 	Problems []string `json:"problems,omitempty" yaml:"problems,omitempty"`
 }
 

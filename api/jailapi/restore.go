@@ -5,22 +5,29 @@ import (
 	"strconv"
 )
 
-// The endpoints that can use any repository. ?secret= names its Secret, whose values may be the body, in JSON.
+// The backup endpoints that work with any repository, even if no backup plan refers to it. ?secret= names the Secret of
+// the repository. The request body may contain the values of that Secret, as JSON.
 const (
-	// FindBackups is GetBackups for a volume without a backup plan on the host, or for AllVolumes.
+	// FindBackups lists backups like GetBackups, but the volume needs no backup plan on the host. ?secret= names the
+	// Secret of the repository. To list the backups of all volumes, use the name _all (AllVolumes).
 	FindBackups = "POST /volumes/{name}/backups/find"
-	// RestoreBackup fills a volume from the backup ?backup=, or from the latest one of the volume ?from=, which is by
-	// default itself. A volume that exists or was lost keeps its identity. Any other is new, and leaves the original
-	// alone, unless ?takeOver=true. ?replace=true allows existing data to be replaced by the latest backup, or by that
-	// of another volume, and ?allowUnencrypted=true a dataset without encryption. The response is a Recovered.
+	// RestoreBackup restores a volume from a backup. ?backup= is the ID of the backup. Without an ID, the latest backup
+	// of the volume ?from= is used, which defaults to the volume being restored. The response is a Recovered.
 	//
-	// With a lost volume, a control plane also restores those that must be on the same node, and then starts their
-	// jails there. ?backup= may then be repeated, and each ?startEmpty= names a volume whose data is discarded. It
-	// sends the node the lowest ?epoch=.
+	// A volume that exists or was lost keeps its identity. Any other volume is created as an independent copy, and the
+	// original is not affected. With ?takeOver=true, the new volume continues the original instead.
+	//
+	// ?replace=true is required to overwrite existing data with the latest backup, or with the backup of another
+	// volume. ?allowUnencrypted=true allows a restore into a dataset that is not encrypted.
+	//
+	// When a control plane restores a lost volume, it also restores the volumes that must be on the same node, and then
+	// starts their jails on that node. In this case ?backup= may be repeated, and each ?startEmpty= names a volume
+	// whose data is discarded. In its request to the node, the control plane adds ?epoch=, the lowest epoch that the
+	// restored copy may get.
 	RestoreBackup = "POST /volumes/{name}/backups/restore"
 )
 
-// AllVolumes stands for all names in FindBackups.
+// AllVolumes can replace the name of a volume in FindBackups, to list the backups of all volumes.
 const AllVolumes = "_all"
 
 // RestoreOptions are the query parameters of [RestoreBackup] that both agents and control planes understand.
@@ -41,7 +48,7 @@ func ParseRestoreOptions(query url.Values) RestoreOptions {
 	}
 }
 
-// Query returns the parameters of a request for the backups with the given IDs.
+// Query encodes the options as query parameters, and adds one backup parameter for each of the given backup IDs.
 func (o RestoreOptions) Query(ids ...string) url.Values {
 	return url.Values{
 		"backup":           ids,
@@ -55,20 +62,22 @@ func (o RestoreOptions) Query(ids ...string) url.Values {
 // Recovered is the response to RestoreBackup. It says which backups were restored on which node, and which jails can
 // now start.
 type Recovered struct {
-	Node    string            `json:"node,omitempty" yaml:"node,omitempty"` // only in a cluster
+	Node    string            `json:"node,omitempty" yaml:"node,omitempty"` // only set in a cluster
 	Volumes []RecoveredVolume `json:"volumes" yaml:"volumes"`
-	// Jails names the jails of a cluster that have waited for the volumes.
+	// Jails lists the jails that were waiting for the restored volumes. It is only set in a cluster.
 	Jails []string `json:"jails,omitempty" yaml:"jails,omitempty"`
 }
 
-// A RecoveredVolume is a volume that has been filled from a backup.
+// A RecoveredVolume is a volume that has been restored from a backup.
 type RecoveredVolume struct {
 	Name   string `json:"name" yaml:"name"`
 	Backup Backup `json:"backup" yaml:"backup"`
-	// Identity has the Series of the backup as its ID, unless this is another volume than the one that was backed up.
+	// Identity is the identity of the restored volume. Its ID equals the Series of the backup, unless the backup was
+	// restored into a different volume.
 	Identity VolumeIdentity `json:"identity" yaml:"identity"`
-	// Kept is the snapshot of the content that was replaced, if there was any.
+	// Kept is the name of the snapshot that holds the replaced content. It is empty if no content was replaced.
 	Kept string `json:"kept,omitempty" yaml:"kept,omitempty"`
-	// Deferred is set if the backup is only loaded when the volume's jail starts, as a dump has to be.
+	// Deferred is true if the backup will only be loaded when the volume's jail starts. For example, a dump can only be
+	// loaded by a command in the running jail.
 	Deferred bool `json:"deferred,omitempty" yaml:"deferred,omitempty"`
 }

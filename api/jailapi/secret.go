@@ -1,26 +1,28 @@
 package jailapi
 
-// The endpoints for Secrets. No response contains a value.
+// The endpoints for Secrets. No response ever contains a secret value.
 const (
-	// PutSecret stores a document of kind Secret, and begins to restart the jails whose values have
-	// changed. The response is a SecretChange. 409: a jail could not use it, as when its key is missing.
+	// PutSecret stores a document of kind Secret, and begins to restart the jails whose values have changed. The
+	// response is a SecretChange. Status 409 means that a jail could not run with the new Secret, for example because a
+	// key that the jail refers to is missing.
 	PutSecret = "PUT /secrets/{name}"
-	// GetSecrets lists []SecretStatus, sorted by name.
+	// GetSecrets lists all Secrets. The response is a []SecretStatus, sorted by name.
 	GetSecrets = "GET /secrets"
-	// GetSecret returns a SecretStatus.
+	// GetSecret returns the SecretStatus of one Secret.
 	GetSecret = "GET /secrets/{name}"
-	// DiffSecret compares a document with the stored one and changes nothing. The response is a
-	// Comparison. The Secret need not exist.
+	// DiffSecret compares a document with the stored Secret, without changing anything. The response is a Comparison.
+	// The Secret need not exist.
 	DiffSecret = "POST /secrets/{name}/diff"
-	// DeleteSecret deletes a Secret. 409: a jail refers to it.
+	// DeleteSecret deletes a Secret. Status 409 means that a jail refers to the Secret.
 	DeleteSecret = "DELETE /secrets/{name}"
 )
 
-// Replacing is a query parameter of PutSecret and DiffSecret, and may be repeated. It names an object, such
-// as jail/db, whose document the client is about to send. The object is not updated before that, and may
-// lose a key.
+// Replacing is a query parameter that names an object, such as jail/db, which the client is about to replace or delete.
+// The server then ignores conflicts with the current version of that object. The parameter may be repeated.
 //
-// For PutJail on a host, the object releases the ports that this jail needs. DiffIngress ignores its hosts or ports.
+// For PutSecret and DiffSecret, the object is not updated until its new document arrives, and the Secret may drop a key
+// that the object still refers to. For PutJail on a single host, the object releases the ports that the applied jail
+// needs. DiffIngress ignores the host names or ports of the object.
 const Replacing = "replacing"
 
 // A SecretStatus describes a Secret without its values.
@@ -28,11 +30,11 @@ type SecretStatus struct {
 	Name   string            `json:"name" yaml:"name"`
 	Labels map[string]string `json:"labels,omitempty" yaml:"labels,omitempty"`
 	Keys   []string          `json:"keys" yaml:"keys"`
-	// UsedBy lists the objects that refer to it, such as jail/db or service/web.
+	// UsedBy lists the objects that refer to the Secret, such as jail/db or service/web.
 	UsedBy []string `json:"usedBy" yaml:"usedBy"`
-	// Outdated lists the workloads in UsedBy that run with earlier values, as after a rollback.
+	// Outdated lists the workloads in UsedBy that run with earlier values of the Secret, for example after a rollback.
 	Outdated []string `json:"outdated,omitempty" yaml:"outdated,omitempty"`
-	// Error is the reason why the values cannot be read.
+	// Error says why the Secret's values cannot be read. It is empty if they are readable.
 	Error string `json:"error,omitempty" yaml:"error,omitempty"`
 }
 

@@ -7,30 +7,31 @@ import (
 
 // The endpoints with which a client applies several documents as one change.
 const (
-	// PullSet pulls the images of a Set that the host lacks. The response is a stream of Progress, one JSON
-	// value per line, whose last has Done or Error set. In a cluster, the nodes that would run a changed workload pull
-	// its image, and check its ports and permissions.
+	// PullSet pulls the images of a Set that are missing on the host. The response is a stream of Progress, one JSON
+	// value per line. The last value has Done or Error set. In a cluster, each node that would run a changed workload
+	// pulls the workload's image, and checks the workload's ports and permissions.
 	PullSet = "POST /sets/pull"
-	// CheckSet says whether the Jails and Services of a Set would be accepted in their order, once its Secrets
-	// are stored and what is leaving is gone. It changes nothing. The response is a []Verdict.
+	// CheckSet checks whether the Jails and Services of a Set would be accepted, without changing anything. The check
+	// assumes that the Set's Secrets are stored, that the objects in Leaving are deleted, and that the documents are
+	// then applied in order. The response is a []Verdict.
 	CheckSet = "POST /sets/check"
-	// LockApplication holds the advisory lock of an application until the client closes the connection.
-	// 409: another client has it.
+	// LockApplication acquires the advisory lock of an application, and holds it until the client closes the
+	// connection. Status 409 means that another client holds the lock.
 	LockApplication = "POST /applications/{name}/lock"
 )
 
-// Start is a query parameter of PutJail. If it is true, a jail that is stopped or has exited runs again, after
-// its dependencies.
+// Start is a query parameter of PutJail. If it is true, a jail that is stopped or has exited is started again, once its
+// dependencies are met.
 const Start = "start"
 
-// NoStart is a query parameter of PutJail on a host. If it is true, a new or replaced jail is left stopped.
+// NoStart is a query parameter that an agent accepts for PutJail. If it is true, a new or replaced jail is not started.
 const NoStart = "noStart"
 
-// NewRoot is a query parameter of PutJail on a host, and of PutService. If it is true, a spec with
-// recreateOnChange gets a new root even if it is unchanged.
+// NewRoot is a query parameter of PutService, and of PutJail on a single host. If it is true, a jail with
+// recreateOnChange gets a new root file system even if its spec is unchanged.
 const NewRoot = "newRoot"
 
-// MaxSetSize limits the body of a request with a Set, in bytes.
+// MaxSetSize is the maximum size of a request body that contains a Set, in bytes.
 const MaxSetSize = 8 << 20
 
 // A Set holds documents that a client is about to apply together, such as those of one Compose file, so that the server
@@ -43,40 +44,45 @@ type Set struct {
 	// Ingresses is only sent to BeginRelease.
 	Ingresses []*jail.Ingress `json:"ingresses,omitempty" yaml:"ingresses,omitempty"`
 
-	// Ingress is the ID of one of the Ingresses, if there are any. They all need the image of nginx.
+	// Ingress is the ID of any one of the Ingresses that the client will apply, or empty if there are none. If it is
+	// set, PullSet also pulls the nginx image, which all Ingresses need.
 	Ingress string `json:"ingress,omitempty" yaml:"ingress,omitempty"`
-	// Leaving has the IDs of the objects that will be deleted first.
+	// Leaving lists the IDs of the objects that the client will delete before it applies the documents.
 	Leaving []string `json:"leaving,omitempty" yaml:"leaving,omitempty"`
-	// Recreate has the IDs of the documents that will be sent with ?recreate=true.
+	// Recreate lists the IDs of the documents that will be sent with ?recreate=true.
 	Recreate []string `json:"recreate,omitempty" yaml:"recreate,omitempty"`
-	// Start is set if the Jails will be sent with ?start=true.
+	// Start is true if the Jails will be sent with ?start=true.
 	Start bool `json:"start,omitempty" yaml:"start,omitempty"`
-	// OnlyImages is set for a PullSet whose documents will not be applied.
+	// OnlyImages tells PullSet that the client only wants the images, and will not apply the documents.
 	OnlyImages bool `json:"onlyImages,omitempty" yaml:"onlyImages,omitempty"`
-	// Compare asks for the Comparison of each Verdict.
+	// Compare asks CheckSet to include a Comparison in each Verdict.
 	Compare bool `json:"compare,omitempty" yaml:"compare,omitempty"`
 }
 
-// A Verdict is the dry-run result for one document of a [Set]: whether the server would refuse the document, and what
+// A Verdict is the dry-run result for one document of a Set: whether the server would refuse the document, and what
 // would change.
 type Verdict struct {
 	ID string `json:"id" yaml:"id"`
-	// Refusal is the error with which it would be refused, or empty. Reason is the status of that response.
-	Refusal    string     `json:"refusal,omitempty" yaml:"refusal,omitempty"`
+	// Refusal is the error with which the server would refuse the document. It is empty if the server would accept the
+	// document.
+	Refusal string `json:"refusal,omitempty" yaml:"refusal,omitempty"`
+	// Reason is the HTTP status with which the server would refuse the document.
 	Reason     Reason     `json:"reason,omitempty" yaml:"reason,omitempty"`
 	Comparison Comparison `json:"comparison,omitzero" yaml:"comparison,omitempty"`
-	// Warning is what an operator should know before it is stored, or empty.
+	// Warning is something that the operator should know before the document is stored. It may be empty.
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
-	// Unchanged is set by an agent whose record of the jail would stay as it is.
+	// Unchanged is true if applying the document would not change the jail's stored record. Only an agent sets this
+	// field.
 	Unchanged bool `json:"unchanged,omitempty" yaml:"unchanged,omitempty"`
-	// ImageVolumes has the paths of VOLUME, if a control plane has resolved the image.
+	// ImageVolumes lists the paths that the image declares with VOLUME. It is only set by a control plane that has
+	// resolved the image.
 	ImageVolumes []string `json:"imageVolumes,omitempty" yaml:"imageVolumes,omitempty"`
 }
 
 // ReadSet decodes a Set, and validates its documents. The error has the reason Invalid.
 func ReadSet(body []byte) (*Set, error) {
 	value, err := document.ReadOne(body)
-	if err != nil || value == nil { // the error could quote a Secret
+	if err != nil || value == nil { // do not return err, which could quote the value of a Secret
 		return nil, Invalid.Errorf("the body is not a set of documents in YAML or JSON")
 	}
 
@@ -135,6 +141,7 @@ func readEach[T any](list *document.Value, read func(*document.Value) (T, error)
 	return all, nil
 }
 
-// LoginHeader is a header of any request to an agent's socket. It has a config.json of Docker in base64, whose logins
-// are used for that request, and are not stored.
+// LoginHeader is an HTTP header that a client may add to any request at an agent's socket. Its value is a Docker
+// config.json in base64. The agent uses the registry logins in that file for this request only, and does not store
+// them.
 const LoginHeader = "Keel-Registry-Login"

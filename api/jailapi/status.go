@@ -8,8 +8,8 @@ import (
 	"github.com/tlspu/keel/api/jail"
 )
 
-// ResponseTimeout is the longest that the agent takes to respond. If reconciling takes longer,
-// it responds with 202 and continues in the background.
+// ResponseTimeout is the longest time that the agent takes to respond. If reconciling a jail takes longer, the agent
+// responds with status 202 and continues in the background.
 const ResponseTimeout = 20 * time.Second
 
 // A Phase summarises the state of a jail.
@@ -18,11 +18,11 @@ type Phase string
 // The phases.
 const (
 	Pending  Phase = "Pending"  // the agent has not started the command yet
-	Running  Phase = "Running"  // the command runs
+	Running  Phase = "Running"  // the command is running
 	BackOff  Phase = "BackOff"  // the command exited or an action failed; the agent retries later
-	Stopped  Phase = "Stopped"  // the command exited, and the restart policy leaves it so
-	Deleting Phase = "Deleting" // the agent deletes the jail
-	Unknown  Phase = "Unknown"  // the host does not respond, the agent has just started, or the record is unreadable
+	Stopped  Phase = "Stopped"  // the command has exited and will not be restarted, or an operator stopped the jail
+	Deleting Phase = "Deleting" // the agent is deleting the jail
+	Unknown  Phase = "Unknown"  // a host query failed, the agent has just started, or the record is unreadable
 )
 
 // A JailStatus is the state of a jail as the agent last observed it. keel get jails prints it.
@@ -32,55 +32,67 @@ type JailStatus struct {
 	Phase  Phase  `json:"phase" yaml:"phase"`
 	// Node is only set by a control plane.
 	Node string `json:"node,omitempty" yaml:"node,omitempty"`
-	// Running is also false if it is unknown: see Phase.
-	Running   bool       `json:"running" yaml:"running"`
-	PID       int        `json:"pid,omitempty" yaml:"pid,omitempty"` // of the command, on the host
+	// Running is true if the jail's command is running. It is also false if the state is unknown, so check Phase too.
+	Running bool `json:"running" yaml:"running"`
+	// PID is the process ID of the jail's command, as the host sees it.
+	PID       int        `json:"pid,omitempty" yaml:"pid,omitempty"`
 	StartedAt *time.Time `json:"startedAt,omitempty" yaml:"startedAt,omitempty"`
-	// Ready is true if the declared command passes its readiness probe or, without a probe,
-	// has stayed up for the agent's min-ready time.
+	// Ready is true if the declared command passes its readiness probe. Without a probe, Ready is true once the command
+	// has been running for the agent's min-ready time.
 	Ready bool `json:"ready" yaml:"ready"`
-	// Stale is true if Ready is false only for want of a recent result, as after a pause of the agent.
+	// Stale is true if Ready is false only because the agent has no recent observation of the jail, for example after
+	// the agent was paused.
 	Stale bool `json:"stale,omitempty" yaml:"stale,omitempty"`
 
-	// Unhealthy is set once a probe on Docker's schedule has used up its retries, until it succeeds again.
+	// Unhealthy becomes true once a readiness probe with the schedule Docker has used up its retries. It remains true
+	// until the probe succeeds again.
 	Unhealthy bool `json:"unhealthy,omitempty" yaml:"unhealthy,omitempty"`
 
-	// Blocked is set if the jail is not ready because another firewall drops the traffic to its ports, or because
-	// an operator has to look at one of its volumes.
+	// Blocked is true if the jail is not ready because another firewall drops the traffic to the jail's ports, or
+	// because one of the jail's volumes needs an operator's attention.
 	Blocked bool `json:"blocked,omitempty" yaml:"blocked,omitempty"`
 
-	// Monitoring is true until a new version has passed its probes for its whole monitor period. It may be Ready before.
+	// Monitoring is true until a new version has passed its probes for the whole monitor period. The jail may become
+	// Ready before that period ends.
 	Monitoring bool `json:"monitoring,omitempty" yaml:"monitoring,omitempty"`
-	// Progressing is true while the agent pulls an image or stops an outdated command.
+	// Progressing is true while the agent is carrying out a change, for example while it pulls an image or stops an
+	// outdated command.
 	Progressing bool `json:"progressing,omitempty" yaml:"progressing,omitempty"`
-	// Waiting is true while the latest spec waits for a dependency. An earlier one may still run.
+	// Waiting is true while the latest spec waits for a dependency. An earlier version of the jail may still be
+	// running.
 	Waiting bool `json:"waiting,omitempty" yaml:"waiting,omitempty"`
-	// Message explains why the jail is not ready, unless the cause is an error.
+	// Message explains why the jail is not ready. If the cause is an error, see LastError instead.
 	Message string `json:"message,omitempty" yaml:"message,omitempty"`
-	// Warning names something that keeps a jail from doing its job, or from keeping its data.
+	// Warning describes a problem that prevents the jail from doing its job, or from keeping its data.
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
-	// Advice names something that works, but at a cost. Unlike a Warning, it is no problem to be solved.
+	// Advice describes something that works, but has a drawback. Unlike a Warning, Advice needs no action.
 	Advice string `json:"advice,omitempty" yaml:"advice,omitempty"`
-	// FailedUpdate explains why the last update has failed, and says whether it was rolled back. It stays until the next
-	// apply.
+	// FailedUpdate explains why the last update failed, and says whether the update was rolled back. The next apply
+	// clears this field.
 	FailedUpdate string `json:"failedUpdate,omitempty" yaml:"failedUpdate,omitempty"`
 	// ImageDigest identifies the OCI image. It is empty for a base image.
 	ImageDigest string `json:"imageDigest,omitempty" yaml:"imageDigest,omitempty"`
 	// PullFailed is true if LastError comes from pulling the image, or from a missing base image.
 	PullFailed bool `json:"pullFailed,omitempty" yaml:"pullFailed,omitempty"`
-	// OOMKills counts the processes of the last start that exceeded the memory limit, on Linux.
+	// OOMKills is the number of processes that were killed at the memory limit since the jail last started. It is only
+	// set on Linux.
 	OOMKills int `json:"oomKills,omitempty" yaml:"oomKills,omitempty"`
-	// Restarts and LastExit are known since ObservedSince, when the agent started.
-	Restarts      int       `json:"restarts" yaml:"restarts"`
-	LastExit      *Exit     `json:"lastExit,omitempty" yaml:"lastExit,omitempty"`
+	// Restarts is the number of times that the command was restarted since ObservedSince.
+	Restarts int `json:"restarts" yaml:"restarts"`
+	// LastExit describes the most recent exit of the command that the agent knows of.
+	LastExit *Exit `json:"lastExit,omitempty" yaml:"lastExit,omitempty"`
+	// ObservedSince is when the agent started.
 	ObservedSince time.Time `json:"observedSince" yaml:"observedSince"`
-	// LastError is the error of the last run, in one line. It is empty after a success.
-	LastError string         `json:"lastError,omitempty" yaml:"lastError,omitempty"`
-	Backoff   Backoff        `json:"backoff" yaml:"backoff"`
-	Address   string         `json:"address,omitempty" yaml:"address,omitempty"` // without the prefix length
-	Gateway   string         `json:"gateway,omitempty" yaml:"gateway,omitempty"` // with hostNetwork: where jails reach it
-	Volumes   []MountedState `json:"volumes,omitempty" yaml:"volumes,omitempty"`
-	Limits    Limits         `json:"limits" yaml:"limits"`
+	// LastError is the error of the last attempt to reconcile the jail, in one line. It is empty if that attempt
+	// succeeded.
+	LastError string  `json:"lastError,omitempty" yaml:"lastError,omitempty"`
+	Backoff   Backoff `json:"backoff" yaml:"backoff"`
+	// Address is the jail's IP address, without the prefix length.
+	Address string `json:"address,omitempty" yaml:"address,omitempty"`
+	// Gateway is only set for a jail with hostNetwork. It is the address at which other jails reach this jail.
+	Gateway string         `json:"gateway,omitempty" yaml:"gateway,omitempty"`
+	Volumes []MountedState `json:"volumes,omitempty" yaml:"volumes,omitempty"`
+	Limits  Limits         `json:"limits" yaml:"limits"`
 }
 
 // Labels returns the labels of the jail's document, or nil if its record is unreadable.
@@ -92,7 +104,8 @@ func (j *JailStatus) Labels() map[string]string {
 	return j.Record.Spec.Metadata.Labels
 }
 
-// Cause reports why a jail is in its phase: its last error, or how its command exited.
+// Cause explains why the jail is in its current phase. It returns the first of these that applies: LastError, Message,
+// a description of how the command exited, or "".
 func (j *JailStatus) Cause() string {
 	if reason := cmp.Or(j.LastError, j.Message); reason != "" {
 		return reason
@@ -111,25 +124,29 @@ func (j *JailStatus) Cause() string {
 type Record struct {
 	Spec     *jail.Jail `json:"spec,omitempty" yaml:"spec,omitempty"`
 	Deleting bool       `json:"deleting" yaml:"deleting"`
-	Stopped  bool       `json:"stopped,omitempty" yaml:"stopped,omitempty"` // by keel stop
+	Stopped  bool       `json:"stopped,omitempty" yaml:"stopped,omitempty"` // true after keel stop
 }
 
 // An Exit records how a jail's command exited.
 type Exit struct {
-	Code   *int       `json:"code" yaml:"code"` // nil: unknown, and treated as a failure
+	// Code is the exit status. It is nil if the status is unknown, which the agent treats as a failure.
+	Code   *int       `json:"code" yaml:"code"`
 	At     *time.Time `json:"at,omitempty" yaml:"at,omitempty"`
 	Reason string     `json:"reason,omitempty" yaml:"reason,omitempty"` // OOMKilled, or empty
-	Output string     `json:"output,omitempty" yaml:"output,omitempty"` // the last lines; empty if the spec has sensitive values
+	// Output holds the last lines that the command wrote. It is empty if the spec has sensitive values.
+	Output string `json:"output,omitempty" yaml:"output,omitempty"`
 }
 
 // Backoff says when the agent next tries to start a jail that keeps failing. Both fields are nil if the agent is not
 // waiting.
 type Backoff struct {
+	// RetryIn is the time until the next attempt, in seconds.
 	RetryIn *int `json:"retry_in_secs" yaml:"retry_in_secs"`
-	Delay   *int `json:"current_delay_secs" yaml:"current_delay_secs"` // the next delay, after another failure
+	// Delay is how many seconds the agent will wait if the next attempt fails too.
+	Delay *int `json:"current_delay_secs" yaml:"current_delay_secs"`
 }
 
-// MountedState says whether one volume of a jail is mounted. Mounted is also false if it is unknown.
+// MountedState says whether one volume of a jail is mounted. Mounted is also false if the state is unknown.
 type MountedState struct {
 	Name      string      `json:"name" yaml:"name"`
 	MountPath string      `json:"mountPath" yaml:"mountPath"`
@@ -141,74 +158,78 @@ type MountedState struct {
 type Limits struct {
 	CPU    jail.CPU    `json:"cpu,omitempty" yaml:"cpu,omitempty"`
 	Memory jail.Memory `json:"memory,omitempty" yaml:"memory,omitempty"`
-	// NotEnforced is the reason why the host does not enforce them, or empty.
+	// NotEnforced says why the host does not enforce the CPU and memory limits. It is empty if they are enforced.
 	NotEnforced string `json:"notEnforced,omitempty" yaml:"notEnforced,omitempty"`
-	// SoftMemory is true if the jail's memory is paged out at the limit, and no process is killed.
+	// SoftMemory is true if the host pages out the jail's memory at the limit, instead of killing a process.
 	SoftMemory bool `json:"softMemory,omitempty" yaml:"softMemory,omitempty"`
-	// QuotaNotEnforced is the same as NotEnforced for the sizes of the root and the volumes.
+	// QuotaNotEnforced says why the host does not enforce the size limits of the root file system and the volumes. It
+	// is empty if they are enforced.
 	QuotaNotEnforced string `json:"quotaNotEnforced,omitempty" yaml:"quotaNotEnforced,omitempty"`
 }
 
-// A Volume is storage on the host. It outlives jails.
+// A Volume is the status of a volume, which is storage on the host that outlives the jails that use it.
 type Volume struct {
 	Name  string   `json:"name" yaml:"name"`
-	Size  int64    `json:"size" yaml:"size"`   // the quota in bytes; 0: none
-	Jails []string `json:"jails" yaml:"jails"` // that declare it
+	Size  int64    `json:"size" yaml:"size"`   // the quota in bytes, or 0 for no quota
+	Jails []string `json:"jails" yaml:"jails"` // the jails that declare the volume
 
 	VolumeCopy `yaml:",inline"`
 
-	// Copies is only set by a control plane, and has what all nodes have last reported under this name.
+	// Copies lists the copies that the nodes last reported under this volume's name. It is only set by a control plane.
 	Copies []NodeCopy `json:"copies,omitempty" yaml:"copies,omitempty"`
-	// Backup is only set if it has a backup plan.
+	// Backup is the state of the volume's backups. It is only set if the volume has a backup plan.
 	Backup *BackupStatus `json:"backup,omitempty" yaml:"backup,omitempty"`
 	// Node is only set by a control plane.
 	Node string `json:"node,omitempty" yaml:"node,omitempty"`
-	// Missing is set by a control plane if the volume had data, and its node is alive and does not list it.
+	// Missing is true if the volume once had data, but its node no longer reports the volume although the node is
+	// alive. It is only set by a control plane.
 	Missing bool `json:"missing,omitempty" yaml:"missing,omitempty"`
 }
 
-// SizeText formats Size as documents have it, such as 8G. It is empty without a quota.
+// SizeText formats Size in the notation of documents, such as 8G. It returns "" if the volume has no quota.
 func (v Volume) SizeText() string { return string(jail.MemoryOf(v.Size)) }
 
 // Applied is the response to PutJail: the steps that the agent took, and the jail's status after them.
 type Applied struct {
-	Changed    bool   `json:"changed" yaml:"changed"` // the record or the host
+	Changed    bool   `json:"changed" yaml:"changed"` // true if the stored record or the host has changed
 	Steps      []Step `json:"steps" yaml:"steps"`
 	JailStatus `yaml:",inline"`
 }
 
-// A Step is one action of the agent. Result is as in the output of keel apply.
+// A Step is one action that the agent took, or would take.
 type Step struct {
-	Text   string `json:"text" yaml:"text"`
-	Result string `json:"result" yaml:"result"` // "changed", "unchanged", "would change", "undone", "skipped", "noted", "refused" or "failed"
+	Text string `json:"text" yaml:"text"`
+	// Result is the outcome, as in the output of keel apply: "changed", "unchanged", "would change", "undone",
+	// "skipped", "noted", "refused" or "failed".
+	Result string `json:"result" yaml:"result"`
 	Error  string `json:"error,omitempty" yaml:"error,omitempty"`
 }
 
-// A Comparison is the response to DiffJail: the declared and the observed fields of a jail, and the steps that applying
-// it would take.
+// A Comparison is the response to DiffJail and the other diff endpoints. It lists the declared and the observed fields
+// of an object, and the steps that applying the document would take.
 type Comparison struct {
 	Declared []Field `json:"declared" yaml:"declared"`
 	Observed []Field `json:"observed" yaml:"observed"`
 	Steps    []Step  `json:"steps" yaml:"steps"`
-	// Conflict is the error with which PutJail would return 409, or empty.
+	// Conflict is the error message with which PutJail would return status 409. It is empty if there is no conflict.
 	Conflict string `json:"conflict,omitempty" yaml:"conflict,omitempty"`
-	// Failure is the error with which PutJail would return 507, or that of the run as far as
-	// known, or empty.
+	// Failure is the error message with which PutJail would return status 507, or with which reconciling is already
+	// known to fail. It is empty if no failure is expected.
 	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
 }
 
-// A Field is one value of a jail. Value is nil, a string, a bool, a whole number or a list
-// of strings. At most one of Unknown and Skip is set.
+// A Field is one declared or observed value in a Comparison. Value is nil, a string, a bool, an integer or a list of
+// strings. At most one of Unknown and Skip is set.
 type Field struct {
 	Path  []string `json:"path" yaml:"path,flow"`
 	Value any      `json:"value" yaml:"value"`
-	// Unknown is the reason why an observed value is unknown. Kind is its kind for
-	// programs, such as "timeout".
+	// Unknown says why an observed value could not be determined.
 	Unknown string `json:"unknown,omitempty" yaml:"unknown,omitempty"`
-	Kind    string `json:"kind,omitempty" yaml:"kind,omitempty"`
+	// Kind classifies the reason in Unknown for programs, such as "timeout".
+	Kind string `json:"kind,omitempty" yaml:"kind,omitempty"`
 	// Skip is the reason why a declared value is not compared.
 	Skip string `json:"skip,omitempty" yaml:"skip,omitempty"`
-	// Note, on an observed field, explains why drift is not corrected: the field cannot change.
+	// Note is set on an observed field that cannot be changed. It explains why the agent does not correct the drift.
 	Note string `json:"note,omitempty" yaml:"note,omitempty"`
 }
 
@@ -232,27 +253,30 @@ func (e *Exit) String() string {
 
 // An Image is an unpacked image on the host.
 type Image struct {
-	Name   string   `json:"name" yaml:"name"`                         // empty if its tag has moved to another image
+	Name   string   `json:"name" yaml:"name"`                         // empty if the tag has moved to another image
 	Digest string   `json:"digest,omitempty" yaml:"digest,omitempty"` // empty for a base image
 	Jails  []string `json:"jails" yaml:"jails"`                       // the jails that use it
 }
 
-// Pruned is what PruneImages has removed.
+// Pruned is the response to PruneImages. It describes what was removed.
 type Pruned struct {
-	Images       []string `json:"images,omitempty" yaml:"images,omitempty"` // by name, or else by digest
-	PartialBytes int64    `json:"partialBytes" yaml:"partialBytes"`         // what unfinished pulls had downloaded
+	// Images lists the removed images by name, or by digest if an image had no name.
+	Images []string `json:"images,omitempty" yaml:"images,omitempty"`
+	// PartialBytes is the size of the unfinished downloads that were removed.
+	PartialBytes int64 `json:"partialBytes" yaml:"partialBytes"`
 }
 
-// Progress is the state of an image pull. The last one has Done or Error set.
+// Progress is the state of an image pull. The last Progress in a stream has Done or Error set.
 type Progress struct {
 	Digest   string `json:"digest" yaml:"digest"`
-	Complete int64  `json:"complete" yaml:"complete"` // compressed bytes
+	Complete int64  `json:"complete" yaml:"complete"` // the compressed bytes downloaded so far
 	Total    int64  `json:"total" yaml:"total"`
 	Done     bool   `json:"done,omitempty" yaml:"done,omitempty"`
 	Error    string `json:"error,omitempty" yaml:"error,omitempty"`
 
-	// For and Reason are only set by PullSet: the ID of the jail that needs the image, and the class of Error.
-	For    string `json:"for,omitempty" yaml:"for,omitempty"`
+	// For is the ID of the object that needs the image, such as jail/db. It is only set by PullSet.
+	For string `json:"for,omitempty" yaml:"for,omitempty"`
+	// Reason classifies Error as an HTTP status. It is only set by PullSet.
 	Reason Reason `json:"reason,omitempty" yaml:"reason,omitempty"`
 }
 
@@ -260,7 +284,8 @@ func (p Progress) String() string {
 	return fmt.Sprintf("%.1f of %.1f MiB", float64(p.Complete)/(1<<20), float64(p.Total)/(1<<20))
 }
 
-// HasSucceeded reports whether the command of a jail has exited with 0, and stays so.
+// HasSucceeded reports whether the jail's command has exited with status 0 and will not be restarted. It returns false
+// for a jail that an operator has stopped.
 func (j *JailStatus) HasSucceeded() bool {
 	exitedWithZero := j.LastExit != nil && j.LastExit.Code != nil && *j.LastExit.Code == 0
 

@@ -5,17 +5,18 @@ import (
 	"time"
 )
 
-// PromoteVolume sets the primary of a volume: the copy that the host has, or with ?empty=true a new and empty
-// one. No copy is deleted. A control plane adds the lowest ?epoch= that the copy may get. The response is a
-// VolumeIdentity.
+// PromoteVolume makes the host's copy of a volume the primary, which is the copy that jails may start on. With
+// ?empty=true, a new, empty copy becomes the primary instead. No copy is deleted. In its request to the node, a control
+// plane adds ?epoch=, the lowest epoch that the copy may get. The response is a VolumeIdentity.
 const PromoteVolume = "POST /volumes/{name}/promote"
 
 // A VolumeIdentity says which volume some data belongs to, and how current the copy is. After a move, for example, the
 // old and the new copy have the same ID, and the new copy has the higher Epoch.
 type VolumeIdentity struct {
-	// ID is the same for all copies and backups of one volume. It is empty while it is unknown.
+	// ID is the same for all copies and backups of one volume. It is empty if the ID is not known yet.
 	ID string `json:"id,omitempty" yaml:"id,omitempty"`
-	// Epoch begins at 1, and rises whenever another copy takes over. Only the highest may be used.
+	// Epoch begins at 1, and increases whenever another copy takes over. Only the copy with the highest epoch may be
+	// used.
 	Epoch uint64 `json:"epoch,omitempty" yaml:"epoch,omitempty"`
 }
 
@@ -34,40 +35,44 @@ func HigherEpoch(known, claimed uint64) uint64 {
 	return known
 }
 
-// A VolumeCopy describes the data that one host has under the name of a volume.
+// A VolumeCopy describes one host's copy of a volume.
 type VolumeCopy struct {
 	VolumeIdentity `yaml:",inline"`
 
-	Since time.Time `json:"since,omitzero" yaml:"since,omitempty"` // when it got its epoch
-	Used  time.Time `json:"used,omitzero" yaml:"used,omitempty"`   // when a jail last released it
+	// Since is when the copy got its current epoch.
+	Since time.Time `json:"since,omitzero" yaml:"since,omitempty"`
+	// Used is when a jail last stopped using the copy.
+	Used time.Time `json:"used,omitzero" yaml:"used,omitempty"`
 
-	// Origin is the ID of the volume from whose backup this one was made, as for a drill. The two are independent.
+	// Origin is set if this volume was created from the backup of another volume, for example in a recovery drill. It
+	// is the ID of that other volume. The two volumes are independent of each other.
 	Origin string `json:"origin,omitempty" yaml:"origin,omitempty"`
 
 	// Owner says whose jails may mount the copy, and whether a control plane can reach it.
 	Owner Owner `json:"owner,omitempty" yaml:"owner,omitempty"`
 
-	// Cluster is set once a control plane has assigned it.
+	// Cluster is true once a control plane has assigned the volume to a node.
 	Cluster bool `json:"cluster,omitempty" yaml:"cluster,omitempty"`
-	// Pending is set from a move or a recovery until the control plane has put the copy to use.
+	// Pending is true for a copy that a move or a recovery has created, until the control plane puts the copy to use.
 	Pending bool `json:"pending,omitempty" yaml:"pending,omitempty"`
-	// Fenced is set while a move keeps jails off it.
+	// Fenced is true while a move prevents jails from starting on the copy.
 	Fenced bool `json:"fenced,omitempty" yaml:"fenced,omitempty"`
-	// Newer is the epoch of a copy that has taken its place, as a control plane has told the host.
+	// Newer is set once a control plane has told the host that another copy has replaced this copy. It is the epoch of
+	// that other copy.
 	Newer uint64 `json:"newer,omitempty" yaml:"newer,omitempty"`
-	// Problem is why no jail starts on it, with the remedies.
+	// Problem says why no jail can start on the copy, and what the operator can do about it.
 	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
 }
 
-// A NodeCopy is a copy of a volume in a cluster.
+// A NodeCopy is the copy of a volume on one node of a cluster.
 type NodeCopy struct {
 	VolumeCopy `yaml:",inline"`
 
 	Node  string `json:"node" yaml:"node"`
-	InUse bool   `json:"inUse" yaml:"inUse"` // a jail on that node declares it
+	InUse bool   `json:"inUse" yaml:"inUse"` // true if a jail on that node declares the volume
 }
 
-// UseText says for a message where the copy is, and when a jail last had it.
+// UseText describes, for use in a message, on which node the copy is and when a jail last used it.
 func (c NodeCopy) UseText() string {
 	switch {
 	case c.InUse:

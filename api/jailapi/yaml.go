@@ -11,8 +11,8 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// marshalYAML works around yaml.v3's block scalars, which it cannot read back if the text starts
-// with a tab or a blank line. A value with line breaks is written with all strings quoted.
+// marshalYAML encodes v as YAML. If any string in v contains a line break, all string values are written in double
+// quotes. This avoids block scalars, which yaml.v3 cannot read back if the text starts with a tab or a blank line.
 func marshalYAML(v any) ([]byte, error) {
 	text, err := json.Marshal(v)
 	if err != nil || !lineBreak.Match(text) {
@@ -26,7 +26,8 @@ func marshalYAML(v any) ([]byte, error) {
 
 var lineBreak = regexp.MustCompile(`\\n|\\u202[89]|\x{85}`)
 
-// quotedNode converts the next value of a valid JSON stream.
+// quotedNode converts the next value of a JSON stream to a YAML node whose string values are in double quotes. The
+// stream must be valid JSON, because errors are ignored.
 func quotedNode(tokens *json.Decoder) *yaml.Node {
 	switch token, _ := tokens.Token(); token := token.(type) {
 	case json.Delim:
