@@ -43,7 +43,7 @@ func (a *app) applyCommand() *cobra.Command {
 		Use:   "apply -f FILE|DIR|- [flags]",
 		Short: "Reconcile a host with the given documents",
 
-		SuggestFor: []string{"plan", "create", "start"}, // plan means apply --dry-run
+		SuggestFor: []string{"plan", "create", "start"}, // "plan" corresponds to apply --dry-run
 		Long: `Reconcile a host with the given documents.
 
 Each document is reported as "changed", "unchanged" or "error". A failure does
@@ -77,7 +77,8 @@ A second signal kills it. In both cases it is safe to run apply again.`,
 	}, append([]any{s}, structs...)...)
 }
 
-// apply reconciles the documents, one target after another.
+// apply runs keel apply. It reads the documents, and processes them kind by kind. It either reconciles a document on
+// this host, or sends the document to the agent or server that manages it.
 func (a *app) apply(ctx context.Context, s *applySettings) error {
 	env, err := a.withHost(a.env(a.log()), "root", s.Root, s.ExecMode, s.DryRun)
 	if err != nil {
@@ -134,7 +135,8 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 			continue
 		}
 
-		// These may depend on each other across kinds, so they are all sent at the place of the first.
+		// The documents of one backend may depend on each other across kinds. Send them all together when the loop
+		// reaches the backend's first batch.
 		backend := a.catalog().backendOf(b.kind)
 		run.submit(ctx, remote[backend])
 		delete(remote, backend)
@@ -149,15 +151,15 @@ type applyRun struct {
 	*applySettings
 	env           plugin.Env
 	results       report.Results
-	tree          *host.Tree               // nil if this host is not changed
-	transaction   *transaction.Transaction // likewise
+	tree          *host.Tree               // nil if no document changes this host
+	transaction   *transaction.Transaction // nil if tree is nil
 	summary       transaction.Summary
-	itemized      bool   // see plugin.Kind
+	itemized      bool   // whether any applied kind sets plugin.Kind.Itemized
 	currentTarget string // labels warnings printed while waiting for the lock
 }
 
-// changesHost reports whether apply changes the host at --root, and not an agent or
-// server.
+// changesHost reports whether the documents of the batch change the host at --root. Otherwise they are sent to an agent
+// or server.
 func (b batch) changesHost() bool { return b.kind.Apply == nil }
 
 // open checks permissions and begins the transaction on the host.
@@ -223,19 +225,19 @@ func (run *applyRun) noteRefusal(ctx context.Context) {
 	}
 }
 
-// skip records documents that were not applied.
+// skip records the documents of a batch as not started.
 func (run *applyRun) skip(b batch) {
 	for _, doc := range b.docs {
 		run.results.NotStarted(doc.Source)
 	}
 }
 
-// A submission is a document for an agent or server.
+// A submission is a document that apply sends to an agent or server.
 type submission struct {
 	kind     plugin.Kind
 	doc      plugin.Doc
-	position int   // in the input
-	invalid  error // why it is not sent
+	position int   // the document's index in the input
+	invalid  error // if set, the document is not sent
 }
 
 // submissions validates the documents of the batches, and returns them in the order in which to send them.
@@ -289,7 +291,8 @@ func (run *applyRun) submit(ctx context.Context, batches []batch) {
 	}
 }
 
-// finish prints the JSON document and returns the exit code.
+// finish completes the transaction, and prints the results as JSON if that was requested. It returns an error that
+// carries the exit code, or nil on success.
 func (run *applyRun) finish(ctx context.Context) error {
 	run.finishTransaction(ctx)
 
@@ -311,7 +314,8 @@ func (run *applyRun) finish(ctx context.Context) error {
 	return silentExit(code)
 }
 
-// finishTransaction completes the history, and asks for a confirmation if one is due.
+// finishTransaction completes the history entry, and prints a summary. If the change needs keel confirm, the summary
+// tells the user so.
 func (run *applyRun) finishTransaction(ctx context.Context) {
 	if run.transaction == nil {
 		return
@@ -353,7 +357,7 @@ type appliedDocument struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// document returns all results in printed order.
+// document returns the JSON output, with the results in the order in which they were recorded.
 func (run *applyRun) document(code int) appliedDocument {
 	results := &run.results
 	applied := appliedDocument{

@@ -75,7 +75,7 @@ func (a *app) addBackendCommand(root *cobra.Command, name string, candidates []c
 	}
 }
 
-// group returns a command that only holds others.
+// group returns a command that only groups subcommands, such as "spec" in "spec apply".
 func (c candidate) group(word string) *cobra.Command {
 	summary := cmp.Or(c.groups[word], "commands of the "+c.backend+" backend")
 
@@ -93,8 +93,8 @@ func child(parent *cobra.Command, name string) *cobra.Command {
 	return nil
 }
 
-// backendCommand builds a cobra command. If several backends implement it, the backend is
-// selected before flag parsing because it determines the flags.
+// backendCommand builds the cobra command for a backend's command. If several backends implement the command, one of
+// them is selected before the flags are parsed, because each backend has its own flags.
 func (a *app) backendCommand(name string, candidates []candidate) *cobra.Command {
 	chosen, selectErr := a.selectBackend(candidates)
 	command := chosen.command
@@ -153,7 +153,8 @@ func (a *app) backendCommand(name string, candidates []candidate) *cobra.Command
 	return cmd
 }
 
-// commandEnv returns the Env of a backend's command, with the host that its settings name, if any.
+// commandEnv returns the Env for a backend's command. If the settings implement [plugin.HostSettings], the Env has
+// access to the host that they name.
 func (a *app) commandEnv(log *slog.Logger, settings any) (plugin.Env, error) {
 	env := a.env(log)
 
@@ -179,7 +180,9 @@ func useLine(name, args string) string {
 	}
 }
 
-// checkArgs returns the check of the arguments that plugin.Command.Args describes.
+// checkArgs returns the validator for a command's positional arguments. description is plugin.Command.Args. If it is
+// empty, the command accepts no arguments. The argument "-" is only accepted if the description offers it, as in
+// "FILE|-".
 func checkArgs(description string) cobra.PositionalArgs {
 	if description == "" {
 		return noArgs
@@ -188,7 +191,7 @@ func checkArgs(description string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		own := args
 		if end := cmd.ArgsLenAtDash(); end >= 0 && strings.Contains(description, " -- ") {
-			own = args[:end] // the rest is another program's
+			own = args[:end] // the arguments after "--" belong to another program
 		}
 
 		if slices.Contains(own, "-") && !strings.Contains(description, "|-") {
@@ -199,7 +202,7 @@ func checkArgs(description string) cobra.PositionalArgs {
 	}
 }
 
-// addBackendFlag adds --backend if there is something to choose.
+// addBackendFlag adds the flag --backend, unless the command has no choice of backends.
 func addBackendFlag(cmd *cobra.Command, candidates []candidate) {
 	defaultName := defaultBackend(candidates)
 	if defaultName == "" {
@@ -224,7 +227,8 @@ func capitalize(summary string) string {
 	return string(unicode.ToUpper(r)) + summary[size:]
 }
 
-// defaultBackend returns the default of --backend, or "" if there is nothing to choose.
+// defaultBackend returns the default of --backend. It returns "" if the command needs no such flag, because only one
+// backend implements the command and that backend names no default.
 func defaultBackend(candidates []candidate) string {
 	for _, c := range candidates {
 		if c.command.DefaultBackend != "" {
@@ -239,8 +243,8 @@ func defaultBackend(candidates []candidate) string {
 	return candidates[0].backend
 }
 
-// selectBackend returns the implementation selected by --backend. On error it also
-// returns a fallback, so that --help still works.
+// selectBackend returns the implementation that --backend selects. Without that flag, it returns the implied backend or
+// else the default. After an error it still returns a candidate, so that --help works.
 func (a *app) selectBackend(candidates []candidate) (candidate, error) {
 	defaultName := defaultBackend(candidates)
 	if defaultName == "" {
@@ -276,7 +280,9 @@ func (a *app) selectBackend(candidates []candidate) (candidate, error) {
 	return candidates[0], plugin.Unknown("backend", name, names)
 }
 
-// impliedBackend returns the backend that a flag or else the environment points to, or "". See plugin.Command.IsInUse.
+// impliedBackend infers the backend if the user has not given --backend. It first looks for a flag or an environment
+// variable that only one backend has, and then for a backend whose plugin.Command.IsInUse returns true. It returns ""
+// if it finds none, or if no candidate sets IsInUse.
 func impliedBackend(candidates []candidate, args []string) string {
 	detects := func(c candidate) bool { return c.command.IsInUse != nil }
 	if !slices.ContainsFunc(candidates, detects) || !slices.Contains(args, candidates[0].command.Name) {
@@ -299,7 +305,8 @@ func impliedBackend(candidates []candidate, args []string) string {
 	return ""
 }
 
-// flagsInEnvironment returns --socket if KEEL_COMMAND_SOCKET is set, and so on.
+// flagsInEnvironment returns the flags that correspond to the environment variables which are set for a command. For
+// example, it returns --socket for the command status if KEEL_STATUS_SOCKET is set.
 func flagsInEnvironment(command string) (flags []string) {
 	for _, variable := range os.Environ() {
 		name, value, _ := strings.Cut(variable, "=")
@@ -313,7 +320,7 @@ func flagsInEnvironment(command string) (flags []string) {
 	return flags
 }
 
-// hasFlag takes an argument such as --socket=PATH.
+// hasFlag reports whether arg, such as --socket=PATH, is a long flag of this candidate's command.
 func (c candidate) hasFlag(arg string) bool {
 	name, isFlag := strings.CutPrefix(arg, "--")
 	name, _, _ = strings.Cut(name, "=")

@@ -27,7 +27,7 @@ func (c catalog) backends() []plugin.Backend {
 	return backends
 }
 
-// allKinds returns the kinds of all backends, also those without documents.
+// allKinds returns the kinds of all backends, including those that have no documents and only exist for keel get.
 func (c catalog) allKinds() []plugin.Kind {
 	var kinds []plugin.Kind
 	for _, backend := range c.backends() {
@@ -37,7 +37,7 @@ func (c catalog) allKinds() []plugin.Kind {
 	return kinds
 }
 
-// kinds panics on duplicate names.
+// kinds returns the kinds that have documents, indexed by name. It panics if two kinds have the same name.
 func (c catalog) kinds() documentKinds {
 	kinds := documentKinds{Registry: plugin.NewRegistry[plugin.Kind]("kind")}
 
@@ -102,8 +102,8 @@ func (c catalog) objects(with func(plugin.Kind) bool) objectKinds {
 	return slices.DeleteFunc(c.allKinds(), func(k plugin.Kind) bool { return !with(k) })
 }
 
-// rejectExternalKind returns an error if the arguments [KIND] [NAME...] name a kind whose objects
-// another program gets and deletes.
+// rejectExternalKind returns an error if the arguments [KIND] [NAME...] name a kind whose objects another program
+// manages, such as kubectl. The error tells the user which command to run instead.
 func (c catalog) rejectExternalKind(verb string, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -135,7 +135,7 @@ func (c catalog) schemaKinds() []string {
 	return kinds
 }
 
-// findSchema looks a kind up by its name or an alias, in any case.
+// findSchema returns the schema of a kind, given its name or an alias. It ignores case.
 func (c catalog) findSchema(name string) (plugin.Schema, bool) {
 	for _, schema := range c.schemas() {
 		if strings.EqualFold(name, schema.Kind) || slices.Contains(schema.Aliases, strings.ToLower(name)) {
@@ -146,7 +146,7 @@ func (c catalog) findSchema(name string) (plugin.Schema, bool) {
 	return plugin.Schema{}, false
 }
 
-// backendOf returns the name of the backend that has a kind.
+// backendOf returns the name of the backend that has registered a kind.
 func (c catalog) backendOf(kind plugin.Kind) string {
 	for _, backend := range c.backends() {
 		if slices.ContainsFunc(backend.Kinds, func(k plugin.Kind) bool { return k.Name == kind.Name }) {

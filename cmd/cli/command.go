@@ -76,11 +76,11 @@ func (a *app) command() *cobra.Command {
 	return root
 }
 
-// flagError improves an error about a flag: it suggests a similar flag, or defines which
-// values are valid, in the same words as for environment variables.
+// flagError improves cobra's error about a flag. For an unknown flag, it suggests a similar one. For an invalid value,
+// it says which values are valid, in the same words as for environment variables.
 func flagError(cmd *cobra.Command, err error) error {
 	if cmd.HasSubCommands() && cmd.Flags().NArg() > 0 {
-		return unknownCommand(cmd, cmd.Flags().Arg(0)) // its flags are unknown too
+		return unknownCommand(cmd, cmd.Flags().Arg(0)) // the real mistake is the subcommand, not its flag
 	}
 
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
@@ -124,8 +124,8 @@ func flagNames(cmd *cobra.Command) []string {
 	return list
 }
 
-// finalizeCommand recursively makes command groups print their help and wraps argument
-// errors as usage errors.
+// finalizeCommand prepares cmd and all commands below it. A command group prints its help when it is run. Other
+// commands complete no file names, and report invalid arguments as usage errors.
 func finalizeCommand(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		finalizeCommand(sub)
@@ -169,8 +169,8 @@ func runGroup(cmd *cobra.Command, args []string) error {
 	return silentExit(report.ExitUsage)
 }
 
-// unknownCommand returns the error for an unknown subcommand. It suggests one with a
-// similar name, or one that lists this name as a suggestion.
+// unknownCommand returns the error for an unknown subcommand. It suggests a subcommand that lists the name in
+// SuggestFor, or else one with a similar name.
 func unknownCommand(cmd *cobra.Command, name string) error {
 	for _, sub := range cmd.Commands() {
 		if slices.Contains(sub.SuggestFor, name) {
@@ -208,8 +208,8 @@ func subcommands(cmd *cobra.Command) []string {
 	return names
 }
 
-// withSettings adds flags for settings structs to cmd. Before run they are filled from
-// the settings file, the environment and the flags.
+// withSettings adds a flag to cmd for each field of the settings structs, and makes cmd call run. Before the call, it
+// fills the structs from the given section of the settings file, the environment and the flags.
 func (a *app) withSettings(
 	cmd *cobra.Command,
 	section string,
@@ -234,10 +234,10 @@ func (a *app) withSettings(
 	return cmd
 }
 
-// section returns the name of a subcommand's section: "spec-apply" for "spec apply".
+// section returns the name of a subcommand's section in the settings file, such as "spec-apply" for "spec apply".
 func section(name string) string { return strings.ReplaceAll(name, " ", "-") }
 
-// load resolves the settings of cmd and records the requested output format.
+// load resolves the settings of cmd, and records the requested output format and the bindings in a.
 func (a *app) load(ctx context.Context, cmd *cobra.Command, section string, settings []config.Setting) error {
 	loader := config.Loader{Log: a.log()}
 	err := loader.Load(ctx, cmd, section, settings)

@@ -59,11 +59,11 @@ A single name needs no kind if only one object has it.`,
 	return a.withSettings(cmd, "delete", run, append([]any{s}, structs...)...)
 }
 
-// A deleter finds and deletes the objects of keel delete.
+// A deleter implements keel delete. It finds the objects that the command line names, and deletes them.
 type deleter struct {
 	app      *app
 	kinds    objectKinds
-	settings map[string]any // by the name of a kind
+	settings map[string]any // the settings of each kind, by name
 }
 
 // declaredObjects returns the objects that the documents in files declare.
@@ -76,7 +76,7 @@ func (d deleter) declaredObjects(ctx context.Context, files []string) ([]object,
 	return d.kinds.declared(docs), d.app.checkBindings(docs)
 }
 
-// namedObjects returns the objects in the arguments KIND NAME..., or in a single NAME.
+// namedObjects returns the objects that the arguments name. The arguments are either KIND NAME... or a single NAME.
 func (d deleter) namedObjects(ctx context.Context, args []string) ([]object, error) {
 	onlyName := len(args) == 1 && args[0] != "" && !slices.ContainsFunc(d.app.catalog().allKinds(), hasName(args[0]))
 	if onlyName {
@@ -108,8 +108,8 @@ func (d deleter) namedObjects(ctx context.Context, args []string) ([]object, err
 	return objects, nil
 }
 
-// findObject returns the only object with a name. A failed query is an error, because it could
-// hide a second one.
+// findObject searches all kinds for the object with a name, and fails if more than one kind has such an object. It also
+// fails if a query fails, because that kind could have a second object with the name.
 func (d deleter) findObject(ctx context.Context, name string) (object, error) {
 	env := d.app.env(d.app.log())
 	var found []object
@@ -121,7 +121,7 @@ func (d deleter) findObject(ctx context.Context, name string) (object, error) {
 		case 0:
 			found = append(found, object{kind: kind, name: name})
 		case report.ExitNotFound:
-		case report.ExitUsage: // the flags may exclude a kind
+		case report.ExitUsage: // this kind is not available with the given flags
 		default:
 			return object{}, err
 		}
@@ -129,7 +129,7 @@ func (d deleter) findObject(ctx context.Context, name string) (object, error) {
 
 	switch len(found) {
 	case 0:
-		return object{kind: d.kinds[0], name: name}, nil // whose Delete reports that
+		return object{kind: d.kinds[0], name: name}, nil // that kind's Delete reports that the object is missing
 	case 1:
 		return found[0], nil
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// minParallelism is the minimum number of targets observed concurrently. It exceeds the
-// CPU count because targets mostly wait for subprocesses.
+// minParallelism is the lowest limit for the number of targets that are observed concurrently. It may exceed the number
+// of CPUs, because targets mostly wait for subprocesses.
 const minParallelism = 16
 
 // checkAll observes targets concurrently.
@@ -77,7 +77,8 @@ or 2 with --require. A missing -f file always exits 2.`,
 	}, append([]any{s}, structs...)...)
 }
 
-// diff compares and prints the result.
+// diff runs keel diff. It compares the documents, or else the instance spec, with the observed state, and prints the
+// result.
 func (a *app) diff(ctx context.Context, s *diffSettings) error {
 	env, err := a.withHost(a.env(a.log()), "root", s.Root, s.ExecMode, true)
 	if err != nil {
@@ -167,8 +168,8 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 	return comparison.Print(a.out, s.Output)
 }
 
-// targets returns the targets to compare for a batch, or errors. An error that applies
-// to all documents is returned once; for a single document it names the document.
+// targets returns the targets to compare for a batch, or the errors that prevent the comparison. An error that applies
+// to the whole batch is returned only once. If the batch has a single document, the error names that document.
 func (b batch) targets(ctx context.Context, env plugin.Env) (targets []drift.Target, errs []error) {
 	if b.kind.Targets == nil {
 		for _, doc := range b.docs {

@@ -18,8 +18,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// instanceKind is the kind of a document with version 1 and without a kind: an
-// appliance's spec.
+// instanceKind is the kind of an appliance's instance spec. Such a document has no field kind, and is recognized by
+// "version: 1".
 const instanceKind = "Instance"
 
 // document is a parsed input document, or the error that prevented parsing it.
@@ -27,11 +27,12 @@ type document struct {
 	doc    plugin.Doc
 	kind   string
 	noKind bool
-	err    error // unreadable or invalid
+	err    error // why the document is unreadable or invalid
 	code   int   // exit code for err
 }
 
-// is reports whether a document that was read has a kind.
+// is reports whether a parsed document is of the given kind. If the kind has an APIVersion, the document's apiVersion
+// must match too.
 func (d document) is(kind plugin.Kind) bool {
 	if kind.APIVersion == "" {
 		return kind.Name == d.kind
@@ -52,8 +53,8 @@ func (a *app) documents() documentReader {
 	return documentReader{stdin: a.in, kinds: a.catalog().kinds()}
 }
 
-// read reads the arguments of -f in the order given, or returns when ctx is cancelled. An
-// unreadable source becomes an entry with an error, so that the others are still processed.
+// read reads the arguments of -f in the order given. It returns early if ctx is cancelled. An unreadable source becomes
+// a document with an error, so that the other sources are still processed.
 func (r documentReader) read(ctx context.Context, names []string) ([]document, error) {
 	return localfile.Await(ctx, func() ([]document, error) { return r.openAll(ctx, names) })
 }
@@ -102,7 +103,7 @@ func readErrors(docs []document) error {
 	return errors.Join(errs...)
 }
 
-// kindHint lists the valid kinds for a document without one.
+// kindHint returns a suffix for the error about a missing kind, which lists the valid kinds.
 func kindHint(names []string) string {
 	others := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == instanceKind })
 	text := ""
@@ -131,8 +132,8 @@ func (r documentReader) open(ctx context.Context, name string) ([]document, erro
 	return split(localfile.InputName(name), data)
 }
 
-// openDirectory reads the files of a directory. An invalid file does not hide the
-// others.
+// openDirectory reads the document files of a directory concurrently. A file that is unreadable or invalid becomes a
+// document with an error, and the other files are still read.
 func (r documentReader) openDirectory(ctx context.Context, name string) ([]document, error) {
 	files, err := listDirectory(name)
 	if err != nil {
@@ -186,24 +187,24 @@ func (r documentReader) readSpec(ctx context.Context, path string) ([]document, 
 		return []document{unreadable(path, fmt.Errorf("holds %d documents, want one", len(docs)))}, nil
 	}
 
-	// use this kind even if the document is invalid
+	// The user has named this file as a spec, so treat it as one even if kind detection has failed.
 	docs[0].kind = instanceKind
 	docs[0].err = nil
 	return docs, nil
 }
 
-// unreadable returns the entry for an unreadable source.
+// unreadable returns a document that only carries the error for an unreadable source.
 func unreadable(source string, err error) document {
 	source = localfile.InputName(source)
 	return document{doc: plugin.Doc{Source: apidoc.Printable(source)}, err: err, code: report.ExitUnreadable}
 }
 
-// documentKinds are the kinds that have documents. A data kind such as ConfigMap resolves
-// to the kind that consumes it.
+// documentKinds finds the kind that handles a document. A data kind such as ConfigMap resolves to the kind that
+// consumes it.
 type documentKinds struct {
 	*plugin.Registry[plugin.Kind]
 
-	versioned []plugin.Kind // those that share their name with a data kind
+	versioned []plugin.Kind // kinds with an APIVersion, which share their name with a data kind
 }
 
 // of returns the kind of a document.
@@ -215,15 +216,15 @@ func (k documentKinds) of(d document) (plugin.Kind, error) {
 	return k.Lookup(d.kind)
 }
 
-// batch holds the documents of one kind. indexes gives their positions in the input.
+// batch holds the documents of one kind. indexes contains their positions in the input.
 type batch struct {
 	kind    plugin.Kind
 	docs    []plugin.Doc
 	indexes []int
 }
 
-// validate validates the documents of a batch. It returns one entry for each, nil if it is
-// valid, or an error if ctx is cancelled.
+// validate validates the documents of a batch. The list has one entry for each document, which is nil if the document
+// is valid. The second result is an error if the validation itself failed, for example because ctx was cancelled.
 func (b batch) validate(ctx context.Context, env plugin.Env) ([]error, error) {
 	errs, err := localfile.Await(ctx, func() ([]error, error) {
 		return b.kind.Validate(ctx, env, b.docs), ctx.Err()
@@ -249,9 +250,9 @@ func (b batch) buildTargets(ctx context.Context, env plugin.Env) ([]drift.Target
 	})
 }
 
-// split splits a file into documents: YAML, several YAML documents, or JSON. If any
-// part is invalid, it returns none, because the rest may be incomplete. Documents have
-// a printable source; errors have none.
+// split parses a file, which contains JSON or one or more YAML documents. If any part of the file cannot be parsed,
+// split returns no documents at all, because the rest may be incomplete. Each document gets a printable name for its
+// source. An error does not name the source, so the caller must add it.
 func split(source string, data []byte) ([]document, error) {
 	source = apidoc.Printable(source)
 
@@ -275,8 +276,8 @@ func split(source string, data []byte) ([]document, error) {
 	return docs, nil
 }
 
-// detectKind returns a document with its kind. A mapping with version 1 and without a kind
-// is an Instance.
+// detectKind returns a document in which only the kind is set, or the error if v has no valid kind. A mapping with
+// "version: 1" and without a kind is an Instance.
 func detectKind(v *apidoc.Value) document {
 	if v.Kind != apidoc.Mapping {
 		return document{err: fmt.Errorf("line %d: top level must be a mapping", v.Line), code: report.ExitUnreadable}

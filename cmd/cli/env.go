@@ -29,7 +29,8 @@ func localHost() hostSettings { return hostSettings{Root: "/", ExecMode: command
 // defaultLockTimeout is how long a run waits for the host's lock.
 const defaultLockTimeout = 5 * time.Minute
 
-// userName names who runs the command. Under sudo or doas, that is who has called those.
+// userName returns the name of the user who runs the command. Under sudo or doas, that is the original user rather than
+// root.
 func userName(uid int) string {
 	if uid == 0 {
 		return cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("DOAS_USER"), "root")
@@ -56,8 +57,8 @@ func (a *app) env(log *slog.Logger) plugin.Env {
 	}
 }
 
-// withHost points env at the host mounted at root. flag is the flag name used in errors.
-// If readOnly is set, only query commands may run.
+// withHost returns env with access to the host whose file system is at root. flag is the name of the flag that has set
+// root, for error messages. If readOnly is set, only commands that are marked as queries may run.
 func (a *app) withHost(env plugin.Env, flag, root, execMode string, readOnly bool) (plugin.Env, error) {
 	if root == "" {
 		return env, usagef("--%s is empty: specify the host's root directory, or /", flag)
@@ -100,7 +101,7 @@ func (a *app) withHost(env plugin.Env, flag, root, execMode string, readOnly boo
 	return env, nil
 }
 
-// noHostRunner rejects all commands.
+// noHostRunner is the Runner of an Env without a host. It refuses to run any program.
 type noHostRunner struct{}
 
 func (noHostRunner) Run(_ context.Context, c command.Cmd) ([]byte, error) {

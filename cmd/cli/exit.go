@@ -69,8 +69,8 @@ func codeOf(err error) int {
 	return report.ExitFailed
 }
 
-// printJSONError prints a JSON document for a command that fails before its own output:
-// programs that read JSON always get a document.
+// printJSONError prints err as a JSON document if the user has requested JSON, and the command has failed before it
+// printed anything. A program that parses the output therefore always gets a document.
 func (a *app) printJSONError(cmd *cobra.Command, code int, err error) error {
 	if err == nil || isSilent(err) {
 		return nil
@@ -95,7 +95,8 @@ func (a *app) printJSONError(cmd *cobra.Command, code int, err error) error {
 	return report.WriteJSON(a.out, document)
 }
 
-// outputFormat returns the requested output format, as far as it is known.
+// outputFormat returns the requested output format. If the command has failed before its settings were loaded, it
+// returns the value of the flag.
 func (a *app) outputFormat(cmd *cobra.Command) string {
 	flag := cmd.Flag(config.OutputFlag)
 	if flag == nil {
@@ -108,7 +109,8 @@ func (a *app) outputFormat(cmd *cobra.Command) string {
 	return a.format
 }
 
-// silentExit returns an exit code without a message, after the error was printed.
+// silentExit returns an error that sets the exit code but prints no message, for a command that has already reported
+// its errors. It returns nil for code 0.
 func silentExit(code int) error {
 	if code == 0 {
 		return nil

@@ -16,12 +16,12 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// helpWidth is the width of a parameter's help in a table.
+// helpWidth is the width of the column HELP in the table of a handler's parameters.
 const helpWidth = 60
 
 const handlerExamples = "https://github.com/tlspu/keel/blob/main/docs/reference/handlers.md"
 
-// An explainer is keel explain.
+// An explainer implements keel explain.
 type explainer struct {
 	catalog catalog
 	out     io.Writer
@@ -71,7 +71,8 @@ func (e explainer) explain(topic string, asJSON bool) error {
 	h, err := e.catalog.set.Handlers.Lookup(name)
 	isHandler := err == nil
 
-	// Where a name is both, "service.spec" can only mean the kind.
+	// A name such as "service" is both a handler and a kind. Choose the handler only if it has the requested parameter,
+	// so that "service.spec" refers to the kind.
 	if isHandler && isKind && len(path) > 0 {
 		isHandler = slices.Contains(parameterNames(h), path[0])
 	}
@@ -218,7 +219,7 @@ func (e explainer) complete(_ *cobra.Command, args []string, typed string) ([]st
 	return paths, cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveNoSpace
 }
 
-// fieldNames returns the names below a path of a kind, or nil if there is no such path.
+// fieldNames returns the names of the fields directly below a path in a kind's schema, or nil if there is no such path.
 func (e explainer) fieldNames(kind string, path []string) []string {
 	schema, ok := e.catalog.findSchema(kind)
 	if !ok {

@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/localfile"
 )
 
-// listDirectory lists the files with documents in a directory, sorted by name, without
+// listDirectory returns the paths of the document files in a directory, sorted by name. It does not descend into
 // subdirectories.
 func listDirectory(path string) ([]string, error) {
 	entries, err := os.ReadDir(path)
@@ -27,8 +27,8 @@ func listDirectory(path string) ([]string, error) {
 	return files, nil
 }
 
-// pathError returns "PATH: reason" without the name of a system call. It makes PATH
-// printable, because whoever names files must not control the terminal.
+// pathError returns "PATH: reason" without the name of a system call. It escapes control characters in PATH, so that a
+// file name cannot control the terminal.
 func pathError(path string, err error) error {
 	return fmt.Errorf("%s: %w", apidoc.Printable(path), localfile.Cause(err))
 }

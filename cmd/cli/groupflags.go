@@ -10,8 +10,9 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// withLongGroupFlags rewrites the short flags between a group and its subcommand, as in keel compose -f FILE up.
-// Cobra passes all flags to the subcommand, where the same letter may mean something else.
+// withLongGroupFlags returns args with the short flags between a group and its subcommand replaced by their long forms.
+// For example, keel compose -f FILE up becomes keel compose --file FILE up. This is necessary because cobra passes all
+// flags to the subcommand, where the same letter may mean something else.
 func withLongGroupFlags(root *cobra.Command, backends []plugin.Backend, args []string) []string {
 	cmd, _, err := root.Find(args)
 	if err != nil || !cmd.HasParent() {
@@ -43,16 +44,17 @@ func withLongGroupFlags(root *cobra.Command, backends []plugin.Backend, args []s
 			continue
 		}
 
-		i++ // its value
+		i++ // skip the flag's value
 
-		// An unknown flag, such as --compatibility, has taken the subcommand for its value.
+		// Cobra has mistaken the subcommand for the value of an unknown flag, such as --compatibility. Keep only that
+		// flag, so that the error is about the flag.
 		isNext := func(sub *cobra.Command) bool { return i < len(args) && sub.Name() == args[i] }
 		if len(longNames) > 0 && slices.ContainsFunc(cmd.Commands(), isNext) {
 			return []string{group, args[i-1]}
 		}
 	}
 
-	// The subcommand is unknown. Cobra would complain about the flags instead.
+	// The subcommand is unknown. Drop the flags, because cobra would complain about them instead of the subcommand.
 	if cmd.HasSubCommands() && len(longNames) > 0 && i < len(args) {
 		return []string{group, args[i]}
 	}

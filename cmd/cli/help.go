@@ -37,7 +37,7 @@ Global Flags:
 Use "{{.CommandPath}} COMMAND --help" for more information about a command{{if .HasHelpSubCommands}}, "{{.CommandPath}} help TOPIC" about a topic{{end}}.{{end}}
 `
 
-// Groups of keel --help, besides one for each backend.
+// The headings under which keel --help lists commands. Each backend adds a heading of its own.
 const (
 	commonGroup    = "Common commands"
 	documentsGroup = "Documents and objects"
@@ -52,7 +52,7 @@ func setGroup(cmd *cobra.Command, title string) {
 	}
 }
 
-// listFirst moves top-level commands to a group above all others.
+// listFirst moves the named top-level commands to the group "Common commands", which the help lists first.
 func listFirst(root *cobra.Command, names ...string) {
 	for _, name := range names {
 		if cmd := child(root, name); cmd != nil {
@@ -61,7 +61,8 @@ func listFirst(root *cobra.Command, names ...string) {
 	}
 }
 
-// groupFlags makes the help of a command list its common flags first, and those for jails together.
+// groupFlags divides the flags in the help of a command into three sections: the common flags, the flags for jails, and
+// all others. A flag is for jails if its usage text begins with "for jails: ".
 func groupFlags(cmd *cobra.Command, common ...string) {
 	titles := []string{"", "\nFlags for jails:\n", "\nOther flags:\n"}
 
@@ -95,7 +96,7 @@ func groupFlags(cmd *cobra.Command, common ...string) {
 	})
 }
 
-// inheritExamples gives a command without examples the first one of each subcommand.
+// inheritExamples fills in the examples of a command that has none, with the first example of each subcommand.
 func inheritExamples(cmd *cobra.Command) {
 	var lines []string
 	for _, sub := range cmd.Commands() {
@@ -107,7 +108,7 @@ func inheritExamples(cmd *cobra.Command) {
 	cmd.Example = cmp.Or(cmd.Example, strings.Join(lines, "\n"))
 }
 
-// describeCompletion adapts the texts of cobra's completion command.
+// describeCompletion replaces the help texts of cobra's completion command with Keel's own.
 func describeCompletion(root *cobra.Command) {
 	examples := map[string]string{
 		"bash":       "  source <(keel completion bash)\n  keel completion bash > /etc/bash_completion.d/keel",
@@ -139,7 +140,8 @@ func describeCompletion(root *cobra.Command) {
 	}
 }
 
-// helpCommand is cobra's help command, but an unknown name is an error.
+// helpCommand returns a replacement for cobra's help command. Unlike the original, it fails for an unknown command
+// name.
 func helpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:                   "help [COMMAND]",

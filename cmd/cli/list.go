@@ -39,8 +39,8 @@ func addFormatFlag(cmd *cobra.Command) *formatFlag {
 	return &format
 }
 
-// listing makes cmd print what list returns: rows as a table, or entries as JSON with -o
-// json.
+// listing makes cmd call list and print the result. It prints the rows as a table, or the entries as JSON if the user
+// gives -o json.
 func (a *app) listing(cmd *cobra.Command, list func() (entries any, rows [][]string)) *cobra.Command {
 	format := addFormatFlag(cmd)
 
@@ -56,7 +56,7 @@ func (a *app) listing(cmd *cobra.Command, list func() (entries any, rows [][]str
 	return cmd
 }
 
-// parameter is a handler.Param in JSON.
+// parameter is the JSON form of a handler.Param.
 type parameter struct {
 	Name     string `json:"name"`
 	Kind     string `json:"kind"`
@@ -110,7 +110,7 @@ func (a *app) listHandlers() (any, [][]string) {
 	return entries, rows
 }
 
-// synopsis returns the names of parameters, the optional ones in brackets.
+// synopsis returns the names of the parameters on one line, with the optional ones in brackets.
 func synopsis(params []parameter) string {
 	words := make([]string, len(params))
 
@@ -135,7 +135,7 @@ func (a *app) backendsCommand() *cobra.Command {
 	return a.listing(cmd, a.listBackends)
 }
 
-// backendEntry is a plugin.Backend in JSON.
+// backendEntry is the JSON form of a plugin.Backend.
 type backendEntry struct {
 	Name        string   `json:"name"`
 	Summary     string   `json:"summary"`
@@ -153,7 +153,7 @@ func newBackendEntry(backend plugin.Backend) backendEntry {
 
 	for _, kind := range backend.Kinds {
 		if kind.Validate == nil {
-			continue // it has no documents
+			continue // this kind has no documents
 		}
 
 		entry.Kinds = append(entry.Kinds, kind.Name)

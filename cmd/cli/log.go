@@ -27,8 +27,8 @@ func (s logSettings) logger(w io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, options))
 }
 
-// log returns the logger for cli's own commands. It prints warnings and errors as lines
-// of text, and collects warnings for JSON.
+// log returns the logger for the built-in commands. It prints warnings and errors as lines of text, and also collects
+// the warnings for the JSON output.
 func (a *app) log() *slog.Logger {
 	return slog.New(output.NewLogHandler(a.err, &a.warnings))
 }

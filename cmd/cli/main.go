@@ -1,5 +1,9 @@
-// Package cli implements the keel command line: the built-in commands, and the commands
-// that backends register.
+// Package cli implements the keel command line: the built-in commands, such as apply and diff, and the commands that
+// backends register.
+//
+// The main package calls [Main] with a [plugin.Set], which holds the backends and handlers of the binary. The generator
+// of the reference calls [Describe]. Inside the package, an app holds the state of one invocation, a catalog looks up
+// backends and kinds, and a documentReader reads the input files.
 package cli
 
 import (
@@ -30,8 +34,8 @@ type app struct {
 	now      func() time.Time
 	after    func(time.Duration) <-chan time.Time // like time.After
 	uid      int
-	format   string           // output format, once settings are known
-	bindings []config.Binding // likewise; see checkBindings
+	format   string           // the output format, set when the settings are loaded
+	bindings []config.Binding // set when the settings are loaded; see checkBindings
 	warnings output.WarningList
 }
 
@@ -44,9 +48,9 @@ func Main(ctx context.Context, set plugin.Set) int {
 
 	context.AfterFunc(ctx, stop)
 
-	// With a handler for SIGPIPE, a closed pipe is a write error and does not kill the
-	// process. Ignoring a signal instead would be inherited by all child processes, such as
-	// jails. So those that the parent process ignores get this handler too.
+	// With a handler for SIGPIPE, a closed pipe causes a write error and does not kill the process. Ignoring the signal
+	// would do the same, but all child processes, such as jails, would inherit that setting. For the same reason, the
+	// signals that the parent process ignores get this handler too.
 	dropped := make(chan os.Signal, 1)
 
 	signal.Notify(dropped, syscall.SIGPIPE)
@@ -72,8 +76,8 @@ func Main(ctx context.Context, set plugin.Set) int {
 	return a.run(ctx)
 }
 
-// shutdownSignals lists the signals that end a command. Signals that the parent process ignores,
-// as nohup does with SIGHUP, stay ignored.
+// shutdownSignals lists the signals that end a command. It omits the signals that the parent process ignores, as nohup
+// does with SIGHUP.
 func shutdownSignals() []os.Signal {
 	signals := []os.Signal{syscall.SIGTERM}
 	for _, s := range []os.Signal{os.Interrupt, syscall.SIGHUP} {
@@ -135,9 +139,9 @@ func (a *app) eprintf(format string, args ...any) {
 	_, _ = fmt.Fprintf(a.err, format+"\n", args...)
 }
 
-// runReadOnly runs f, which must not modify anything. If ctx is cancelled or standard
-// output is closed, f gets one second to stop its subprocesses and is then abandoned.
-// Commands that write must not use it: a closed pipe must not leave a host half changed.
+// runReadOnly runs f, which must not modify anything. If ctx is cancelled or standard output is closed, f gets one
+// second to stop its subprocesses and is then abandoned. Commands that change something must not use runReadOnly,
+// because a closed pipe must not leave a host half changed.
 func (a *app) runReadOnly(ctx context.Context, f func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -66,7 +66,8 @@ the other kinds of documents. Use -o yaml or -o json for the full objects.`,
 		return a.runReadOnly(cmd.Context(), func(ctx context.Context) error {
 			found, err := kind.Get(ctx, env, name)
 
-			// The user has named no kind, so the name may be that of another document, such as a Service.
+			// The user has given a name without a kind. If the default kind has no such object, try the other kinds,
+			// such as Service.
 			isBareName := len(args) == 1 && name != ""
 			exit, _ := errors.AsType[*report.ExitError](err)
 
@@ -87,8 +88,8 @@ the other kinds of documents. Use -o yaml or -o json for the full objects.`,
 	return a.withSettings(cmd, "get", run, append([]any{s}, structs...)...)
 }
 
-// find returns the object with a name from the first kind of document that has one. It skips a kind that cannot be
-// asked, as Services cannot on a single host.
+// find looks for the object with a name in each kind that has documents, and returns the first match. It skips a kind
+// whose query fails, as the query for Services does on a single host.
 func (o objectKinds) find(
 	ctx context.Context, env plugin.Env, kindSettings map[string]any, name string,
 ) (found plugin.Listing, exists bool) {
@@ -107,7 +108,8 @@ func (o objectKinds) find(
 	return plugin.Listing{}, false
 }
 
-// printListing prints objects.
+// printListing prints the result of keel get as YAML, as JSON or as a table. Only the format wide includes the columns
+// in found.Wide.
 func (a *app) printListing(found plugin.Listing, form string) error {
 	switch form {
 	case formatYAML:
@@ -156,8 +158,8 @@ func hasName(name string) func(plugin.Kind) bool {
 	}
 }
 
-// parse parses the arguments [KIND] [NAME...], and returns the first name. A single argument
-// that is no kind is the name of an object of the first kind. o must not be empty.
+// parse parses the arguments [KIND] [NAME...], and returns the kind and the first name. The default kind is o[0], so o
+// must not be empty. A single argument that is not a kind is taken as the name of an object of the default kind.
 func (o objectKinds) parse(args []string) (kind plugin.Kind, name string, err error) {
 	if len(args) == 0 {
 		return o[0], "", nil
@@ -207,7 +209,7 @@ func (o objectKinds) declared(docs []document) []object {
 		objects[i] = found
 	}
 
-	// What is applied first is deleted last, because the others refer to it.
+	// Delete in the reverse order of apply, because objects that are applied later refer to the earlier ones.
 	slices.SortStableFunc(objects, func(a, b object) int { return cmp.Compare(b.kind.Order, a.kind.Order) })
 
 	return objects
@@ -260,8 +262,8 @@ func (a *app) completeObjects(kinds objectKinds, settings map[string]any, struct
 // completionTimeout bounds the requests made for shell completion.
 const completionTimeout = 2 * time.Second
 
-// completion returns the function of a command that completes arguments with the values
-// from find. The settings in structs are filled in before. It does not complete files.
+// completion returns a shell completion function that offers the values from find, and no file names. The function
+// loads the command's settings into structs before it calls find.
 func (a *app) completion(find func(ctx context.Context, args []string) []string, structs ...any) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)

@@ -15,7 +15,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// never is longer than any run of apply.
+// never is an interval that is longer than any run of apply. It keeps the loop from running a target again
+// periodically.
 const never = 1000 * time.Hour
 
 // A batchRun reconciles the targets of one kind of document.
@@ -26,16 +27,17 @@ type batchRun struct {
 	ids       []string        // target IDs in input order
 	pending   map[string]bool // targets without a result
 	all       map[string]drift.Target
-	waits     map[string]string // what each target waits for
+	waits     map[string]string // the reason why each blocked target is waiting
 	succeeded []drift.Target
-	// postponed targets would lock the administrators out, unless a later one provides another.
+	// postponed holds the targets that were refused because they would lock all administrators out. They get one more
+	// try at the end, because a later target may add another administrator.
 	postponed []drift.Target
 	isLastTry bool
 	changed   bool
 }
 
-// targets reconciles targets in one pass. A target that returns drift.Wait is retried
-// until its deadline; the lock is released between attempts.
+// targets reconciles the targets of one kind, and records their results. A target that returns drift.Wait is retried
+// until its deadline, and the host lock is released between the attempts.
 func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind plugin.Kind) {
 	if run.allInSync(ctx, targets) {
 		return
@@ -69,7 +71,8 @@ func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind p
 	}
 }
 
-// runAll runs targets in their order. One with health checks has the host to itself.
+// runAll runs the targets in order. A target with health checks runs alone: the earlier targets finish before it
+// starts, and the later targets wait for it.
 func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
 	for _, t := range targets {
 		planner, isPlanner := t.(drift.Planner)
@@ -90,7 +93,7 @@ func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
 	b.runScheduled(ctx)
 }
 
-// runScheduled makes passes until each scheduled target has a result.
+// runScheduled runs passes of the loop until every scheduled target has a result, or ctx is done.
 func (b *batchRun) runScheduled(ctx context.Context) {
 	for b.loop.Schedule.Len() > 0 && ctx.Err() == nil {
 		b.loop.Pass(ctx)
@@ -107,9 +110,9 @@ func (b *batchRun) runScheduled(ctx context.Context) {
 	}
 }
 
-// allInSync is the fast path: it checks all targets concurrently and records the results
-// if none drifted. Otherwise it drops cached observations, because correcting one target
-// may affect the others.
+// allInSync is the fast path for an apply that has nothing to do. It checks all targets concurrently. If none has
+// drifted, it records the results and returns true. Otherwise it drops the cached observations, because correcting one
+// target may affect the others.
 func (run *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool {
 	onlyCompared := func(t drift.Target) bool {
 		_, ok := t.(drift.Planner)
@@ -136,15 +139,15 @@ func (run *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool
 	}
 
 	for _, t := range targets {
-		_ = run.transaction.Conclude(t, nil) // it returns that nil
+		_ = run.transaction.Conclude(t, nil) // Conclude returns no error if it is given none
 	}
 
 	run.results.Add(results...)
 	return true
 }
 
-// put schedules a target. Two targets with the same ID come from invalid documents; the
-// second is reported at once.
+// put schedules a target. Two targets can only have the same ID if their documents are invalid. The second target is
+// then not scheduled, and its error is reported at once.
 func (b *batchRun) put(ctx context.Context, t drift.Target) {
 	id := t.ID()
 	if b.pending[id] {
@@ -167,10 +170,11 @@ func (b *batchRun) put(ctx context.Context, t drift.Target) {
 	}, b.now(), 0)
 }
 
-// done records the result of a run, unless the target runs again.
+// done receives the result of each run from the loop. It reports the result, unless the target is blocked and will be
+// retried.
 func (b *batchRun) done(ctx context.Context, r drift.Result) {
 	if ctx.Err() != nil && untouched(r) {
-		return // no result yet
+		return // the target remains pending, and is later reported as not started
 	}
 
 	blocked, isBlocked := errors.AsType[*drift.Wait](r.Err)
@@ -184,7 +188,8 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 	b.report(ctx, r)
 }
 
-// report records the result of a target, unless it gets another try after the others.
+// report records the final result of a target. If the target was refused because of a lockout, report postpones it for
+// one more try instead.
 func (b *batchRun) report(ctx context.Context, r drift.Result) {
 	t := b.all[r.Target]
 
@@ -218,7 +223,7 @@ func (b *batchRun) report(ctx context.Context, r drift.Result) {
 	}
 }
 
-// recheck withdraws the success of targets that another one has undone.
+// recheck observes the successful targets again, and turns a success into a failure if a later target has undone it.
 func (b *batchRun) recheck(ctx context.Context) {
 	if !b.changed || len(b.ids) == 1 || ctx.Err() != nil {
 		return
@@ -229,7 +234,7 @@ func (b *batchRun) recheck(ctx context.Context) {
 	}
 }
 
-// announceWait prints what a target waits for, once for each reason.
+// announceWait prints why a target is waiting, unless it has just printed the same reason.
 func (b *batchRun) announceWait(id string, blocked *drift.Wait) {
 	if b.waits[id] == blocked.Reason {
 		return
@@ -242,8 +247,8 @@ func (b *batchRun) announceWait(id string, blocked *drift.Wait) {
 	b.eprintf("Waiting: %s", apidoc.Printable(text))
 }
 
-// rejectReadOnly returns the result for a target that cannot be changed. Its own error, such as
-// an invalid document, takes precedence.
+// rejectReadOnly adds an error to the result of a target that can only be compared, and not applied. If the target
+// could not even be observed, for example because its document is invalid, the result keeps that error.
 func (b *batchRun) rejectReadOnly(r drift.Result) drift.Result {
 	if r.Before != nil || r.Err == nil {
 		r.Err = fmt.Errorf("kind %s does not support apply: use keel diff", b.kind.Name)
@@ -251,7 +256,8 @@ func (b *batchRun) rejectReadOnly(r drift.Result) drift.Result {
 	return r
 }
 
-// notStarted records a target that was skipped because of a shutdown signal.
+// notStarted records a target that was skipped because of a shutdown signal. If the target was blocked, reason says
+// why, and the target is recorded as failed.
 func (run *applyRun) notStarted(id, reason string) {
 	if reason != "" {
 		run.results.Add(drift.Result{Target: id, Err: fmt.Errorf("interrupted while waiting: %s", reason)})
@@ -261,7 +267,7 @@ func (run *applyRun) notStarted(id, reason string) {
 	run.results.NotStarted(id)
 }
 
-// untouched reports whether a run was cancelled before any step.
+// untouched reports whether a run was cancelled before any of its steps began.
 func untouched(r drift.Result) bool {
 	begun := func(o drift.Outcome) bool { return !o.Skipped }
 	return errors.Is(r.Err, context.Canceled) && !slices.ContainsFunc(r.Steps, begun)

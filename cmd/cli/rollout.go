@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// rolloutSummaries returns the line of help of each subcommand of keel rollout.
+// rolloutSummaries returns the one-line help of each subcommand of keel rollout.
 func rolloutSummaries() map[plugin.RolloutVerb]string {
 	return map[plugin.RolloutVerb]string{
 		plugin.RolloutStatus:  "Show the progress of a rollout",
@@ -24,15 +24,15 @@ func rolloutSummaries() map[plugin.RolloutVerb]string {
 	}
 }
 
-// rolloutKinds are the kinds of all backends that keel rollout addresses.
+// rolloutKinds lists the kinds that keel rollout supports, from all backends.
 type rolloutKinds []plugin.RolloutKind
 
 // addRolloutCommand adds keel rollout, unless no backend has rollouts.
 func (a *app) addRolloutCommand(root *cobra.Command) {
 	var kinds rolloutKinds
 	for _, backend := range a.catalog().backends() {
-		// The first kind decides the default of a shared flag. A timeout that suits a Service would cut
-		// short the wait for a fleet of nodes.
+		// Put the backend with the default kind first, because the first kind decides the default value of a shared
+		// flag. A timeout that suits a Service would be too short for a fleet of nodes.
 		if slices.ContainsFunc(backend.Rollouts, func(kind plugin.RolloutKind) bool { return kind.Default }) {
 			kinds = slices.Concat(backend.Rollouts, kinds)
 		} else {
@@ -128,7 +128,7 @@ func (kinds rolloutKinds) names() (names []string) {
 	return names
 }
 
-// describe explains the argument KIND/NAME.
+// describe returns the help text that explains the argument KIND/NAME.
 func (kinds rolloutKinds) describe() string {
 	text := "KIND is " + strings.Join(kinds.names(), " or ") + "."
 
@@ -141,7 +141,8 @@ func (kinds rolloutKinds) describe() string {
 	return text
 }
 
-// parse reads KIND/NAME, KIND NAME as kubectl allows it, or the NAME of the default kind.
+// parse returns the kind and the name in the arguments. It accepts KIND/NAME, KIND NAME as in kubectl, and a NAME
+// alone, which refers to the default kind.
 func (kinds rolloutKinds) parse(args []string) (plugin.RolloutKind, string, error) {
 	words := strings.Split(strings.Join(args, "/"), "/")
 	name := words[len(words)-1]

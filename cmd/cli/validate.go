@@ -55,7 +55,7 @@ With --facts, NodeConfig templates are also rendered and the results validated.`
 	}, append([]any{s}, structs...)...)
 }
 
-// validationResult is the result of validate for one document, as JSON.
+// validationResult is the JSON output of keel validate for one document.
 type validationResult struct {
 	Source string   `json:"source"`
 	Kind   string   `json:"kind"`
@@ -113,8 +113,8 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 	return silentExit(code)
 }
 
-// validateDocuments validates docs with their kinds and records the errors in them. kindSettings
-// has the settings of each kind, by name.
+// validateDocuments lets each kind validate its documents, and stores the errors in docs. kindSettings holds the
+// settings of each kind, by name.
 func (a *app) validateDocuments(ctx context.Context, docs []document, kindSettings map[string]any) error {
 	env := a.env(a.log())
 	env.Note = a.warn

@@ -24,7 +24,8 @@ type build struct {
 	Arch    string `json:"arch"`
 }
 
-// buildInfo returns the values from the linker, or those recorded by the go command.
+// buildInfo returns the version and the commit that the linker has set. If they are not set, it falls back to the build
+// information that the go command records.
 func buildInfo() build {
 	b := build{
 		Version: version,

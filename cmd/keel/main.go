@@ -1,7 +1,7 @@
-// Command keel manages hosts as declared.
+// Command keel keeps machines in their declared state.
 //
-// A private build, with its own handlers, is this file as main.go of another module,
-// with one more statement for each handler:
+// To make a private build with your own handlers, copy this file into another module as main.go, and add one statement
+// that registers each handler:
 //
 //	package main
 //
@@ -22,8 +22,8 @@
 //		os.Exit(cli.Main(context.Background(), set))
 //	}
 //
-// These commands build it with a checkout of Keel in ../keel. The second one is needed
-// because Keel's own replacement of its api module applies only in its checkout:
+// The following commands build that module with a checkout of Keel in ../keel. The api module needs a replace directive
+// too, because the directive in Keel's own go.mod applies only inside Keel's checkout:
 //
 //	$ go mod init example.com/keel
 //	$ go mod edit -replace github.com/tlspu/keel=../keel -replace github.com/tlspu/keel/api=../keel/api

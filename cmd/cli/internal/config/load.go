@@ -1,4 +1,7 @@
 // Package config binds tagged structs to flags, environment variables and the settings file.
+//
+// Package cli uses it for every command that has settings. [SettingsOf] turns each struct field into a [Setting],
+// [AddFlags] adds the flags to a command, and a [Loader] fills in the values before the command runs.
 package config
 
 import (
@@ -30,10 +33,10 @@ const DefaultFile = "/etc/keel/keel.yaml"
 type Loader struct {
 	// Log receives warnings about settings that have no effect.
 	Log *slog.Logger
-	// Format is the requested output format. Load sets it as early as possible, so that
-	// its own errors can be printed as JSON.
+	// Format is the requested output format. Load sets it as early as possible, so that errors from Load can be printed
+	// as JSON too.
 	Format string
-	// Bindings is set by Load.
+	// Bindings lists the places and safeguards that the user has named. Load sets it.
 	Bindings []Binding
 }
 
@@ -44,9 +47,9 @@ type Binding struct {
 	Source string // for messages, such as "--root" or "environment variable KEEL_APPLY_ROOT"
 }
 
-// Load fills settings for a subcommand: first the defaults, then the section of the
-// settings file, the environment and the flags. An error for an unknown key or a wrong
-// type names the key and its position.
+// Load fills in the settings of a subcommand. A flag takes precedence over an environment variable, a variable over the
+// section of the settings file, and the file over the default. The error for an unknown key or a wrong type names the
+// key and where it was set.
 func (l *Loader) Load(ctx context.Context, cmd *cobra.Command, section string, settings []Setting) error {
 	l.Format = outputVariable(settings)
 
@@ -136,8 +139,8 @@ func usageError(format string, args ...any) error {
 	return report.Exitf(report.ExitUsage, format, args...)
 }
 
-// outputVariable returns the output format set in the environment, or "". It is needed
-// before the settings file is read, for errors of reading it.
+// outputVariable returns the output format that is set in the environment, or "". Load needs the format before it reads
+// the settings file, in order to report an unreadable file in that format.
 func outputVariable(settings []Setting) string {
 	for _, s := range settings {
 		if s.name != OutputFlag {
@@ -154,16 +157,15 @@ func outputVariable(settings []Setting) string {
 	return ""
 }
 
-// readConfig returns the path of the settings file and its content by section. Only the
-// default file may be missing. viper does not read the file: it ignores case in names
-// and splits them at dots.
+// readConfig returns the path of the settings file and its content by section. Only the default file may be missing.
+// The file is not read with viper, because viper ignores case in names and splits names at dots.
 func readConfig(ctx context.Context, cmd *cobra.Command) (path string, file map[string]any, err error) {
 	path, optional := configPath(cmd)
 
 	switch path {
 	case "-":
 		return path, nil, usageError("settings file: %w", ErrDash)
-	case os.DevNull: // means "none"
+	case os.DevNull: // /dev/null means "no settings file"
 		return path, nil, nil
 	}
 
@@ -205,7 +207,7 @@ func configPath(cmd *cobra.Command) (path string, optional bool) {
 	return path, false
 }
 
-// decodeConfig decodes one mapping without repeated keys, or an empty document.
+// decodeConfig parses the settings file. The file must be empty, or contain one mapping without repeated keys.
 func decodeConfig(data []byte) (file map[string]any, err error) {
 	v, err := apidoc.ReadOne(data)
 	if v == nil {
@@ -248,8 +250,8 @@ func inSection(path string, file map[string]any, section string, settings []Sett
 	return keys, errors.Join(errs...)
 }
 
-// checkFile warns of sections that no subcommand reads: from another build, misspelt,
-// or a setting outside its section.
+// checkFile warns about top-level keys of the settings file that no subcommand reads. Such a key is a section for
+// another build of Keel, a misspelt section, or a setting that was written outside its section.
 func (l *Loader) checkFile(path string, file map[string]any, cmd *cobra.Command, section string) {
 	known := sections(cmd.Root())
 	for _, name := range slices.Sorted(maps.Keys(file)) {
@@ -277,11 +279,12 @@ func sections(root *cobra.Command) []string {
 	return list
 }
 
-// checkEnvironment returns an error for variables with the prefix of the subcommand
-// that are not settings. It warns of settings without the subcommand in their name.
-// Empty variables are ignored.
+// checkEnvironment returns an error for each variable that has the subcommand's prefix, but matches no setting, such as
+// KEEL_APPLY_ROTO. It warns about a variable that names a setting but lacks the subcommand, such as KEEL_ROOT instead
+// of KEEL_APPLY_ROOT. Empty variables are ignored.
 func (l *Loader) checkEnvironment(cmd *cobra.Command, section string) error {
-	known := sync.OnceValue(func() []string { return envNames(cmd.Root()) }) // it sorts the flags of all commands
+	// Compute the list only when it is needed, because that sorts the flags of all commands.
+	known := sync.OnceValue(func() []string { return envNames(cmd.Root()) })
 	mine := envNames(cmd)
 	var errs []error
 
@@ -310,7 +313,8 @@ func (l *Loader) checkEnvironment(cmd *cobra.Command, section string) error {
 	return errors.Join(errs...)
 }
 
-// sectionOfEnv returns the section whose prefix a variable has; the longest prefix wins.
+// sectionOfEnv returns the section that an environment variable belongs to, judging by its prefix. If several sections
+// match, it returns the longest.
 func sectionOfEnv(name string, sections []string) string {
 	longest := ""
 	for _, s := range sections {
@@ -335,13 +339,13 @@ func envNames(cmd *cobra.Command) []string {
 	return list
 }
 
-// serviceLink matches variables that Kubernetes sets in every pod for a Service whose
-// name equals a subcommand.
+// serviceLink matches the variables that Kubernetes sets in every pod for each Service. If a Service has a name such as
+// keel-controller, its variables look like settings of that subcommand, and must not cause an error.
 func serviceLink() *regexp.Regexp {
 	return regexp.MustCompile(`_SERVICE_(HOST|PORT(_\w+)?)$|_PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$`)
 }
 
-// source names where the value of a setting comes from.
+// source describes where the value of a setting comes from, for use in messages.
 func source(v *viper.Viper, cmd *cobra.Command, file, key string, s Setting) string {
 	if cmd.Flags().Changed(s.name) {
 		return "--" + s.name

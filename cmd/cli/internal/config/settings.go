@@ -14,28 +14,29 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Setting is one exported field of a settings struct. It is a flag, an environment
-// variable and a key in the settings file.
+// A Setting is one exported field of a settings struct. The user can set it with a flag, an environment variable or a
+// key in the settings file.
 type Setting struct {
 	name    string // flag name and key in the settings file
 	short   string // one letter, or empty
 	usage   string
 	aliases []string // alternative spellings of the flag
 	env     []string // environment variables, in order of precedence
-	enum    []string // valid values; nil: any
-	unless  string   // a flag that excludes this setting
-	inherit string   // another subcommand, whose value is the default
+	enum    []string // the valid values; nil allows any value
+	unless  string   // a flag that cannot be used together with this setting
+	inherit string   // the section of another subcommand, whose value is the default
 	dash    bool     // accepts "-" for standard input or output
 	binding string   // "flag", "setting" or empty: see SettingsOf
-	off     []string // values besides the default that make the setting no Binding
+	off     []string // values that, like the default, do not create a Binding
 	value   reflect.Value
 	also    []reflect.Value // fields of other structs that share the setting
 }
 
-// ErrDash is the error for "-" where it would be taken for the name of a file.
+// ErrDash is the error for a "-" in a place where Keel does not read it as standard input or output, and would
+// otherwise take it for a file name.
 var ErrDash = errors.New(`"-" does not stand for standard input or output here: specify a name or a file`)
 
-// AnnotationEnv is the flag annotation that lists its environment variables.
+// AnnotationEnv is the key of the flag annotation that lists the flag's environment variables.
 const AnnotationEnv = "keel-env"
 
 // SettingsOf lists the fields of settings structs, including embedded ones, in order.
@@ -46,16 +47,20 @@ const AnnotationEnv = "keel-env"
 //	for:"apply|delete" alias:"format" unless:"socket" dash:"true"
 //	binding:"flag" off:"0|0s"
 //
-// The "for" tag restricts a setting to the listed subcommands; "cluster-*" stands for a whole group.
-// "alias" adds flag spellings. The value "-" is an error, unless "dash" says that the command reads
-// it as standard input or output. If the flag in "unless" is given, the setting keeps its default.
-// An embedded struct with inherit:"SUBCOMMAND" also reads that subcommand's section and variables.
-// Fields with the same name and type share a setting. SettingsOf panics on an
-// invalid struct.
+// The less obvious tags work as follows:
 //
-// The "binding" tag marks a setting that names a place or a safeguard; see [Binding]. With binding:"flag", only the
-// command line binds, so that a standing default such as $KEEL_CONTEXT applies just where it makes sense. With
-// binding:"setting", a variable and the settings file bind too. The default and the values in "off" never bind.
+//   - "for" restricts a setting to the listed subcommands. A pattern such as "cluster-*" matches a whole group.
+//   - "alias" adds other spellings of the flag.
+//   - "dash" says that the command reads the value "-" as standard input or output. Otherwise "-" is an error.
+//   - "unless" names another flag. If the user gives that flag, the setting keeps its default.
+//   - inherit:"SUBCOMMAND" on an embedded struct makes its settings also read that subcommand's section and variables.
+//
+// The "binding" tag marks a setting that names a place or a safeguard; see [Binding]. With binding:"flag", only a flag
+// on the command line creates a Binding. A permanent default such as $KEEL_CONTEXT then applies to the documents that
+// can use it, and does not block the others. With binding:"setting", an environment variable or the settings file
+// creates a Binding too. The default value and the values in "off" never create one.
+//
+// Fields with the same flag name and type share one setting. SettingsOf panics on an invalid struct.
 func SettingsOf(section string, structs ...any) []Setting {
 	var list []Setting
 	for _, s := range structs {
@@ -105,7 +110,8 @@ func appendFields(list []Setting, section string, v reflect.Value) []Setting {
 	return list
 }
 
-// inherit makes settings fall back to the section and variables of another subcommand, if one is given.
+// inherit makes the settings fall back to the file section and the environment variables of another subcommand. It does
+// nothing if section is empty.
 func inherit(settings []Setting, section string) {
 	if section == "" {
 		return
@@ -247,7 +253,7 @@ func (s Setting) checkText(text string) error {
 		return ErrDash
 	}
 
-	isDefault := text == s.value.String() // which may be outside the enum
+	isDefault := text == s.value.String() // the default need not be in the enum
 	if s.enum == nil || isDefault || slices.Contains(s.enum, text) {
 		return nil
 	}
@@ -255,7 +261,8 @@ func (s Setting) checkText(text string) error {
 	return fmt.Errorf("must be one of %s, not %q", strings.Join(s.enum, ", "), text)
 }
 
-// convert converts raw to the type of the setting, strictly.
+// convert converts raw to the type of the setting. It parses strings, but does not convert between other types. For
+// example, a number in the settings file is not accepted for a string setting.
 func (s Setting) convert(raw any) (any, error) {
 	switch s.value.Interface().(type) {
 	case string:
@@ -336,8 +343,8 @@ func rejectEmpty(list []string, err error) ([]string, error) {
 	return list, err
 }
 
-// toStrings converts a list to []string. A string is split at commas: it comes from the
-// environment.
+// toStrings converts a list to []string. A single string, such as the value of an environment variable, is split at
+// commas.
 func toStrings(raw any) ([]string, error) {
 	switch list := raw.(type) {
 	case []string:
@@ -361,7 +368,8 @@ func toStrings(raw any) ([]string, error) {
 	return nil, fmt.Errorf("must be a list of strings, not %s", describe(raw))
 }
 
-// describe names a value of the settings file for a message.
+// describe formats a value from the settings file for an error message. For a list or a mapping, it only names the
+// type.
 func describe(raw any) string {
 	switch v := raw.(type) {
 	case string:
@@ -377,8 +385,7 @@ func describe(raw any) string {
 	return fmt.Sprintf("a %T", raw)
 }
 
-// AnnotationSection is the command annotation that names its section in the settings
-// file.
+// AnnotationSection is the key of the command annotation that names the command's section in the settings file.
 const AnnotationSection = "keel-section"
 
 // OutputFlag is the flag that selects the output format.

@@ -23,8 +23,8 @@ func Hint(name string, known []string) string {
 	return fmt.Sprintf(" (known: %s)", strings.Join(known, ", "))
 }
 
-// Nearest returns the known name that was probably meant. A name that differs only in
-// case, or matches the first words of a dotted one, takes precedence over similar ones.
+// Nearest returns the known name that the user probably meant, or "". If no known name is similar to the whole name,
+// Nearest tries the part before the first dot, so that "apply.root" suggests "apply".
 func Nearest(name string, known []string) string {
 	if near := apidoc.Nearest(name, known); near != "" {
 		return near

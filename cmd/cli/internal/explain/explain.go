@@ -1,4 +1,5 @@
-// Package explain turns a JSON Schema into the documentation of its fields.
+// Package explain turns the JSON Schema of a kind into the documentation that keel explain prints. [Parse] returns a
+// tree of [Field] values, [Field.Find] looks up a path in the tree, and [Field.Text] formats the page for one field.
 package explain
 
 import (
@@ -13,13 +14,14 @@ import (
 
 // A Field documents one key of a document, or the document itself.
 type Field struct {
-	Name        string  `json:"name"`
-	Type        string  `json:"type"` // such as "string", "[]object" or "map[string]string"
-	Description string  `json:"description"`
-	Required    bool    `json:"required"`
-	Default     any     `json:"default,omitempty"`
-	Values      []any   `json:"values,omitempty"` // all valid values, if they can be listed
-	Fields      []Field `json:"fields,omitempty"` // sorted; for a list or a map, those of its items
+	Name        string `json:"name"`
+	Type        string `json:"type"` // such as "string", "[]object" or "map[string]string"
+	Description string `json:"description"`
+	Required    bool   `json:"required"`
+	Default     any    `json:"default,omitempty"`
+	Values      []any  `json:"values,omitempty"` // all valid values, if they can be listed
+	// Fields lists the fields below this one, sorted by name. For a list or a map, they are the fields of its items.
+	Fields []Field `json:"fields,omitempty"`
 }
 
 // Parse returns the documentation of a kind from its JSON Schema.
@@ -37,8 +39,8 @@ func Parse(kind string, jsonSchema map[string]any) (Field, error) {
 	return root.field(kind, false), nil
 }
 
-// Find returns the field at a path below f. As in kubectl, a path does not name the items of lists
-// and maps: "spec.volumes.name".
+// Find returns the field at a path below f. As in kubectl, a path contains no list indexes or map keys. For example,
+// "spec.volumes.name" is the name of any volume.
 func (f Field) Find(path []string) (Field, error) {
 	parent := f.Name
 
@@ -91,7 +93,7 @@ type schema struct {
 	Then  *schema  `json:"then"`
 }
 
-// optionalSchema is a keyword whose value is a schema or a boolean. It is nil for a boolean.
+// optionalSchema holds a keyword whose value is either a schema or a boolean. The embedded schema is nil for a boolean.
 type optionalSchema struct{ *schema }
 
 func (o *optionalSchema) UnmarshalJSON(data []byte) error {
@@ -114,7 +116,8 @@ func (s schema) field(name string, required bool) Field {
 	}
 }
 
-// alternatives returns the forms that a value can take, without those that mean "omitted".
+// alternatives returns the schemas in anyOf, except for those that only allow null or an empty string. Such a schema
+// merely says that the field may be left empty.
 func (s schema) alternatives() []schema {
 	return slices.DeleteFunc(slices.Clone(s.AnyOf), func(alternative schema) bool {
 		onlyEmptyValues := alternative.Enum != nil && alternative.values() == nil
@@ -123,7 +126,7 @@ func (s schema) alternatives() []schema {
 	})
 }
 
-// mapValue returns the schema of a map's values, or nil if s is no map.
+// mapValue returns the schema of a map's values, or nil if s does not describe a map.
 func (s schema) mapValue() *schema {
 	for _, value := range s.PatternProperties { // there is at most one
 		return &value
@@ -247,7 +250,7 @@ func typeOf(value any) string {
 	case bool:
 		return "boolean"
 	case float64:
-		return "integer" // no schema lists fractions
+		return "integer" // no enum or const in Keel's schemas contains a fraction
 	default:
 		return "string"
 	}

@@ -11,8 +11,8 @@ import (
 // width is the width of the text, in columns.
 const width = 80
 
-// Text returns the page about a field of a kind, laid out as by kubectl explain. path is empty for
-// the kind itself.
+// Text returns the page that documents the field, in the layout of kubectl explain. path is the path of the field in
+// the kind, and is empty for the kind itself.
 func (f Field) Text(kind string, path []string) string {
 	var page strings.Builder
 

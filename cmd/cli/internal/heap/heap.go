@@ -1,10 +1,10 @@
-// Package heap postpones the first garbage collection of short commands. Import it for that
-// side effect.
+// Package heap tunes the garbage collector for the command that is about to run. Import it for that side effect.
 //
-// The Kubernetes libraries allocate more than Go's initial 4 MiB before main begins, and the
-// resulting collections took a quarter of a no-op apply. This package imports only the standard
-// library, so it is initialized before them. Daemons keep the small heap, and the node agent gets
-// a smaller one.
+// For short commands, it postpones the first garbage collection. The Kubernetes libraries allocate more than Go's
+// initial 4 MiB before main begins, and the resulting collections took a quarter of the time of a no-op apply. This
+// package imports only the standard library, so it is initialized before those libraries.
+//
+// Daemons keep Go's default, except for the node agent, which collects more often to save memory.
 package heap
 
 import (
@@ -20,11 +20,14 @@ func init() { //nolint:gochecknoinits // main is too late
 
 	switch os.Args[1] {
 	case "apply", "compose", "diff", "validate":
-		runtime.MemProfileRate = 0 // they serve no profile
+		runtime.MemProfileRate = 0 // these commands serve no memory profile
 
-		previous := debug.SetGCPercent(1000) // the first collection is at 40 MiB, and restores the default
+		// Delay the first collection until the heap reaches 40 MiB. That collection runs the cleanup, which restores
+		// the default.
+		previous := debug.SetGCPercent(1000)
 		runtime.AddCleanup(new(*int), func(percent int) { debug.SetGCPercent(percent) }, previous)
 	case "node-agent":
-		debug.SetGCPercent(60) // it takes memory from the pods of every node, and mostly waits
+		// The node agent takes memory away from the pods on every node, and is idle most of the time.
+		debug.SetGCPercent(60)
 	}
 }

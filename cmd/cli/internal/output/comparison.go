@@ -30,7 +30,7 @@ type Comparison struct {
 	OnError func(error)
 }
 
-// field is one finding, in JSON.
+// field is the JSON form of one finding.
 type field struct {
 	Field    string        `json:"field"`
 	Section  string        `json:"section"`
@@ -40,13 +40,12 @@ type field struct {
 	Reason   string        `json:"reason"`
 	Note     string        `json:"note"`
 	Hint     string        `json:"hint,omitempty"`
-	Kind     string        `json:"kind,omitempty"` // why it is unknown: "permission"
+	Kind     string        `json:"kind,omitempty"` // why the value is unknown, such as "permission"
 
 	isItemized bool
 }
 
-// sectionText is the text diff of one target. fields is the number of report lines that
-// precede it.
+// sectionText is the text diff of one target. fields is the number of findings that are printed before the diff.
 type sectionText struct {
 	Section string `json:"section"`
 	Text    string `json:"text"`
@@ -83,7 +82,8 @@ func (c *Comparison) AddError(err error) {
 	c.addError(err, err)
 }
 
-// addError records err with the exit code of cause.
+// addError records err, and takes the exit code from cause. Unless cause is an unreadable or invalid document, the code
+// is ExitIncomplete.
 func (c *Comparison) addError(err, cause error) {
 	code := report.ExitIncomplete
 
@@ -112,7 +112,7 @@ func (c *Comparison) Add(r drift.Result) {
 
 	for _, f := range r.Before {
 		section := r.Target
-		if len(f.Path) > 0 && f.Path.String() == section { // a target for a single field
+		if len(f.Path) > 0 && f.Path.String() == section { // the target consists of this one field
 			section = f.Path[0]
 		}
 
@@ -130,7 +130,8 @@ func (c *Comparison) Add(r drift.Result) {
 	}
 }
 
-// fieldName returns the path of a finding with the name of its target.
+// fieldName returns the full name of a finding, which is its path with the name of the target in front. If the path
+// already begins with that name, the name is not repeated.
 func fieldName(target string, path drift.Path) string {
 	if len(path) > 0 && (path[0] == target || path.String() == target) {
 		return path.String()
@@ -145,7 +146,7 @@ func (c *Comparison) AddText(section, text string) {
 	}
 }
 
-// counts counts the verdicts.
+// counts returns the number of fields with each verdict.
 func (c *Comparison) counts() counts {
 	var n counts
 	for _, f := range c.fields {
@@ -166,7 +167,8 @@ func (c *Comparison) counts() counts {
 	return n
 }
 
-// code returns the exit code: 2, 3, 14, 13 or 0.
+// code returns the exit code. An unreadable document takes precedence over an invalid one, followed by drift and then
+// by unknown values.
 func (c *Comparison) code() int {
 	codes := map[int]bool{}
 	for _, code := range c.codes {
@@ -185,8 +187,9 @@ func (c *Comparison) code() int {
 	}, codes)
 }
 
-// Print prints the findings. If nothing could be compared, it prints no text: a summary
-// would look like a result.
+// Print prints the findings in the given format. If the exit code is not 0, it returns the code as a
+// [report.ExitError]. If no document could be compared, the text format prints nothing, because a summary would look
+// like a result.
 func (c *Comparison) Print(w io.Writer, form string) error {
 	code := c.code()
 	nothing := len(c.fields) == 0 && len(c.codes) > 0
@@ -281,7 +284,8 @@ func (c *Comparison) text(w io.Writer) error {
 	return b.Flush()
 }
 
-// detail returns the values or the reason.
+// detail returns the explanation that follows the status of a field: the declared and observed values, or the reason
+// why they were not compared.
 func (f field) detail() string {
 	declared := drift.Text(f.Declared)
 	if f.Status == drift.Same {
@@ -292,7 +296,8 @@ func (f field) detail() string {
 	shortDeclared := report.ShortDigests(declared)
 	shortObserved := report.ShortDigests(observed)
 
-	if shortDeclared != shortObserved || declared == observed { // never hide the difference
+	// Use the short digests, unless that would make two different values look equal.
+	if shortDeclared != shortObserved || declared == observed {
 		declared = shortDeclared
 		observed = shortObserved
 	}

@@ -21,7 +21,7 @@ type ExitCodeInfo struct {
 	Reserved bool
 }
 
-// ExitCodes returns the table, sorted. docs/reference/cli/exit-codes.md is generated from it.
+// ExitCodes returns all exit codes in ascending order. docs/reference/cli/exit-codes.md is generated from this list.
 func ExitCodes() []ExitCodeInfo {
 	return []ExitCodeInfo{
 		{0, "ok", "Success, or nothing to do. For diff: no drift.", false},
@@ -77,8 +77,8 @@ func exitName(code int) string {
 	return ExitCodes()[i].Name
 }
 
-// FirstExitCode returns the first code in order that is among codes, or 0. It selects the exit
-// code after several errors.
+// FirstExitCode selects the exit code after several errors. order lists the possible codes by priority. FirstExitCode
+// returns the first of them that is set in codes, or 0 if none is.
 func FirstExitCode(order []int, codes map[int]bool) int {
 	for _, code := range order {
 		if codes[code] {

@@ -1,4 +1,7 @@
-// Package output formats what the CLI prints: diff reports, text diffs, warnings and exit codes.
+// Package output formats what the commands in package cli print: diff reports, text diffs, warnings and exit codes.
+//
+// A [Comparison] collects and prints the results of keel diff. A [Stream] wraps standard output and remembers write
+// errors, and a [WarningList] collects warnings for the JSON output.
 package output
 
 import "strings"
@@ -10,7 +13,7 @@ const (
 	FormatJUnit = "junit" // diff only
 )
 
-// OrDash returns a cell, or "-" if it is empty.
+// OrDash returns the text of a table cell, or "-" if the text is empty.
 func OrDash(cell string) string {
 	if cell == "" {
 		return "-"

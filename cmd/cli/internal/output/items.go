@@ -10,14 +10,15 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// An itemized target is printed with its resources that differ, as in a dry run.
+// An itemized target is printed as a list of the resources that differ, as in a dry run, instead of one line for each
+// field.
 type itemized struct {
 	name    string
 	verdict drift.Verdict
 	items   []report.Item
 }
 
-// AddItemized is Add for a target whose text has no line for each field.
+// AddItemized is like Add, but the text output lists the target's resources that differ, instead of all its fields.
 func (c *Comparison) AddItemized(ctx context.Context, t drift.Target, r drift.Result, diffs Diffs) {
 	earlier := len(c.fields)
 	c.Add(r)
@@ -41,7 +42,7 @@ func (c *Comparison) AddItemized(ctx context.Context, t drift.Target, r drift.Re
 func itemsOf(ctx context.Context, t drift.Target, findings drift.Report, diffs Diffs) (items []report.Item) {
 	var steps []drift.Step
 	if planner, ok := t.(drift.Planner); ok && !findings.InSync() {
-		steps, _ = planner.Plan(ctx, findings) // without a plan, each field is an item
+		steps, _ = planner.Plan(ctx, findings) // if planning fails, each differing field becomes an item
 	}
 
 	differences := report.Differences{Findings: findings, Diffs: diffs}
@@ -59,7 +60,8 @@ func itemsOf(ctx context.Context, t drift.Target, findings drift.Report, diffs D
 	return append(items, differences.Rest()...)
 }
 
-// printItemized prints those of the targets that have something to show, and returns the counts for the summary.
+// printItemized prints the itemized targets that have at least one item. It returns the text for the summary line, such
+// as "1 to change, 2 unchanged, 0 unknown".
 func (c *Comparison) printItemized(w io.Writer, p report.Painter, colors map[drift.Verdict]report.Color) string {
 	n := map[drift.Verdict]int{}
 

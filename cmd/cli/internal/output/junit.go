@@ -8,7 +8,7 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// testSuite is a comparison in the format of JUnit, which CI systems show as a table.
+// testSuite is a comparison in JUnit's XML format, which CI systems show as a table.
 type testSuite struct {
 	XMLName  xml.Name   `xml:"testsuite"`
 	Name     string     `xml:"name,attr"`
@@ -32,7 +32,8 @@ type outcome struct {
 	Type    string `xml:"type,attr,omitempty"`
 }
 
-// junit prints a test for each field. Drift is a failure, and an unknown field an error.
+// junit prints the comparison as JUnit XML, with one test case for each field. Drift is a failure, and an unknown value
+// is an error.
 func (c *Comparison) junit(w io.Writer) error {
 	n := c.counts()
 	suite := testSuite{

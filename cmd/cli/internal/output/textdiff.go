@@ -9,17 +9,18 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-const maxShownLines = 40 // without --verbose
+const maxShownLines = 40 // the limit for each diff, unless --verbose is given
 
 // TextSettings holds the flags that control text diffs.
 type TextSettings struct {
 	Verbose bool `flag:"verbose" usage:"show complete text diffs instead of the first 40 lines; diff also lists equal fields and hashes"`
 }
 
-// Diffs has unified diffs, or the reasons why they are withheld, by the path of the field that they stand for.
+// Diffs maps the path of a field to its unified diff, or to the reason why the diff is withheld.
 type Diffs map[string]string
 
-// Diffs returns a diff for each resource of a target whose first field has drifted.
+// Diffs returns the text diffs for a target that has drifted. A target may consist of several resources. Each resource
+// gets at most one diff, and only if its first field has drifted.
 func (s TextSettings) Diffs(ctx context.Context, t drift.Target, r drift.Result) Diffs {
 	if r.Before.Count(drift.Drift) == 0 {
 		return nil
@@ -47,7 +48,7 @@ func (s TextSettings) Diffs(ctx context.Context, t drift.Target, r drift.Result)
 	return diffs
 }
 
-// Text returns the diffs in the order of their fields, and then those of the planned steps.
+// Text returns all diffs as one string, in the order of their fields in r, followed by the diffs of the planned steps.
 func (d Diffs) Text(r drift.Result) string {
 	if d == nil {
 		return ""

@@ -21,7 +21,7 @@ const maxWarnings = 1000
 type WarningList struct {
 	mu   sync.Mutex
 	list []string
-	more int // number beyond maxWarnings
+	more int // how many warnings were dropped because of maxWarnings
 }
 
 // Add records a warning.
@@ -54,12 +54,13 @@ func (w *WarningList) All() []string {
 type lineHandler struct {
 	slog.Handler // writes the attributes to line
 	line         *bytes.Buffer
-	mu           *sync.Mutex // for line and w
+	mu           *sync.Mutex // protects line and w
 	w            io.Writer
 	warned       *WarningList
 }
 
-// NewLogHandler returns a handler that prints warnings and errors to w as plain lines.
+// NewLogHandler returns a handler that prints warnings and errors to w as plain lines. It also adds the warnings to
+// warned.
 func NewLogHandler(w io.Writer, warned *WarningList) slog.Handler {
 	line := &bytes.Buffer{}
 	attributes := slog.NewTextHandler(line, &slog.HandlerOptions{
