@@ -17,7 +17,7 @@ import (
 // no handler has to check ownership itself.
 //
 // Root at the agent's socket may do everything, except delete a jail that the cluster would create again. The control
-// plane and the other nodes reach only what belongs to the cluster. The node makes this decision itself, because a
+// plane and the other nodes may only use what belongs to the cluster. The node makes this decision itself, because a
 // cluster's operator can read the cluster's keys, and can therefore pose as the control plane.
 type access struct {
 	caller  jailapi.Owner
@@ -36,19 +36,20 @@ func (a *api) accessOf(callers jailapi.Callers) access {
 
 type accessKey struct{}
 
-// accessFrom returns the access of the request that has this context.
+// accessFrom returns the access that [access.guard] has stored in the context of a request.
 func accessFrom(ctx context.Context) access {
 	found, _ := ctx.Value(accessKey{}).(access) // guard sets it for every handler
 
 	return found
 }
 
-// guard returns a handler that refuses a request for an object which the caller may not touch.
+// guard wraps a handler, and refuses a request if the caller may not touch the jail or the volume in its path.
 func (a access) guard(e jailapi.Endpoint, next handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		ctx := context.WithValue(r.Context(), accessKey{}, a)
 
-		// An operation may involve more than the volume in its path, such as the other volumes of a snapshot.
+		// An operation may involve more than the volume in its path, such as the other volumes of a snapshot. This mark
+		// makes package volume check the ownership of those volumes too.
 		if a.caller == jailapi.ClusterOwner {
 			ctx = volume.ForCluster(ctx)
 		}
@@ -68,11 +69,14 @@ func (a access) guard(e jailapi.Endpoint, next handler) handler {
 	}
 }
 
-// guardJail also keeps a request for the cluster's jail from outlasting that jail, because root may reuse its name.
+// guardJail checks that the caller may touch the jail in the path, and then calls next. For a streamed response, it
+// repeats the check before each write. Otherwise a request for a jail of the cluster could outlast that jail, and read
+// from a new jail to which root has given the same name.
 func (a access) guardJail(e jailapi.Endpoint, next handler, w http.ResponseWriter, r *http.Request) error {
 	check := func() error { return a.checkJail(e, r.PathValue("name")) }
 
-	// Otherwise a caller could pass the check, and then hold back the body.
+	// Read the body before the check. Otherwise a caller could pass the check, and then delay the body until the name
+	// belongs to another jail.
 	body, err := read(w, r)
 	if err != nil {
 		return err
@@ -118,7 +122,7 @@ func (a access) isClusters(status jailapi.JailStatus) bool {
 	return a.member != nil && a.member.Owns(status)
 }
 
-// hides reports whether a list must leave out a jail, because the caller may not read it.
+// hides reports whether a jail must be omitted from a list, because the caller may not read it.
 func (a access) hides(jail string) bool {
 	if a.caller == jailapi.HostOwner {
 		return false
@@ -129,7 +133,8 @@ func (a access) hides(jail string) bool {
 	return !exists || !a.isClusters(status)
 }
 
-// A checkedWriter repeats a check of access before each write, because a stream such as keel logs -f has no end.
+// A checkedWriter repeats the access check before each write, because a stream such as keel logs -f can stay open
+// indefinitely.
 type checkedWriter struct {
 	http.ResponseWriter
 

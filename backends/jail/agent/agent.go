@@ -41,7 +41,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// An agent manages the jails of one host.
+// An agent is the running daemon. It manages the jails of one host, and owns the driver, the listeners and the other
+// parts that [open] creates.
 type agent struct {
 	env     plugin.Env
 	log     *slog.Logger
@@ -53,22 +54,23 @@ type agent struct {
 	metrics *metrics
 	server  *daemon.Server
 	socket  net.Listener
-	close   []func() // in reverse order
+	close   []func() // cleanup functions, which release calls in reverse order
 
-	statePool *freebsd.Options // nil unless the records are on a ZFS pool
+	statePool *freebsd.Options // nil unless the state directory is on a ZFS pool
 
 	nginx     *ingress.Controller
 	traffic   *ingress.Traffic
-	ingresses *ingress.Standalone // in a cluster, only those from before it joined
+	ingresses *ingress.Standalone // in a cluster, only the Ingresses from before the host joined
 
 	member       *member.Member // nil on a standalone host
 	nodeListener net.Listener
 	cluster      clusterSettings
 
-	lastErr map[string]string // last error or wait by target; only for report
+	lastErr map[string]string // the last error or wait reason of each target; only report uses it
 }
 
-// open takes the state directory and opens all addresses. Call run after it.
+// open locks the state directory, sets up all parts of the agent and opens its listeners. The caller must then call
+// [agent.run], which releases them when it returns.
 func open(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 	a := &agent{env: env, log: env.Log, lastErr: map[string]string{}}
 	err := a.openHost(ctx, s)
@@ -84,7 +86,7 @@ func open(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 	return a, nil
 }
 
-// listen opens the addresses.
+// listen registers the metrics, and opens the listeners for metrics, for health checks and for the API socket.
 func (a *agent) listen(ctx context.Context, s settings) (err error) {
 	registry := a.metrics.registry()
 	registry.MustRegister(newUsageMetrics(ctx, a.manager))
@@ -113,15 +115,16 @@ func (a *agent) listen(ctx context.Context, s settings) (err error) {
 	return err
 }
 
-// isBindError is true for a port that any local user may have taken, and for an address that the host lacks so far.
-// Neither must keep the jails from starting.
+// isBindError reports whether a listener could not bind its address. Any local user may have taken the port, or the
+// host may not have the address yet. Neither must keep the jails from starting, so the server retries after such an
+// error.
 func isBindError(err error) bool {
 	failure, ok := errors.AsType[*os.SyscallError](err)
 
 	return ok && failure.Syscall == "bind"
 }
 
-// release releases what open has opened.
+// release closes everything that [open] has opened, in reverse order.
 func (a *agent) release() {
 	for i := len(a.close) - 1; i >= 0; i-- {
 		a.close[i]()
@@ -138,7 +141,7 @@ func parseSubnet(text string) (netip.Prefix, error) {
 	return subnet, nil
 }
 
-// hasRoomForJails reports whether a jail could have the address after the gateway.
+// hasRoomForJails reports whether subnet is an IPv4 subnet that is large enough for a gateway and at least one jail.
 func hasRoomForJails(subnet netip.Prefix) bool {
 	if !subnet.Addr().Is4() {
 		return false
@@ -149,10 +152,11 @@ func hasRoomForJails(subnet netip.Prefix) bool {
 	return apijail.CheckAddress(first.String()) == nil
 }
 
-// hostsDir has the /etc/hosts of the jails, in the state directory.
+// hostsDir is the directory, below the state directory, that contains the /etc/hosts file of each jail.
 const hostsDir = "/hosts"
 
-// openHost opens the state directory, the driver and the records.
+// openHost validates the settings, and then opens the state directory, the driver, the image store, the manager and the
+// Ingress controller. If the host belongs to a cluster or is told to join one, openHost also sets up the member.
 func (a *agent) openHost(ctx context.Context, s settings) error {
 	s.Driver = cmp.Or(s.Driver, runtime.GOOS)
 
@@ -289,8 +293,8 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	return a.openMember(ctx, *membership)
 }
 
-// recentOutput returns the last lines that a jail has written since a time. It leaves out a line that is too long,
-// because a secret that was cut in two could not be recognized and withheld.
+// recentOutput returns the last few lines that a jail has written since the given time. It omits a line that is too
+// long instead of truncating it, because a secret that was cut in two could no longer be recognized and redacted.
 func (a *agent) recentOutput(ctx context.Context, name string, since time.Time) string {
 	const (
 		maxLines      = 10
@@ -299,7 +303,8 @@ func (a *agent) recentOutput(ctx context.Context, name string, since time.Time) 
 
 	var all, short strings.Builder
 
-	_ = a.runs.CopyOutput(ctx, name, &all, supervisor.Selection{Tail: maxLines, Since: since}) // the lines are only a help
+	// The output only helps to explain a failure, so an error while reading it is ignored.
+	_ = a.runs.CopyOutput(ctx, name, &all, supervisor.Selection{Tail: maxLines, Since: since})
 
 	for line := range strings.Lines(all.String()) {
 		if len(line) <= maxLineLength {
@@ -310,7 +315,7 @@ func (a *agent) recentOutput(ctx context.Context, name string, since time.Time) 
 	return strings.ToValidUTF8(short.String(), "")
 }
 
-// realPaths resolves the symlinks in the existing part of each path.
+// realPaths makes each path absolute, and resolves the symlinks in the part of the path that exists.
 func realPaths(paths ...string) (resolved []string) {
 	for _, path := range paths {
 		path, _ = filepath.Abs(path) // without a working directory, the agent fails elsewhere
@@ -320,8 +325,8 @@ func realPaths(paths ...string) (resolved []string) {
 	return resolved
 }
 
-// lockLinuxHost excludes other agents. Bridges, cgroups and the firewall belong to the host, whatever
-// the state directory.
+// lockLinuxHost takes a host-wide lock, so that only one agent uses the linux driver. The lock of the state directory
+// is not enough, because agents with different state directories would still share bridges, cgroups and the firewall.
 func (a *agent) lockLinuxHost(ctx context.Context) error {
 	_, tree, unlock, err := openState(ctx, linux.RunDir)
 	if err != nil {
@@ -333,7 +338,7 @@ func (a *agent) lockLinuxHost(ctx context.Context) error {
 	return nil
 }
 
-// openMember sets up the parts that only the node of a cluster has.
+// openMember sets up the parts of the agent that only a cluster node needs.
 func (a *agent) openMember(ctx context.Context, o member.Options) (err error) {
 	o.Manager = a.manager
 	o.Images = a.images
@@ -348,7 +353,8 @@ func (a *agent) openMember(ctx context.Context, o member.Options) (err error) {
 	return a.member.GuardNetwork(ctx)
 }
 
-// isolateNode also tells the member, whose DNS server must know an internal jail before that starts.
+// isolateNode changes the isolation policy through the driver, and passes the new policy to the member. The member's
+// DNS server must know that a jail is internal before the jail starts.
 func (a *agent) isolateNode(ctx context.Context, change func(*isolation.Policy)) error {
 	return a.drv.Isolate(ctx, func(p *isolation.Policy) {
 		change(p)
@@ -356,7 +362,8 @@ func (a *agent) isolateNode(ctx context.Context, change func(*isolation.Policy))
 	})
 }
 
-// openStateDir locks the state directory, and opens the supervisor in it. dir is its absolute path.
+// openStateDir locks the state directory, and opens the supervisor, which keeps its files there. It returns the
+// absolute path of the directory as dir.
 func (a *agent) openStateDir(ctx context.Context, path string) (dir string, state *host.Tree, err error) {
 	dir, state, unlock, err := openState(ctx, path)
 	if errors.Is(err, fs.ErrPermission) {
@@ -382,7 +389,7 @@ func (a *agent) openStateDir(ctx context.Context, path string) (dir string, stat
 	return dir, state, nil
 }
 
-// openDriver opens the driver, and checks that this system has its programs.
+// openDriver opens the driver, and checks that the programs which the driver needs are installed.
 func (a *agent) openDriver(ctx context.Context, open driverFactory, s settings, state *host.Tree, dir string) (err error) {
 	a.drv, err = open(driverOptions{
 		Run:   command.Exec{},
@@ -399,7 +406,8 @@ func (a *agent) openDriver(ctx context.Context, open driverFactory, s settings, 
 		return err
 	}
 
-	if _, err := a.drv.Jails.List(ctx); errors.Is(err, fs.ErrNotExist) { // after other errors the agent retries
+	// Only a missing program is fatal. After any other error, the agent starts and retries later.
+	if _, err := a.drv.Jails.List(ctx); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("driver %s does not work on this system: %w: simulate a host with --driver memory",
 			s.Driver, err)
 	}
@@ -434,7 +442,8 @@ func (a *agent) openImages(s settings, dir string) error {
 	return err
 }
 
-// begin records that the agent works, and whether the host responds.
+// begin is the manager's periodic callback. It records a heartbeat for the liveness check, and updates the readiness
+// check: the agent is not ready while the phase of any jail is unknown.
 func (a *agent) begin() {
 	now := a.env.Now()
 	a.health.Heartbeat(now, time.Minute)
@@ -451,7 +460,8 @@ func (a *agent) begin() {
 	a.health.SetReady(true, unknown)
 }
 
-// openState opens and locks the state directory, and creates it if missing.
+// openState opens and locks a state directory, which it creates if necessary. It fails at once if another agent holds
+// the lock.
 func openState(ctx context.Context, path string) (dir string, state *host.Tree, unlock func(), err error) {
 	dir, err = filepath.Abs(path)
 	if err != nil || path == "" {
@@ -482,7 +492,7 @@ func openState(ctx context.Context, path string) (dir string, state *host.Tree, 
 	return dir, state, unlock, nil
 }
 
-// makeDir creates a missing directory that only this user can enter, and missing parents.
+// makeDir creates a directory with mode 0700 unless it exists, and also creates missing parents.
 func makeDir(path string) error {
 	this, err := host.OpenTree("/")
 	if err != nil {
@@ -494,8 +504,9 @@ func makeDir(path string) error {
 	return err
 }
 
-// hostID returns a name of the machine at root that no other has. The MACs of its jails
-// follow from it, so an unreadable file is an error and not the next source.
+// hostID returns a unique ID for the machine whose file system is at root. It uses /etc/hostid, /etc/machine-id or the
+// host name, whichever it finds first. The MAC addresses of the jails are derived from the ID and must not change, so
+// an unreadable file is an error rather than a reason to try the next source.
 func hostID(root string) (string, error) {
 	for _, file := range []string{"/etc/hostid", "/etc/machine-id"} {
 		text, err := os.ReadFile(filepath.Join(root, file))
@@ -511,17 +522,19 @@ func hostID(root string) (string, error) {
 	return os.Hostname()
 }
 
-// identifyMachine returns how backups name this host. Without node-id, people know the host by its host name.
+// identifyMachine returns the name and the ID with which backups identify this host. The name is the setting node-id or
+// else the host name, which people recognize more easily than a UUID.
 func identifyMachine(s settings) volume.Machine {
 	machine := volume.Machine{Name: s.NodeID}
 
 	if machine.Name == "" {
-		machine.Name, _ = os.Hostname() // the backups then name the host by its UUID
+		machine.Name, _ = os.Hostname() // after an error, backups use the host's UUID
 	}
 
-	// Several simulated hosts share one real machine.
+	// A simulated host gets no ID, because several of them may share one real machine.
 	if s.Driver != "memory" {
-		machine.ID, _ = hostID("/") // openHost has required node-id then, which serves as the ID
+		// If this fails, openHost has already required node-id, which then serves as the ID.
+		machine.ID, _ = hostID("/")
 	}
 
 	return machine
@@ -594,13 +607,15 @@ func (a *agent) run(ctx context.Context) error {
 	})
 
 	others.Wait()
-	api.commands.Lock() // forever: no command outlives the agent
+	api.commands.Lock() // waits for all exec commands to end, and is never unlocked
 	a.log.Info("agent stopped; jails keep running")
 
 	return cmp.Or(moved, err)
 }
 
-// report logs the result of a run: each change, and an error or a wait once.
+// report receives the result of each run of the manager. It wakes the Ingress store, because a backend may have
+// changed, and logs each step that changed something. An error or a reason to wait is logged only if it differs from
+// that of the target's previous run.
 func (a *agent) report(r drift.Result) {
 	a.ingresses.JailsChanged()
 

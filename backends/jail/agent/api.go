@@ -22,7 +22,7 @@ import (
 	"github.com/tlspu/keel/core/pki"
 )
 
-// An api serves an agent's part of [jailapi.Endpoints].
+// An api serves the endpoints in [jailapi.Endpoints] that an agent implements.
 type api struct {
 	log      *slog.Logger
 	manager  *manager.Manager
@@ -31,13 +31,14 @@ type api struct {
 	runs     *supervisor.Supervisor
 	images   *image.Store
 	now      func() time.Time
-	timeout  time.Duration // for a bounded response
+	timeout  time.Duration // for endpoints whose response is jailapi.Bounded
 	commands sync.RWMutex  // read-locked by each exec, write-locked at shutdown
 
 	ingresses ingressHandlers
 }
 
-// handlers returns the implementation of each endpoint. Logs and commands end with ctx.
+// handlers returns the handler of each endpoint, by its pattern. Long-running requests, such as logs and exec, end when
+// ctx is done.
 func (a *api) handlers(ctx context.Context) map[string]handler {
 	jails := jailHandlers{manager: a.manager, now: a.now}
 	images := imageHandlers{manager: a.manager, images: a.images, drv: a.drv}
@@ -123,7 +124,8 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 	}
 }
 
-// reported has a node tell its control plane of a change at once, because the next command may rely on that.
+// reported wraps a handler that changes the host's images or volumes. On a cluster node, it makes the member report the
+// change to the control plane immediately, because the user's next command may depend on the change.
 func (a *api) reported(change handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if a.member != nil {
@@ -134,7 +136,8 @@ func (a *api) reported(change handler) handler {
 	}
 }
 
-// local serves the agent's socket, whose listener has checked the user.
+// local returns the handler for the agent's Unix socket. It does no authentication, because the listener has already
+// checked the user.
 func (a *api) local(handlers map[string]handler) http.Handler {
 	mux := a.muxFor(jailapi.Local, handlers, noSuchEndpoint())
 
@@ -153,7 +156,8 @@ func (a *api) local(handlers map[string]handler) http.Handler {
 	return withClientLogin(withinRelease(a.manager.Releases, mux))
 }
 
-// withClientLogin implements [jailapi.LoginHeader].
+// withClientLogin adds the registry logins in the header [jailapi.LoginHeader] to the context of the request, where
+// image pulls find them.
 func withClientLogin(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if login, _ := base64.StdEncoding.DecodeString(r.Header.Get(jailapi.LoginHeader)); len(login) > 0 {
@@ -164,7 +168,8 @@ func withClientLogin(next http.Handler) http.Handler {
 	})
 }
 
-// remote serves the node's address in a cluster.
+// remote returns the handler for the TLS address of a cluster node. The role in the client's certificate determines
+// which endpoints it may call. Other nodes may only call the endpoints that the target of a volume move needs.
 func (a *api) remote(handlers map[string]handler) http.Handler {
 	forbidden := handler(func(http.ResponseWriter, *http.Request) error {
 		return jailapi.Forbidden.Errorf("only the control plane may use a node's API")
@@ -186,7 +191,8 @@ func (a *api) remote(handlers map[string]handler) http.Handler {
 	})
 }
 
-// muxFor serves the endpoints that allow a caller, and passes all other requests to refuse.
+// muxFor returns a mux with the endpoints that caller may use, each behind its timeouts and the access check. All other
+// requests go to refuse.
 func (a *api) muxFor(caller jailapi.Callers, handlers map[string]handler, refuse handler) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.Handle("/", refuse)

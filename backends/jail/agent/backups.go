@@ -65,13 +65,14 @@ func (h volumeHandlers) restoreBackup(w http.ResponseWriter, r *http.Request) (a
 	return jailapi.Recovered{Volumes: []jailapi.RecoveredVolume{restored}}, err
 }
 
-// backupSecret returns the Secret that a request names, with the values that a control plane has sent.
+// backupSecret returns the Secret that the request names in its query. If a control plane has sent the values of that
+// Secret in the body, the result includes them.
 func backupSecret(w http.ResponseWriter, r *http.Request) (volume.BackupSecret, error) {
 	const maxValues = 1 << 20 // in bytes
 
 	secret := volume.BackupSecret{Name: r.URL.Query().Get("secret")}
 
-	// The error of the decoder could quote a value.
+	// Do not return the decoder's error, because it could quote a secret value.
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxValues)).Decode(&secret.Values)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return secret, jailapi.Invalid.Errorf("the body is not the content of a Secret")
@@ -80,7 +81,8 @@ func backupSecret(w http.ResponseWriter, r *http.Request) (volume.BackupSecret, 
 	return secret, nil
 }
 
-// resticPrerequisite is only needed for backups.
+// resticPrerequisite returns the preflight check that restic is installed. It is optional, because only backups need
+// restic.
 func resticPrerequisite() driver.Prerequisite {
 	check := func(ctx context.Context) (string, error) {
 		_, err := command.Exec{}.Run(ctx, command.Cmd{Argv: []string{"restic", "version"}, Query: true})
@@ -94,7 +96,7 @@ func resticPrerequisite() driver.Prerequisite {
 	return driver.Prerequisite{Name: "restic", Check: check, Optional: true}
 }
 
-// backupMetrics describe the volumes that have a backup plan.
+// backupMetrics is a Prometheus collector for the backups and verifications of each volume that has a backup plan.
 type backupMetrics struct {
 	statuses func() map[string]jailapi.BackupStatus
 	last     *prometheus.Desc

@@ -38,7 +38,7 @@ const (
 	heartbeatTimeout = 3 * time.Second
 )
 
-// The files of a node in its state directory.
+// The files that a cluster node keeps in its state directory, relative to that directory.
 const (
 	CredentialsFile  = "/cluster-credentials.json"
 	ClusterStateFile = "/cluster-state.json"
@@ -63,8 +63,9 @@ func (s clusterSettings) capacity() (r clusterapi.Resources, err error) {
 	return r, nil
 }
 
-// NodeAddress returns the node's address. The default is the source address of a route to a server,
-// over IPv4 if possible.
+// NodeAddress returns the address at which the cluster reaches this node. That is advertise, if it is set. Otherwise it
+// is the local IP address from which the host would connect to one of the servers, with the default port. IPv4 is
+// preferred.
 func NodeAddress(advertise string, servers []string) (address netip.AddrPort, err error) {
 	if advertise != "" {
 		return netip.ParseAddrPort(advertise)
@@ -88,8 +89,8 @@ func NodeAddress(advertise string, servers []string) (address netip.AddrPort, er
 	return address, err
 }
 
-// join joins a cluster, or loads the credentials of an earlier start. It returns nil for a
-// standalone host.
+// join joins a cluster with a token, or loads the credentials that an earlier join has saved. It also opens the node's
+// listener and its service proxy, and returns the options for the member. It returns nil for a standalone host.
 func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (*member.Options, error) {
 	path := dir + CredentialsFile
 	saved, err := clusterclient.Load(path)
@@ -98,7 +99,7 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 	}
 
 	if saved.Certificate == nil && len(s.Join) == 0 && s.Token == "" {
-		// In case the host has left a cluster.
+		// If the host has left a cluster, the service proxy may still be running.
 		proxy.Process{Socket: dir + proxySocket}.Stop(ctx)
 
 		return nil, nil
@@ -116,7 +117,8 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 
 	o.Address, err = NodeAddress(s.Advertise, s.Join)
 	if err != nil && s.Advertise == "" && saved.Address.IsValid() {
-		o.Address = lastAddress(saved, o.StateFile) // a DNS or routing outage must not keep the agent from starting
+		// A DNS or routing outage must not keep the agent from starting.
+		o.Address = lastAddress(saved, o.StateFile)
 	} else if err != nil {
 		return nil, report.Invalid(fmt.Errorf("determine this node's address: %w: check --join and --advertise-addr",
 			err))
@@ -170,9 +172,11 @@ func (a *agent) describeHost(ctx context.Context) (clusterapi.NodeInfo, error) {
 	return a.drv.DescribeHost(ctx)
 }
 
-// lastAddress returns the one that the cluster has last published for this node, or else that with which it joined.
+// lastAddress returns the address that the cluster last published for this node. If there is none, it returns the
+// address with which the node joined.
 func lastAddress(saved clusterclient.Context, stateFile string) netip.AddrPort {
-	network, _ := member.SavedNetwork(stateFile, pki.Fingerprint(saved.CA)) // the member reports an error
+	// If the file is unreadable, the member reports that later.
+	network, _ := member.SavedNetwork(stateFile, pki.Fingerprint(saved.CA))
 
 	return netip.AddrPortFrom(cmp.Or(network.Routes[saved.Subnet].Address, saved.Address.Addr()), saved.Address.Port())
 }
@@ -190,8 +194,10 @@ func (a *agent) redeem(
 	return clusterclient.Join(ctx, path, s.Join, s.Token, name, node)
 }
 
-// awaitNewAddress returns an error once the host has another default address in place of its own, and nil when ctx
-// is done. The next agent then listens there, and tells the cluster.
+// awaitNewAddress watches for a change of the node's IP address. It returns an error when the host no longer has the
+// address own, and has another default address instead. The agent then exits, and after its restart listens on the new
+// address and reports it to the cluster. An address that is set with advertise-addr never changes. awaitNewAddress
+// returns nil when ctx is done.
 func (s clusterSettings) awaitNewAddress(ctx context.Context, own netip.Addr) error {
 	for wait.Sleep(ctx, 2*time.Second) == nil {
 		if s.Advertise != "" || !member.LacksAddress(own) {
@@ -207,8 +213,9 @@ func (s clusterSettings) awaitNewAddress(ctx context.Context, own netip.Addr) er
 	return nil
 }
 
-// listenAsNode gives a member another port if its own is taken, because any local user could otherwise keep its
-// jails from starting. Heartbeats tell the control plane.
+// listenAsNode opens the node's TCP listener. If the port is taken and the host is already a member of the cluster, it
+// falls back to a random port, which the heartbeats report to the control plane. Without the fallback, any local user
+// could keep the node's jails from starting by taking the port.
 func listenAsNode(address netip.AddrPort, isMember bool, log *slog.Logger) (net.Listener, error) {
 	listener, err := net.Listen("tcp", address.String())
 	if err == nil || !isMember {

@@ -1,7 +1,10 @@
 // Package agent implements keel jail-agent, the daemon on each host. It serves the HTTP API that the CLI and the
 // control plane call, and passes the requests to package manager.
 //
-// Its subpackages are the daemon's other jobs: member keeps the host in a cluster, ingress runs nginx, and proxy serves
+// The jail backend registers the commands that [Commands] returns. Inside the package, an agent owns the parts of the
+// running daemon, an api routes the requests, and an access decides what each caller may touch.
+//
+// The subpackages do the daemon's other jobs: member keeps the host in a cluster, ingress runs nginx, and proxy serves
 // virtual IPs and DNS.
 package agent
 
@@ -29,7 +32,7 @@ type stateSettings struct {
 	Pool     string `flag:"pool" usage:"on FreeBSD: ZFS pool or dataset that contains the dataset keel"`
 }
 
-// DefaultStateDir is the default of state-dir.
+// DefaultStateDir is the default of the setting state-dir.
 const DefaultStateDir = "/var/db/keel"
 
 func defaultState() stateSettings {
@@ -76,7 +79,8 @@ type settings struct {
 	hook drift.Hook // for tests
 }
 
-// Commands returns the subcommands of a host with jails.
+// Commands returns keel jail-agent and its subcommands. providers are the DNS providers that the setting dns-provider
+// can select.
 func Commands(providers *plugin.Registry[dns01.Factory]) []plugin.Command {
 	return []plugin.Command{{
 		Name:    "jail-agent",
@@ -138,7 +142,7 @@ func defaultSettings() settings {
 	}
 }
 
-// checkLimits returns an error that names a setting which is out of range.
+// checkLimits returns an error if keep-snapshots or backup-max-pause is out of range.
 func (s settings) checkLimits() error {
 	if s.KeepSnapshots < 1 {
 		return errors.New("keep-snapshots must be at least 1")

@@ -24,7 +24,7 @@ func consoleCommand() plugin.Command {
 		Settings: func() any { return &consoleSettings{} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			input, silent := io.Pipe()
-			defer silent.Close() //nolint:errcheck // it never fails
+			defer silent.Close() //nolint:errcheck // closing a pipe never fails
 
 			streams := command.Streams{In: input, Out: env.Out, Err: env.Err, Raw: true}
 			if settings.(*consoleSettings).TTY {

@@ -15,23 +15,23 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// A driverOptions is what a driver gets from its agent.
+// driverOptions holds what the agent provides to a driver.
 type driverOptions struct {
-	Run   freebsd.Runner         // on the host
-	Root  string                 // of the host's file system: "/"
-	Pool  string                 // parent dataset of Keel's, such as "zroot"
-	Runs  *supervisor.Supervisor // the commands of jails
-	State *host.Tree             // the directory of the agent
+	Run   freebsd.Runner         // runs commands on the host
+	Root  string                 // the root of the host's file system: "/"
+	Pool  string                 // the parent of Keel's dataset, such as "zroot"
+	Runs  *supervisor.Supervisor // supervises the commands of jails
+	State *host.Tree             // the agent's state directory
 	Dir   string                 // the path of State
 	Now   func() time.Time
 
 	OpenProxy func(dir string) (proxy.Process, error)
 }
 
-// An driverFactory returns the driver of a host. It changes nothing in jails.
+// A driverFactory opens the driver of a host. It does not change any jail.
 type driverFactory func(driverOptions) (driver.Driver, error)
 
-// drivers returns the drivers by name.
+// drivers returns a registry of the factories that the setting driver can select.
 func drivers() *plugin.Registry[driverFactory] {
 	r := plugin.NewRegistry[driverFactory]("jail driver")
 	r.Register("freebsd", func(h driverOptions) (driver.Driver, error) {

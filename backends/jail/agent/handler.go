@@ -15,12 +15,14 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
-// A handler returns an error only if it has not begun its response.
+// A handler is an HTTP handler that can fail. ServeHTTP sends the error as a [jailapi.Error], so a handler must return
+// an error only if it has not begun to write its response.
 type handler func(http.ResponseWriter, *http.Request) error
 
 func (h handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err := h(w, r); err != nil {
-		_ = send(w, r, int(reasonOf(err)), jailapi.Error{Message: err.Error()}) // a string can be encoded
+		// Encoding a string cannot fail.
+		_ = send(w, r, int(reasonOf(err)), jailapi.Error{Message: err.Error()})
 	}
 }
 
@@ -38,7 +40,8 @@ type request struct {
 // An operation answers a request for the named object.
 type operation func(ctx context.Context, r request) (status int, response any, err error)
 
-// buffered returns a handler that reads the whole request, and sends the result of an operation.
+// buffered turns an operation into a handler. The handler reads the whole request before it calls the operation, and
+// then sends the result.
 func buffered(do operation) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		body, err := read(w, r)
@@ -81,7 +84,8 @@ func send(w http.ResponseWriter, r *http.Request, status int, body any) error {
 	return nil
 }
 
-// reasonOf is [jailapi.ReasonOf], and also classifies the errors of archives, registries, restic and validation.
+// reasonOf returns the HTTP status for an error. It extends [jailapi.ReasonOf] with the errors for a bad archive, a
+// failed pull, a failure of restic and a change of an immutable field.
 func reasonOf(err error) jailapi.Reason {
 	switch {
 	case errors.Is(err, volumefs.ErrBadArchive):
@@ -95,10 +99,10 @@ func reasonOf(err error) jailapi.Reason {
 	}
 }
 
-// maxBody is the maximum size of a document.
+// maxBody is the maximum size of a request body that [read] accepts, in bytes.
 const maxBody = 256 << 10
 
-// read returns the body of a request.
+// read returns the body of a request, or an error if the body is incomplete or larger than maxBody.
 func read(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	text, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if large := (*http.MaxBytesError)(nil); errors.As(err, &large) {
@@ -112,8 +116,9 @@ func read(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	return text, nil
 }
 
-// unlessBusy returns the error of a request, with status 503 if the agent did not begin
-// with it.
+// unlessBusy converts err to a 503 that asks the client to retry, if the manager never started on the request. That
+// happens when the agent is shutting down, or when the request times out while it waits for a busy jail. Other errors
+// are returned unchanged.
 func unlessBusy(ctx context.Context, err error) error {
 	why := ""
 	switch {

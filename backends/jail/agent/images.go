@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 )
 
-// imageHandlers serve the images of the host.
+// imageHandlers serves the endpoints for the host's images.
 type imageHandlers struct {
 	manager *manager.Manager
 	images  *image.Store
@@ -37,7 +37,7 @@ func (h imageHandlers) prune(ctx context.Context, _ request) (int, any, error) {
 	return http.StatusOK, pruned, unlessBusy(ctx, err)
 }
 
-// imageName returns the valid name in the path.
+// imageName returns the image reference in the request's path, or an error if the reference is invalid.
 func imageName(r *http.Request) (ref string, err error) {
 	ref = r.PathValue("name")
 	if err := apijail.CheckImage(ref); err != nil {
@@ -65,7 +65,8 @@ func (h imageHandlers) pull(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Content-Type", jailapi.JSON)
 	out := json.NewEncoder(&stream{w, http.NewResponseController(w)})
 
-	report := func(p jailapi.Progress) { _ = out.Encode(p) } // a disconnect cancels the request
+	// Write errors can be ignored, because a disconnect cancels the request's context.
+	report := func(p jailapi.Progress) { _ = out.Encode(p) }
 	if err := h.images.Pull(r.Context(), ref, img, report); err != nil {
 		report(jailapi.Progress{Digest: img.Digest, Error: err.Error()})
 	}
@@ -79,7 +80,8 @@ func (h imageHandlers) importArchive(w http.ResponseWriter, r *http.Request) err
 		err = h.images.Import(r.Context(), ref, r.Body)
 	}
 
-	// A client that is still sending would see a broken pipe instead of the response.
+	// Read the rest of the body. Otherwise a client that is still sending would see a broken pipe instead of the
+	// response.
 	_, _ = io.CopyN(io.Discard, r.Body, 4<<30)
 
 	if err != nil {

@@ -44,8 +44,9 @@ func defaultIngress() ingressSettings {
 	}
 }
 
-// acmeOptions does not read the credentials. Bad ones show in the status of an Ingress, and must
-// not keep the agent from managing jails.
+// acmeOptions validates the ACME settings, and converts them to options for the certificate manager. The credentials of
+// the DNS provider are only read later, when they are needed. Bad credentials then appear in the status of an Ingress,
+// and do not keep the agent from managing jails.
 func (s ingressSettings) acmeOptions(ctx context.Context) (o acme.Options, err error) {
 	o = acme.Options{Directory: s.ACMEDirectory, Resolvers: s.DNSResolvers, PropagationTimeout: s.PropagationTimeout}
 	o.Settings = func(ctx context.Context) (dns01.Settings, error) {
@@ -79,13 +80,15 @@ func (s ingressSettings) acmeOptions(ctx context.Context) (o acme.Options, err e
 	return o, err
 }
 
-// openIngress returns the controller of nginx. The Manager must exist.
+// openIngress creates the Ingress controller and its directories. a.manager must already be set. membership is nil on a
+// standalone host.
 func (a *agent) openIngress(
 	ctx context.Context, s ingressSettings, dir string, membership *member.Options,
 ) (*ingress.Controller, error) {
 	resources := apijail.Resources{CPU: apijail.CPU(s.IngressCPU), Memory: apijail.Memory(s.IngressMemory)}
 
-	// A state directory that cannot be mounted only matters once the node has an Ingress.
+	// Validate with a placeholder directory. If the real state directory cannot be mounted into a jail, that only
+	// matters once the node has an Ingress.
 	err := ingress.JailSpec(a.drv.OS, s.IngressImage, "/any", resources).Validate().Err()
 	if err != nil {
 		return nil, report.Invalid(fmt.Errorf("check ingress-image, ingress-cpu and ingress-memory: %w", err))

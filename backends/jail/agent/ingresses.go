@@ -18,7 +18,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// ingressHandlers change and describe the Ingresses of a single host.
+// ingressHandlers serves the endpoints for Ingresses that are stored on this host, and not in a cluster.
 type ingressHandlers struct {
 	stored    *ingress.Standalone
 	manager   *manager.Manager
@@ -28,7 +28,7 @@ type ingressHandlers struct {
 }
 
 func (h ingressHandlers) read(r request) (*apijail.Ingress, error) {
-	// A node may still change those that it had before it joined.
+	// A cluster node accepts no new Ingresses, but the user may still change those from before it joined.
 	if h.inCluster {
 		if _, err := h.stored.Get(r.name, clusterapi.IngressReport{}); err != nil {
 			return nil, jailapi.Invalid.Errorf("this host is in a cluster, which has its Ingresses: use --context-file")
@@ -58,7 +58,7 @@ func (h ingressHandlers) read(r request) (*apijail.Ingress, error) {
 	return doc, nil
 }
 
-// served leaves out the Ingresses of a cluster.
+// served returns the Ingress controller's report, without the Ingresses that a cluster has assigned to this node.
 func (h ingressHandlers) served() clusterapi.IngressReport {
 	served := h.nginx.Report()
 
@@ -103,7 +103,8 @@ func (h ingressHandlers) put(ctx context.Context, r request) (int, any, error) {
 	return http.StatusOK, clusterapi.Change{Changed: changed}, err
 }
 
-// checkPorts fails if nginx could not get its ports. The Ingress's own application may be about to release them.
+// checkPorts returns an error if another jail or a program on the host uses port 80 or 443, which nginx needs. It
+// ignores the jails of the Ingress's own application, because the same deployment may be about to release their ports.
 func (h ingressHandlers) checkPorts(doc *apijail.Ingress) error {
 	application := doc.Metadata.Application()
 
@@ -123,7 +124,8 @@ func (h ingressHandlers) checkPorts(doc *apijail.Ingress) error {
 	return h.nginx.CheckPorts()
 }
 
-// diff accepts a missing backend, which a dry run has not created.
+// diff compares an Ingress with the stored version. Unlike put, it accepts a backend jail that does not exist, because
+// a dry run has not created the jail.
 func (h ingressHandlers) diff(_ context.Context, r request) (int, any, error) {
 	doc, err := h.read(r)
 	if err != nil {

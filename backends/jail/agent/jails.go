@@ -18,13 +18,14 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// jailHandlers change and describe jails.
+// jailHandlers serves the endpoints that list, change and delete jails.
 type jailHandlers struct {
 	manager *manager.Manager
 	now     func() time.Time
 }
 
-// readJail reads the document of the named jail.
+// readJail parses and validates the Jail in a request body. It refuses a document with another name, or with a label
+// that only Keel may set.
 func readJail(name string, body []byte) (*apijail.Jail, error) {
 	v, err := document.ReadOne(body)
 	if err == nil && v == nil {
@@ -84,7 +85,8 @@ func (h jailHandlers) control(do func(context.Context, string) (drift.Result, er
 	}
 }
 
-// withGrace gives an operation that stops a jail the parameter [jailapi.Grace].
+// withGrace wraps an operation that stops a jail, and adds support for the query parameter [jailapi.Grace]. That
+// parameter replaces the jail's grace period for this one stop.
 func (h jailHandlers) withGrace(stop operation) operation {
 	return func(ctx context.Context, r request) (int, any, error) {
 		if r.grace == "" {
@@ -96,7 +98,7 @@ func (h jailHandlers) withGrace(stop operation) operation {
 		}
 
 		status, response, err := stop(ctx, r)
-		if err != nil { // a later stop must not be cut short
+		if err != nil { // reset the grace period, so that a later stop is not cut short
 			err = errors.Join(err, h.manager.SetGrace(context.WithoutCancel(ctx), r.name, ""))
 		}
 
@@ -108,7 +110,8 @@ func (h jailHandlers) shutdown(ctx context.Context, _ request) (int, any, error)
 	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.manager.Shutdown(ctx))
 }
 
-// applied returns the response to a change of a jail.
+// applied builds the response to a request that changes a jail. The status is 202 if the manager has accepted the
+// change, but the run that followed has failed or is still waiting.
 func (h jailHandlers) applied(ctx context.Context, name string, res drift.Result, err error) (int, any, error) {
 	if err != nil {
 		return 0, nil, unlessBusy(ctx, err)
@@ -138,7 +141,7 @@ func (h jailHandlers) usage(ctx context.Context, _ request) (int, any, error) {
 	return http.StatusOK, slices.DeleteFunc(h.manager.Usage.Measure(ctx), isHidden), nil
 }
 
-// find returns the status of a jail, or nil.
+// find returns the status of a jail, or nil if there is no such jail.
 func (h jailHandlers) find(name string) *jailapi.JailStatus {
 	if status, exists := h.manager.StatusOf(name); exists {
 		return &status
@@ -147,7 +150,7 @@ func (h jailHandlers) find(name string) *jailapi.JailStatus {
 	return nil
 }
 
-// known returns the status of a jail, or an error.
+// known returns the status of a jail, or a 404 error if there is no such jail.
 func (h jailHandlers) known(name string) (*jailapi.JailStatus, error) {
 	if now := h.find(name); now != nil {
 		return now, nil
@@ -164,7 +167,8 @@ func (h jailHandlers) get(_ context.Context, r request) (int, any, error) {
 	return http.StatusOK, now, err
 }
 
-// remove waits until the command has exited and the jail is gone, or ctx is done.
+// remove deletes a jail, and waits until its command has exited and the jail is gone. If the deletion fails or ctx is
+// done first, remove responds with 202 and the jail's status, and the manager continues in the background.
 func (h jailHandlers) remove(ctx context.Context, r request) (int, any, error) {
 	res, err := h.manager.Delete(ctx, r.name)
 	if errors.Is(err, driver.ErrNotFound) {
@@ -182,7 +186,7 @@ func (h jailHandlers) remove(ctx context.Context, r request) (int, any, error) {
 
 		res, err = h.manager.Continue(ctx, r.name)
 		if err != nil {
-			res.Err = err // its status reports whether it is gone
+			res.Err = err // the status check below shows whether the jail is gone
 		}
 	}
 

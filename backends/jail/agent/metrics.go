@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/core/daemon"
 )
 
-// metrics are what the last runs know, computed at each scrape.
+// metrics is a Prometheus collector for the phases, errors and restarts of jails. At each scrape, it computes the
+// values from the results of the manager's last runs.
 type metrics struct {
 	manager *manager.Manager
 	jails   *prometheus.Desc
@@ -82,10 +83,11 @@ func (m *metrics) registry() *prometheus.Registry {
 	return daemon.NewRegistry(m, m.checked)
 }
 
-// usageTimeout limits the measurement for one scrape.
+// usageTimeout limits how long one scrape may spend on measuring the jails, or on measuring the disk.
 const usageTimeout = 5 * time.Second
 
-// usageMetrics are what the jails consume. A value that is unknown is left out.
+// usageMetrics is a Prometheus collector for the CPU time, memory and disk space that each jail uses. It omits values
+// that are unknown.
 type usageMetrics struct {
 	measure func() []jailapi.Usage
 	cpu     *prometheus.Desc
@@ -140,7 +142,8 @@ func (m *usageMetrics) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// newDiskMetrics leaves out the space if it is unknown.
+// newDiskMetrics returns a Prometheus collector for the size and the free space of the disk that holds images, jails
+// and volumes. It reports nothing if the measurement fails.
 func newDiskMetrics(ctx context.Context, measure func(context.Context) (jailapi.Disk, error)) prometheus.Collector {
 	size := prometheus.NewDesc("keel_disk_size_bytes", "Size of the disk for images, jails and volumes.", nil, nil)
 	free := prometheus.NewDesc("keel_disk_free_bytes", "Free space on that disk.", nil, nil)

@@ -11,14 +11,14 @@ import (
 	"github.com/tlspu/keel/core/pki"
 )
 
-// moveHandlers serve the target of a move.
+// moveHandlers runs on the source node of a volume move, and serves the requests of the target node.
 type moveHandlers struct {
 	log    *slog.Logger
 	member *member.Member
 	now    func() time.Time
 }
 
-// sendVolume serves jailapi.SendVolume.
+// sendVolume streams a volume to the target node of a move. See [jailapi.SendVolume].
 func (h moveHandlers) sendVolume(w http.ResponseWriter, r *http.Request) error {
 	peer := pki.PeerOf(r.TLS, h.now())
 	volume := r.PathValue("name")
@@ -39,7 +39,8 @@ func (h moveHandlers) sendVolume(w http.ResponseWriter, r *http.Request) error {
 	case err == nil:
 		h.log.Info("volume sent", "volume", volume, "node", peer.Name)
 	case body.begun:
-		h.log.Warn("cannot send a volume", "volume", volume, "node", peer.Name, "err", err) // the stream says so too
+		// The response has begun, so the error cannot be returned. The target learns of it from the stream.
+		h.log.Warn("cannot send a volume", "volume", volume, "node", peer.Name, "err", err)
 	default:
 		return err
 	}

@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// locateState returns the state directory. On FreeBSD the default one is on the pool, which may still be locked.
+// locateState returns the path of the state directory. On FreeBSD, the default state directory is a dataset on the ZFS
+// pool. The pool may still be locked, so locateState waits until it can mount the dataset.
 func (a *agent) locateState(ctx context.Context, s settings) (dir string, err error) {
 	if s.Driver != "freebsd" || runtime.GOOS != "freebsd" || s.StateDir != DefaultStateDir {
 		return s.StateDir, nil
@@ -30,7 +31,8 @@ func (a *agent) locateState(ctx context.Context, s settings) (dir string, err er
 	return dir, err
 }
 
-// reserveForState keeps room for the records until ctx ends, if they are on a pool.
+// reserveForState adjusts the ZFS reservation of the state dataset every minute until ctx is done, so that the agent
+// can save its records even if the pool is full. It does nothing if the state directory is not on a pool.
 func (a *agent) reserveForState(ctx context.Context) {
 	if a.statePool == nil {
 		return
@@ -41,7 +43,8 @@ func (a *agent) reserveForState(ctx context.Context) {
 	})
 }
 
-// refuseUntil repeats prepare until it succeeds. Meanwhile, it answers each request with the last error.
+// refuseUntil calls prepare at each interval until it succeeds or ctx is done. Meanwhile, it listens on the agent's
+// socket and answers every request with the last error, so that users see why the jails do not start.
 func (a *agent) refuseUntil(ctx context.Context, socket string, interval time.Duration, prepare func() error) error {
 	var reason atomic.Value
 
@@ -69,9 +72,9 @@ func (a *agent) refuseUntil(ctx context.Context, socket string, interval time.Du
 	}
 
 	server := http.Server{Handler: handler(refuse), ReadHeaderTimeout: jailapi.ResponseTimeout}
-	defer server.Close() //nolint:errcheck // it has nothing to save
+	defer server.Close() //nolint:errcheck // the server has nothing to save
 
-	go func() { _ = server.Serve(listener) }() // until it is closed
+	go func() { _ = server.Serve(listener) }() // returns when the server is closed
 
 	return wait.Poll{Interval: interval}.Until(ctx, attempt)
 }

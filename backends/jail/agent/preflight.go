@@ -22,7 +22,8 @@ type preflightSettings struct {
 	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
 }
 
-// NodePrerequisites returns the checks for a Linux host that gets its subnet from a cluster.
+// NodePrerequisites returns the preflight checks for a Linux host that is about to become a cluster node. The cluster
+// assigns the node's subnet later, so the checks use the default subnet and do not require it to be unused.
 func NodePrerequisites(stateDir string) []driver.Prerequisite {
 	return append(linuxPrerequisites(stateDir, netip.MustParsePrefix(defaultSubnet)), resticPrerequisite())
 }

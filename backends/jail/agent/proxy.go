@@ -45,11 +45,13 @@ const (
 	proxySocket = proxyDir + adminSocket
 	adminSocket = "/admin"
 
-	// localProxyDir is that of the process for driver.Local, which ends with the boot like the jails.
+	// localProxyDir is the directory of the proxy process that serves [driver.Local]. It is below the run directory
+	// because this process, like the jails, does not survive a reboot.
 	localProxyDir = linux.RunDir + "/proxy"
 )
 
-// openProxy returns the service proxy. That of a simulated host runs in this process.
+// openProxy returns the service proxy of a cluster node. The proxy is normally a separate process, but on a simulated
+// host it runs inside the agent.
 func (a *agent) openProxy(ctx context.Context, stateDir string) (member.Proxy, error) {
 	if a.drv.Sockets != nil {
 		p := &proxy.Proxy{Sockets: a.drv.Sockets}
@@ -60,7 +62,8 @@ func (a *agent) openProxy(ctx context.Context, stateDir string) (member.Proxy, e
 	return a.openProxyProcess(ctx, stateDir+proxyDir)
 }
 
-// openProxyProcess returns the proxy that has its socket and its output in dir. It starts on demand.
+// openProxyProcess returns a handle for the proxy process whose socket and output are in dir. The process is only
+// started when it is needed.
 func (a *agent) openProxyProcess(ctx context.Context, dir string) (proxy.Process, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -80,7 +83,8 @@ func (a *agent) openProxyProcess(ctx context.Context, dir string) (proxy.Process
 	const name = "process"
 	socket := dir + adminSocket
 
-	// Development builds share one version, but must not share a process that lacks a setting.
+	// All development builds have the same version. Add the capability version, so that an agent does not reuse a proxy
+	// from an older build that lacks a setting.
 	version := fmt.Sprintf("%s+%d", a.env.Version, apijail.CapabilityVersion)
 
 	return proxy.Process{
@@ -90,7 +94,8 @@ func (a *agent) openProxyProcess(ctx context.Context, dir string) (proxy.Process
 		Start: func(ctx context.Context) error {
 			a.log.Info("starting the service proxy", "socket", socket)
 
-			// The agent names the version, because the file may have been upgraded since it started.
+			// Pass the agent's version as an argument, because the binary on disk may have been upgraded since the
+			// agent started.
 			return runs.Start(ctx, name, []string{self, "jail-agent", "proxy", socket, version}, detach)
 		},
 	}, nil
@@ -106,14 +111,14 @@ func detach(ctx context.Context, argv []string) error {
 	return err
 }
 
-// maintain calls the driver's Maintain until ctx is done.
+// maintain calls the driver's Maintain function, if it has one, every second until ctx is done.
 func (a *agent) maintain(ctx context.Context) {
 	if a.drv.Maintain != nil {
 		a.repeat(ctx, time.Second, "serve the DNS and the local ports of jails", a.drv.Maintain)
 	}
 }
 
-// repeat runs a task until ctx ends, and logs each new error once.
+// repeat runs a task at each interval until ctx is done. It logs an error only if it differs from the previous run's.
 func (a *agent) repeat(ctx context.Context, interval time.Duration, name string, task func(context.Context) error) {
 	logged := ""
 

@@ -14,13 +14,15 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 )
 
-// applicationHandlers serve the locks and the releases of the host's applications.
+// applicationHandlers serves the endpoints for the locks and the releases of the host's applications.
 type applicationHandlers struct {
 	locks    *application.Locks
 	releases *manager.Releases
 }
 
-// lock also makes a command wait for a rollback, which continues after its client has released the lock.
+// lock holds the lock of an application for as long as the client is connected. It first refuses the request if a
+// release is being stored or rolled back. The lock alone would not prevent that overlap, because a rollback continues
+// after its client has released the lock.
 func (h applicationHandlers) lock(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
 	if err := h.releases.CheckIdle(r.PathValue("name")); err != nil {
 		return err
@@ -29,7 +31,8 @@ func (h applicationHandlers) lock(ctx context.Context, w http.ResponseWriter, r 
 	return h.locks.Serve(ctx, w, r)
 }
 
-// beginRelease returns when the client is gone or ctx is done.
+// beginRelease starts a release, sends it to the client, and keeps the request open. When the client disconnects, the
+// manager rolls back an automatic release that is not complete. beginRelease also returns when ctx is done.
 func (h applicationHandlers) beginRelease(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
 	name := r.PathValue("name")
 
@@ -44,10 +47,11 @@ func (h applicationHandlers) beginRelease(ctx context.Context, w http.ResponseWr
 	}
 
 	w.Header().Set("Content-Type", jailapi.JSON)
-	_ = json.NewEncoder(&stream{w, http.NewResponseController(w)}).Encode(release) // a disconnect cancels the request
+	// A write error can be ignored, because a disconnect cancels the request's context.
+	_ = json.NewEncoder(&stream{w, http.NewResponseController(w)}).Encode(release)
 
 	select {
-	case <-ctx.Done(): // the next agent finds the release incomplete
+	case <-ctx.Done(): // the agent is stopping; after its restart, it finds the incomplete release
 	case <-r.Context().Done():
 		h.releases.Abandon(ctx, name, release.Number)
 	}
@@ -78,7 +82,8 @@ func (h applicationHandlers) rollBack(ctx context.Context, r request) (int, any,
 	return http.StatusOK, release, err
 }
 
-// withinRelease implements [jailapi.ReleaseHeader].
+// withinRelease handles the header [jailapi.ReleaseHeader]. It refuses a request whose release has been replaced or
+// rolled back. Otherwise it makes a rollback of that release wait until the request has finished.
 func withinRelease(releases *manager.Releases, next http.Handler) http.Handler {
 	return handler(func(w http.ResponseWriter, r *http.Request) error {
 		if header := r.Header.Get(jailapi.ReleaseHeader); header != "" {

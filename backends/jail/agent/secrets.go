@@ -10,15 +10,15 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 )
 
-// secretHandlers serve the Secrets of the host.
+// secretHandlers serves the endpoints for the host's Secrets.
 type secretHandlers struct {
 	secrets *manager.Secrets
 }
 
-// readSecret reads the document of the named Secret.
+// readSecret parses and validates the Secret in a request body. Its name must match the name in the path.
 func readSecret(r request) (*apijail.Secret, error) {
 	value, err := document.ReadOne(r.body)
-	if err != nil || value == nil { // the error could quote the body
+	if err != nil || value == nil { // do not return err, which could quote secret values
 		return nil, jailapi.Invalid.Errorf("the body is not a document in YAML or JSON")
 	}
 

@@ -24,17 +24,17 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// sessionHandlers connect a client with the output of a jail, or with a command in it.
+// sessionHandlers serves the endpoints that connect a client to a jail's processes: logs, exec and signal.
 type sessionHandlers struct {
 	log      *slog.Logger
 	jails    jailHandlers
 	drv      driver.Driver
 	runs     *supervisor.Supervisor
 	now      func() time.Time
-	commands *sync.RWMutex // see api
+	commands *sync.RWMutex // points to api.commands
 }
 
-// logs sends the output of a jail, at the client's speed.
+// logs streams the output of a jail, only as fast as the client reads it.
 func (h sessionHandlers) logs(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
 	name := r.PathValue("name")
 
@@ -73,13 +73,14 @@ func (h sessionHandlers) logs(ctx context.Context, w http.ResponseWriter, r *htt
 		h.log.Warn("cannot send the output of a jail", "target", name, "err", err)
 	}
 	if err != nil || ctx.Err() != nil {
-		panic(http.ErrAbortHandler) // the client sees that the result is not complete
+		panic(http.ErrAbortHandler) // abort, so that the client sees that the output is incomplete
 	}
 
 	return nil
 }
 
-// parseSelection reads the query of jailapi.GetLogs.
+// parseSelection parses the query parameters of [jailapi.GetLogs]. The parameter since is either a time, or a duration
+// that counts back from now.
 func parseSelection(query url.Values, now time.Time) (s supervisor.Selection, err error) {
 	s.Follow = query.Get("follow") == "true"
 	s.Timestamps = query.Get("timestamps") == "true"
@@ -108,7 +109,7 @@ func parseSelection(query url.Values, now time.Time) (s supervisor.Selection, er
 	return s, nil
 }
 
-// A stream flushes after every write.
+// A stream is a response writer that flushes after every write.
 type stream struct {
 	http.ResponseWriter
 	control *http.ResponseController
@@ -144,8 +145,8 @@ func (h sessionHandlers) signal(w http.ResponseWriter, r *http.Request) error {
 	return send(w, r, http.StatusOK, struct{}{})
 }
 
-// exec runs a command in a running jail until it exits, its client disconnects, or ctx is
-// done.
+// exec runs a command in a jail, and takes over the connection to carry the command's input and output. It returns when
+// the command exits, the client disconnects or ctx is done.
 func (h sessionHandlers) exec(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
 	h.commands.RLock()
 	defer h.commands.RUnlock()
@@ -180,7 +181,7 @@ func (h sessionHandlers) exec(ctx context.Context, w http.ResponseWriter, r *htt
 	return nil
 }
 
-// readExec returns the command of a request for a running jail.
+// readExec parses and validates an exec request. The jail must be running or crashing; see isCrashing.
 func (h sessionHandlers) readExec(w http.ResponseWriter, r *http.Request) (*jailapi.Exec, error) {
 	now, err := h.jails.known(r.PathValue("name"))
 	if err != nil {
@@ -212,10 +213,11 @@ func (h sessionHandlers) readExec(w http.ResponseWriter, r *http.Request) (*jail
 	return request, nil
 }
 
-// crashWindow is how long after its start a command that has exited before is expected to do so again.
+// crashWindow is how long a restarted command is still considered to be crashing, unless it becomes ready sooner.
 const crashWindow = time.Minute
 
-// isCrashing reports whether a jail's command has exited, and has not become ready since.
+// isCrashing reports whether a jail is in a crash loop. That is the case if the jail is not ready, its command has
+// exited before, and the command is either waiting for its restart or was restarted less than crashWindow ago.
 func (h sessionHandlers) isCrashing(status *jailapi.JailStatus) bool {
 	if status == nil || status.LastExit == nil || status.Ready {
 		return false
@@ -226,7 +228,8 @@ func (h sessionHandlers) isCrashing(status *jailapi.JailStatus) bool {
 	return status.Phase == jailapi.BackOff || startedRecently
 }
 
-// attach runs the command with the streams of its client.
+// attach runs the command in the jail, connects its standard streams to the client's frames, and returns its exit
+// status.
 func (h sessionHandlers) attach(ctx context.Context, frames *jailapi.Frames, name string, request *jailapi.Exec) (int, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -250,7 +253,7 @@ func (h sessionHandlers) attach(ctx context.Context, frames *jailapi.Frames, nam
 		defer cancel()
 		_ = typed.CloseWithError(receive(frames, typed, sizes))
 	}()
-	defer in.Close() //nolint:errcheck // ends receive if it waits for the command
+	defer in.Close() //nolint:errcheck // unblocks receive if it is waiting for the command to read
 
 	go func() {
 		defer cancel()
@@ -260,7 +263,8 @@ func (h sessionHandlers) attach(ctx context.Context, frames *jailapi.Frames, nam
 	return h.drv.Jails.Exec(ctx, driver.JailName(name), cmd, streams)
 }
 
-// receive passes on what the client sends, until it closes the connection.
+// receive reads the client's frames until the connection closes. It writes input to typed, and sends changes of the
+// terminal's size to sizes.
 func receive(frames *jailapi.Frames, typed *io.PipeWriter, sizes chan command.Size) error {
 	for {
 		kind, data, err := frames.Receive()
@@ -273,7 +277,7 @@ func receive(frames *jailapi.Frames, typed *io.PipeWriter, sizes chan command.Si
 			if len(data) == 0 {
 				_ = typed.Close()
 			} else if _, err := typed.Write(data); err != nil {
-				continue // the command does not read any more
+				continue // the command no longer reads its input
 			}
 		case jailapi.Resize:
 			var size command.Size
@@ -281,7 +285,7 @@ func receive(frames *jailapi.Frames, typed *io.PipeWriter, sizes chan command.Si
 				return fmt.Errorf("size of the terminal: %w", err)
 			}
 
-			select { // only the newest counts
+			select { // drop an unread size, because only the newest matters
 			case <-sizes:
 			default:
 			}
@@ -291,11 +295,10 @@ func receive(frames *jailapi.Frames, typed *io.PipeWriter, sizes chan command.Si
 	}
 }
 
-// keepAliveInterval is the interval between keep-alive frames.
 const keepAliveInterval = 2 * time.Second
 
-// keepAlive sends keep-alive frames until ctx is done or the client disconnects. receive
-// cannot notice a disconnect while the command is not reading its input.
+// keepAlive sends empty frames until ctx is done or a write fails, which means that the client has disconnected.
+// [receive] cannot detect a disconnect while it is blocked on a command that does not read its input.
 func keepAlive(ctx context.Context, frames *jailapi.Frames) {
 	for wait.Sleep(ctx, keepAliveInterval) == nil {
 		if frames.Send(jailapi.Stdout, nil) != nil {

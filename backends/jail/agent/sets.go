@@ -17,7 +17,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// setHandlers prepare a change of several documents.
+// setHandlers serves the endpoints that check a set of documents and pull their images, before any of the documents is
+// stored.
 type setHandlers struct {
 	manager *manager.Manager
 	images  *image.Store
@@ -51,7 +52,7 @@ func (h setHandlers) check(w http.ResponseWriter, r *http.Request) error {
 		verdicts = append(verdicts, verdict)
 	}
 
-	// A check that ran out of time has skipped its queries of the host.
+	// A check that ran out of time has skipped its queries of the host, so its verdicts cannot be trusted.
 	if err := r.Context().Err(); err != nil {
 		return jailapi.Unavailable.Errorf("the documents could not be checked in time: try again, or apply fewer")
 	}
@@ -78,14 +79,16 @@ func (h setHandlers) pull(w http.ResponseWriter, r *http.Request) error {
 		dryRun:  h.manager.DryRun(set),
 		images:  h.images,
 		present: present,
-		report:  func(progress jailapi.Progress) { _ = out.Encode(progress) }, // a disconnect cancels the request
+		// Write errors can be ignored, because a disconnect cancels the request's context.
+		report: func(progress jailapi.Progress) { _ = out.Encode(progress) },
 	}
 
 	if set.Ingress != "" {
 		p.nginx = h.nginx.Jail()
 	}
 
-	p.report(jailapi.Progress{}) // registries may take longer than the client waits for a header
+	// Send the headers now. A registry may take longer to answer than the client waits for them.
+	p.report(jailapi.Progress{})
 
 	failed, err := p.run(r.Context())
 	p.report(jailapi.Progress{For: failed, Done: err == nil, Error: report.OneLine(err), Reason: reasonOf(err)})
@@ -93,7 +96,8 @@ func (h setHandlers) pull(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// prepare is a node's part in the pull of a control plane.
+// prepare serves [jailapi.PrepareJail]. A control plane calls it before a deployment, to have this node check a jail's
+// spec and pull its image.
 func (h setHandlers) prepare(w http.ResponseWriter, r *http.Request) error {
 	body, err := read(w, r)
 	if err != nil {
@@ -101,7 +105,7 @@ func (h setHandlers) prepare(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	var wanted clusterapi.Preparation
-	if json.Unmarshal(body, &wanted) != nil { // the error could quote a login
+	if json.Unmarshal(body, &wanted) != nil { // do not return the error, which could quote a registry login
 		return jailapi.Invalid.Errorf("the body is not the preparation of a jail")
 	}
 
@@ -114,7 +118,7 @@ func (h setHandlers) prepare(w http.ResponseWriter, r *http.Request) error {
 
 	publish := func(progress jailapi.Progress) {
 		progress.Done = false
-		_ = out.Encode(progress) // a disconnect cancels the request
+		_ = out.Encode(progress) // a disconnect cancels the request's context
 	}
 
 	publish(jailapi.Progress{})
@@ -128,10 +132,10 @@ func (h setHandlers) prepare(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// A setPull gets the images of one set.
+// A setPull pulls the images that one set of documents needs.
 type setPull struct {
 	set     *jailapi.Set
-	nginx   *apijail.Jail // nil unless the set needs it
+	nginx   *apijail.Jail // the nginx jail, if the set needs one for an Ingress
 	dryRun  *manager.DryRun
 	images  *image.Store
 	present []image.Entry
@@ -141,13 +145,14 @@ type setPull struct {
 }
 
 type wantedImage struct {
-	id     string // of the first document that needs it
+	id     string // identifies the first document that needs the image
 	ref    string
 	image  *image.Image
 	logins apijail.Logins
 }
 
-// run resolves all references before the first download, so that a mistyped one costs no time and moves no tag.
+// run pulls the images. If that fails, it also returns the ID of the document whose image caused the error. It resolves
+// all references before the first download, so that a mistyped reference fails quickly, and before any tag has moved.
 func (p *setPull) run(ctx context.Context) (failedID string, err error) {
 	for _, j := range p.set.Jails {
 		id := application.Of(j).ID()
@@ -194,7 +199,7 @@ func (p *setPull) resolve(ctx context.Context, id string, j *apijail.Jail) error
 		return nil
 	}
 
-	// An image that is here under another name only gets its tag.
+	// An image that is already present under another name is still passed to Pull, which then only adds the tag.
 	needsTag := slices.Contains(p.set.Recreate, id) || p.images.Tagged(ref) == nil
 	if needsTag || !p.has(img.ID()) {
 		p.downloads = append(p.downloads, wantedImage{id: id, ref: ref, image: img, logins: logins})

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// memoryCommand injects an event into the host that the memory driver simulates.
+// memoryCommand returns keel jail-agent memory, which injects an event into the host that the memory driver simulates.
 func memoryCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "jail-agent memory",

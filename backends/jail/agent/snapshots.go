@@ -10,10 +10,12 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// stallTimeout ends an export or an import whose client has stopped, because it keeps the volume busy.
+// stallTimeout is how long a single read or write of an import or an export may block. The transfer then fails, because
+// a stalled client would otherwise keep the volume busy.
 const stallTimeout = 2 * time.Minute
 
-// logged returns a handler that logs each failure and each change, because the client may be gone by then.
+// logged turns a volume operation into a handler that also logs the outcome, because the client may have disconnected
+// by the time the operation ends. A successful GET is not logged.
 func (h volumeHandlers) logged(do func(http.ResponseWriter, *http.Request) (any, error)) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		response, err := do(w, r)
@@ -79,13 +81,14 @@ func (h volumeHandlers) importVolume(w http.ResponseWriter, r *http.Request) (an
 		body,
 	)
 
-	// A client that is still sending would see a broken pipe instead of the response.
+	// Read the rest of the body. Otherwise a client that is still sending would see a broken pipe instead of the
+	// response.
 	_, _ = io.CopyN(io.Discard, body, 4<<30)
 
 	return restored, err
 }
 
-// An upload is a request body that may be slow, but must not stall.
+// An upload reads a request body. The whole body may take any time, but a read fails after stallTimeout.
 type upload struct {
 	body    io.Reader
 	control *http.ResponseController
@@ -105,10 +108,10 @@ func (u *upload) Read(p []byte) (n int, err error) {
 	return n, u.err
 }
 
-// A download is a response body that may be slow, but must not stall.
+// A download writes a response body. The whole body may take any time, but a write fails after stallTimeout.
 type download struct {
 	w       http.ResponseWriter
-	flushes bool // each write is sent at once
+	flushes bool // flush after each write
 	begun   bool
 }
 
@@ -152,7 +155,7 @@ func (h volumeHandlers) exportVolume(w http.ResponseWriter, r *http.Request) err
 
 	if err != nil && body.begun {
 		h.log.Warn("request failed", "method", r.Method, "path", r.URL.Path, "err", err)
-		panic(http.ErrAbortHandler) // the client sees that the archive is not complete
+		panic(http.ErrAbortHandler) // abort, so that the client sees that the archive is incomplete
 	}
 
 	return err

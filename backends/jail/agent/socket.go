@@ -17,11 +17,11 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// maxSocket is the maximum length of a socket's path on every system.
+// maxSocket is the length of the longest socket path that works on all supported systems.
 const maxSocket = 103
 
-// listen opens the Unix socket of the agent, in a directory that only its user can enter.
-// It replaces the socket of an agent that was killed.
+// listen opens a Unix socket in a directory that only the agent's user can enter. It replaces a stale socket that a
+// killed agent has left behind.
 func listen(ctx context.Context, name string, log *slog.Logger) (net.Listener, error) {
 	l, err := listenAt(ctx, name, log)
 	if err != nil {
@@ -61,7 +61,7 @@ func listenAt(ctx context.Context, name string, log *slog.Logger) (net.Listener,
 	}
 	defer tree.Close() //nolint:errcheck // nothing was written
 
-	unlock, err := tree.LockDirectory(ctx) // two agents may start together
+	unlock, err := tree.LockDirectory(ctx) // two agents may start at the same time
 	if err != nil {
 		return nil, err
 	}
@@ -84,8 +84,8 @@ func listenAt(ctx context.Context, name string, log *slog.Logger) (net.Listener,
 	return &trusted{l, []int{0, os.Geteuid()}, log}, nil
 }
 
-// removeStaleSocket removes a stale socket. It fails if an agent is listening, or if the path is not a
-// socket.
+// removeStaleSocket removes the socket at path if nothing listens on it. It fails if an agent is listening, or if the
+// path is not a socket.
 func removeStaleSocket(ctx context.Context, path string) error {
 	info, err := os.Lstat(path)
 	switch {
@@ -109,8 +109,8 @@ func removeStaleSocket(ctx context.Context, path string) error {
 	return os.Remove(path) //nolint:forbidigo // a socket, not a file
 }
 
-// A trusted listener only accepts connections of some users. The permissions of its path
-// ensure that already, unless someone changes them.
+// A trusted listener only accepts connections from the users in uids. The permissions of the socket and its directory
+// already ensure that, so this check is a second defence in case someone changes them.
 type trusted struct {
 	net.Listener
 	uids []int

@@ -12,12 +12,12 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// volumeHandlers serve volumes, and their snapshots and backups.
+// volumeHandlers serves the endpoints for volumes, and for their snapshots and backups.
 type volumeHandlers struct {
 	log     *slog.Logger
 	volumes *volume.Manager
 
-	restrict string // see jailapi.Host
+	restrict string // the setting restrict, which is reported in jailapi.Host
 }
 
 func (h volumeHandlers) list(ctx context.Context, _ request) (int, any, error) {
@@ -63,7 +63,8 @@ func (h volumeHandlers) promote(_ http.ResponseWriter, r *http.Request) (any, er
 	return h.volumes.Backups.Promote(r.Context(), r.PathValue("name"), lowestEpoch(r))
 }
 
-// lowestEpoch returns 0 unless a control plane has sent one.
+// lowestEpoch returns the query parameter epoch, with which a control plane sets the minimum epoch for a restored or
+// promoted volume. It returns 0 if the parameter is missing or invalid.
 func lowestEpoch(r *http.Request) uint64 {
 	epoch, err := strconv.ParseUint(r.URL.Query().Get("epoch"), 10, 52)
 	if err != nil {

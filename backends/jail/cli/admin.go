@@ -32,7 +32,7 @@ type adminSettings struct {
 
 type adminFunc func(context.Context, plugin.Env, *adminSettings) error
 
-// run is f as a plugin.Command.Run.
+// run adapts f to the signature of plugin.Command.Run.
 func (f adminFunc) run(ctx context.Context, env plugin.Env, settings any) error {
 	return f(ctx, env, settings.(*adminSettings))
 }
@@ -129,7 +129,8 @@ does it contain the file systems of jails or the data in volumes.`,
 	return commands
 }
 
-// changeEach returns a command that sends one request for each argument, and prints its result.
+// changeEach returns a command that calls the endpoint pattern once for each argument, and prints each result. noun
+// names the kind of the arguments, such as "node".
 func changeEach(noun, pattern string) adminFunc {
 	change := func(ctx context.Context, env plugin.Env, s *Client, name string) drift.Result {
 		response, err := fetch[clusterapi.Change](ctx, s, pattern, name, nil)
@@ -179,7 +180,8 @@ func label(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	return forEach("node", false, change)(ctx, env, &s.Client)
 }
 
-// drain cordons all nodes first, so that no jail moves to one that is drained next.
+// drain implements keel cluster drain. It cordons all named nodes first, so that no jail moves to a node that is
+// drained next.
 func drain(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	for _, name := range env.Args {
 		if _, err := s.call(ctx, jailapi.CordonNode, name, nil); err != nil {
@@ -274,7 +276,7 @@ func getTokens(ctx context.Context, env plugin.Env, id string) (plugin.Listing, 
 }
 
 func removeToken(ctx context.Context, env plugin.Env, id string) error {
-	if strings.Contains(id, ".") { // the request path is logged
+	if strings.Contains(id, ".") { // a whole token is secret, and the server logs the request path
 		return usage("specify the ID from keel get tokens, not the token itself")
 	}
 

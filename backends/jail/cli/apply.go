@@ -18,18 +18,19 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A goal is what a command waits for in a jail, besides --wait.
+// A goal describes what a command waits for in a jail, in addition to the readiness that --wait asks for.
 type goal struct {
-	condition       apijail.Condition // that its dependants need, or empty
-	hasDependencies bool              // all of them are known to have met their conditions
-	mayCrash        bool              // a few times, because it may need a service that is still starting
+	condition       apijail.Condition // the condition that the jail's dependants need, or empty
+	hasDependencies bool              // all of the jail's dependencies are known to have met their conditions
+	mayCrash        bool              // tolerate a few crashes: the jail may need a service that is still starting
 }
 
-// toleratedCrashes take about half a minute of backoff.
+// toleratedCrashes is how many restarts of a crashing jail a command waits through before it reports a failure. The
+// backoff delays of these restarts add up to about half a minute.
 const toleratedCrashes = 5
 
-// change sends a request that changes a jail. It waits while the agent is carrying it out, and
-// with --wait until the jail is ready.
+// change sends a request that changes a jail, and waits until the agent has carried it out. With --wait, change also
+// waits until the jail is ready.
 func (c *Client) change(ctx context.Context, env plugin.Env, pattern, name string, body any) drift.Result {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
@@ -43,7 +44,9 @@ func (c *Client) change(ctx context.Context, env plugin.Env, pattern, name strin
 	return result
 }
 
-// follow waits for the outcome of a request. first is the status in its response, and decides unless it is stale.
+// follow waits for the outcome of a request that changes a jail. pattern and body describe the request, and first is
+// the status from the response. If that status is already final, follow returns at once. Set isStale if first may be
+// out of date, so that follow fetches the current status instead.
 func (c *Client) follow(
 	ctx context.Context, env plugin.Env, pattern string, body any, first *jailapi.JailStatus, isStale bool,
 ) error {
@@ -51,7 +54,8 @@ func (c *Client) follow(
 		env.Note(id(first.Name), first.Warning)
 	}
 
-	// After another request than an apply, an update may have failed long ago.
+	// If a request such as a stop or a restart finds FailedUpdate already set, that failure may be long past, and is
+	// not the outcome of this request.
 	isOutcome := pattern == jailapi.PutJail || first.FailedUpdate == ""
 	settled := func(now *jailapi.JailStatus) (bool, error) {
 		done, err := c.settled(first, now)
@@ -67,7 +71,7 @@ func (c *Client) follow(
 	}
 
 	if isStale {
-		// await reports a failure of this request.
+		// If this fetch fails, await repeats it below and reports the error.
 		now, _ := fetch[jailapi.JailStatus](ctx, c.poller(), jailapi.GetJail, first.Name, nil)
 		if done, err := settled(&now); done && err == nil {
 			return superseded(pattern, body, &now)
@@ -88,8 +92,8 @@ func (c *Client) follow(
 	})
 }
 
-// settled reports whether there is no reason to wait any longer, and the error if the jail is
-// not as requested. first is the status in the response to the request.
+// settled reports whether the command can stop waiting for a jail. It also returns an error if the jail has not reached
+// the requested state. first is the status from the response to the request, and now is the latest status.
 func (c *Client) settled(first, now *jailapi.JailStatus) (bool, error) {
 	mayRollBack := now.Monitoring && !now.Blocked && now.Record.Spec != nil && now.Record.Spec.Spec.Update != nil
 
@@ -120,7 +124,8 @@ func (c *Client) settled(first, now *jailapi.JailStatus) (bool, error) {
 		}
 	}
 
-	// The status in a cluster may be older than the remedy.
+	// A blocked jail needs an operator, so waiting is pointless on a single host. In a cluster the command keeps
+	// waiting, because the status may date from before the operator's fix.
 	needsOperator := now.Blocked && now.Node == ""
 	if c.Wait && !needsOperator {
 		return false, nil
@@ -130,7 +135,8 @@ func (c *Client) settled(first, now *jailapi.JailStatus) (bool, error) {
 		cmp.Or(now.Cause(), string(now.Phase)), c.server(), now.Name)
 }
 
-// stoppedError returns nil if a jail in phase Stopped was meant to stop, or has finished its work.
+// stoppedError returns the error for a jail in phase Stopped. It returns nil if the jail was stopped on request, or has
+// finished successfully, and the command does not need it to be ready.
 func (c *Client) stoppedError(first, now *jailapi.JailStatus) error {
 	onRequest := first.Record.Stopped && now.Record.Stopped
 	exit := now.LastExit
@@ -155,7 +161,8 @@ func exitError(now *jailapi.JailStatus) error {
 	return fmt.Errorf("%s (see keel logs %s)", now.LastExit, now.Name)
 }
 
-// remove deletes a jail.
+// remove deletes a jail. If the server has only begun the deletion, remove waits for it in a cluster or with --wait,
+// and otherwise returns an error.
 func remove(ctx context.Context, env plugin.Env, name string) error {
 	s := clientOf(env)
 
@@ -178,7 +185,7 @@ func remove(ctx context.Context, env plugin.Env, name string) error {
 				return true, nil
 			}
 
-			again := now.Record.Spec != nil && !now.Record.Deleting // it was applied again
+			again := now.Record.Spec != nil && !now.Record.Deleting // another request has recreated the jail
 			return again, err
 		})
 	}
@@ -188,24 +195,25 @@ func remove(ctx context.Context, env plugin.Env, name string) error {
 }
 
 const (
-	// pollInterval is how often --wait polls the status.
+	// pollInterval is how often a waiting command polls the server.
 	pollInterval = 200 * time.Millisecond
 
-	// pollStep is the first delay for a jail, and how it grows. Most changes take less than a second.
+	// pollStep is the first delay between two polls of a jail. Each further delay is longer by this amount, up to
+	// pollInterval. The delays start short because most changes take less than a second.
 	pollStep = 10 * time.Millisecond
 )
 
-// poller returns the settings with which to ask for the status of a jail.
+// poller returns the client with which to poll the status of a jail. That client ignores --node unless pollNode is set.
 func (c Client) poller() *Client {
 	if !c.pollNode {
-		c.Node = "" // the node itself may still report the previous generation
+		c.Node = "" // the node itself may still report the jail's previous generation
 	}
 
 	return &c
 }
 
-// await polls a jail's status until done returns true or an error. It prints each new
-// state to standard error, and keeps polling while the agent restarts.
+// await polls a jail's status until done returns true or an error. It prints each new state to standard error, and
+// keeps polling while the server is unreachable, as during a restart of the agent.
 func (c *Client) await(
 	ctx context.Context,
 	env plugin.Env,
@@ -239,7 +247,8 @@ func (c *Client) await(
 	}
 }
 
-// A waitPrinter tells the operator what a command waits for, once for each state.
+// A waitPrinter tells the operator what a command is waiting for. It prints a state only if it differs from the
+// previous one.
 type waitPrinter struct {
 	out    io.Writer
 	target string
@@ -253,7 +262,7 @@ func (p *waitPrinter) print(state string) {
 	}
 }
 
-// server names what the settings connect to.
+// server returns "agent" or "control plane", for use in messages.
 func (c *Client) server() string {
 	if c.Context != "" {
 		return "control plane"
@@ -261,7 +270,7 @@ func (c *Client) server() string {
 	return "agent"
 }
 
-// state formats the phase of a jail and its cause.
+// state formats the phase of a jail, followed by the reason for that phase if there is one.
 func state(now *jailapi.JailStatus) string {
 	text := string(now.Phase)
 	if why := now.Cause(); why != "" {
@@ -275,7 +284,7 @@ func state(now *jailapi.JailStatus) string {
 
 func id(name string) string { return "jail/" + name }
 
-// exitCode returns the code of an error, or 0 if it has none.
+// exitCode returns the exit code that err carries, or 0 if err wraps no report.ExitError.
 func exitCode(err error) int {
 	if exit, ok := errors.AsType[*report.ExitError](err); ok {
 		return exit.Code
@@ -283,7 +292,7 @@ func exitCode(err error) int {
 	return 0
 }
 
-// outcomes converts the steps of a response.
+// outcomes converts the steps in a server's response to the form that package report prints.
 func outcomes(steps []jailapi.Step) []drift.Outcome {
 	list := make([]drift.Outcome, len(steps))
 	for i, step := range steps {

@@ -62,7 +62,7 @@ is not affected.`,
 	}, restoreCommand()}, copyCommands()...)
 }
 
-// requestBackups calls an endpoint for the volume in the arguments.
+// requestBackups calls a backup endpoint for the one volume that the command line names.
 func (c *Client) requestBackups(
 	ctx context.Context, env plugin.Env, pattern string, query url.Values,
 ) ([]jailapi.Backup, error) {
@@ -150,7 +150,7 @@ func kindOfBackup(backup jailapi.Backup) string {
 	return kind
 }
 
-// backupColumns returns LAST BACKUP, DATA and ERROR. status may be nil.
+// backupColumns returns the cells LAST BACKUP, DATA and ERROR of a volume's table row. status may be nil.
 func backupColumns(status *jailapi.BackupStatus) []string {
 	switch {
 	case status == nil:

@@ -1,8 +1,12 @@
 // Package cli implements the commands that people run against a jail agent or a control plane, such as keel get jails,
-// keel compose up and keel volume restore. They send their requests through a [Client].
+// keel compose up and keel volume restore. Package plugins/all registers them through functions such as [Commands] and
+// [Kinds].
 //
-// Its subpackages convert Compose files (compose), feed keel status and keel ui (overview), and set up the servers of a
-// cluster (setup).
+// Every command sends its requests through a [Client]. The Compose commands select their application with
+// [ProjectSettings]. Both keel apply and keel compose up store their documents through a deployment (deploy.go).
+//
+// The subpackages convert Compose files (compose), provide the content of keel status and keel ui (overview), and set
+// up the servers of a cluster (setup).
 package cli
 
 import (
@@ -41,18 +45,18 @@ type Client struct {
 
 	cluster  *connection
 	goal     goal
-	query    string // of every request
+	query    string // the query string that call adds to every request, including the "?"
 	grace    string // see jailapi.Grace
 	login    []byte // see jailapi.LoginHeader
 	release  string // see jailapi.ReleaseHeader
-	pollNode bool   // wait for the status that Node has, not for that of the control plane
+	pollNode bool   // poll the status on Node itself, instead of the control plane's copy
 }
 
 func defaultClient() Client {
 	return Client{Socket: jailapi.Socket, Timeout: 5 * time.Minute, cluster: new(connection)}
 }
 
-// withTimeout limits ctx to --timeout since the last noteProgress.
+// withTimeout returns a context that expires after --timeout. Each call of noteProgress restarts the timeout.
 func (c *Client) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if c.Timeout == 0 {
 		return context.WithCancel(ctx)
@@ -66,7 +70,7 @@ func kindSettings() any {
 	return &s
 }
 
-// clientOf returns the settings in the environment of a kind.
+// clientOf returns the Client that env carries as its settings.
 func clientOf(env plugin.Env) *Client {
 	s, _ := env.Settings.(*Client) // made by kindSettings
 	return s
@@ -78,7 +82,8 @@ const (
 	requestTimeout = jailapi.ResponseTimeout + 10*time.Second
 )
 
-// maxClusterResponse is ten times the list of 100,000 jails.
+// maxClusterResponse limits the size of a control plane's response, in bytes. It is ten times the size of a list of
+// 100,000 jails.
 const maxClusterResponse = 1 << 30
 
 // A response is the status and body of a successful request.
@@ -88,8 +93,8 @@ type response struct {
 	json   bool
 }
 
-// call sends a request and reads the result. A body is encoded as
-// YAML.
+// call sends a request to the endpoint pattern and reads the whole response, within requestTimeout. name replaces
+// {name} in the pattern. body may be nil.
 func (c *Client) call(ctx context.Context, pattern, name string, body any) (response, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -119,7 +124,7 @@ func (c *Client) call(ctx context.Context, pattern, name string, body any) (resp
 	return response{res.StatusCode, text, c.Context != ""}, nil
 }
 
-// decode decodes the body. Unknown keys are ignored: the agent may be newer.
+// decode decodes the response body. It ignores unknown keys, because the server may be newer than this client.
 func (r response) decode(into any) error {
 	unmarshal := yaml.Unmarshal
 	if r.json {
@@ -133,8 +138,10 @@ func (r response) decode(into any) error {
 	return nil
 }
 
-// send sends a request. The caller reads and closes the response body. A status of 300 or
-// more becomes an error with the matching exit code.
+// send sends a request to the agent or the control plane. The caller must read and close the response body. A status of
+// 300 or more becomes an error with the matching exit code.
+//
+// body may be nil, a value to encode, or an io.Reader to upload. headers holds pairs of a name and a value.
 func (c *Client) send(
 	ctx context.Context,
 	pattern, name, query string,
@@ -151,7 +158,7 @@ func (c *Client) send(
 		content = bytes.NewReader(text)
 	}
 
-	changesPath := name == "" || name == "." || name == ".." // a URL with it would name something else
+	changesPath := name == "" || name == "." || name == ".." // such a name would lead to another URL
 	if strings.Contains(pattern, "{name}") && changesPath {
 		return nil, &report.ExitError{
 			Code: report.ExitNotFound,
@@ -215,14 +222,14 @@ func (c *Client) send(
 	return res, nil
 }
 
-// maxError is the maximum size of an error that is read.
+// maxError is the maximum number of bytes that responseError reads from a response.
 const maxError = 64 << 10
 
-// responseError returns the error in a response.
+// responseError converts the response to a failed request into an error with the matching exit code.
 func responseError(res *http.Response) error {
 	body := jailapi.Error{Reason: jailapi.Reason(res.StatusCode)}
 
-	text, _ := io.ReadAll(io.LimitReader(res.Body, maxError)) // the status is enough
+	text, _ := io.ReadAll(io.LimitReader(res.Body, maxError)) // without a body, the status is reported
 	if err := yaml.Unmarshal(text, &body); err != nil || body.Message == "" {
 		body.Message = "the jail agent responded with " + document.Printable(res.Status) + ": see its log"
 	}
@@ -230,7 +237,7 @@ func responseError(res *http.Response) error {
 	return exitErrorOf(body.Reason, body.Message)
 }
 
-// exitErrorOf returns the refusal of a server with the matching exit code.
+// exitErrorOf converts a server's refusal into an error whose exit code matches the reason.
 func exitErrorOf(reason jailapi.Reason, message string) error {
 	code := report.ExitFailed
 	switch reason {
@@ -247,7 +254,7 @@ func exitErrorOf(reason jailapi.Reason, message string) error {
 	return &report.ExitError{Code: code, Err: jailapi.NewError(reason, message)}
 }
 
-// unreachable returns the error for an agent that did not respond.
+// unreachable returns the error for a server that did not respond, with advice that fits the cause.
 func (c *Client) unreachable(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()

@@ -23,14 +23,16 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// contextHint names the file that a control plane with the default state directory writes.
+// contextHint tells the user how to select a cluster. Its example is the context file that a control plane writes into
+// its default state directory.
 const contextHint = "set --context-file or KEEL_CONTEXT to a context file, " +
 	"such as /var/db/keel-controlplane/operator.json"
 
 var errNoContext = errors.New("this needs the control plane of a jail cluster: " + contextHint +
 	"; for a Kubernetes cluster, use kubectl")
 
-// connect returns the client for --context-file, and renews its certificate if that is due.
+// connect returns the client for the control plane that --context-file names. The first call also renews the user's
+// certificate if renewal is due.
 func (c *Client) connect(ctx context.Context) (*clusterclient.Client, error) {
 	if c.Context == "" {
 		return nil, &report.ExitError{Code: report.ExitUsage, Err: errNoContext}
@@ -38,7 +40,8 @@ func (c *Client) connect(ctx context.Context) (*clusterclient.Client, error) {
 	return c.cluster.get(ctx, c.Context)
 }
 
-// A connection is opened once, because keel diff sends requests concurrently.
+// A connection holds the client for a control plane, and is shared by all copies of a Client. It is opened through a
+// sync.Once, because keel diff sends requests concurrently.
 type connection struct {
 	once   sync.Once
 	client *clusterclient.Client
@@ -55,14 +58,14 @@ func (c *connection) get(ctx context.Context, path string) (*clusterclient.Clien
 
 		c.client = clusterclient.New(saved, path, requestTimeout)
 
-		// A read-only context stays usable until it expires.
+		// A failed renewal is ignored, so that a read-only context file remains usable until its certificate expires.
 		_ = c.client.Renew(ctx, time.Now()) //nolint:forbidigo // TLS checks expiry against the system clock
 	})
 
 	return c.client, c.err
 }
 
-// sendToCluster is send for a control plane.
+// sendToCluster implements send for a control plane. With --node, the control plane forwards the request to that node.
 func (c *Client) sendToCluster(
 	ctx context.Context, endpoint jailapi.Endpoint, method, path string, body any, headers ...string,
 ) (*http.Response, error) {
@@ -88,6 +91,7 @@ func (c *Client) sendToCluster(
 	return res, err
 }
 
+// fetch sends a request with [Client.call], and decodes the response as a T.
 func fetch[T any](ctx context.Context, s *Client, pattern, name string, body any) (result T, err error) {
 	got, err := s.call(ctx, pattern, name, body)
 	if err == nil {
@@ -97,7 +101,8 @@ func fetch[T any](ctx context.Context, s *Client, pattern, name string, body any
 	return result, err
 }
 
-// poll calls check until it is done, and prints each new state. It continues across a failover.
+// poll calls check until check reports done or an error, or --timeout expires. It prints each new state. It keeps
+// polling while the server is unreachable, as during a failover of the control plane.
 func (c *Client) poll(
 	ctx context.Context,
 	env plugin.Env,
@@ -155,7 +160,7 @@ func serviceProgress(s clusterapi.Service) (state string, converged bool) {
 	return strings.TrimSuffix(state, "; "), s.Converged
 }
 
-// serviceSteps grows with each new replica that becomes ready.
+// serviceSteps measures the progress of a Service's update. The number grows with each new replica that becomes ready.
 func serviceSteps(s clusterapi.Service) int { return s.Updated + len(s.Endpoints) }
 
 func serviceFailure(s clusterapi.Service) error {
@@ -262,7 +267,8 @@ func getIdentities(ctx context.Context, env plugin.Env, name string) (plugin.Lis
 	return listing, err
 }
 
-// addNodeColumn shows where each object is, if the listing covers a whole cluster.
+// addNodeColumn inserts a NODE column if the listing covers a whole cluster. node returns the node of the object at an
+// index.
 func (c *Client) addNodeColumn(listing plugin.Listing, node func(int) string) {
 	if c.Context == "" || c.Node != "" {
 		return

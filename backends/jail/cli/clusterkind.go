@@ -13,19 +13,20 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A clusterKind is a kind of document that only a control plane stores.
+// A clusterKind implements the commands for a kind of document that is stored through the cluster API: Service or
+// Ingress. Document is the type that the user writes, and Status is the type that the server reports.
 type clusterKind[Document, Status any] struct {
 	name string
 	read func(*document.Value) (*Document, error)
-	// endpoints
+	// get, put, diff and delete are the patterns of the kind's endpoints.
 	get      string
 	put      string
 	diff     string
 	delete   string
 	progress func(Status) (state string, converged bool)
-	// steps is optional, and counts how far a long wait has got.
+	// steps is optional. It returns a number that grows as an update progresses. Each new maximum restarts the timeout.
 	steps func(Status) int
-	// failure is optional, and returns why waiting for convergence is pointless.
+	// failure is optional. It returns an error if the object will not converge, which ends the wait.
 	failure func(Status) error
 	order   int // see plugin.Kind
 }
@@ -112,7 +113,8 @@ func (k clusterKind[D, S]) awaitConvergence(ctx context.Context, env plugin.Env,
 			return state, converged, err
 		}
 
-		// It may have converged to another document, as after a rollback.
+		// The object may have converged to a different document than the one that was sent, for example after a
+		// rollback.
 		comparison, err := target.compare(ctx)
 		if len(comparison.Steps) > 0 {
 			err = errReplaced
@@ -139,7 +141,7 @@ func (k clusterKind[D, S]) remove(ctx context.Context, env plugin.Env, name stri
 	})
 }
 
-// A clusterTarget is a document that the server compares with its stored version.
+// A clusterTarget is a drift.Target for a document that the server compares with its stored version.
 type clusterTarget struct {
 	cluster  *Client
 	id       string

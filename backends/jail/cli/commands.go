@@ -74,7 +74,7 @@ func logsCommand() plugin.Command {
 			}
 
 			if s.Follow && ctx.Err() != nil {
-				return nil // following stops in no other way
+				return nil // an interrupt is the normal way to end --follow
 			}
 
 			return err
@@ -82,7 +82,7 @@ func logsCommand() plugin.Command {
 	}
 }
 
-// copy copies the output of a jail.
+// copy writes the log of one jail to the writer to.
 func (s *logsSettings) copy(ctx context.Context, to io.Writer, name string) error {
 	query := fmt.Sprintf("?follow=%t&tail=%d", s.Follow, s.Tail)
 	if s.Since != "" {
@@ -114,7 +114,8 @@ func escapedOnTerminal(out io.Writer) io.Writer {
 	return out
 }
 
-// escapingWriter keeps a jail from sending escape sequences to the operator's terminal.
+// An escapingWriter escapes control characters other than newlines and tabs, so that a jail cannot send escape
+// sequences to the operator's terminal.
 type escapingWriter struct{ terminal io.Writer }
 
 func (w escapingWriter) Write(p []byte) (int, error) {
@@ -132,7 +133,8 @@ func (w escapingWriter) Write(p []byte) (int, error) {
 	return len(p), err
 }
 
-// output remembers whether a write failed. The program reports that itself.
+// An output remembers whether a write has failed, so that the caller does not mistake the failure for a broken
+// connection to the server. The main program reports failed writes itself.
 type output struct {
 	io.Writer
 	lost bool
@@ -148,7 +150,7 @@ func usage(text string) error {
 	return &report.ExitError{Code: report.ExitUsage, Err: errors.New(text)}
 }
 
-// names returns the names of all objects, for a shell that completes them.
+// names returns the names of all objects of a kind, for shell completion. It returns nil after an error.
 func names(ctx context.Context, get getFunc, s *Client) []string {
 	found, err := get(ctx, plugin.Env{Settings: s}, "")
 	if err != nil {
@@ -158,7 +160,7 @@ func names(ctx context.Context, get getFunc, s *Client) []string {
 	return found.Names()
 }
 
-// A getFunc is a plugin.Kind.Get.
+// A getFunc lists the objects of a kind, as plugin.Kind.Get does.
 type getFunc = func(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error)
 
 // printTable returns a command that prints all objects of a kind.

@@ -20,8 +20,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// ComposeFlags returns the short flags that precede the subcommand of keel compose, with their long names.
-// After it they mean something else, as in keel compose -f prod.yaml logs -f.
+// ComposeFlags maps the short flags that may precede the subcommand of keel compose to their long names. After the
+// subcommand, the same letters mean something else: in keel compose -f prod.yaml logs -f, the first -f is --file and
+// the second is --follow.
 func ComposeFlags() map[string]string {
 	return map[string]string{"f": "file", "p": "project-name"}
 }
@@ -42,11 +43,12 @@ type ProjectSettings struct {
 	NoColor bool `flag:"no-color" for:"compose-up|compose-logs" usage:"print no colours"`
 
 	purpose  compose.Purpose
-	restrict string // the setting of this host's agent; see askAgent
+	restrict string // the restrict setting of this host's agent; see askAgent
 }
 
-// askAgent learns the policy of this host's agent, unless the application runs in a cluster. The agent may have it
-// from a flag or a variable, so its configuration file would not tell.
+// askAgent fetches the restrict setting from this host's agent. It does nothing if the application runs in a cluster.
+// Reading the agent's configuration file would not be enough, because the setting may come from a flag or an
+// environment variable.
 func (s *ProjectSettings) askAgent(ctx context.Context) error {
 	if s.Context != "" {
 		return nil
@@ -73,8 +75,8 @@ func (s *ProjectSettings) target() compose.Target {
 	return compose.Cluster
 }
 
-// trustsPaths reports whether the application may read the files that it names outside its project. Without a known
-// policy, it may not.
+// trustsPaths reports whether the Compose file may name files outside its project directory. For a conversion, this is
+// allowed only if the agent is known not to restrict the applications of its own host.
 func (s *ProjectSettings) trustsPaths() bool {
 	isUnrestricted := s.restrict == permission.RestrictCluster || s.restrict == permission.RestrictNone
 
@@ -87,7 +89,7 @@ func projectSettings() ProjectSettings {
 	return ProjectSettings{Client: s, Grace: -1, WaitTimeout: int(s.Timeout.Seconds())}
 }
 
-// composeCommand completes a subcommand of keel compose.
+// composeCommand turns command into a subcommand of keel compose, with the given default settings and run function.
 func composeCommand[S any](
 	command plugin.Command, defaults S, run func(*S, context.Context, plugin.Env) error,
 ) plugin.Command {
@@ -98,7 +100,8 @@ func composeCommand[S any](
 	return command
 }
 
-// A project is an application during one command.
+// A project holds the state of one keel compose command: the selected application, its Compose file, and the results so
+// far.
 type project struct {
 	*ProjectSettings
 
@@ -137,7 +140,8 @@ func (s *ProjectSettings) open(ctx context.Context, env plugin.Env, services []s
 	return p, nil
 }
 
-// openWithFiles is open for a command that converts the services.
+// openWithFiles is like open, but also reads the files of secrets and configs. Commands that convert the services need
+// it.
 func (s *ProjectSettings) openWithFiles(ctx context.Context, env plugin.Env, services []string) (*project, error) {
 	if err := s.askAgent(ctx); err != nil {
 		return nil, err
@@ -148,7 +152,8 @@ func (s *ProjectSettings) openWithFiles(ctx context.Context, env plugin.Env, ser
 	return s.open(ctx, env, services)
 }
 
-// find is open for a command that only needs what is deployed. As in Compose, a name without a file is enough.
+// find is like open, for a command that only acts on what is already deployed. As in Docker Compose, such a command
+// also works with a project name and no Compose file.
 func (s *ProjectSettings) find(ctx context.Context, env plugin.Env, services []string) (*project, error) {
 	if s.Name != "" && len(s.Files) == 0 {
 		return s.named(env, s.Name), nil
@@ -159,7 +164,8 @@ func (s *ProjectSettings) find(ctx context.Context, env plugin.Env, services []s
 		return s.named(env, name), nil
 	}
 
-	// A jail that damages its files must not be able to keep itself running.
+	// A jail may have damaged the project's files. That must not prevent the operator from stopping the jail, so the
+	// error explains how to proceed without the files.
 	if errors.As(err, new(compose.Finding)) {
 		return nil, report.Invalid(fmt.Errorf("%w; to go on without the files, name the application with -p and omit -f", err))
 	}
@@ -180,7 +186,7 @@ func (s *ProjectSettings) named(env plugin.Env, name string) *project {
 	}
 
 	if s.NoColor {
-		_ = os.Setenv("NO_COLOR", "1") // the name is valid
+		_ = os.Setenv("NO_COLOR", "1") // cannot fail, because the name is valid
 	}
 
 	env.Settings = &s.Client
@@ -203,7 +209,8 @@ func (p *project) isSet(variable string) bool {
 	return value
 }
 
-// convert returns the documents of all active services. It needs openWithFiles.
+// convert returns the documents of all active services, and prints the warnings. The project must come from
+// openWithFiles.
 func (p *project) convert(target compose.Target) (application.Objects, error) {
 	result, err := compose.Convert(p.file, target)
 	for _, warning := range result.Warnings {
@@ -213,7 +220,8 @@ func (p *project) convert(target compose.Target) (application.Objects, error) {
 	return result.Objects(), report.Invalid(err)
 }
 
-// deployed returns the application's Jails and Services. Without a file, they must include the named services.
+// deployed returns the application's deployed Jails and Services. If there is no Compose file to check the names
+// against, it fails unless each of the named services is deployed.
 func (p *project) deployed(ctx context.Context, services []string) (application.Objects, error) {
 	all, err := p.workloads(ctx)
 	if err != nil {
@@ -247,7 +255,8 @@ func (p *project) notDeployed(service string) error {
 		fmt.Sprintf("application %s has no jail for service %s: run keel compose up", p.name, service))
 }
 
-// selected returns the members that belong to the named services, or else to the active ones.
+// selected returns the members that belong to the named services. If no service is named, it returns the members of all
+// active services. It always leaves out the one-off jails of keel compose run.
 func (p *project) selected(members application.Objects, services []string) application.Objects {
 	members = members.Where(func(o application.Object) bool { return !o.IsOneOff() })
 
@@ -261,7 +270,8 @@ func (p *project) selected(members application.Objects, services []string) appli
 	}
 }
 
-// replicas returns the jail of a service with a number from 1. For 0 it returns all, beginning with one that runs.
+// replicas returns the jail of a service's replica with the given number, counting from 1. If number is 0, it returns
+// all jails of the service, with a running jail first if there is one.
 func (p *project) replicas(ctx context.Context, service string, number int) ([]jailapi.JailStatus, error) {
 	members, err := p.deployed(ctx, []string{service})
 	if err != nil {
@@ -290,7 +300,8 @@ func (p *project) warnOfOrphans(orphans application.Objects) {
 	}
 }
 
-// outcome returns the exit code of the results, which are printed already.
+// outcome returns the error with which the command ends. For failed results, that error carries only the exit code,
+// because the results have already been printed.
 func (p *project) outcome(ctx context.Context) error {
 	if code := p.results.Code(); code != 0 && ctx.Err() == nil {
 		return &report.ExitError{Code: code}

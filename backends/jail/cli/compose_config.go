@@ -60,7 +60,7 @@ func (s *configSettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	text, err := compose.Render(file, s.Format == "json")
-	_, _ = env.Out.Write(text) // the program reports a failure
+	_, _ = env.Out.Write(text) // the main program reports a failed write
 
 	return err
 }

@@ -33,7 +33,7 @@ type copySettings struct {
 	Archive bool `flag:"archive" short:"a" usage:"keep the owners of what is copied to a service"`
 }
 
-// splitCopyPath returns no service for a local path.
+// splitCopyPath splits an argument of the form SERVICE:PATH. For a local path, service is empty.
 func splitCopyPath(argument string) (service, file string) {
 	service, file, hasService := strings.Cut(argument, ":")
 	if !hasService || strings.Contains(service, "/") {
@@ -80,7 +80,8 @@ func (s *copySettings) run(ctx context.Context, env plugin.Env) error {
 	return nil
 }
 
-// jailFiles reaches the files of a jail through its own programs, so none of its symlinks can lead to the host.
+// jailFiles accesses the files of a jail by running sh and tar inside the jail, so that none of the jail's symlinks can
+// lead to the host.
 type jailFiles struct {
 	project *project
 	jail    string
@@ -111,14 +112,15 @@ func (f jailFiles) stat(ctx context.Context, file string) (archive.CopyInfo, err
 	return archive.CopyInfo{Path: file, Exists: len(kind) > 0, IsDir: string(kind) == "directory\n"}, err
 }
 
-// A shortAnswer collects one word from a jail. The jail has its own sh, which may print without end.
+// A shortAnswer collects a one-word output from a jail. Its size is limited, because the jail supplies its own sh,
+// which could print endlessly.
 type shortAnswer []byte
 
 func (a *shortAnswer) Write(p []byte) (int, error) {
 	const limit = 64 // bytes
 
 	if len(*a)+len(p) > limit {
-		return 0, io.ErrShortBuffer // which ends the command
+		return 0, io.ErrShortBuffer // this error ends the command in the jail
 	}
 
 	*a = append(*a, p...)
@@ -151,7 +153,7 @@ func (f jailFiles) download(ctx context.Context, from, to string) error {
 	files.warn = func(text string) { warn(f.project.env, text) }
 
 	packed, packing := io.Pipe()
-	defer packed.Close() //nolint:errcheck // it ends the command
+	defer packed.Close() //nolint:errcheck // closing the pipe ends the command in the jail
 
 	go func() {
 		_ = packing.CloseWithError(f.run(ctx, strings.NewReader(""), packing, "tar", "-c", "-f", "-", "-C", dir, "--", name))
@@ -174,9 +176,10 @@ func (f jailFiles) upload(ctx context.Context, from, to string, keepOwners bool)
 	_, top := archive.SplitPathDirEntry(source.Path)
 
 	packed, packing := io.Pipe()
-	defer packed.Close() //nolint:errcheck // it ends the goroutine
+	defer packed.Close() //nolint:errcheck // closing the pipe ends the goroutine below
 
-	// After a file that cannot be read, tar in the jail would wait for the rest of the archive.
+	// If a local file cannot be read, cancel the command. Otherwise tar in the jail would keep waiting for the rest of
+	// the archive.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 

@@ -55,7 +55,7 @@ type downSettings struct {
 func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
 	find := s.find
 	if s.Volumes || s.HandOver {
-		find = s.open // only the file says which volumes are external, and which ones a cluster would mount
+		find = s.open // only the file says which volumes are external, and which volumes a cluster would mount
 	}
 
 	p, err := find(ctx, env, env.Args)
@@ -134,8 +134,8 @@ func (s *downSettings) checkHandOver(p *project) error {
 	}
 }
 
-// checkAnonymousVolumes refuses a hand-over after which the cluster would not find some of the members' data. The
-// application must still be running when its user learns that.
+// checkAnonymousVolumes refuses a hand-over after which the cluster would not find some of the members' data. Call it
+// before deleting anything, so that the application is still running when the user sees the error.
 func (p *project) checkAnonymousVolumes(members application.Objects) error {
 	var problems []error
 
@@ -152,7 +152,7 @@ func (p *project) checkAnonymousVolumes(members application.Objects) error {
 	return report.Invalid(errors.Join(problems...))
 }
 
-// handOverVolumes gives the cluster the volumes that the deleted members had mounted.
+// handOverVolumes makes the cluster the owner of the volumes that the deleted members had mounted.
 func (p *project) handOverVolumes(ctx context.Context, members application.Objects) {
 	volumes := map[string]apijail.Volume{}
 
@@ -173,7 +173,8 @@ func (p *project) handOverVolumes(ctx context.Context, members application.Objec
 	for _, name := range slices.Sorted(maps.Keys(volumes)) {
 		result := p.setVolumeOwner(ctx, name, jailapi.ClusterOwner)
 
-		// A bind directory that the cluster may not use stays with the host. The next up says how to allow it.
+		// The host remains the owner of a bind directory that the cluster may not use. The next keel compose up
+		// explains how to allow that directory.
 		staysWithHost := volumes[name].HostPath != "" && jailapi.ReasonOf(result.Err) == jailapi.Forbidden
 		wasNeverCreated := exitCode(result.Err) == report.ExitNotFound
 
@@ -205,7 +206,8 @@ func (p *project) deleteImages(ctx context.Context, members application.Objects)
 	}
 }
 
-// withoutBackupSecrets lets the backups of volumes go on after their services.
+// withoutBackupSecrets removes from leaving the Secrets that the backups of any volume use, so that those backups
+// continue after the services are deleted.
 func (p *project) withoutBackupSecrets(ctx context.Context, leaving application.Objects) (application.Objects, error) {
 	isSecret := func(o application.Object) bool { return o.Kind == apijail.SecretKind }
 	if !slices.ContainsFunc(leaving, isSecret) {
@@ -221,7 +223,7 @@ func (p *project) withoutBackupSecrets(ctx context.Context, leaving application.
 	}), err
 }
 
-// leaving returns the members to delete, and warns of the orphans that stay.
+// leaving returns the members that keel compose down deletes. It warns about orphans that are not deleted.
 func (s *downSettings) leaving(p *project, members application.Objects) application.Objects {
 	services := p.env.Args
 
@@ -255,8 +257,8 @@ func (s *downSettings) leaving(p *project, members application.Objects) applicat
 	return members.OfComponents(services...)
 }
 
-// implicitVolumes returns the volumes of workloads that the file does not name: those of their images, also in
-// further replicas, and those that hold the snapshots of bind directories.
+// implicitVolumes returns the workloads' volumes that the Compose file does not name. These are the volumes that the
+// images declare, for every replica, and the volumes that hold the snapshots of bind directories.
 func implicitVolumes(workloads application.Objects) (names []string) {
 	for _, jail := range workloads.Jails() {
 		if jail.Record.Spec == nil {
@@ -273,7 +275,9 @@ func implicitVolumes(workloads application.Objects) (names []string) {
 	return names
 }
 
-// deleteVolumes takes the deleted members as they were.
+// deleteVolumes destroys the volumes of the deleted services, for keel compose down --volumes. members describes those
+// services as they were before the deletion. A volume that is still in use, or may belong to another project, is kept
+// with a warning.
 func (p *project) deleteVolumes(ctx context.Context, members application.Objects) error {
 	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Client, jailapi.GetVolumes, "", nil)
 	if err != nil {
@@ -285,7 +289,7 @@ func (p *project) deleteVolumes(ctx context.Context, members application.Objects
 		return err
 	}
 
-	// The list of a cluster may still name jails that were just deleted.
+	// In a cluster, a volume's list of jails may still include jails that were just deleted.
 	jails := workloads.Jails()
 	isGone := func(name string) bool {
 		return !slices.ContainsFunc(jails, func(jail jailapi.JailStatus) bool { return jail.Name == name })
@@ -368,7 +372,7 @@ func (p *project) stopServices(ctx context.Context, members application.Objects)
 	return nil
 }
 
-// startable returns the selected members. It fails if there are none, or none of a named service.
+// startable returns the selected members. It fails if no member is selected, or if a named service is not deployed.
 func (p *project) startable(members application.Objects) (application.Objects, error) {
 	selected := p.selected(members, p.env.Args)
 	if len(selected) == 0 {
@@ -396,11 +400,12 @@ func (p *project) startServices(ctx context.Context, members application.Objects
 		return nil
 	}
 
-	// As in Compose, a service that is not deployed counts too.
+	// As in Docker Compose, also check the dependencies of services that are not deployed themselves.
 	return p.checkDependencies(members, p.file.ServiceNames()...)
 }
 
-// checkDependencies fails if the file says that one of the services needs another, which is not deployed.
+// checkDependencies fails if, according to the Compose file, one of the services requires a service that is not
+// deployed.
 func (p *project) checkDependencies(members application.Objects, services ...string) error {
 	if p.file == nil {
 		return nil
@@ -422,7 +427,8 @@ func (p *project) checkDependencies(members application.Objects, services ...str
 	return nil
 }
 
-// startWorkload starts a reported workload as it is.
+// startWorkload starts a deployed workload without changing its spec. A Service without replicas is scaled to the
+// number in the Compose file.
 func (p *project) startWorkload(ctx context.Context, s *Client, o application.Object) drift.Result {
 	switch {
 	case o.Kind == apijail.Kind:
@@ -451,8 +457,9 @@ func (p *project) restartServices(ctx context.Context, members application.Objec
 	return nil
 }
 
-// inStartOrder changes each workload once its dependencies have met their conditions. It waits for readiness
-// only then, because a service may need one that it does not declare.
+// inStartOrder calls change for each workload once the workload's dependencies have met their conditions. With --wait,
+// it waits for readiness only after all workloads have been changed, because a service may need another service without
+// declaring that dependency.
 func (p *project) inStartOrder(
 	ctx context.Context, all application.Objects, change func(*Client, application.Object) drift.Result,
 ) {
@@ -501,7 +508,8 @@ func (p *project) awaitReady(ctx context.Context, jail jailapi.JailStatus) error
 	return s.follow(ctx, p.env, jailapi.StartJail, nil, &jail, true)
 }
 
-// restartOneByOne restarts the jails of a workload where they are. Unlike a rollout, that moves no tag.
+// restartOneByOne restarts the jails of a workload one after another, each on its current node. Unlike a rollout, this
+// does not resolve the image's tag again.
 func (c Client) restartOneByOne(ctx context.Context, env plugin.Env, o application.Object) drift.Result {
 	result := drift.Result{Target: o.ID()}
 	c.Wait = c.Wait || o.Kind == apijail.ServiceKind

@@ -215,7 +215,7 @@ func (s *composeLogsSettings) run(ctx context.Context, env plugin.Env) error {
 
 	err = logs.copyAll(ctx, env.Out, p.selected(members, env.Args).Jails(), prefix)
 	if s.Follow && ctx.Err() != nil {
-		return nil // following stops in no other way
+		return nil // an interrupt is the normal way to end --follow
 	}
 
 	return err

@@ -15,14 +15,14 @@ import (
 // A container describes a jail to the template of keel compose ps --format. The fields have the names and the values
 // that they have in docker compose ps, so that existing scripts keep working.
 type container struct {
-	ID       string // the name, which is how other commands address the jail
+	ID       string // the jail's name, because other commands address a jail by name
 	Name     string
 	Names    string
 	Project  string
 	Service  string
 	Image    string
 	State    string // created, running, restarting, exited, removing or unknown
-	Status   string // the state and the health, for people
+	Status   string // State and Health combined, such as "running (healthy)"
 	Health   string // starting, healthy or unhealthy; empty without a health check in the Compose file
 	ExitCode string
 	Ports    string
@@ -109,7 +109,7 @@ func printContainers(out io.Writer, format string, jails []jailapi.JailStatus) e
 		return usage(err.Error())
 	}
 
-	// The headings are rendered in any case, so that a misspelled field is reported even if there is no jail.
+	// The headings are always rendered, so that a misspelled field is reported even if there is no jail.
 	containers := []container{columnHeadings()}
 	for _, jail := range jails {
 		containers = append(containers, containerOf(&jail))

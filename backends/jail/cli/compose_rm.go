@@ -41,7 +41,7 @@ func (s *killSettings) run(ctx context.Context, env plugin.Env) error {
 		return s.signal(ctx, p, members)
 	}
 
-	// As in Docker, the restart policy does not bring a killed service back.
+	// SIGKILL is carried out as a stop, so that, as in Docker, the restart policy does not restart the killed service.
 	if slices.Contains([]string{"SIGKILL", "KILL", "9"}, strings.ToUpper(s.Signal)) {
 		control.change = (*project).stopServices
 

@@ -64,7 +64,7 @@ func (s SessionSettings) variables() types.MappingWithEquals {
 	return types.NewMappingWithEquals(s.Env).Resolve(os.LookupEnv).RemoveEmpty()
 }
 
-// attach runs a command in a jail, with the streams of this process.
+// attach runs a command in a jail, connected to the standard input, output and error of this process.
 func (s SessionSettings) attach(ctx context.Context, p *project, jail string, request jailapi.Exec) error {
 	env := p.env
 	if !s.Interactive {
@@ -79,7 +79,7 @@ func (s SessionSettings) attach(ctx context.Context, p *project, jail string, re
 	return session.run(ctx, env, jail, request)
 }
 
-// commandOf returns the arguments after the service.
+// commandOf returns the arguments that follow the name of the service, without a leading "--".
 func commandOf(args []string) []string {
 	if len(args) > 1 && args[1] == "--" {
 		return args[2:]
@@ -166,7 +166,7 @@ func (s *runSettings) run(ctx context.Context, env plugin.Env) error {
 		err = p.outcome(ctx)
 	}
 
-	// If it stayed, it could start much later.
+	// Delete the one-off jail after a failure. Otherwise it could start and run its command much later.
 	if err != nil {
 		p.cleanUp(ctx, own)
 
@@ -188,7 +188,8 @@ func (s *runSettings) run(ctx context.Context, env plugin.Env) error {
 	return err
 }
 
-// cleanUp deletes a one-off jail. A failure is printed, and does not replace the exit status of its command.
+// cleanUp deletes a one-off jail and its Secret. If that fails, the error is printed, but does not replace the exit
+// status of the jail's command.
 func (p *project) cleanUp(ctx context.Context, own application.Objects) {
 	p.results.Deleting = true
 	inStopOrder(context.WithoutCancel(ctx), p.env, own, p.results, deleteObject)

@@ -92,7 +92,7 @@ type upSettings struct {
 	Pull          string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image; policy follows each service's pull_policy"`
 	Scale         []string `flag:"scale" usage:"SERVICE=NUMBER of replicas, instead of that in the file"`
 
-	keepsReplicas bool // no service is scaled down
+	keepsReplicas bool // never scale a service down; set by keel compose run
 }
 
 func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
@@ -126,7 +126,9 @@ func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
 	return s.attach(ctx, p, request.Selected, began)
 }
 
-// deploy holds the application's lock until the services have started. Their failures are in p.results.
+// deploy stores the documents of a request, and holds the application's lock until the services have started. It
+// reports whether all documents were stored. The failures of individual services are added to p.results instead of
+// being returned.
 func (s *upSettings) deploy(ctx context.Context, p *project, request application.Request) (isStored bool, err error) {
 	unlock, err := p.lock(ctx)
 	if err != nil {
@@ -187,7 +189,8 @@ func (s *upSettings) diff(ctx context.Context, env plugin.Env) error {
 	}
 }
 
-// read returns the documents of the named services and their dependencies, or else of all active ones.
+// read loads and converts the Compose file. The returned request holds the documents of the named services and their
+// dependencies, or of all active services if none is named.
 func (s *upSettings) read(
 	ctx context.Context, env plugin.Env, services []string,
 ) (p *project, request application.Request, err error) {
@@ -260,7 +263,7 @@ func (s *upSettings) setScales(file *types.Project) error {
 	return nil
 }
 
-// keepReplicas raises the scale of each service to what is deployed.
+// keepReplicas raises the scale of each service to the number of deployed replicas, if that is higher.
 func (p *project) keepReplicas(ctx context.Context) error {
 	members, err := p.deployed(ctx, nil)
 	if err != nil {
@@ -277,7 +280,7 @@ func (p *project) keepReplicas(ctx context.Context) error {
 	return nil
 }
 
-// prepare plans a request against what is deployed.
+// prepare compares a request with what is deployed, and returns the deployment that carries the request out.
 func (s *upSettings) prepare(ctx context.Context, p *project, request application.Request) (*deployment, error) {
 	existing, err := p.inventory(ctx)
 	if err == nil && !p.results.DryRun {
@@ -341,7 +344,9 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 	return d, p.checkExistingData(ctx)
 }
 
-// withLogin passes on the user's registry logins. A cluster stores them, because any node may have to pull at any time.
+// withLogin passes the user's registry logins on to the server, and returns the objects to store. On a single host, the
+// logins only accompany this command's requests. For a cluster, withLogin adds a Secret with the logins, because any
+// node may have to pull an image at any time.
 func (p *project) withLogin(objects, existing application.Objects) application.Objects {
 	if !p.isCluster() {
 		p.logIn(objects)
@@ -360,7 +365,7 @@ func (p *project) withLogin(objects, existing application.Objects) application.O
 		}
 	}
 
-	// Another login is no difference of the application.
+	// keel compose diff must not report a changed login as a difference in the application.
 	if login == nil || (p.results.DryRun && existing.Has(secret)) {
 		return objects
 	}
@@ -368,14 +373,16 @@ func (p *project) withLogin(objects, existing application.Objects) application.O
 	return append(objects, secret)
 }
 
-// startAtScale starts a reported workload, and gives a Service the replicas of the file.
+// startAtScale is like startWorkload, but scales a Service to the number in the Compose file even if the Service
+// already has replicas.
 func (p *project) startAtScale(ctx context.Context, s *Client, o application.Object) drift.Result {
 	o.Jails = nil
 
 	return p.startWorkload(ctx, s, o)
 }
 
-// checkExistingData looks for data that a deployment would miss.
+// checkExistingData looks for existing data that the services would start without. It warns about data in Docker's
+// volumes, and fails if the name of a volume seems to be meant for an existing volume of Keel, but does not match it.
 func (p *project) checkExistingData(ctx context.Context) error {
 	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Client, jailapi.GetVolumes, "", nil)
 	if err != nil {
@@ -394,7 +401,8 @@ func (p *project) checkExistingData(ctx context.Context) error {
 	return report.Invalid(compose.CheckPinnedVolumes(p.file, names))
 }
 
-// checkExternalVolumes keeps a service from starting on an empty volume where it expects data.
+// checkExternalVolumes fails if an external volume of the services does not exist. Otherwise a service would start on
+// an empty volume where it expects data.
 func (p *project) checkExternalVolumes(ctx context.Context, services []string) error {
 	for _, name := range compose.ExternalVolumes(p.file, services) {
 		_, err := p.call(ctx, jailapi.GetVolume, name, nil)
@@ -411,7 +419,8 @@ func (p *project) checkExternalVolumes(ctx context.Context, services []string) e
 	return nil
 }
 
-// dropUnmetDependencies keeps a workload from waiting for what is down, and is not being deployed.
+// dropUnmetDependencies removes from spec the dependencies that are neither up nor part of this deployment, so that the
+// workload does not wait for them.
 func dropUnmetDependencies(spec *apijail.Spec, deployed, existing application.Objects) {
 	available := slices.Concat(deployed, existing.Where(application.Object.IsUp)).Where(application.Object.IsWorkload)
 
@@ -423,7 +432,8 @@ func dropUnmetDependencies(spec *apijail.Spec, deployed, existing application.Ob
 // logDelay is how long the last output of a jail may take to reach a client that follows it.
 const logDelay = time.Second
 
-// attach prints the output of the services until they have exited or ctx is done, and stops those that still run.
+// attach prints the output of the services until they have exited or ctx is done. It then stops the services that are
+// still running.
 func (s *upSettings) attach(ctx context.Context, p *project, services []string, since time.Time) error {
 	members, err := p.deployed(ctx, nil)
 	if err != nil {
@@ -457,7 +467,7 @@ func (s *upSettings) attach(ctx context.Context, p *project, services []string, 
 		inStopOrder(uninterrupted, p.env, members, p.results, stopWorkload)
 	}
 
-	_ = wait.Sleep(uninterrupted, logDelay) // it cannot be cancelled
+	_ = wait.Sleep(uninterrupted, logDelay) // the context cannot be cancelled
 
 	if exit != nil && exit.Code != nil && *exit.Code != 0 {
 		return &report.ExitError{Code: *exit.Code}
@@ -470,7 +480,8 @@ func (s *upSettings) attach(ctx context.Context, p *project, services []string, 
 	return p.outcome(ctx)
 }
 
-// awaitExit returns the exit that aborts the others, or nil once no service runs any more.
+// awaitExit waits until a service exits that ends the whole command, because of --abort-on-container-exit or
+// --exit-code-from, and returns that exit. Otherwise it returns nil once no service is running.
 func (s *upSettings) awaitExit(ctx context.Context, p *project, services []string) (exit *jailapi.Exit, err error) {
 	err = wait.Poll{Interval: time.Second}.Until(ctx, func() (bool, error) {
 		members, err := p.deployed(ctx, nil)
@@ -536,7 +547,8 @@ func (s *pullSettings) run(ctx context.Context, env plugin.Env) error {
 	return p.outcome(ctx)
 }
 
-// pullInCluster moves the application's tags, once the nodes of its services have the images.
+// pullInCluster pulls the images on the nodes of the application's services. Once the nodes have an image, the control
+// plane points the application's tag at the new digest.
 func (s *pullSettings) pullInCluster(ctx context.Context, env plugin.Env) error {
 	up := upSettings{ProjectSettings: s.ProjectSettings, NoDeps: true}
 
@@ -581,7 +593,8 @@ type convertSettings struct {
 }
 
 func (s *convertSettings) run(ctx context.Context, env plugin.Env) error {
-	// Converting deploys nothing, so it also works on a machine without an agent, and assumes the default policy there.
+	// Converting deploys nothing, so it must also work on a machine without an agent. There, assume the default
+	// restrict setting.
 	if err := s.askAgent(ctx); isUnreachable(err) {
 		s.restrict = permission.RestrictCluster
 	} else if err != nil {
@@ -618,7 +631,7 @@ func (s *convertSettings) run(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
-	_, _ = env.Out.Write(text) // the program reports a failure
+	_, _ = env.Out.Write(text) // the main program reports a failed write
 
 	return nil
 }

@@ -21,12 +21,12 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A deployment applies a set of documents as one change. It checks all of them first, then removes what leaves,
-// stores everything, and waits once. Every step can be repeated, so the next deployment completes one that was
-// killed.
+// A deployment applies a set of documents as one change. It checks all documents first, then removes the objects that
+// are no longer wanted, stores the documents, and only then waits for them. Every step can be repeated, so if a
+// deployment is killed, the next one completes the change.
 //
-// The deployment of an application to a single host is also a release. If the agent would roll that release back, the
-// deployment proceeds in stages instead, and waits after each.
+// The deployment of an application to a single host is also a release. If the agent would roll that release back after
+// a failure, the deployment proceeds in stages instead, and waits after each stage.
 type deployment struct {
 	server  *Client
 	env     plugin.Env
@@ -34,25 +34,25 @@ type deployment struct {
 	plan    *application.Plan
 
 	recreate  []string // the IDs of the workloads whose tags are resolved again
-	newRoots  []string // the IDs of those that get a new root even if they are unchanged
-	isCompose bool     // what has exited runs again, and a service may crash while the others start
+	newRoots  []string // the IDs of the workloads that get a new root even if they are unchanged
+	isCompose bool     // exited workloads run again, and a service may crash while the others start
 	noStart   bool     // see jailapi.NoStart
 	quietPull bool
 
 	application string // only set for a Compose application on a single host
-	retry       bool   // the release may repeat one that was rolled back
+	retry       bool   // allow repeating a release that was rolled back
 	release     openRelease
 
-	// start is for the workloads that the plan keeps as they are.
+	// start starts a workload that the plan keeps unchanged.
 	start func(context.Context, *Client, application.Object) drift.Result
 
 	hasPulled bool // an image was downloaded
 	verdicts  verdicts
-	blocked   application.Objects // by a dependency that has failed
+	blocked   application.Objects // the objects that cannot start because a dependency has failed
 	failed    application.Objects
 }
 
-// applyAll is the Apply of all kinds.
+// applyAll implements plugin.Kind.Apply for Jails, Services, Ingresses and Secrets. It deploys all documents together.
 func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *report.Results) {
 	d := &deployment{server: clientOf(env), env: env, results: results}
 	isComplete := env.ReadErr == nil
@@ -78,7 +78,7 @@ func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *r
 		d.recreate = objects.IDs()
 	}
 
-	// The flag is accepted for a Secret only because it may be meant for a Jail of the same command.
+	// A Secret accepts --node only because the flag may be meant for a Jail in the same command.
 	hasStrayNode := d.server.Node != "" && len(objects.OfKind(apijail.Kind)) == 0
 
 	switch {
@@ -86,12 +86,12 @@ func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *r
 		d.refuse(d.allRefused(usage("--node only applies to a Jail, because a cluster stores a Secret for all nodes: leave it out")))
 	case !isComplete && !results.DryRun:
 		d.refuse(nil)
-	case len(objects) > 1, len(d.server.login) > 0: // the agent could not pull with it later
+	case len(objects) > 1, len(d.server.login) > 0: // the login ends with this command, so the pull must happen now
 		d.planAndRun(ctx)
 	case results.DryRun:
 		d.warnOfDroppedBackups(ctx)
 		d.preview(ctx)
-	default: // the server checks it anyway
+	default: // a single document needs no separate check, because the server checks it when storing it
 		d.warnOfDowntime(ctx)
 		d.warnOfDroppedBackups(ctx)
 		d.storeAndWait(ctx, application.Stage{Store: objects})
@@ -111,7 +111,7 @@ func readAny(value *document.Value) (any, error) {
 	}
 }
 
-// planAndRun deploys documents that need not be a whole application.
+// planAndRun plans and deploys the documents of keel apply, which need not form a whole application.
 func (d *deployment) planAndRun(ctx context.Context) {
 	existing, err := d.server.withoutNode().workloads(ctx)
 	if err == nil {
@@ -128,7 +128,8 @@ func (d *deployment) planAndRun(ctx context.Context) {
 	}
 }
 
-// warnOfDroppedBackups is for a single document. It lists the other workloads only if this one has a backup.
+// warnOfDroppedBackups warns if applying a single document would end the backups of a volume. The warning comes from
+// the plan, which needs a list of all workloads. That list is only fetched if the stored workload has a backup.
 func (d *deployment) warnOfDroppedBackups(ctx context.Context) {
 	server := d.server.withoutNode()
 
@@ -150,7 +151,8 @@ func (d *deployment) warnOfDroppedBackups(ctx context.Context) {
 
 func hasBackup(v apijail.Volume) bool { return v.Backup.IsSet() }
 
-// storedVolumes returns those of a workload. It may be new, and the next request reports any other error.
+// storedVolumes returns the volumes in the stored spec of a workload. It ignores errors: the workload may be new, and
+// the next request reports any other error.
 func (c *Client) storedVolumes(ctx context.Context, o application.Object) []apijail.Volume {
 	if o.Kind == apijail.ServiceKind {
 		service, _ := fetch[clusterapi.Service](ctx, c, jailapi.GetService, o.Name, nil)
@@ -222,7 +224,8 @@ func (d *deployment) run(ctx context.Context) bool {
 		return false
 	}
 
-	// A failed update may go back to a version that needs them.
+	// Delete the remaining old objects only if nothing has failed, because a failed update may be rolled back to a
+	// version that needs them.
 	if len(d.failed) == 0 && d.remove(ctx, removeLast) {
 		d.prune(ctx)
 	}
@@ -230,7 +233,7 @@ func (d *deployment) run(ctx context.Context) bool {
 	return true
 }
 
-// refuse reports that no document was stored.
+// refuse adds a result for each document when none was stored: the server's refusal, or else "not started".
 func (d *deployment) refuse(verdicts verdicts) {
 	for _, o := range d.plan.Store {
 		if err := verdicts[o.ID()].refusal; err != nil {
@@ -241,7 +244,8 @@ func (d *deployment) refuse(verdicts verdicts) {
 	}
 }
 
-// explain names the service of the Compose file that an error is about.
+// explain rewrites an error about a document so that it names the service and the keys of the Compose file. Outside
+// keel compose, it returns err unchanged.
 func (d *deployment) explain(o application.Object, err error) error {
 	if err == nil || !d.isCompose || o.Component() == "" {
 		return err
@@ -262,14 +266,15 @@ func (e serviceError) Error() string {
 
 func (e serviceError) Unwrap() error { return e.err }
 
-// logIn lends the user's registry logins to an agent on this host, for the requests of this command.
+// logIn attaches the user's registry logins for the objects' images to the requests of this command. The agent does not
+// store them. In a cluster, logIn does nothing.
 func (c *Client) logIn(objects application.Objects) {
 	if c.Context == "" {
 		c.login = registryauth.OfUser(objects.Images()...)
 	}
 }
 
-// remove deletes objects, and reports whether all are gone.
+// remove deletes objects, dependants first, and reports whether all deletions succeeded.
 func (d *deployment) remove(ctx context.Context, leaving application.Objects) bool {
 	d.results.Deleting = true
 	defer func() { d.results.Deleting = false }()
@@ -288,14 +293,16 @@ func (d *deployment) prune(ctx context.Context) {
 	}
 }
 
-// A storedObject is a document that the server has accepted, unless the Result has an error.
+// A storedObject is the result of sending one document to the server. Unless the Result has an error, the server has
+// accepted the document, and await waits until it has taken effect.
 type storedObject struct {
 	drift.Result
 
 	await func(context.Context) error
 }
 
-// storeAndWait reports whether all documents were stored, and the release has not failed.
+// storeAndWait carries out the stages in order, and then reports on the backups. It returns true if all documents were
+// stored and the release has not failed.
 func (d *deployment) storeAndWait(ctx context.Context, stages ...application.Stage) bool {
 	backups := watchBackups(ctx, d)
 
@@ -322,7 +329,8 @@ func (d *deployment) storeAndWait(ctx context.Context, stages ...application.Sta
 	return true
 }
 
-// makeRoom reports whether everything that is in the way of a stage is gone or stopped.
+// makeRoom deletes the objects that a stage removes. Before the first stage, it also stops the workloads whose data or
+// ports another workload takes over. It reports whether all of that succeeded.
 func (d *deployment) makeRoom(ctx context.Context, stage application.Stage, isFirst bool) bool {
 	hasRoom := d.remove(ctx, stage.Remove)
 	if hasRoom && isFirst {
@@ -338,7 +346,7 @@ func (d *deployment) makeRoom(ctx context.Context, stage application.Stage, isFi
 
 // carryOut stores the documents of a stage and waits for them. It reports whether all were stored.
 func (d *deployment) carryOut(ctx context.Context, stage application.Stage, isLast bool, backups backupWatch) bool {
-	// An interrupt must not leave new passwords with half of the services.
+	// Once begun, storing ignores an interrupt. Otherwise only some of the services might receive a new password.
 	storing := ctx
 	if len(d.plan.Store) > 1 {
 		storing = context.WithoutCancel(ctx)
@@ -402,7 +410,8 @@ func (d *deployment) reportNotStarted(objects application.Objects) {
 	}
 }
 
-// lastLook is the time that each object gets after the timeout, so that only the slow ones are blamed.
+// lastLook is how long each remaining object is still awaited after the shared timeout has expired. That way, only the
+// objects that are really slow are reported as failed.
 const lastLook = time.Second
 
 func (d *deployment) await(ctx context.Context, o application.Object, stored storedObject) error {
@@ -447,7 +456,8 @@ func (d *deployment) store(ctx context.Context, o application.Object) storedObje
 	}
 }
 
-// keep starts a workload when it is awaited, which is after its dependencies.
+// keep handles an object that the plan leaves unchanged, so it stores nothing. A workload is started only when it is
+// awaited, which happens after its dependencies have been awaited.
 func (d *deployment) keep(o application.Object) storedObject {
 	starts := o.IsWorkload() && !d.noStart
 
@@ -465,7 +475,7 @@ func (d *deployment) keep(o application.Object) storedObject {
 	return storedObject{Result: drift.Result{Target: o.ID(), Changed: starts && !o.MayRun()}, await: await}
 }
 
-// withQuery returns settings whose requests have these parameters.
+// withQuery returns a copy of the client whose calls carry these query parameters.
 func (c Client) withQuery(query url.Values) *Client {
 	c.query = "?" + query.Encode()
 
@@ -485,13 +495,14 @@ func (d *deployment) queryOf(o application.Object) url.Values {
 
 func (d *deployment) storeService(ctx context.Context, o application.Object) storedObject {
 	s := d.server.withQuery(d.queryOf(o))
-	s.Wait = s.Wait || d.isCompose // until then, the update may be rolled back
+	s.Wait = s.Wait || d.isCompose // Compose always waits, because an unfinished update may still be rolled back
 
 	return d.explainingFailure(ctx, o, services().store(ctx, d.env, s, o))
 }
 
-// putJail sends nothing for an unchanged service that runs, unless the command waits for proof. The agent would only
-// observe it, as it does every few seconds anyway, and restart it if necessary.
+// putJail sends a Jail document to the server. It skips the request for an unchanged Compose service that is running,
+// unless --wait asks for proof of readiness. The request would only make the agent observe the jail and restart it if
+// necessary, which the agent does every few seconds anyway.
 func (d *deployment) putJail(ctx context.Context, o application.Object) (jailapi.Applied, error) {
 	old, exists := d.plan.Existing(o)
 
@@ -521,7 +532,8 @@ func (d *deployment) storeJail(ctx context.Context, o application.Object) stored
 			return nil
 		}
 
-		// The others have been stored meanwhile.
+		// With several documents, the status in the response is out of date, because the other documents were stored in
+		// the meantime.
 		isStale := len(d.plan.Store) > 1
 
 		err := s.follow(ctx, d.env, jailapi.PutJail, o.Document, &applied.JailStatus, isStale)

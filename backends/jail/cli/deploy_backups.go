@@ -16,20 +16,23 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// backupWatchTimeout is long enough for a wrong key or command to fail. A large backup goes on in the background.
+// backupWatchTimeout limits how long a deployment waits for backups. It is long enough for a backup with a wrong key or
+// dump command to fail. A large backup continues in the background.
 const backupWatchTimeout = 30 * time.Second
 
-// A backupWatch tells a deployment whether its backups work. An agent tries new settings and credentials at once.
+// A backupWatch finds out whether the backups that a deployment declares work. An agent attempts a backup as soon as it
+// gets new settings or credentials, so the deployment can wait for the result.
 type backupWatch struct {
 	deployment *deployment
-	objects    application.Objects // those that declare a backup or a repository
+	objects    application.Objects // the objects that declare a backup or a repository
 	before     []jailapi.Volume
 }
 
-// watchBackups must be called before the documents are stored.
+// watchBackups records the current backup status of the affected volumes, for later comparison. It must be called
+// before the documents are stored.
 func watchBackups(ctx context.Context, d *deployment) backupWatch {
 	w := backupWatch{deployment: d, objects: d.plan.Store.Where(concernsBackups)}
-	w.before, _ = w.volumes(ctx) // any failure then counts as new
+	w.before, _ = w.volumes(ctx) // if this fails, every later backup failure is treated as new
 
 	return w
 }
@@ -42,7 +45,7 @@ func concernsBackups(o application.Object) bool {
 	return o.IsWorkload() && o.Spec != nil && slices.ContainsFunc(o.Spec.Volumes, hasBackup)
 }
 
-// volumes returns those whose backups the objects concern. Each has a Backup.
+// volumes returns the volumes whose backups are configured by the watched objects. Their Backup field is never nil.
 func (w backupWatch) volumes(ctx context.Context) (concerned []jailapi.Volume, _ error) {
 	if len(w.objects) == 0 {
 		return nil, nil
@@ -56,7 +59,7 @@ func (w backupWatch) volumes(ctx context.Context) (concerned []jailapi.Volume, _
 		case v.Backup != nil:
 			concerned = append(concerned, v)
 		case v.Node != "" && (len(v.Jails) > 0 || v.ID == ""):
-			v.Backup = &jailapi.BackupStatus{Untried: true} // its node has yet to report it
+			v.Backup = &jailapi.BackupStatus{Untried: true} // the volume's node has not reported a status yet
 			concerned = append(concerned, v)
 		}
 	}
@@ -69,13 +72,14 @@ func backsUp(o application.Object, v jailapi.Volume) bool {
 		return v.Backup != nil && v.Backup.Secret == o.Name
 	}
 
-	// The first replica stands for all.
+	// For a Service, only the volume of the first replica is watched.
 	return slices.ContainsFunc(o.Spec.Volumes, func(declared apijail.Volume) bool {
 		return hasBackup(declared) && (v.Name == declared.Name || v.Name == o.Name+"-0-"+declared.Name)
 	})
 }
 
-// advise passes on what the host of a stored workload says about backups, unless it had some already.
+// advise prints the agent's advice about the backups of a workload that was just stored. It prints nothing if one of
+// the workload's volumes had already been backed up before the deployment.
 func (w backupWatch) advise(ctx context.Context, o application.Object) {
 	isKnown := func(v jailapi.Volume) bool { return backsUp(o, v) && v.Backup.Last != nil }
 	if !o.IsWorkload() || !concernsBackups(o) || slices.ContainsFunc(w.before, isKnown) {
@@ -87,13 +91,14 @@ func (w backupWatch) advise(ctx context.Context, o application.Object) {
 		name += "-0" // replicas with volumes are numbered
 	}
 
-	// It may have no node yet.
+	// The error is ignored, because the jail may not be assigned to a node yet.
 	if jail, _ := fetch[jailapi.JailStatus](ctx, w.deployment.server.withoutNode(), jailapi.GetJail, name, nil); jail.Advice != "" {
 		warn(w.deployment.env, o.ID()+": "+jail.Advice)
 	}
 }
 
-// report waits for the attempts, and repeats those that have failed before the deployment.
+// report waits for the first backups with the new settings, and reports their failures. If a backup still shows the
+// same error as before the deployment, report retries that backup.
 func (w backupWatch) report(ctx context.Context) {
 	d := w.deployment
 	if len(d.failed) > 0 {
@@ -126,7 +131,7 @@ func (w backupWatch) report(ctx context.Context) {
 	}
 }
 
-// retry is for a cause that may have been repaired elsewhere, such as the permissions of a key.
+// retry repeats a failed backup, because the cause may have been fixed outside Keel, such as the permissions of a key.
 func (w backupWatch) retry(ctx context.Context, v jailapi.Volume) {
 	d := w.deployment
 
@@ -141,8 +146,9 @@ func (w backupWatch) retry(ctx context.Context, v jailapi.Volume) {
 	}
 }
 
-// reportFailure fails the deployment only if its settings may be the cause. During an outage of the storage, a script
-// would otherwise take a release that is serving for one that has failed.
+// reportFailure reports a failed backup. That fails the deployment only if the backup's settings have never worked, and
+// is a warning otherwise. Without this distinction, an outage of the backup storage would make a script treat a working
+// release as failed.
 func (w backupWatch) reportFailure(v jailapi.Volume, cause string) {
 	if v.Backup.HasWorked {
 		warn(w.deployment.env, "the backup of volume "+v.Name+" fails, with settings that have worked before: "+cause)
@@ -156,7 +162,7 @@ func (w backupWatch) await(ctx context.Context) (volumes []jailapi.Volume, err e
 	isUntried := func(v jailapi.Volume) bool { return v.Backup.Untried }
 	poll := wait.Poll{Interval: 300 * time.Millisecond, Timeout: backupWatchTimeout}
 
-	_ = poll.Until(ctx, func() (bool, error) { // the volumes show a timeout
+	_ = poll.Until(ctx, func() (bool, error) { // after a timeout, the volumes are still marked Untried
 		volumes, err = w.volumes(ctx)
 
 		return !slices.ContainsFunc(volumes, isUntried), err

@@ -18,7 +18,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A verdict is what a server says about a document before it is stored.
+// A verdict is the result of the server's check of one document, before the document is stored.
 type verdict struct {
 	refusal      error
 	comparison   jailapi.Comparison
@@ -27,7 +27,7 @@ type verdict struct {
 	warning      string
 }
 
-// verdicts has them by ID.
+// verdicts maps the ID of each object to its verdict.
 type verdicts map[string]verdict
 
 func (all verdicts) anyRefused() bool {
@@ -48,7 +48,8 @@ func (all verdicts) warn(env plugin.Env) {
 	}
 }
 
-// warnOfDowntime is for a single document, which is otherwise stored without a check.
+// warnOfDowntime prints the server's warnings about a single Service document. A single document is otherwise stored
+// without a separate check, so the user would not see them.
 func (d *deployment) warnOfDowntime(ctx context.Context) {
 	for _, o := range d.plan.Store {
 		if o.Kind == apijail.ServiceKind {
@@ -90,7 +91,8 @@ func (d *deployment) set() *jailapi.Set {
 	return set
 }
 
-// pull gets the images, on the host or on the nodes that would run them.
+// pull downloads the images of a set, on the host or on the nodes that would run the workloads. It returns the
+// refusals, or nil on success.
 func (d *deployment) pull(ctx context.Context, set *jailapi.Set) verdicts {
 	res, err := d.server.send(ctx, jailapi.PullSet, "", "", set)
 	if err != nil {
@@ -112,7 +114,7 @@ func (d *deployment) pull(ctx context.Context, set *jailapi.Set) verdicts {
 		case progress.Error != "":
 			return verdicts{progress.For: {refusal: exitErrorOf(progress.Reason, progress.Error)}}
 		case progress.Done && d.isCompose:
-			d.recreate = nil // the workloads follow the tags, which have just moved
+			d.recreate = nil // the pull has just updated the tags, and the workloads follow them
 
 			return nil
 		case progress.Done:
@@ -123,7 +125,8 @@ func (d *deployment) pull(ctx context.Context, set *jailapi.Set) verdicts {
 	}
 }
 
-// check asks the server about every document, as things will be when the document is stored.
+// check asks the server whether it would accept each document, given the changes that the deployment makes before it
+// stores that document.
 func (d *deployment) check(ctx context.Context) verdicts {
 	answers, err := fetch[[]jailapi.Verdict](ctx, d.server, jailapi.CheckSet, "", d.set())
 	if err != nil {
@@ -164,7 +167,8 @@ func (d *deployment) check(ctx context.Context) verdicts {
 	return all
 }
 
-// declareImageVolumes gives the workloads of a cluster the volumes of their images.
+// declareImageVolumes adds the volumes that an image declares to the document of each workload in a cluster. On a
+// single host, the agent adds them itself.
 func (d *deployment) declareImageVolumes(all verdicts) {
 	for _, o := range d.plan.Store.Where(application.Object.IsWorkload) {
 		if !o.IsDeclared() || o.IsOneOff() {
@@ -188,7 +192,7 @@ func (c *Client) checkDocument(ctx context.Context, endpoint string, o applicati
 	return verdict{refusal: err, comparison: comparison}
 }
 
-// preview reports what run would do, and returns how the objects differ from their documents.
+// preview prints what run would do, and returns the differences between the deployed objects and their documents.
 func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 	verdicts := d.check(ctx)
 	verdicts.warn(d.env)
@@ -218,7 +222,7 @@ func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 			v.comparison.Steps = append(v.comparison.Steps, jailapi.Step{Text: "replace its root"})
 		}
 
-		// Every field of a new object differs.
+		// List the differing fields only for an existing object, because every field of a new object differs.
 		var fields drift.Report
 		if _, exists := d.plan.Existing(o); exists && d.isCompose {
 			fields = drift.Compare(fromFields(v.comparison.Declared), fromFields(v.comparison.Observed))
@@ -238,8 +242,9 @@ func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 	return differences
 }
 
-// recheckFinished returns the jobs that have succeeded, and compares them as if they were not started. Every up runs
-// them again, so that is no difference.
+// recheckFinished returns the jobs that have finished successfully, and replaces their verdicts with those of a check
+// that does not start them. Every keel compose up runs such jobs again, so their restart must not be reported as a
+// difference.
 func (d *deployment) recheckFinished(ctx context.Context, all verdicts) application.Objects {
 	finished := d.plan.Store.OfKind(apijail.Kind).Where(func(o application.Object) bool {
 		old, exists := d.plan.Existing(o)

@@ -16,9 +16,10 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/permission"
 )
 
-// noteNewAccess lists what each workload gets of its host that it did not have.
+// noteNewAccess prints a note for each workload that gains access to further parts of its host, such as a directory or
+// a capability.
 func (d *deployment) noteNewAccess(all verdicts) {
-	socket, _ := filepath.Abs(d.server.Socket) // the requests have found it
+	socket, _ := filepath.Abs(d.server.Socket) // cannot fail: the earlier requests have reached this socket
 
 	for _, o := range d.plan.Store.Where(application.Object.IsWorkload) {
 		var had []string
@@ -37,8 +38,9 @@ func (d *deployment) noteNewAccess(all verdicts) {
 	}
 }
 
-// printFailedOutput prints the last lines of a version that has failed. If the version has Secrets, the agent leaves
-// those lines out of the error, which others can read. Here the Secrets are known, and are withheld.
+// printFailedOutput prints the last log lines of a jail's failed new version. If that version uses Secrets, the agent
+// omits the lines from its error message, which other users can read. This command knows the values of the Secrets, so
+// it can print the lines with the values masked.
 func (d *deployment) printFailedOutput(ctx context.Context, o application.Object) {
 	withholding, isComplete := d.secretsOf(o)
 	if o.Spec.Sensitive() && !isComplete {
@@ -46,7 +48,7 @@ func (d *deployment) printFailedOutput(ctx context.Context, o application.Object
 	}
 
 	server := d.server.withQuery(url.Values{"failedUpdate": {"true"}})
-	output, _ := server.call(ctx, jailapi.GetLogs, o.Name, nil) // the lines are only a help
+	output, _ := server.call(ctx, jailapi.GetLogs, o.Name, nil) // the lines are optional, so an error is ignored
 
 	for line := range strings.Lines(string(output.body)) {
 		if withholding != nil {
@@ -57,7 +59,9 @@ func (d *deployment) printFailedOutput(ctx context.Context, o application.Object
 	}
 }
 
-// secretsOf returns what withholds the values in a workload's own Secret, and whether it has no others.
+// secretsOf returns a replacer that masks the Secret values which a workload uses. isComplete reports whether the
+// replacer is known to cover all of the workload's confidential values. That is only so for a Compose service whose
+// Secrets are all part of this deployment, and hold only text.
 func (d *deployment) secretsOf(o application.Object) (withholding *strings.Replacer, isComplete bool) {
 	var values []string
 

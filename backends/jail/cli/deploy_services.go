@@ -18,11 +18,12 @@ import (
 // failedOutputLines is how many of a failed replica's last lines are printed.
 const failedOutputLines = "20"
 
-// explainingFailure makes the wait for a changed Service print the last lines of the replica that has failed. The
-// control plane deletes that replica and its log within seconds, perhaps while the deployment still waits for another
-// service. So the Service is watched from the moment at which it is stored.
+// explainingFailure extends the wait for a changed Service, so that a failure prints the last log lines of the failed
+// replica. The control plane deletes that replica and its log within seconds, perhaps while the deployment is still
+// waiting for another service. So a goroutine watches the Service from the moment it is stored.
 func (d *deployment) explainingFailure(ctx context.Context, o application.Object, stored storedObject) storedObject {
-	// The agents leave the output out of their reports if it may contain a Secret. Here the values are known.
+	// This is only needed for a Service with Secrets, whose output the agents omit from their reports. This command
+	// knows the values, and can mask them.
 	withholding, isComplete := d.secretsOf(o)
 	if !stored.Changed || !isComplete || !o.Spec.Sensitive() {
 		return stored
@@ -76,13 +77,15 @@ func (c *Client) awaitFailedOutput(ctx context.Context, name string) string {
 		return ""
 	}
 
-	output, _ := c.withQuery(url.Values{"tail": {failedOutputLines}}).call(ctx, jailapi.GetLogs, replica[1], nil) // only a help
+	// The lines are optional, so an error is ignored.
+	output, _ := c.withQuery(url.Values{"tail": {failedOutputLines}}).call(ctx, jailapi.GetLogs, replica[1], nil)
 
 	return string(output.body)
 }
 
-// nameServicesToUndo tells the user which Services run the new release although another part of it has failed. A
-// control plane rolls back each Service on its own. A deployment to a cluster has one stage, so stored covers the plan.
+// nameServicesToUndo tells the user which Services run their new version although another part of the deployment has
+// failed. That can happen because a control plane rolls back each Service separately. A deployment to a cluster has
+// only one stage, so the indexes of stored match those of the plan.
 func (d *deployment) nameServicesToUndo(stored []storedObject) {
 	if !d.isCompose || d.application != "" || len(d.failed) == 0 {
 		return

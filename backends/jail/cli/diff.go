@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// targets returns a target for each document, which the agent compares: it has the code
-// that would change the jail.
+// targets returns a drift target for each Jail document. The comparison runs in the agent, because the agent has the
+// code that would change the jail.
 func targets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	jails, errs := parse(docs, apijail.Read)
 	list := make([]drift.Target, len(docs))
@@ -36,7 +36,7 @@ func (t *remoteTarget) Observe(ctx context.Context) (declared, observed drift.St
 	return fromFields(c.Declared), fromFields(c.Observed), err
 }
 
-// fromFields converts one side of a response.
+// fromFields converts the declared or the observed fields of a server's comparison to a drift.State.
 func fromFields(side []jailapi.Field) drift.State {
 	state := make(drift.State, len(side))
 	for i, sent := range side {

@@ -16,21 +16,21 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// A download extracts the archive that tar in a jail has made of one file or directory. A hostile jail has its own tar,
-// so nothing in the archive is trusted.
+// A download extracts an archive of one file or directory, which tar has created inside a jail. A hostile jail can
+// supply its own tar, so nothing in the archive is trusted.
 //
-// A download creates only directories and regular files, and follows no symlink. A symlink from a jail would otherwise
-// redirect a later download, or any other program of root, to a file of the host.
+// A download creates only directories and regular files, and follows no symlink. Otherwise a symlink from a jail could
+// redirect a later download, or any other program that root runs, to a file of the host.
 type download struct {
-	source string    // the name that the archive must have at its top
-	to     localPath // what becomes of source
+	source string    // the required name of the archive's top-level entry
+	to     localPath // the local path to which source is extracted
 	warn   func(text string)
 
-	written map[string]fs.FileInfo // the regular files so far, relative to the base of the destination
+	written map[string]fs.FileInfo // the regular files written so far, by their path relative to to.base
 }
 
-// newDownload chooses the destination as cp does: an existing directory receives the source under its own name.
-// given is the destination as the user wrote it.
+// newDownload prepares a download. It chooses the destination as cp does: if to is an existing directory, the source is
+// created inside it under its own name. given is the destination as the user wrote it.
 func newDownload(source string, isDir bool, to localPath, given string) (download, error) {
 	info, err := os.Lstat(path.Join(to.base, to.rest))
 
@@ -50,12 +50,12 @@ func newDownload(source string, isDir bool, to localPath, given string) (downloa
 	return download{source: source, to: to, written: map[string]fs.FileInfo{}}, nil
 }
 
-// extract reads an archive to its end.
+// extract extracts all entries of an archive, and then reads packed to its end.
 func (d download) extract(packed io.Reader) error {
 	for in := tar.NewReader(packed); ; {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
-			_, err = io.Copy(io.Discard, packed) // up to the exit status
+			_, err = io.Copy(io.Discard, packed) // a failure of tar in the jail arrives as a read error
 			return err
 		}
 
@@ -75,7 +75,8 @@ func (d download) extractEntry(h *tar.Header, content io.Reader) error {
 		return err
 	}
 
-	// The copy belongs to this user, so the jail may not make it setuid, give it capabilities, or let others write to it.
+	// The copy belongs to the local user, so the jail must not be able to make it setuid, give it capabilities, or make
+	// it writable for others.
 	mode := fs.FileMode(h.Mode).Perm() &^ 0o022
 
 	switch {
@@ -97,7 +98,8 @@ func (d download) skip(h *tar.Header) {
 	d.warn(document.Quote(h.Name) + " was not copied, because it is a symlink or a special file")
 }
 
-// localName returns the path of an entry, relative to the base of the destination.
+// localName returns the local path for an archive entry, relative to the base of the destination. It refuses an entry
+// outside the requested source.
 func (d download) localName(entry string) (string, error) {
 	source := path.Join("/", d.source)
 	name := path.Join("/", entry)
@@ -109,7 +111,8 @@ func (d download) localName(entry string) (string, error) {
 	return path.Join(d.to.rest, strings.TrimPrefix(name, source)), nil
 }
 
-// makeDirectory leaves an existing directory as it is. A new one is writable for its owner, who has yet to fill it.
+// makeDirectory creates a directory, and leaves an existing directory unchanged. A new directory is always writable for
+// its owner, because the download still has to fill it.
 func makeDirectory(parent *os.Root, name string, mode fs.FileMode) error {
 	err := parent.Mkdir(name, 0o700)
 
@@ -131,11 +134,11 @@ func makeDirectory(parent *os.Root, name string, mode fs.FileMode) error {
 	return dir.Chmod(".", mode|0o700)
 }
 
-// writeFile replaces an existing file or symlink, and never writes into it.
+// writeFile creates a regular file. It removes an existing file or symlink first, and never writes into or through it.
 func (d download) writeFile(name string, mode fs.FileMode, modified time.Time, content io.Reader) error {
 	return d.to.inParent(name, func(dir *os.Root, base string) error {
 		if info, err := dir.Lstat(base); err == nil && !info.IsDir() {
-			_ = dir.Remove(base) // the next step fails if it is still there
+			_ = dir.Remove(base) // if this fails, the exclusive open below reports an error
 		}
 
 		file, err := dir.OpenFile(base, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -157,8 +160,9 @@ func (d download) writeFile(name string, mode fs.FileMode, modified time.Time, c
 	})
 }
 
-// copyLinked turns a hard link into a copy of the file that came earlier in the archive. It copies no other file.
-// A jail could otherwise have a file of the host, such as the project's .env, copied into a directory that it mounts.
+// copyLinked extracts a hard link as a copy of the linked file. That file must have been written earlier by this same
+// download. Otherwise a jail could use a link to have a file of the host, such as the project's .env, copied into a
+// directory that the jail mounts.
 func (d download) copyLinked(name string, h *tar.Header) error {
 	earlier, err := d.localName(h.Linkname)
 	if err != nil {

@@ -63,7 +63,7 @@ In a script that reads its own input, add </dev/null.`,
 	}
 }
 
-// run runs a command and returns its exit code as an error without a message.
+// run runs a command in the named jail. A non-zero exit code is returned as a report.ExitError without a message.
 func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, request jailapi.Exec) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -84,7 +84,7 @@ func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, req
 	if err != nil {
 		return err
 	}
-	defer res.Body.Close() //nolint:errcheck // the agent exits the command
+	defer res.Body.Close() //nolint:errcheck // the agent ends the command when the connection closes
 
 	conn, ok := res.Body.(io.ReadWriteCloser)
 	if !ok || res.StatusCode != http.StatusSwitchingProtocols {
@@ -98,14 +98,14 @@ func (s *execSettings) run(ctx context.Context, env plugin.Env, name string, req
 		if err != nil {
 			return fmt.Errorf("change the terminal: %w", err)
 		}
-		defer term.Restore(int(tty.Fd()), old) //nolint:errcheck // there is no other way
+		defer term.Restore(int(tty.Fd()), old) //nolint:errcheck // nothing can be done about a failure
 
 		go resize(ctx, frames, tty, *request.Terminal)
 	}
 
 	go func() {
 		if _, err := io.Copy(frames.Writer(jailapi.Stdin), env.In); err == nil {
-			_ = frames.Send(jailapi.Stdin, nil) // the command may have exited
+			_ = frames.Send(jailapi.Stdin, nil) // signals the end of input; the command may have exited already
 		}
 	}()
 
@@ -123,7 +123,7 @@ func (s *execSettings) receive(ctx context.Context, env plugin.Env, frames *jail
 		switch kind {
 		case jailapi.Stdout:
 			if _, err := env.Out.Write(data); err != nil {
-				return nil // the program reports it
+				return nil // the main program reports a failed write
 			}
 		case jailapi.Stderr:
 			_, _ = env.Err.Write(data)

@@ -75,7 +75,7 @@ func portList(ports []apijail.Port) string {
 	return strings.Join(texts, ",")
 }
 
-// phase returns the phase, and when the agent acts again.
+// phase formats the phase of a jail. For a jail in backoff, it adds the seconds until the next attempt.
 func phase(j *jailapi.JailStatus) string {
 	if j.Phase == jailapi.BackOff && j.Backoff.RetryIn != nil {
 		return fmt.Sprintf("%s (%ds)", j.Phase, *j.Backoff.RetryIn)
@@ -134,8 +134,8 @@ func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 	return listing, err
 }
 
-// list requests all objects from one endpoint, or the named one from another. The Listing has no
-// table yet.
+// list fetches all objects from the endpoint all, or, if name is set, the named object from the endpoint one. The
+// caller has to fill in the rows of the returned Listing.
 func list[T any](ctx context.Context, s *Client, all, one, name string) ([]T, plugin.Listing, error) {
 	if name == "" {
 		objects, err := fetch[[]T](ctx, s, all, "", nil)

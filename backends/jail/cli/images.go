@@ -129,7 +129,8 @@ func pullImage(ctx context.Context, env plugin.Env, s *Client, ref string) drift
 	return drift.Result{Target: "image/" + ref, Changed: changed, Err: err}
 }
 
-// pull has the agent pull an image, and prints its progress to out.
+// pull asks the agent to pull an image, and prints the progress to out. changed reports whether anything was
+// downloaded.
 func (c *Client) pull(ctx context.Context, out io.Writer, ref string) (changed bool, err error) {
 	res, err := c.send(ctx, jailapi.PullImage, ref, "", nil)
 	if err != nil {

@@ -49,7 +49,8 @@ func (d *deployment) checkIngress(ctx context.Context, o application.Object) ver
 	return v
 }
 
-// checkBackend requires a backend to exist, or to be part of the deployment. On a single host it is a jail.
+// checkBackend fails unless the backend of an Ingress exists or is part of the deployment. The backend is a Service in
+// a cluster, and a Jail on a single host.
 func (d *deployment) checkBackend(ctx context.Context, backend apijail.Backend) error {
 	wanted := application.Object{Kind: apijail.ServiceKind, Metadata: apijail.Metadata{Name: backend.Service}}
 	endpoint := jailapi.GetService
@@ -113,7 +114,7 @@ func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.List
 	return listing, err
 }
 
-// hasOtherNodes reports whether an Ingress is known to work on all of several nodes.
+// hasOtherNodes reports whether an Ingress is served by more than one node, and is known to work on all of them.
 func (c *Client) hasOtherNodes(ctx context.Context, name string) bool {
 	ingress, err := fetch[clusterapi.Ingress](ctx, c, jailapi.GetIngress, name, nil)
 

@@ -19,7 +19,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// workloads returns all Jails and Services of the host or cluster. A replica is part of its Service.
+// workloads returns all Jails and Services of the host or cluster. Replicas are not listed separately, but as part of
+// their Service.
 func (c *Client) workloads(ctx context.Context) (all application.Objects, err error) {
 	jails, err := fetch[[]jailapi.JailStatus](ctx, c, jailapi.GetJails, "", nil)
 	if err != nil {
@@ -34,7 +35,7 @@ func (c *Client) workloads(ctx context.Context) (all application.Objects, err er
 	return application.Reported(jails, services), err
 }
 
-// inventory returns the workloads, Secrets and Ingresses.
+// inventory returns all workloads, Secrets and Ingresses of the host or cluster, including those of other applications.
 func (p *project) inventory(ctx context.Context) (application.Objects, error) {
 	all, err := p.workloads(ctx)
 	if err != nil {
@@ -62,7 +63,7 @@ func (p *project) inventory(ctx context.Context) (application.Objects, error) {
 	return all, err
 }
 
-// lock waits until no other command changes the application. unlock may be called more than once.
+// lock acquires the application's lock, and waits while another command holds it. unlock may be called more than once.
 func (p *project) lock(ctx context.Context) (unlock func(), err error) {
 	progress := waitPrinter{out: p.env.Err, target: p.name}
 
@@ -70,7 +71,8 @@ func (p *project) lock(ctx context.Context) (unlock func(), err error) {
 	defer cancel()
 
 	for {
-		// An interrupted command keeps the lock until it has finished its step.
+		// The lock lasts as long as this request. The request ignores cancellation, so that an interrupted command
+		// keeps the lock until it has finished its current step.
 		res, err := p.send(context.WithoutCancel(ctx), jailapi.LockApplication, p.name, "", nil)
 		if err == nil {
 			return func() { _ = res.Body.Close() }, nil
@@ -84,8 +86,8 @@ func (p *project) lock(ctx context.Context) (unlock func(), err error) {
 	}
 }
 
-// finishDeletions completes what a killed command has begun, because nothing can be applied to it until then. It
-// returns the objects that remain.
+// finishDeletions completes the deletions that a killed command has begun in this application, because no document can
+// be applied to an object that is being deleted. It returns the objects that remain.
 func (p *project) finishDeletions(ctx context.Context, all application.Objects) (application.Objects, error) {
 	deleting := all.Where(func(o application.Object) bool { return o.Deleting && o.Application() == p.name })
 
@@ -98,14 +100,14 @@ func (p *project) finishDeletions(ctx context.Context, all application.Objects) 
 	return all.Where(func(o application.Object) bool { return !deleting.Has(o) }), nil
 }
 
-// An action changes one object, and waits for that.
+// An action changes one object, and waits until the change is complete.
 type action func(context.Context, plugin.Env, application.Object) drift.Result
 
-// maxParallel is how many objects are stopped at a time.
+// maxParallel is how many objects are stopped or deleted at a time.
 const maxParallel = 16
 
-// inStopOrder acts on dependants first, and reports whether all succeeded. After a failure it leaves the rest
-// alone, because what has failed may still need them.
+// inStopOrder applies an action to all objects, dependants first, and reports whether every action succeeded. After a
+// failure it skips the later waves, because the object that failed to stop may still need its dependencies.
 func inStopOrder(ctx context.Context, env plugin.Env, all application.Objects, results *report.Results, do action) bool {
 	env.Err = &lockedWriter{out: env.Err}
 
@@ -134,7 +136,8 @@ func (w *lockedWriter) Write(p []byte) (int, error) {
 	return w.out.Write(p)
 }
 
-// deleteObject is an action. It keeps a Secret that something still uses.
+// deleteObject is an action that deletes an object of any kind. It is not an error if the object does not exist, or is
+// a Secret that is still in use. Such a Secret is kept.
 func deleteObject(ctx context.Context, env plugin.Env, o application.Object) drift.Result {
 	waiting := *clientOf(env)
 	waiting.Wait = true
@@ -153,7 +156,7 @@ func deleteObject(ctx context.Context, env plugin.Env, o application.Object) dri
 	return drift.Result{Target: o.ID(), Changed: err == nil, Err: err}
 }
 
-// stopWorkload is an action. A Service is scaled to zero.
+// stopWorkload is an action that stops a Jail, or scales a Service to zero.
 func stopWorkload(ctx context.Context, env plugin.Env, o application.Object) drift.Result {
 	s := *clientOf(env)
 	s.Wait = false
@@ -161,7 +164,8 @@ func stopWorkload(ctx context.Context, env plugin.Env, o application.Object) dri
 	switch {
 	case o.Kind == apijail.ServiceKind:
 		return s.scale(ctx, env, o.Name, 0)
-	case o.Jails[0].HasSucceeded() && !o.Jails[0].Waiting: // its dependants need the exit status
+	case o.Jails[0].HasSucceeded() && !o.Jails[0].Waiting:
+		// A finished job is left alone, because its dependants need its exit status.
 		return drift.Result{Target: o.ID()}
 	default:
 		return s.control(ctx, env, jailapi.StopJail, o.Name)
@@ -179,8 +183,8 @@ func (c *Client) scale(ctx context.Context, env plugin.Env, service string, repl
 	return drift.Result{Target: servicePrefix + service, Changed: change.Changed, Err: err}
 }
 
-// groupByApplication sorts a table by application, and adds that column, if any row has one. labels takes the
-// index of an object.
+// groupByApplication adds an APPLICATION column to a table, and sorts the rows by it. It does nothing if no row belongs
+// to an application. labels returns the labels of the object at an index.
 func groupByApplication(listing plugin.Listing, labels func(int) map[string]string) {
 	const column = 1
 

@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// The values of [plugin.Kind.Order]. Jails and Services have 0, so they keep the order of the input.
+// The values of [plugin.Kind.Order]. Jails and Services both have order 0, so they are applied in the order of the
+// input.
 const (
 	beforeWorkloads = -1
 	afterWorkloads  = 1
@@ -104,7 +105,7 @@ func Schemas() []plugin.Schema {
 	}
 }
 
-// validate returns Kind.Validate for documents that read accepts.
+// validate returns a plugin.Kind.Validate function that checks each document with read.
 func validate[T any](read func(*document.Value) (*T, error)) func(context.Context, plugin.Env, []plugin.Doc) []error {
 	return func(_ context.Context, _ plugin.Env, docs []plugin.Doc) []error {
 		_, errs := parse(docs, read)
@@ -112,8 +113,8 @@ func validate[T any](read func(*document.Value) (*T, error)) func(context.Contex
 	}
 }
 
-// parse reads documents of one kind. If two have the same name, the later one gets an
-// error.
+// parse reads documents of one kind. For each index, either all or errs has an entry that is not nil. If two documents
+// have the same name, the later one gets an error.
 func parse[T any](docs []plugin.Doc, read func(*document.Value) (*T, error)) (all []*T, errs []error) {
 	all = make([]*T, len(docs))
 	errs = make([]error, len(docs))

@@ -49,7 +49,8 @@ func lifecycleCommands() []plugin.Command {
 	}
 }
 
-// forEach returns a command that prints one result for each argument.
+// forEach returns a command that calls do for each argument, and prints each result. noun names the kind of the
+// arguments in the usage error. Set deleting if do deletes the objects.
 func forEach(
 	noun string,
 	deleting bool,

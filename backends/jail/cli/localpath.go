@@ -19,18 +19,18 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A localPath is a path on this machine, without symlinks, to or from which data of a jail is copied.
-// No jail can replace base. A jail may have a mount of the directories below base, so rest must be opened without
-// following symlinks.
+// A localPath is a resolved path on this machine, to or from which data of a jail is copied. It is split into two
+// parts. No jail can replace base. A jail may have mounted the directories below base, and can replace them at any
+// time, so rest must be opened without following symlinks.
 type localPath struct {
 	base string
-	rest string // relative; "." for base itself
+	rest string // relative to base; "." for base itself
 
-	isInMount bool // a jail can write to base, or once could
+	isInMount bool // a jail can write to base, or could in the past
 }
 
-// findLocalPath resolves a local path. It refuses one that passes through a symlink in a directory where a jail can
-// write, or once could.
+// findLocalPath resolves a local path. It refuses a path that passes through a symlink in a directory to which a jail
+// can write, or could write in the past.
 func (c *Client) findLocalPath(ctx context.Context, name string) (localPath, error) {
 	statuses, err := fetch[[]jailapi.JailStatus](ctx, c, jailapi.GetJails, "", nil)
 	if err != nil {
@@ -55,7 +55,7 @@ func resolveLocalPath(name string, jails []*apijail.Jail) (localPath, error) {
 			return localPath{}, err
 		}
 
-		// The shell's working directory may lie behind a planted symlink too.
+		// Check the working directory too, because its path may also pass through a symlink that a jail has planted.
 		name = dir + "/" + name
 	}
 
@@ -96,7 +96,7 @@ func (c *Client) openArchive(ctx context.Context, name string, stdin io.Reader) 
 	if local.isInMount {
 		file, err = local.open()
 	} else {
-		file, err = os.Open(name) // it may be a pipe, as from the shell's <(command)
+		file, err = os.Open(name) // the file may be a pipe, as from the shell's <(command)
 	}
 
 	if err != nil {
@@ -106,7 +106,7 @@ func (c *Client) openArchive(ctx context.Context, name string, stdin io.Reader) 
 	return file, nil
 }
 
-// open opens the regular file at the path.
+// open opens the path for reading, without following symlinks. It fails unless the path is a regular file.
 func (p localPath) open() (file *os.File, err error) {
 	err = p.inParent(p.rest, func(dir *os.Root, base string) error {
 		listed, err := dir.Lstat(base)
@@ -126,7 +126,8 @@ func (p localPath) open() (file *os.File, err error) {
 	return file, err
 }
 
-// openListed opens the regular file that listed describes, and fails if a jail has replaced the file since.
+// openListed opens the regular file base in dir. listed is the result of an earlier Lstat, and openListed fails if a
+// jail has replaced the file since then.
 func openListed(dir *os.Root, base string, listed fs.FileInfo) (*os.File, error) {
 	file, err := dir.OpenFile(base, host.ReadWithoutBlocking, 0)
 	if err != nil {
@@ -142,8 +143,8 @@ func openListed(dir *os.Root, base string, listed fs.FileInfo) (*os.File, error)
 	return file, nil
 }
 
-// inParent opens the directory that contains name, which is relative to the base. It passes that directory to use,
-// with the last element of name.
+// inParent opens the directory that contains name, without following symlinks. name is relative to p.base. inParent
+// then calls use with that directory and the last element of name.
 func (p localPath) inParent(name string, use func(dir *os.Root, base string) error) error {
 	dir, err := os.OpenRoot(p.base)
 
@@ -165,7 +166,8 @@ func (p localPath) inParent(name string, use func(dir *os.Root, base string) err
 	return use(dir, path.Base(name))
 }
 
-// openDirectory refuses a symlink, which [os.Root] would follow to any other place below the parent.
+// openDirectory opens a subdirectory of parent, and fails if name is a symlink. [os.Root] alone would follow a symlink
+// to any other place below parent.
 func openDirectory(parent *os.Root, name string) (*os.Root, error) {
 	dir, err := parent.OpenRoot(name)
 	if err != nil {

@@ -108,7 +108,8 @@ func (c *Client) completeMove(ctx context.Context, env plugin.Env, volume string
 	return nil
 }
 
-// remainder describes what the control plane has yet to do for a move whose result is known.
+// remainder returns a suffix for the result message of a move, which explains why the cleanup is delayed. It returns ""
+// if nothing delays the cleanup.
 func remainder(move clusterapi.Move) string {
 	if move.Obstacle == "" {
 		return ""
@@ -117,7 +118,8 @@ func remainder(move clusterapi.Move) string {
 	return " (the cleanup has to wait: " + move.Obstacle + ")"
 }
 
-// awaitMove returns a move once it has ended, or once its result is known and a node holds up the rest.
+// awaitMove waits until a move has ended, and returns its last status. It returns earlier if the result is already
+// decided and a node is only holding up the cleanup.
 func (c *Client) awaitMove(
 	ctx context.Context, env plugin.Env, volume string, move clusterapi.Move,
 ) (clusterapi.Move, error) {
@@ -158,8 +160,9 @@ func describeMove(move clusterapi.Move) string {
 	}
 }
 
-// drainWithVolumes moves one volume at a time, so that the replicas of a service do not stop together. It skips
-// a volume that cannot move, but ends at one whose move fails, because its jails may be down.
+// drainWithVolumes drains a node, and moves its volumes to other nodes. It moves one volume at a time, so that the
+// replicas of a service do not stop together. A volume that cannot be moved is skipped and reported. A move that fails
+// ends the drain, because the volume's jails may be down.
 func drainWithVolumes(ctx context.Context, env plugin.Env, s *Client, node string, discardSnapshots bool) drift.Result {
 	result := drift.Result{Target: "node/" + node}
 
@@ -173,7 +176,7 @@ func drainWithVolumes(ctx context.Context, env plugin.Env, s *Client, node strin
 
 	var refusals []error
 
-	// A jail that has been deleted may have needed several of its volumes together.
+	// All unused volumes move to the same node, because a deleted jail may have needed several of them together.
 	var forUnused string
 
 	for _, volume := range volumes {
@@ -213,10 +216,11 @@ func drainWithVolumes(ctx context.Context, env plugin.Env, s *Client, node strin
 	return result
 }
 
-// leave begins the move of a volume from a node, unless it has left with another volume. It then returns the
-// zero value.
+// leave begins to move a volume away from a node. It returns the zero Move if the volume is not on that node, for
+// example because it has already moved together with another volume.
 func (c *Client) leave(ctx context.Context, volume jailapi.Volume, node string, request clusterapi.MoveRequest) (clusterapi.Move, error) {
-	// An interrupted drain may have left a move whose jails are still starting.
+	// An interrupted drain may have begun a move whose jails are still starting. Return that move, so that the caller
+	// waits for it.
 	last, err := fetch[clusterapi.Move](ctx, c, jailapi.GetMove, volume.Name, nil)
 	if err == nil && last.From == node && last.Phase == clusterapi.MoveStarting {
 		return last, nil

@@ -79,8 +79,8 @@ func (s *rollbackSettings) run(ctx context.Context, env plugin.Env) error {
 
 func applicationID(name string) string { return "application/" + name }
 
-// awaitRollback returns the latest release of an application once it has been rolled back. It keeps waiting while the
-// agent restarts.
+// awaitRollback waits until the latest release of an application has been rolled back, and returns that release. It
+// keeps waiting while the agent restarts.
 func (c *Client) awaitRollback(ctx context.Context, env plugin.Env, name string) (release jailapi.Release, err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
@@ -135,16 +135,17 @@ func warnOfStatefulJails(env plugin.Env, release jailapi.Release) {
 }
 
 // An openRelease is a release whose documents this command is storing. The zero value stands for a deployment that is
-// no release, such as one to a cluster, and its methods do nothing.
+// not a release, such as a deployment to a cluster. The methods of the zero value do nothing.
 type openRelease struct {
 	jailapi.Release
 
 	connection io.Closer // the agent rolls an incomplete release back once this is closed
-	failure    string    // of the first guarded jail that has failed
+	failure    string    // describes the first guarded jail that has failed
 	isComplete bool
 }
 
-// beginRelease has the agent record the versions that the deployment is about to replace.
+// beginRelease asks the agent to record the versions that the deployment is about to replace. It does nothing unless
+// the deployment changes a Compose application on a single host.
 func (d *deployment) beginRelease(ctx context.Context) error {
 	name := d.application
 	if name == "" {
@@ -184,7 +185,8 @@ func (d *deployment) beginRelease(ctx context.Context) error {
 	return nil
 }
 
-// noteStatefulServices says in advance which services an automatic rollback would leave on their new versions.
+// noteStatefulServices tells the user in advance which services an automatic rollback would leave on their new
+// versions.
 func (d *deployment) noteStatefulServices() {
 	var named []string
 
@@ -202,7 +204,7 @@ func (d *deployment) noteStatefulServices() {
 	}
 }
 
-// noteResult records the failure of an object, if that makes the release fail.
+// noteResult records err as the failure of the release, if the object is the first guarded jail to fail.
 func (r *openRelease) noteResult(o application.Object, err error) {
 	if err != nil && r.failure == "" && o.Kind == apijail.Kind && slices.Contains(r.Guarded, o.Name) {
 		const maxLength = 500
@@ -211,7 +213,7 @@ func (r *openRelease) noteResult(o application.Object, err error) {
 	}
 }
 
-// completeRelease tells the agent that it has all documents.
+// completeRelease tells the agent that all documents of the release have been stored.
 func (d *deployment) completeRelease(ctx context.Context) error {
 	if d.release.Number == 0 {
 		return nil
@@ -248,7 +250,8 @@ func (d *deployment) endRelease(ctx context.Context) {
 	}
 }
 
-// reportRollback returns nil unless the release is being rolled back.
+// reportRollback checks whether the agent is rolling the release back. If so, it waits for the rollback, and returns an
+// error that describes it.
 func (d *deployment) reportRollback(ctx context.Context) error {
 	name := d.application
 

@@ -18,13 +18,13 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// servicePrefix marks an argument that names a service rather than a jail.
+// servicePrefix marks an argument that names a Service rather than a jail.
 const servicePrefix = "service/"
 
-// maxFollowed limits the connections of keel logs --follow.
+// maxFollowed is the maximum number of jails whose logs one command follows. Each needs its own connection.
 const maxFollowed = 100
 
-// replicas returns the jails of a service that have a node.
+// replicas returns the jails of a Service that are assigned to a node. It fails if there is none.
 func (c *Client) replicas(ctx context.Context, service string) ([]jailapi.JailStatus, error) {
 	if _, err := c.call(ctx, jailapi.GetService, service, nil); err != nil {
 		return nil, err
@@ -87,11 +87,11 @@ func (c *Client) restart(ctx context.Context, env plugin.Env, argument string) d
 	return c.control(ctx, env, jailapi.RestartJail, strings.TrimPrefix(argument, id("")))
 }
 
-// control stops, starts or restarts a jail where it is.
+// control stops, starts or restarts a jail on its current node, and waits for the result.
 func (c *Client) control(ctx context.Context, env plugin.Env, pattern, name string) drift.Result {
 	onNode := *c
 
-	// The control plane still has the status from before the request, so the node is asked.
+	// Poll the node directly, because the control plane may still report the status from before the request.
 	if c.Context != "" {
 		status, err := fetch[jailapi.JailStatus](ctx, c, jailapi.GetJail, name, nil)
 		if err != nil {
@@ -104,7 +104,7 @@ func (c *Client) control(ctx context.Context, env plugin.Env, pattern, name stri
 
 	result := onNode.change(ctx, env, pattern, name, nil)
 
-	// The next command may rely on what the control plane knows.
+	// Wait until the control plane also knows that the jail has stopped, because the next command may rely on that.
 	if result.Err == nil && c.Context != "" && pattern == jailapi.StopJail {
 		result.Err = c.poll(ctx, env, id(name), func(ctx context.Context) (string, bool, error) {
 			now, err := fetch[jailapi.JailStatus](ctx, c, jailapi.GetJail, name, nil)
@@ -126,7 +126,8 @@ func (s *logsSettings) copyReplicas(ctx context.Context, to io.Writer, service s
 	return s.copyAll(ctx, to, replicas, func(name string) string { return "[" + name + "] " })
 }
 
-// copyAll prints the output of several jails.
+// copyAll prints the logs of several jails, with a prefix before each line. With --follow the lines are interleaved,
+// and otherwise the logs are printed one after another.
 func (s *logsSettings) copyAll(
 	ctx context.Context, to io.Writer, jails []jailapi.JailStatus, prefix func(jail string) string,
 ) error {
@@ -147,7 +148,7 @@ func (s *logsSettings) copyAll(
 				errs[i] = fmt.Errorf("%s: %w", jail.Name, err)
 			}
 
-			_ = in.Close() // ends the copying if the output is gone
+			_ = in.Close() // stops s.copy if printing has failed
 		})
 
 		if !s.Follow {
@@ -160,13 +161,14 @@ func (s *logsSettings) copyAll(
 	return errors.Join(errs...)
 }
 
-// A linePrinter interleaves whole lines.
+// A linePrinter writes lines from several concurrent readers to one output, without mixing parts of lines.
 type linePrinter struct {
 	mu  sync.Mutex
 	out io.Writer
 }
 
-// print returns the error of in. It splits a line that is too long to keep in memory.
+// print copies the lines of in to the output, each with the prefix. It returns only read errors. A line that is too
+// long to keep in memory is split.
 func (p *linePrinter) print(prefix string, in io.Reader) error {
 	lines := bufio.NewReaderSize(in, 64<<10)
 
@@ -184,7 +186,7 @@ func (p *linePrinter) print(prefix string, in io.Reader) error {
 		p.mu.Unlock()
 
 		if err != nil {
-			return nil //nolint:nilerr // the program reports a lost output itself
+			return nil //nolint:nilerr // the main program reports a failed write
 		}
 	}
 }

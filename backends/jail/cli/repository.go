@@ -31,14 +31,17 @@ type repositorySettings struct {
 
 func (s *repositorySettings) namesRepository() bool { return s.Secret != "" || s.FromEnv }
 
-// findSecret lets --secret have the name from a Compose file. With mayDefault it can also be left out, if only one
-// repository is known. owner is a volume or an application, whose own project comes first.
+// findSecret resolves --secret to the name of a stored Secret, so that the user may give the short name from a Compose
+// file. If mayDefault is set and --secret is empty, findSecret selects the only Secret that describes a repository.
+//
+// owner names a volume or an application. If several Secrets match, those of the owner's project take precedence.
 func (s *repositorySettings) findSecret(ctx context.Context, owner string, mayDefault bool) error {
 	if s.FromEnv || (s.Secret == "" && !mayDefault) {
 		return nil
 	}
 
-	secrets, _ := fetch[[]jailapi.SecretStatus](ctx, s.withoutNode(), jailapi.GetSecrets, "", nil) // the next request reports it
+	// If this fails, the next request reports the error.
+	secrets, _ := fetch[[]jailapi.SecretStatus](ctx, s.withoutNode(), jailapi.GetSecrets, "", nil)
 
 	var candidates, own []string
 
@@ -74,7 +77,7 @@ func (s *repositorySettings) findSecret(ctx context.Context, owner string, mayDe
 	return nil
 }
 
-// useRepository is copyData with the repository that the flags name.
+// useRepository is like copyData, but also tells the server which repository --secret or --from-env names.
 func useRepository[T any](ctx context.Context, s *repositorySettings, pattern, volume string, query url.Values) (result T, err error) {
 	query.Set("secret", s.Secret)
 
@@ -91,13 +94,13 @@ func useRepository[T any](ctx context.Context, s *repositorySettings, pattern, v
 		return result, usage("the environment " + err.Error())
 	}
 
-	body, _ := json.Marshal(values) // plain data
+	body, _ := json.Marshal(values) // plain data always encodes
 	query.Set("secret", "from-env")
 
 	return copyData[T](ctx, &s.Client, pattern, volume, query, bytes.NewReader(body))
 }
 
-// allBackups returns the content of a repository by volume, the oldest first.
+// allBackups returns all backups in the repository, grouped by the name of their volume, with the oldest first.
 func (s *repositorySettings) allBackups(ctx context.Context) (map[string][]jailapi.Backup, error) {
 	if !s.namesRepository() {
 		return nil, usage("name a volume, or a repository with --secret or --from-env")
@@ -113,7 +116,8 @@ func (s *repositorySettings) allBackups(ctx context.Context) (map[string][]jaila
 	return byVolume, err
 }
 
-// listVolumes has a row for each ID.
+// listVolumes prints the volumes in the repository, with one row for each volume ID. Volumes that only share a name get
+// separate rows.
 func (s *repositorySettings) listVolumes(ctx context.Context, env plugin.Env) error {
 	byVolume, err := s.allBackups(ctx)
 	if err != nil {

@@ -59,7 +59,7 @@ original. If that is gone for good, add --take-over.`,
 	}
 }
 
-// backupID matches the IDs of restic, and no name of a snapshot.
+// backupID matches the ID of a restic backup. It never matches the name of a snapshot.
 var backupID = regexp.MustCompile(`^[0-9a-f]+$`)
 
 func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
@@ -106,12 +106,14 @@ func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
 	return s.awaitRecovered(ctx, env, recovered)
 }
 
-// isConfirmed is also true for a copy under a new name, which can lose nothing.
+// isConfirmed reports whether the restore may proceed. That needs --yes, except for a copy under a new name, which
+// cannot lose any data.
 func (s *restoreSettings) isConfirmed() bool {
 	return s.Yes || (s.From != "" && !s.Replace && len(s.StartEmpty) == 0)
 }
 
-// isUnknown reports whether the server has neither a volume nor a jail that could tell its repository.
+// isUnknown reports whether the server has no way to find the repository of a volume, because the volume does not exist
+// and no workload declares a backup for it.
 func (s *restoreSettings) isUnknown(ctx context.Context, volume string) bool {
 	if _, err := s.withoutNode().call(ctx, jailapi.GetVolume, volume, nil); exitCode(err) != report.ExitNotFound {
 		return false
@@ -164,22 +166,22 @@ func (s *restoreSettings) restoreSnapshot(ctx context.Context, env plugin.Env, n
 	return s.awaitUsers(ctx, env, restored.Volumes)
 }
 
-// awaitUsers waits until the jails that a restore has restarted work on the new content of their volumes.
+// awaitUsers waits until the jails that a restore has restarted are ready again, on the restored volumes.
 func (s *restoreSettings) awaitUsers(ctx context.Context, env plugin.Env, volumes []string) error {
 	for _, name := range volumes {
 		volume, err := fetch[jailapi.Volume](ctx, &s.Client, jailapi.GetVolume, name, nil)
 
-		// A control plane only knows the volumes that its jails have used.
+		// NotFound is not an error here, because a control plane only knows the volumes that its jails have used.
 		if err != nil && exitCode(err) != report.ExitNotFound {
 			return fmt.Errorf("%s is restored, but whether its jails work is unknown: %w", name, err)
 		}
 
-		// The control plane may still have their status from before.
+		// Poll the node directly, because the control plane may still report the jails' status from before the restore.
 		node := s.Client
 		node.Node = cmp.Or(s.Node, volume.Node)
 
 		for _, jail := range volume.Jails {
-			// It may have been deleted since the last report.
+			// NotFound is not an error here, because the jail may have been deleted since the node's last report.
 			if err := node.awaitRestarted(ctx, env, jail); err != nil && exitCode(err) != report.ExitNotFound {
 				return fmt.Errorf("%s is restored, but jail %s is not ready: %w", name, jail, err)
 			}
@@ -189,7 +191,9 @@ func (s *restoreSettings) awaitUsers(ctx context.Context, env plugin.Env, volume
 	return nil
 }
 
-// awaitRestarted does not wait for a jail that is stopped, or lacks something else, such as its next volume.
+// awaitRestarted waits until a restarted jail is ready, and fails if the jail is unhealthy or keeps crashing. It does
+// not wait for a jail that is stopped, or is waiting for something else, such as another volume that has yet to be
+// restored.
 func (c *Client) awaitRestarted(ctx context.Context, env plugin.Env, name string) error {
 	var first *jailapi.JailStatus
 
@@ -220,13 +224,14 @@ func replacedIn(recovered jailapi.Recovered) (names []string) {
 	return names
 }
 
-// copySnapshot pipes an export into an import, which also works between nodes. A new volume goes to the node of the
-// original by default.
+// copySnapshot copies a snapshot of the volume --from into the volume name. It pipes an export into an import, which
+// also works between nodes. By default, a new volume is created on the node of the original.
 func (s *restoreSettings) copySnapshot(ctx context.Context, name, snapshot string) (jailapi.Restored, error) {
 	destination := s.Client
 
 	if !s.Replace && s.Node == "" {
-		original, _ := fetch[jailapi.Volume](ctx, &s.Client, jailapi.GetVolume, s.From, nil) // the export reports it
+		// If this fails, the export reports the error.
+		original, _ := fetch[jailapi.Volume](ctx, &s.Client, jailapi.GetVolume, s.From, nil)
 		destination.Node = original.Node
 	}
 
@@ -292,7 +297,7 @@ func printRecovered(out io.Writer, recovered jailapi.Recovered) {
 	}
 }
 
-// awaitRecoveredJail waits until a jail works on its new node, or has done its work.
+// awaitRecoveredJail waits until a jail is ready on its new node, or has finished successfully there.
 func (c *Client) awaitRecoveredJail(ctx context.Context, env plugin.Env, name, node string) error {
 	anyNode := *c
 	anyNode.Node = ""

@@ -19,7 +19,7 @@ import (
 )
 
 // An applicationRestore restores all volumes of an application that have backups. Without --replace it leaves existing
-// ones alone, so it can be repeated after a failure.
+// volumes unchanged, so the command can be repeated after a failure.
 type applicationRestore struct {
 	settings *restoreSettings
 	env      plugin.Env
@@ -60,7 +60,8 @@ func restoreApplication(ctx context.Context, env plugin.Env, s *restoreSettings)
 	return a.restore(ctx, planned)
 }
 
-// choose returns one backup for each volume.
+// choose selects the backup to restore for each volume of the application. ids holds the backup IDs that the user has
+// named, if any.
 func (a applicationRestore) choose(ctx context.Context, ids []string) ([]jailapi.Backup, error) {
 	byVolume, err := a.settings.allBackups(ctx)
 	if err != nil {
@@ -79,7 +80,8 @@ func (a applicationRestore) choose(ctx context.Context, ids []string) ([]jailapi
 
 		volume := backup.Volume{Name: name, Schedule: last.Schedule}
 
-		// A volume that is here tells its own backups from those of a drill, unless it is left from one.
+		// If the volume exists here, its identity distinguishes its own backups from those of a copy with the same
+		// name, as made for a restore drill. That does not work if the existing volume is itself such a copy.
 		here := a.existing[name].VolumeIdentity
 		isOriginal := a.existing[name].Origin == ""
 
@@ -132,7 +134,7 @@ func (a applicationRestore) destinationOf(b jailapi.Backup) (string, error) {
 
 	name, follows := compose.Rename(b.Volume, a.from, a.to)
 
-	// A Jail or a Service outside any project counts as an application of its own.
+	// A Jail or a Service that belongs to no Compose project is treated as an application of its own.
 	jail, _, _ := strings.Cut(b.Schedule, "/")
 	if service, _, _ := apijail.SplitReplicaName(jail); jail == a.from || service == a.from {
 		name, follows = strings.CutPrefix(b.Volume, a.from+"-")
@@ -153,7 +155,8 @@ func (a applicationRestore) isAvailable(ctx context.Context, volume jailapi.Volu
 		return true
 	}
 
-	// After an error, the control plane decides.
+	// If this request fails, the volume is treated as unavailable. The restore is then attempted, and the control plane
+	// decides whether to allow it.
 	node, _ := fetch[clusterapi.Node](ctx, a.settings.withoutNode(), jailapi.GetNode, volume.Node, nil)
 
 	return volume.ID != "" && !volume.Missing && node.Status == clusterapi.Alive
@@ -171,7 +174,8 @@ func (a applicationRestore) restore(ctx context.Context, planned map[string]jail
 		one := *a.settings
 		one.From = chosen.Volume
 
-		// The jails that wait for a volume decide on its node.
+		// Ignore --node for a volume that the cluster already lists. The jails that wait for that volume determine its
+		// node.
 		if a.existing[name].Node != "" {
 			one.Node = ""
 		}

@@ -63,7 +63,7 @@ func rolloutStatus(ctx context.Context, env plugin.Env, name string, settings an
 	return err
 }
 
-// awaitRollout returns the revision of a service once that has converged.
+// awaitRollout waits until a Service has converged, and returns its revision. It fails if the update has failed.
 func (c *Client) awaitRollout(ctx context.Context, env plugin.Env, name string) (revision int, err error) {
 	var reached highWaterMark
 

@@ -34,7 +34,8 @@ func secretKind() plugin.Kind {
 	}
 }
 
-// withoutNode drops --node, which may be meant for the jails of the same command.
+// withoutNode returns a copy of the client that ignores --node in a cluster. Use it for requests that the control plane
+// answers itself, since the flag may be meant for the jails of the same command.
 func (c Client) withoutNode() *Client {
 	if c.Context != "" {
 		c.Node = ""
@@ -67,7 +68,8 @@ func secretTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drif
 	return list, nil
 }
 
-// storeSecret waits for the other jails that try the new values, and with --wait for all that get them.
+// storeSecret stores a Secret. The server then updates the users of the Secret whose documents are not part of this
+// deployment. The returned object waits for those users that run an update trial, and with --wait for all of them.
 func (d *deployment) storeSecret(ctx context.Context, o application.Object) storedObject {
 	change, err := fetch[jailapi.SecretChange](ctx, d.forSecret(ctx, o), jailapi.PutSecret, o.Name, o.Document)
 	result := drift.Result{
@@ -90,12 +92,13 @@ func (d *deployment) storeSecret(ctx context.Context, o application.Object) stor
 	return storedObject{Result: result, await: await}
 }
 
-// forSecret returns settings that name the users of a Secret which leave, or get the new values together with
-// their own documents.
+// forSecret returns the client for the requests about a Secret. Its query names the users of the Secret that this
+// deployment removes or stores again. The server does not update those users, so that they get the new values together
+// with their new documents.
 func (d *deployment) forSecret(ctx context.Context, o application.Object) *Client {
 	s := d.server.withoutNode()
 
-	// It may be new, and the next request reports any other error.
+	// The error is ignored: the Secret may be new, and the next request reports any other error.
 	stored, _ := fetch[jailapi.SecretStatus](ctx, s, jailapi.GetSecret, o.Name, nil)
 
 	declared := d.plan.Store.Where(application.Object.IsDeclared)
@@ -107,7 +110,8 @@ func (d *deployment) forSecret(ctx context.Context, o application.Object) *Clien
 	return s.withQuery(url.Values{jailapi.Replacing: users.IDs()})
 }
 
-// awaitUser waits for the update of an object such as jail/db or service/web.
+// awaitUser waits until a user of a Secret, such as jail/db or service/web, has been updated with the new values.
+// Without --wait, it only waits for a jail that runs an update trial.
 func (c *Client) awaitUser(ctx context.Context, env plugin.Env, secretName, user string) error {
 	if service, isService := strings.CutPrefix(user, servicePrefix); isService {
 		if !c.Wait {
@@ -127,7 +131,8 @@ func (c *Client) awaitUser(ctx context.Context, env plugin.Env, secretName, user
 		return err
 	}
 
-	// A failed trial leaves the jail ready on the earlier values, which nobody would notice.
+	// Wait for a trial even without --wait. After a failed trial the jail is ready with the old values, so nobody would
+	// notice the failure.
 	hasTrial := first.Record.Spec != nil && first.Record.Spec.Spec.UpdateTrial != nil
 	if !c.Wait && !hasTrial {
 		return nil
@@ -152,8 +157,8 @@ func (c *Client) awaitUser(ctx context.Context, env plugin.Env, secretName, user
 	return c.checkDelivered(ctx, secretName, first.Name)
 }
 
-// checkDelivered fails unless a jail has the current values of a Secret. That it is ready does not prove this:
-// another update may have been under way, or this one was rolled back before the wait began.
+// checkDelivered fails unless a jail has the current values of a Secret. Readiness alone does not prove this: another
+// update may have been under way, or this update may have been rolled back before the wait began.
 func (c *Client) checkDelivered(ctx context.Context, secretName, jail string) error {
 	status, err := fetch[jailapi.SecretStatus](ctx, c, jailapi.GetSecret, secretName, nil)
 	if err != nil {

@@ -38,7 +38,8 @@ func defaultSnapshotSettings() snapshotSettings {
 	return snapshotSettings{Client: defaultClient(), MaxPause: jailapi.DefaultMaxPause}
 }
 
-// connection returns the Settings that the settings of a command embed.
+// connection returns c. The settings of every command inherit this method, so completeVolumes can get the Client from
+// any of them.
 func (c *Client) connection() *Client { return c }
 
 func completeVolumes(ctx context.Context, _ plugin.Env, s any) []string {
@@ -90,7 +91,8 @@ cluster, a new volume needs --node.`,
 	}}
 }
 
-// copyData is fetch for an endpoint that may take long. upload may be nil.
+// copyData is like fetch, but has no timeout, for an endpoint that may take long. upload is the request body, and may
+// be nil.
 func copyData[T any](
 	ctx context.Context, s *Client, pattern, name string, query url.Values, upload io.Reader,
 ) (T, error) {
@@ -112,8 +114,8 @@ func copyData[T any](
 	return result, err
 }
 
-// streamToCluster sends a request for an endpoint that may take long. It must not be repeated, so another
-// request finds the leading control plane first.
+// streamToCluster implements send for an endpoint of a control plane that may take long. Such a request must not be
+// repeated, so the client first finds the leading control plane with a separate request.
 func (c *Client) streamToCluster(ctx context.Context, method, path string, upload io.Reader) (*http.Response, error) {
 	client, err := c.connect(ctx)
 	if err != nil {
@@ -179,7 +181,7 @@ func listSnapshots(ctx context.Context, env plugin.Env, s any) error {
 	return report.WriteTable(env.Out, rows)
 }
 
-// volumesOf returns the volumes that were captured together with one.
+// volumesOf returns all volumes that are part of the named snapshot of a volume.
 func (c *Client) volumesOf(ctx context.Context, volume, name string) ([]string, error) {
 	snapshots, err := fetch[[]jailapi.Snapshot](ctx, c, jailapi.GetSnapshots, volume, nil)
 	if err != nil {
@@ -280,7 +282,8 @@ func exportVolume(ctx context.Context, env plugin.Env, settings any) error {
 	return err
 }
 
-// writePrivateFile replaces a file once all of the content has arrived.
+// writePrivateFile writes content to a file that only its owner can read. An existing file is replaced only after all
+// of the content has arrived.
 func writePrivateFile(ctx context.Context, to localPath, content io.Reader) error {
 	dir, err := host.OpenTree(to.base)
 	if err != nil {

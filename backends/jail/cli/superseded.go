@@ -13,8 +13,9 @@ import (
 
 var errReplaced = errors.New("another request has replaced the spec: compare with keel diff")
 
-// superseded returns an error if a jail has settled in a state that a later request asked for.
-// It cannot detect a change of only sensitive values, which the status withholds.
+// superseded returns an error if a later request has overridden this one, so that the jail has settled in a different
+// state than this request asked for. It cannot detect a change that affects only sensitive values, because the status
+// withholds those.
 func superseded(pattern string, body any, now *jailapi.JailStatus) error {
 	if pattern == jailapi.StopJail && !now.Record.Stopped {
 		return fmt.Errorf("another request has started the jail again (see keel get jails %s)", now.Name)
@@ -34,7 +35,7 @@ func superseded(pattern string, body any, now *jailapi.JailStatus) error {
 	return errReplaced
 }
 
-// declaredSpec leaves out the volumes that the agent adds.
+// declaredSpec returns the spec of a jail without the image volumes, which the agent adds itself.
 func declaredSpec(j *apijail.Jail) apijail.Spec {
 	spec := j.Spec
 	spec.Volumes = slices.DeleteFunc(slices.Clone(spec.Volumes), func(v apijail.Volume) bool {

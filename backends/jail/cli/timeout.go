@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// A progressTimeout is a context with a timeout that progress starts anew. A rolling update can take any time in all.
+// A progressTimeout is a context whose timeout restarts with each call of noteProgress. A rolling update can therefore
+// take any length of time, as long as it keeps progressing.
 type progressTimeout struct {
 	context.Context // the parent
 
@@ -50,14 +51,15 @@ func (p *progressTimeout) Value(key any) any {
 	return p.Context.Value(key)
 }
 
-// noteProgress renews every progressTimeout that ctx derives from.
+// noteProgress restarts the timeout of every progressTimeout that ctx derives from.
 func noteProgress(ctx context.Context) {
 	if p, ok := ctx.Value(progressTimeoutKey{}).(*progressTimeout); ok {
 		p.renew()
 	}
 }
 
-// A highWaterMark is how far a wait has got. Only a new best is progress, so a replica that keeps failing is none.
+// A highWaterMark records the furthest point that a wait has reached. Only a new maximum is progress, so a replica that
+// keeps becoming ready and failing does not extend the timeout.
 type highWaterMark struct {
 	best  int
 	known bool

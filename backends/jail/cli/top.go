@@ -53,7 +53,8 @@ In a cluster, every node is asked, or the one that --node names.`,
 // maxNodeQueries is how many nodes keel top asks at a time.
 const maxNodeQueries = 32
 
-// usage returns what it could find out, also with an error.
+// usage fetches the resource usage of the jails. If some nodes fail to answer, it returns the results of the other
+// nodes together with the error.
 func (s *topSettings) usage(ctx context.Context) ([]jailapi.Usage, error) {
 	if s.Context == "" || s.Node != "" {
 		return fetch[[]jailapi.Usage](ctx, &s.Client, jailapi.GetUsage, "", nil)
@@ -94,7 +95,7 @@ func (s *topSettings) usage(ctx context.Context) ([]jailapi.Usage, error) {
 	return all, errors.Join(errs...)
 }
 
-// order sorts by name, or the largest consumer first.
+// order compares two jails for --sort-by: by name, or with the largest consumer first.
 func (s *topSettings) order(a, b jailapi.Usage) int {
 	amount := func(u jailapi.Usage) float64 {
 		switch s.SortBy {
@@ -123,7 +124,7 @@ func orZero[T any](value *T) (zero T) {
 func (s *topSettings) print(env plugin.Env, all []jailapi.Usage) error {
 	if s.Output == "json" {
 		text, err := jailapi.Marshal(all, jailapi.JSON)
-		_, _ = env.Out.Write(text) // the program reports a failure
+		_, _ = env.Out.Write(text) // the main program reports a failed write
 
 		return err
 	}

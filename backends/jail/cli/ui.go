@@ -23,7 +23,8 @@ func OverviewCommands() []plugin.Command {
 	return ui.Backend{Settings: defaults, IsInUse: managesJails, Open: openOverview}.Commands()
 }
 
-// managesJails also looks for the state of an agent, so that one that is down is reported as such.
+// managesJails reports whether keel status and keel ui should show jails by default. It looks for the agent's state
+// directory as well as its socket, so that an agent that is down is reported as down.
 func managesJails() bool {
 	if environmentNamesAServer() {
 		return true
@@ -48,7 +49,8 @@ func openOverview(ctx context.Context, env plugin.Env, settings any, show ui.Sho
 	})
 }
 
-// remedyFlags returns what another command needs to reach the same server from this environment.
+// remedyFlags returns the flags that a suggested command needs in order to reach the same server, when it is run in
+// this environment.
 func (s *uiSettings) remedyFlags() []string {
 	switch {
 	case s.Context != "":

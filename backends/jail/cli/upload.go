@@ -10,8 +10,8 @@ import (
 	"github.com/moby/go-archive"
 )
 
-// findSource resolves the local path of an upload. As with cp, a symlink at the end of the path is copied itself, and
-// DIR/. stands for the content of a directory.
+// findSource resolves the local path of an upload. As with docker cp, a symlink at the end of the path is copied as a
+// symlink, and DIR/. stands for the content of a directory.
 func findSource(from string, resolve func(string) (localPath, error)) (localPath, archive.CopyInfo, error) {
 	info, err := os.Lstat(from)
 	if err != nil {
@@ -51,7 +51,7 @@ func (p localPath) pack(w io.Writer, top string) error {
 	return out.Close()
 }
 
-// packEntry writes the entry base of a directory, which is called name in the archive.
+// packEntry writes the entry base of dir to the archive, under the given name. A directory is written with its content.
 func packEntry(out *tar.Writer, dir *os.Root, base, name string) error {
 	info, err := dir.Lstat(base)
 	if err != nil || info.Mode().Type() == fs.ModeSocket { // tar cannot store a socket
@@ -104,7 +104,8 @@ func packDirectory(out *tar.Writer, parent *os.Root, base, name string) error {
 	}
 
 	for _, entry := range entries {
-		// path.Join would drop the "./" that the renaming of the archive looks for.
+		// Do not use path.Join, which would drop the "./" that archive.PrepareArchiveCopy looks for when it renames the
+		// entries.
 		if err := packEntry(out, dir, entry.Name(), name+"/"+entry.Name()); err != nil {
 			return err
 		}
@@ -113,7 +114,7 @@ func packDirectory(out *tar.Writer, parent *os.Root, base, name string) error {
 	return nil
 }
 
-// packContent copies the regular file that listed describes.
+// packContent copies the content of the regular file that listed describes to out.
 func packContent(out io.Writer, dir *os.Root, base string, listed fs.FileInfo) error {
 	file, err := openListed(dir, base, listed)
 	if err != nil {

@@ -58,7 +58,7 @@ and resume when a jail of the new owner declares them.`,
 			return setVolumeOwners(ctx, env, s.(*Client))
 		},
 	}, {
-		Name:     "delete-volume", // as in keelctl
+		Name:     "delete-volume", // the name of this command in keelctl
 		Hidden:   true,
 		Args:     "NAME",
 		Summary:  "destroy a volume and its data, as keel volume rm --yes does",

@@ -17,20 +17,20 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// queryTimeout limits the queries of an admission. A client is waiting, so a host that does not
-// respond is left for the jail's worker to report.
+// queryTimeout limits how long an admission queries the host. A client is waiting for the answer, so if the host does
+// not respond, the admission continues and the jail's worker reports the problem later.
 const queryTimeout = jailapi.ResponseTimeout / 2
 
-// admission decides what may exist on the host: it turns a spec into a record or rejects it, and
-// allows volumes and images to be deleted. It changes nothing on the host.
+// admission decides what may exist on the host. It turns a spec into a record or rejects the spec, and it decides
+// whether a volume or an image may be deleted. It changes nothing on the host.
 type admission struct {
 	options  *Options
 	registry *registry
 	owners   *volume.Owners
-	vacated  []apijail.Port // in a DryRun: those that jails will have released
+	vacated  []apijail.Port // only in a DryRun: the ports that the set's jails and the leaving jails publish now
 
-	// mu is held from the check for conflicts until the record is in the registry, so that no two
-	// jails get the same address or port. Nothing waits for the driver meanwhile.
+	// mu is held from the check for conflicts until the record is in the registry, so that no two jails get the same
+	// address or port. Do not wait for the driver while holding mu.
 	mu       sync.Mutex
 	removing map[string]bool // the datasets of volumes and images that are being deleted
 }
@@ -39,7 +39,7 @@ func newAdmission(o *Options, registry *registry) *admission {
 	return &admission{options: o, registry: registry, removing: map[string]bool{}}
 }
 
-// A request is a valid spec with its image and its Secrets.
+// A request asks for a spec to be admitted. It holds the valid spec, the resolved image and the values of the Secrets.
 type request struct {
 	jail     *apijail.Jail
 	secrets  apijail.BoundSecrets
@@ -52,13 +52,15 @@ type request struct {
 	// isGuarded is set if a failure of this version rolls back its whole release.
 	isGuarded bool
 
-	// rollback is set if the request returns to a previous version. It amends that version's record.
+	// rollback is set if the request returns to a previous version. The function adjusts that version's record before
+	// the record is stored.
 	rollback func(Record) Record
 
-	// onlySecrets is set if the spec has been admitted before, with other values.
+	// onlySecrets is set if the spec has been admitted before, and only the values of its Secrets have changed.
 	onlySecrets bool
 
-	// successor stays the Record.Next of a jail whose current version gets new values. It is nil otherwise.
+	// successor is set if the current version of a jail gets new values of its Secrets while a successor is waiting.
+	// The admitted record then keeps this successor as its Next.
 	successor *Record
 }
 
@@ -73,8 +75,8 @@ func (r request) withImage(found *image.Image) request {
 	return r
 }
 
-// reassigns reports whether this is a new generation of an application's jail, which is how a control plane
-// passes on jailapi.Start.
+// reassigns reports whether a control plane has assigned a new generation of an application's jail. In a cluster, a new
+// generation has the effect that jailapi.Start has on a single host.
 func (r request) reassigns(old Record) bool {
 	const generation = clusterapi.GenerationLabel
 
@@ -83,8 +85,9 @@ func (r request) reassigns(old Record) bool {
 	return isNew && r.jail.Metadata.Application() != ""
 }
 
-// resolve validates a spec and finds its image. A jail keeps its digest until it is recreated. It
-// may contact a registry, so it is called without the jail's lock.
+// resolve validates a spec, finds its image, and returns both as a request. An existing jail keeps its image's digest
+// unless recreate is set, or the spec has recreateOnChange and the tag is known on this host. resolve may contact an
+// image registry, so call it without the jail's lock.
 func (a *admission) resolve(
 	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool,
 ) (req request, err error) {
@@ -115,7 +118,7 @@ func (a *admission) resolve(
 	return req.withImage(found), err
 }
 
-// imageChanged reports whether an operator has changed the base image of a jail since that got its root.
+// imageChanged reports whether an operator has changed a jail's base image since the jail's root was cloned from it.
 func (a *admission) imageChanged(ctx context.Context, j *apijail.Jail) (bool, error) {
 	current, _ := a.registry.get(j.Metadata.Name)
 	old := current.record
@@ -127,8 +130,8 @@ func (a *admission) imageChanged(ctx context.Context, j *apijail.Jail) (bool, er
 	return a.options.Driver.ImageChanged(ctx, rootDataset(a.options.Pool, old.rootName()))
 }
 
-// admit passes the record that a request leads to to accept, or returns why it is rejected. What
-// the record uses stays free until accept returns.
+// admit checks a request, and calls accept with the resulting record. If the request is rejected, admit returns the
+// reason instead. No other jail can take the record's address, ports or volumes until accept returns.
 func (a *admission) admit(ctx context.Context, host *hostCache, req request, accept func(Record) error) error {
 	name := req.jail.Metadata.Name
 	current, _ := a.registry.get(name)
@@ -149,7 +152,8 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 		return driver.ErrBusy.Withf("apply jail %s: it is %s: apply it again afterwards", name, old.Trial.activity())
 	}
 
-	// New values say nothing about a document that has failed.
+	// A new request clears the last failure. New values of Secrets alone do not, unless the failure was caused by
+	// values too: they say nothing about a document that has failed.
 	if !req.onlySecrets || old.FailedSecrets != nil {
 		old.FailedUpdate = ""
 		old.FailedOutput = ""
@@ -173,14 +177,14 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 		listed.datasets.err = err
 	}
 
-	// First everything that concerns only this jail, and may be slow.
+	// The checks that concern only this jail may be slow, so they run before a.mu is taken.
 	inPlace, err := a.checkAlone(ctx, listed, old, wanted, req)
 	if err != nil {
 		return err
 	}
 
 	if old.Spec != nil && !inPlace && !req.noStart && a.needsSurge(&current, wanted) {
-		// A rollback is too urgent to be refused, so it accepts a pause.
+		// A rollback is too urgent to be refused. If there is no room for a surge replica, it accepts a short outage.
 		err := a.checkRoomForSurge(ctx, name)
 		if err != nil && req.rollback == nil {
 			return err
@@ -193,7 +197,7 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 
 	spaceErr := a.checkSpace(ctx, listed, req.jail)
 
-	// Then everything that jails compete for.
+	// The remaining checks concern resources that jails compete for, such as addresses and ports.
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
@@ -226,8 +230,8 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	return accept(record.resumedIf(req.start || req.reassigns(old)))
 }
 
-// checkAlone makes the checks that do not depend on other jails. It reports whether an existing jail
-// can be changed in place.
+// checkAlone runs the checks that do not depend on other jails. It reports whether an existing jail can be changed in
+// place, which means that the jail keeps its root.
 func (a *admission) checkAlone(
 	ctx context.Context,
 	listed *listing,
@@ -241,7 +245,8 @@ func (a *admission) checkAlone(
 		}
 	}
 
-	// A host that does not respond must not refuse the jail. The start of the jail repeats this check.
+	// Only a definite refusal rejects the jail, and a host that does not respond does not. The check is repeated when
+	// the jail starts.
 	if err := a.owners.Check(ctx, wanted.owner(), wanted.managedVolumes()...); jailapi.ReasonOf(err) == jailapi.Forbidden {
 		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
 	}
@@ -250,7 +255,8 @@ func (a *admission) checkAlone(
 		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
 	}
 
-	// Once a Secret names another repository, backups must fail rather than go on to the old one.
+	// New values of a Secret are accepted even if they name a repository that is not allowed. The backups must then
+	// fail, rather than continue to go to the old repository.
 	if err := a.checkBackups(listed, old, wanted); err != nil && !req.onlySecrets {
 		return false, fmt.Errorf("apply jail %s: %w", wanted.name(), err)
 	}
@@ -267,11 +273,12 @@ func (a *admission) checkAlone(
 		return inPlace, nil
 	}
 
-	// The worker repeats this once the image is here, and also if the listing has failed.
+	// The worker repeats this check once the image has been pulled, which also covers a listing that has failed.
 	return false, a.options.checkSuccessor(ctx, old, wanted, listed.datasets.value)
 }
 
-// checkChangeable returns an error if no spec can be applied to a jail now, or not by this owner.
+// checkChangeable returns an error if the jail cannot accept any spec at the moment, or if j comes from another owner
+// than the existing jail.
 func checkChangeable(current entry, j *apijail.Jail) error {
 	name := j.Metadata.Name
 	old := current.record
@@ -293,8 +300,8 @@ func checkChangeable(current entry, j *apijail.Jail) error {
 	return nil
 }
 
-// checkUpdate reports whether an existing jail can keep its root. If not, it returns an error
-// unless the jail may be replaced.
+// checkUpdate reports whether an existing jail can keep its root. If the update needs a new root, checkUpdate returns
+// an error unless the jail may be recreated.
 func (a *admission) checkUpdate(
 	ctx context.Context,
 	l *listing,
@@ -309,8 +316,8 @@ func (a *admission) checkUpdate(
 		return true, a.checkUsers(old, wanted)
 	}
 
-	// A jail that waits for its image is in one of these phases. In any other, a missing root may only be
-	// away, as during a restore.
+	// A jail that is still waiting for its image has no root to lose, and is in one of these two phases. In any other
+	// phase, the root may be missing only temporarily, for example during a restore.
 	awaitsCreation := old.Phase == Creating || old.Phase == Restarting
 	_, hasRoot := l.datasets.value[rootDataset(a.options.Pool, old.rootName())]
 	nothingToLose := awaitsCreation && !hasRoot && l.datasets.err == nil
@@ -325,8 +332,8 @@ func (a *admission) checkUpdate(
 	return false, driver.ErrBusy.Withf("the jail's image changed during this request: apply it again")
 }
 
-// merge returns what to store: wanted itself for a new jail, and otherwise the old record with
-// the new spec, or with wanted as its successor.
+// merge returns the record to store. For a new jail, that is wanted. For an existing jail, it is the old record, with
+// the new spec if inPlace is set, and otherwise with wanted as its successor.
 func (a *admission) merge(l *listing, old, wanted Record, inPlace bool) (record Record, err error) {
 	if old.Spec == nil {
 		wanted.Instance, err = a.options.Store.freeInstance(wanted.name())
@@ -358,8 +365,8 @@ func (a *admission) merge(l *listing, old, wanted Record, inPlace bool) (record 
 	return old, nil
 }
 
-// checkDestroy fails if the root of a jail is known to be indestructible. If the query fails, the
-// worker repeats it before it stops anything.
+// checkDestroy fails if it is known that the root of a jail cannot be destroyed. It ignores a failed query, because the
+// worker repeats the query before it stops the jail.
 func (a *admission) checkDestroy(ctx context.Context, record Record) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -372,8 +379,8 @@ func (a *admission) checkDestroy(ctx context.Context, record Record) error {
 	return nil
 }
 
-// lockVolume allows a volume to be deleted, unless check fails. No jail that declares it is admitted
-// until unlock is called.
+// lockVolume reserves a volume for deletion, unless check fails. No jail that declares the volume is admitted until
+// unlock is called.
 func (a *admission) lockVolume(name string, check func() error) (unlock func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -385,7 +392,8 @@ func (a *admission) lockVolume(name string, check func() error) (unlock func(), 
 	return a.markRemoving(volume.Dataset(a.options.Pool, name), "volume "+name)
 }
 
-// lockImage is like lockVolume, and returns ErrBusy for an image in use. ref is the name of the image in errors.
+// lockImage reserves an image for deletion, as lockVolume does for a volume. It returns ErrBusy if a jail uses the
+// image. ref is the name that error messages use for the image.
 func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -398,7 +406,7 @@ func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
 	return a.markRemoving(imageDataset(a.options.Pool, id), "image "+ref)
 }
 
-// markRemoving is called with a.mu held.
+// markRemoving marks a dataset as being deleted until unlock is called. The caller must hold a.mu.
 func (a *admission) markRemoving(dataset, what string) (unlock func(), err error) {
 	if a.removing[dataset] {
 		return nil, driver.ErrBusy.Withf("%s is still being deleted", what)

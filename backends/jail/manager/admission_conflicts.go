@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// assignAddress returns "" for a spec with an address. Otherwise it returns the jail's earlier
-// assignment, or a free address of the subnet. It is called with a.mu held.
+// assignAddress chooses the address of a jail: the address that was assigned to it earlier, or else a free address of
+// the subnet. It returns "" if the spec declares an address. The caller must hold a.mu.
 func (a *admission) assignAddress(l *listing, old Record, j *apijail.Jail) (string, error) {
 	if j.Spec.Network.Address != "" {
 		return "", nil
@@ -41,8 +41,8 @@ func (a *admission) assignAddress(l *listing, old Record, j *apijail.Jail) (stri
 		"subnet %s has no free address: set spec.network.address, or give the agent a larger --subnet", subnet)
 }
 
-// checkConflicts rejects a jail that needs what another jail or the host has, or what is being
-// deleted. It is called with a.mu held.
+// checkConflicts rejects a jail that needs an address, a port or a volume which another jail or the host already uses,
+// or an image or volume that is being deleted. The caller must hold a.mu.
 func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 	if err := a.checkRemovals(wanted); err != nil {
 		return err
@@ -89,7 +89,8 @@ func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 	}
 
 	newPorts := slices.DeleteFunc(slices.Clone(wanted.Spec.Spec.Ports), func(port apijail.Port) bool {
-		// The bridge gets its address with its first jail. The port is checked again before it is published.
+		// A bridge gets its gateway address only when its first jail is attached, so a port on that address cannot be
+		// checked yet. The port is checked again before it is published.
 		onFutureGateway := port.HostIP == link.Gateway.Addr().String() &&
 			!slices.Contains(l.network.value.Bridges[link.Bridge], link.Gateway)
 
@@ -116,7 +117,8 @@ func (a *admission) checkRemovals(wanted Record) error {
 	return nil
 }
 
-// checkLinks returns an error if the link of the named jail conflicts with that of another.
+// checkLinks returns an error if the network links of two jails conflict. mine belongs to the jail called name, and its
+// belongs to the jail called other.
 func checkLinks(mine, its driver.Link, name, other string) error {
 	switch {
 	case its.Name == mine.Name:
@@ -157,7 +159,8 @@ func checkPublished(j, other *apijail.Jail) error {
 
 // checkSharedVolumes returns an error if two jails declare a volume that they cannot share.
 func (a *admission) checkSharedVolumes(j, other *apijail.Jail) error {
-	// On Linux, a symlink in place of a mount point leads nowhere but into the other jail.
+	// Jails of one application may nest volumes on Linux. There, a symlink that replaces a mount point cannot lead out
+	// of the other jail's root. See hasVolumeInside.
 	application := j.Metadata.Application()
 	mayNest := a.options.Driver.OS == "linux" && application != "" && application == other.Metadata.Application()
 
@@ -171,7 +174,7 @@ func (a *admission) checkSharedVolumes(j, other *apijail.Jail) error {
 		}
 
 		mine := j.Spec.Volumes[i]
-		mySize, _ := mine.Size.Bytes() // both are valid
+		mySize, _ := mine.Size.Bytes() // both sizes have been validated
 		itsSize, _ := its.Size.Bytes()
 
 		if mySize != itsSize {
@@ -191,8 +194,8 @@ func (a *admission) checkSharedVolumes(j, other *apijail.Jail) error {
 	return nil
 }
 
-// hasVolumeInside reports whether a jail mounts another volume in this one. If jails share it, one
-// could replace the mount point of the other by a symlink.
+// hasVolumeInside reports whether a jail mounts another volume inside outer. That is dangerous if two jails share
+// outer, because one jail could replace the other's mount point with a symlink.
 func hasVolumeInside(j *apijail.Jail, outer apijail.Volume) bool {
 	return slices.ContainsFunc(j.Spec.Mounts(), func(v apijail.Volume) bool {
 		return strings.HasPrefix(v.MountPath, outer.MountPath+"/")

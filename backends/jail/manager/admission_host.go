@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// checkSpec rejects what this agent cannot or may not run.
+// checkSpec rejects a spec that this agent cannot run, or that the host's allow-lists forbid.
 func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 	spec := &wanted.Spec.Spec
 	if argv := wanted.workload().Command().Argv; len(argv) == 0 || argv[0] == "" {
@@ -78,7 +78,8 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 	return nil
 }
 
-// unusualPath returns a path that the output of FreeBSD's mount(8) would not show unambiguously, or "".
+// unusualPath returns the first mount path or host path that would be ambiguous in the output of FreeBSD's mount(8). It
+// returns "" if there is none.
 func unusualPath(spec *apijail.Spec) string {
 	paths := spec.MountPaths()
 	for _, v := range spec.Volumes {
@@ -88,8 +89,10 @@ func unusualPath(spec *apijail.Spec) string {
 	return cmp.Or(slices.DeleteFunc(paths, apijail.IsPlainPath)...)
 }
 
-// checkBackups rejects a repository that is invalid or not allowed. That must not keep a jail down that has come
-// from another node with its volume, so each of its backups reports the error instead.
+// checkBackups rejects a backup that cannot work, or whose repository is invalid or not allowed.
+//
+// The repository is not checked for a jail that has moved here from another node with its volume. Such a jail must
+// start anyway, and each of its backups reports the error instead.
 func (a *admission) checkBackups(l *listing, old, wanted Record) error {
 	for _, backup := range wanted.backups() {
 		if err := volume.CheckDump(backup, wanted.Spec); err != nil {
@@ -105,7 +108,7 @@ func (a *admission) checkBackups(l *listing, old, wanted Record) error {
 		_, hasVolume := l.datasets.value[volume.Dataset(a.options.Pool, backup.Volume)]
 		hasArrived := hasVolume && old.Spec == nil && !wanted.isStandalone()
 
-		// A dry run may be about to create the Secret.
+		// Values is nil in a dry run whose set has yet to create the Secret.
 		if hasArrived || backup.Values == nil {
 			continue
 		}
@@ -118,11 +121,12 @@ func (a *admission) checkBackups(l *listing, old, wanted Record) error {
 	return nil
 }
 
-// checkUsers rejects accounts that an existing root lacks, before the workload is stopped for them.
+// checkUsers rejects a spec that names a user or group which the jail's existing root lacks. The running command is
+// then not stopped for an update that could not start.
 func (a *admission) checkUsers(old, wanted Record) error {
 	root := a.options.Driver.Datasets.Path(rootDataset(a.options.Pool, old.rootName()))
 	if _, err := rootfs.LookupUser(root, "root"); err != nil {
-		return nil //nolint:nilerr // there are no accounts to check yet; the start reports an unknown one
+		return nil //nolint:nilerr // no accounts to check yet; the start reports an unknown account
 	}
 
 	if err := wanted.workload().CheckAccounts(root); err != nil {
@@ -132,8 +136,8 @@ func (a *admission) checkUsers(old, wanted Record) error {
 	return nil
 }
 
-// checkSpace returns an error if a jail's new volumes exceed the pool's free space. A client is
-// waiting, so query errors are left for the jail's worker to report.
+// checkSpace returns an error if a jail's new volumes exceed the pool's free space. It ignores failed queries, which
+// the jail's worker reports later.
 func (a *admission) checkSpace(ctx context.Context, l *listing, j *apijail.Jail) error {
 	if l.datasets.err != nil {
 		return nil

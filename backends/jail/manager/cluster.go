@@ -10,12 +10,14 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
-// Isolate changes the host's firewall policy. The caller must leave Policy.Jails alone, which the Manager maintains.
+// Isolate changes the host's firewall policy. The function change must not modify Policy.Jails, which the Manager
+// maintains.
 func (m *Manager) Isolate(ctx context.Context, change func(*isolation.Policy)) error {
 	return m.options.Driver.Isolate(ctx, change)
 }
 
-// ConfigureCluster sets up routes and virtual IPs.
+// ConfigureCluster sets up the routes and virtual IPs of a cluster on this host. It fails if a network of the host
+// overlaps the cluster's networks.
 func (m *Manager) ConfigureCluster(ctx context.Context, c driver.Cluster) error {
 	return m.tasks.Call(ctx, func(ctx context.Context) error {
 		defer m.host.forget()

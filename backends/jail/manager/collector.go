@@ -9,19 +9,20 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A collector destroys the roots of deleted jails that were still held at their deletion.
+// A collector destroys retired roots. A root is retired if it could not be destroyed together with its jail, because
+// something still held it (driver.ErrHeld).
 type collector struct{ options *Options }
 
-// run collects regularly until ctx is done.
+// run regularly tries to destroy the retired roots, until ctx is done.
 func (c *collector) run(ctx context.Context) {
-	// A backup job may hold many roots for weeks, so the pause grows with their number.
+	// A backup job may hold many roots for weeks, so the pause grows with the number of roots.
 	for roots := 0; wait.Sleep(ctx, interval*time.Duration(max(1, roots))) == nil; {
 		roots = c.collect(ctx)
 	}
 }
 
 func (c *collector) collect(ctx context.Context) (tried int) {
-	roots, _ := c.options.Store.retired() // saving a record reports an unusable state directory
+	roots, _ := c.options.Store.retired() // an unusable state directory is reported when a record is saved
 
 	for _, root := range roots {
 		if err := ignore(c.destroy(ctx, root), driver.ErrHeld); err != nil {

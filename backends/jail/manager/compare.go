@@ -17,10 +17,10 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Compare compares a valid spec with the host, and returns what Apply would do. It changes
-// nothing and does not wait for running jails.
+// Compare compares a valid spec with the host, and returns what Apply would do. It changes nothing, and does not wait
+// for the jail's worker.
 func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (c jailapi.Comparison, err error) {
-	// The same keel diff may have a Secret that does not exist yet.
+	// A missing Secret is not an error, because the same keel diff may declare that Secret.
 	secrets, err := secret.Bind(&j.Spec, m.Secrets.store.Lookup)
 	if err != nil && !errors.Is(err, secret.ErrMissing) {
 		return c, jailapi.Invalid.Errorf("%v", err)
@@ -47,7 +47,7 @@ func (a *admission) compare(ctx context.Context, host *hostCache, req request) (
 
 	admitted := t.rec
 
-	// The fields of a successor would not be compared with the host.
+	// Observe does not compare the fields of a successor with the host, so present the successor as the current record.
 	isReplaced := admitted.Next != nil && j.Spec.RecreateOnChange
 	if rejected != nil || isReplaced {
 		t.rec = asIfAdmitted(old, req)
@@ -55,7 +55,7 @@ func (a *admission) compare(ctx context.Context, host *hostCache, req request) (
 
 	var s sides
 	s.declared, s.observed, err = t.Observe(ctx)
-	if t.hasFinished() { // not recorded yet
+	if t.hasFinished() { // the command has exited, but the record does not say so yet
 		t.rec = t.rec.finished(t.history.Exit)
 		s.declared, s.observed, err = t.Observe(ctx)
 	}
@@ -79,7 +79,7 @@ func (a *admission) compare(ctx context.Context, host *hostCache, req request) (
 		}
 
 		stores := !sameJSON(old, t.rec)
-		t.rec = t.rec.released() // the same apply may bring its dependencies
+		t.rec = t.rec.released() // do not wait: the same apply may also create the jail's dependencies
 
 		res := drift.Ensure(ctx, t, drift.Options{DryRun: true})
 		c.Failure = report.OneLine(res.Err)
@@ -98,7 +98,8 @@ func (a *admission) compare(ctx context.Context, host *hostCache, req request) (
 	return c, nil
 }
 
-// asIfAdmitted returns a record that shows how a rejected spec differs from the host.
+// asIfAdmitted returns the record that the jail would have if the request's spec were its current spec. Observing that
+// record shows how a rejected spec, or a successor, differs from the host.
 func asIfAdmitted(old Record, req request) Record {
 	record := old
 	record.Spec = req.jail
@@ -112,7 +113,7 @@ func asIfAdmitted(old Record, req request) Record {
 	return record
 }
 
-// imageContent adds a field for a base image that was changed in place.
+// imageContent adds a field that reports a base image whose content has changed since the jail's root was cloned.
 func (s *sides) imageContent(changed bool, err error) {
 	switch {
 	case err != nil:
@@ -123,7 +124,8 @@ func (s *sides) imageContent(changed bool, err error) {
 	}
 }
 
-// document adds the fields that only the record has.
+// document adds the fields that cannot be observed on the host, by comparing the new document with the stored one.
+// Sensitive values are withheld.
 func (s *sides) document(j, old *apijail.Jail) {
 	want := recordedFields(j)
 	have := recordedFields(old)
@@ -160,8 +162,8 @@ func (f *recordedField) withhold(text string) {
 	}
 }
 
-// recordedFields returns the parts of a document that the host cannot report, by their path
-// with NUL characters between its keys.
+// recordedFields returns the parts of a document that cannot be observed on the host. Each key is the path of a field,
+// joined with NUL characters.
 func recordedFields(j *apijail.Jail) map[string]recordedField {
 	fields := map[string]recordedField{}
 	for _, v := range j.Spec.StoredValues() {
@@ -176,8 +178,8 @@ func recordedFields(j *apijail.Jail) map[string]recordedField {
 	return fields
 }
 
-// immutable adds a note to the fields that cannot change, from the error of Transition. Their
-// observed values are those of the record: the host may lack them.
+// immutable marks the fields that cannot be changed, according to the error of apijail.Transition. The observed value
+// of such a field is taken from the record, because the host may not have that value.
 func (s *sides) immutable(err error) {
 	joined, _ := err.(interface{ Unwrap() []error })
 	if joined == nil {
@@ -200,7 +202,7 @@ func (s *sides) immutable(err error) {
 	}
 }
 
-// toFields converts one side of a comparison.
+// toFields converts one side of a comparison to the API's type.
 func toFields(side drift.State) []jailapi.Field {
 	list := make([]jailapi.Field, len(side))
 	for i, l := range side {

@@ -28,7 +28,7 @@ type jailCopy struct {
 	original Record
 	target   *target
 	all      jailCopies
-	dirs     map[string]string // mounted in place of volumes, by their original names
+	dirs     map[string]string // directories to mount in place of volumes, by the original volume's name
 }
 
 func (c jailCopies) Prepare(name string) (volume.Copy, error) {
@@ -87,7 +87,8 @@ func (c jailCopy) Exec(ctx context.Context, argv []string, streams command.Strea
 	return c.target.exec(ctx, c.target.rec, argv, streams)
 }
 
-// createVolumes lets a volume without a backup begin as it would on a new host.
+// createVolumes creates the volumes of the copy. A volume that declares a backup is filled by restore, if restore is
+// not nil. Any other volume is filled from the image, as it would be on a new host.
 func (c jailCopy) createVolumes(ctx context.Context, restore func(volume, dir string) error) error {
 	t := c.target
 
@@ -113,7 +114,7 @@ func (c jailCopy) createVolumes(ctx context.Context, restore func(volume, dir st
 	return nil
 }
 
-// startAlone creates and starts a jail that has only a loopback interface. Its volumes exist.
+// startAlone creates and starts the copy, with only a loopback interface. The copy's volumes must already exist.
 func (c jailCopy) startAlone(ctx context.Context) error {
 	t := c.target
 	drv := t.Driver
@@ -157,7 +158,7 @@ func (c jailCopy) AwaitReady(ctx context.Context, timeout time.Duration) error {
 	err := wait.Poll{Interval: time.Second, Timeout: timeout}.Until(ctx, func() (bool, error) {
 		unready = c.all.prober.probe(ctx, t.rec, probe, t.probeGrace(), true)
 
-		// An exec probe also runs without the command.
+		// An exec probe can succeed even after the command has exited, so check the command too.
 		jails, err := t.Driver.Jails.List(ctx)
 		if state := jails[driver.JailName(t.name())]; err == nil && exited(state) {
 			exit := jailapi.Exit{Code: state.Exit, Output: t.lastLines()}

@@ -11,10 +11,11 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A teardownPlan adds the steps that remove a jail from the host, for good or for its successor.
+// A teardownPlan adds the steps that remove a jail from the host, either permanently or to make way for a successor.
 type teardownPlan struct{ *plan }
 
-// proceed stops nothing unless the deletion can complete.
+// proceed stops the jail's command, and then plans the deletion. It first checks that the root can be destroyed, so
+// that the command is not stopped for a deletion that cannot complete.
 func (p teardownPlan) proceed(ctx context.Context) error {
 	if p.seen.command.alive && p.t.stopping.signalled.IsZero() {
 		if err := p.t.Driver.Datasets.CanDestroy(ctx, p.t.rootDataset()); err != nil {
@@ -29,9 +30,10 @@ func (p teardownPlan) proceed(ctx context.Context) error {
 	return p.withBackoff("deletion continues", p.delete)
 }
 
-// delete removes a jail but no volume. The link goes first, because the host would get
-// it back as an orphan. The record goes last, because a delete continues from it after
-// a crash. A failed step ends the attempt.
+// delete adds the steps that remove everything of a jail except its volumes. A failed step ends the attempt.
+//
+// The link is removed first, because destroying the jail would return the link to the host as an orphan. The record is
+// removed last, because the agent needs the record to continue the deletion after a crash.
 func (p teardownPlan) delete() {
 	const field = "delete"
 	d := p.t.Driver
@@ -72,8 +74,8 @@ func (p teardownPlan) delete() {
 	p.try(field, "remove the record of "+t.name(), everything(), p.removeRecord, nil)
 }
 
-// removeRecord removes the record and the output once an observation shows that nothing else
-// is left.
+// removeRecord is the last step of a teardown. It observes the host again, and fails if anything of the jail remains.
+// Otherwise it promotes the successor, or removes the jail's isolation rules, output and record.
 func (p teardownPlan) removeRecord(ctx context.Context) error {
 	p.t.host.forget()
 
@@ -82,7 +84,7 @@ func (p teardownPlan) removeRecord(ctx context.Context) error {
 		return err
 	}
 
-	seen.record = nil // only that may be left
+	seen.record = nil // the record is expected to remain
 	left := seen.sides()
 
 	for _, f := range drift.Compare(left.declared, left.observed) {
@@ -113,7 +115,8 @@ func (p teardownPlan) removeRecord(ctx context.Context) error {
 	return p.t.remove()
 }
 
-// destroyRoot destroys the root, or leaves it to the collector if something still holds it.
+// destroyRoot destroys the jail's root. If something still holds the root, destroyRoot retires it, so that the
+// collector destroys it later.
 func (p teardownPlan) destroyRoot(ctx context.Context) error {
 	t := p.t
 	err := t.Driver.Datasets.Destroy(ctx, t.rootDataset())
@@ -135,7 +138,8 @@ func (t *target) promote(ctx context.Context) error {
 	next := *t.rec.Next
 	next.Instance = instance
 
-	// A volume that the successor does not declare may be deleted, and is then not lost.
+	// Carry over only the used volumes that the successor declares. An operator may delete any other volume, which must
+	// not be reported as lost afterwards.
 	next.UsedVolumes = slices.DeleteFunc(next.managedVolumes(), func(volume string) bool {
 		return !t.rec.hasUsed(volume)
 	})

@@ -13,27 +13,29 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// dependencyInterval is how often a jail looks at a dependency that is on its way.
+// dependencyInterval is how often a jail checks a dependency that is expected to reach its condition soon.
 const dependencyInterval = 250 * time.Millisecond
 
-// An obstacle is a dependency that has not reached its condition, or a surge replica that has not taken over. The zero
-// value is none.
+// An obstacle is something that a jail waits for, such as a dependency that has not reached its condition, or a surge
+// replica that has not taken over yet. The zero value means that there is no obstacle.
 type obstacle struct {
 	reason string
-	// transient is false if the dependency is missing or failing, so that a client need not wait for it.
+	// transient is true if the obstacle is expected to disappear by itself. It is false for a dependency that is
+	// missing or failing, which a client need not wait for.
 	transient bool
 	isSurge   bool
 }
 
-// awaiting returns the record of a new or changed spec, which starts only after its dependencies. In a
-// cluster, the control plane waits for them instead.
+// awaiting returns the record with AwaitsDependencies set, if its spec has dependencies. Use it for a new or changed
+// spec. The flag is never set in a cluster, where the control plane waits for the dependencies.
 func (r Record) awaiting() Record {
 	r.AwaitsDependencies = len(r.Spec.Spec.DependsOn) > 0 && r.isStandalone()
 
 	return r
 }
 
-// released returns the record, and its successor, as they are once they have nothing to wait for.
+// released returns a copy of the record in which neither the jail nor its successor waits for dependencies or for a
+// surge replica.
 func (r Record) released() Record {
 	r.AwaitsDependencies = false
 	r.AwaitsSurge = false
@@ -45,7 +47,7 @@ func (r Record) released() Record {
 	return r
 }
 
-// obstacleOf returns the first dependency that a record still waits for.
+// obstacleOf returns the first dependency that a record still waits for, or the zero value.
 func (r *registry) obstacleOf(record Record, now time.Time) obstacle {
 	if !record.AwaitsDependencies {
 		return obstacle{}
@@ -93,7 +95,8 @@ func (r Record) hasReached(condition apijail.Condition, ready bool) bool {
 	}
 }
 
-// isHeldUp reports whether a record, which is the jail's own or its successor, must wait.
+// isHeldUp reports whether a record must wait for a dependency or a surge replica, and stores the reason in
+// t.run.obstacle. The record is either the jail's current record or its successor.
 func (t *target) isHeldUp(record Record) bool {
 	t.run.obstacle = t.registry.obstacleOf(record, t.Now())
 
@@ -105,8 +108,9 @@ func (t *target) isHeldUp(record Record) bool {
 	return t.run.obstacle.reason != ""
 }
 
-// awaitDependencies returns a Wait until the dependencies are met, and then records that. Later starts,
-// as after a crash or a reboot, do not wait again: a missing dependency must not keep a jail down.
+// awaitDependencies returns a Wait until the jail's dependencies are met, and then adds a step that records this. Later
+// starts, for example after a crash or a reboot, do not wait again, because a missing dependency must not keep a jail
+// down.
 func (p *plan) awaitDependencies() error {
 	t := p.t
 	if t.isHeldUp(t.rec) {
@@ -125,14 +129,14 @@ func (p *plan) awaitDependencies() error {
 
 func (o obstacle) wait(now time.Time) error {
 	delay := time.Second
-	if o.transient && !o.isSurge { // the surgeController wakes the jail
+	if o.transient && !o.isSurge { // no need to poll for a surge replica: the surgeController wakes the jail
 		delay = dependencyInterval
 	}
 
 	return &drift.Wait{Until: now.Add(delay), Reason: o.reason}
 }
 
-// checkCycle rejects a jail that would wait for itself. It is called with a.mu held.
+// checkCycle rejects a jail whose dependencies lead back to the jail itself. The caller must hold a.mu.
 func (a *admission) checkCycle(wanted Record) error {
 	cycle := apijail.FindCycle(wanted.name(), wanted.Spec.Spec.DependsOn, a.registry.dependenciesOf)
 	if cycle == nil {
@@ -143,7 +147,7 @@ func (a *admission) checkCycle(wanted Record) error {
 		strings.Join(cycle, " -> "))
 }
 
-// dependenciesOf returns the dependencies in the latest spec of a jail, which need not exist.
+// dependenciesOf returns the dependencies in the latest spec of a jail. It returns nil if the jail does not exist.
 func (r *registry) dependenciesOf(name string) []apijail.Dependency {
 	jail, _ := r.get(name)
 
@@ -155,11 +159,12 @@ func (r *registry) dependenciesOf(name string) []apijail.Dependency {
 	return records[len(records)-1].Spec.Spec.DependsOn
 }
 
-// shutdownBudget is the time within which all jails must have stopped. The agent's unit allows a little more.
+// shutdownBudget is the time within which all jails must have stopped when the host shuts down. The agent's service
+// unit allows a little more.
 const shutdownBudget = 170 * time.Second
 
-// awaitsDependants reports whether a shutdown has to stop another jail first. It never takes the time that this
-// one needs for its own grace period.
+// awaitsDependants reports whether this jail must keep running during a shutdown, because a jail that depends on it has
+// not stopped yet. The jail stops waiting when only its own grace period remains of shutdownBudget.
 func (t *target) awaitsDependants(grace time.Duration) bool {
 	if !t.run.shutdown {
 		return false
@@ -170,7 +175,8 @@ func (t *target) awaitsDependants(grace time.Duration) bool {
 	return passed+grace < shutdownBudget && hasRunningDependant(t.registry.all(), t.rec, map[string]bool{})
 }
 
-// hasRunningDependant also looks beyond those that do not run, such as a finished migration.
+// hasRunningDependant reports whether a running jail depends on the given jail, directly or indirectly. For example, if
+// web depends on a finished migration that depends on db, then web is a running dependant of db.
 func hasRunningDependant(jails []*entry, of Record, visited map[string]bool) bool {
 	visited[of.name()] = true
 

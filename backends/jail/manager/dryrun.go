@@ -14,18 +14,18 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
-// A DryRun checks several jails as if they were applied one after the other, on a copy of the host's records. So keel
-// compose up learns of a port conflict, for example, before it changes anything.
+// A DryRun checks several jails as if they were applied one after the other. It works on a copy of the host's records,
+// so keel compose up can learn of a port conflict, for example, before it changes anything.
 type DryRun struct {
 	set       *jailapi.Set
 	secrets   secret.Lookup
 	actual    *registry
-	admission *admission // to the copy
+	admission *admission // admits to a copy of the registry
 	host      *hostCache
 }
 
-// DryRun starts a dry run for a set of documents, from the host as it will be just before the set's first jail is
-// applied.
+// DryRun starts a dry run for a set of documents. The dry run begins with the host as it will be just before the set's
+// first jail is applied: the leaving jails are gone, and the set's own jails have released their ports.
 func (m *Manager) DryRun(set *jailapi.Set) *DryRun {
 	planned := newAdmission(m.options, newRegistry())
 	planned.owners = m.Volumes.Owners
@@ -56,7 +56,8 @@ func (m *Manager) DryRun(set *jailapi.Set) *DryRun {
 	}
 }
 
-// Image returns the image that a jail of the set would get, or nil for a base image, and the logins for it.
+// Image returns the image that a jail of the set would get, and the registry logins for pulling it. The image is nil if
+// the jail uses a base image.
 func (r *DryRun) Image(ctx context.Context, j *apijail.Jail) (*image.Image, apijail.Logins, error) {
 	req, err := r.request(ctx, j)
 
@@ -75,7 +76,8 @@ func (r *DryRun) request(ctx context.Context, j *apijail.Jail) (request, error) 
 	return req, err
 }
 
-// Admit returns why the next jail of the set would be refused, and in the Verdict how it differs.
+// Admit checks the next jail of the set, and returns an error if the jail would be refused. The Verdict says whether
+// the jail would change and, if the set asks for a comparison, how.
 func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict, err error) {
 	req, err := r.request(ctx, j)
 	if err != nil {
@@ -85,7 +87,7 @@ func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict,
 	name := j.Metadata.Name
 	planned := r.admission.registry
 
-	// An unchanged jail is admitted without a check, but an earlier one may have been given its port.
+	// Admission skips its checks for an unchanged jail, but an earlier jail of the set may have taken this jail's port.
 	for _, other := range planned.records() {
 		if err := checkPublished(j, other.Spec); err != nil {
 			return v, err
@@ -128,13 +130,14 @@ func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict,
 	return v, r.checkFirstStart(ctx, admitted.record)
 }
 
-// checkFirstStart is checkSuccessor for a jail without a root, which may take the place of one that leaves.
+// checkFirstStart returns an error if a jail that has no root yet could not start from its image. It does what
+// checkSuccessor does for a replacement, because a new jail may take the place of a jail that the set removes.
 func (r *DryRun) checkFirstStart(ctx context.Context, record Record) error {
 	options := r.admission.options
 	latest := cmp.Or(record.Next, &record)
 
 	unfit := options.checkImage(*latest)
-	if unfit == nil || isOneOff(record.Spec) { // whose exit status tells
+	if unfit == nil || isOneOff(record.Spec) { // a one-off jail reports the problem through its exit status
 		return nil
 	}
 
@@ -143,7 +146,7 @@ func (r *DryRun) checkFirstStart(ctx context.Context, record Record) error {
 		return err
 	}
 
-	// A root may have gained what its image lacks.
+	// An existing root may have gained the program or account that the image lacks.
 	if _, hasRoot, err := listed.dataset(rootDataset(options.Pool, record.rootName())); hasRoot || err != nil {
 		return err
 	}
@@ -151,7 +154,8 @@ func (r *DryRun) checkFirstStart(ctx context.Context, record Record) error {
 	return jailapi.Invalid.Errorf("jail %s could not start from %s: %v", record.name(), latest.Spec.Spec.Image, unfit)
 }
 
-// checkTrialPorts rejects a port that another jail of the set releases in an update that can be rolled back.
+// checkTrialPorts rejects a port that another jail of the set releases in an update with a trial. That jail needs the
+// port again if its update is rolled back.
 func (r *DryRun) checkTrialPorts(j *apijail.Jail) error {
 	for _, other := range r.set.Jails {
 		actual, _ := r.actual.get(other.Metadata.Name)
@@ -174,8 +178,8 @@ func (r *DryRun) checkTrialPorts(j *apijail.Jail) error {
 	return nil
 }
 
-// takePorts makes the jails with the given IDs stop publishing the ports that j needs. They may be waiting for j
-// before their own update, or need a port of j in turn.
+// takePorts makes the jails with the given IDs stop publishing the ports that j needs. The ports cannot simply be left
+// to those jails' own updates, which may wait for j, or need one of j's ports in turn.
 func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string) error {
 	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(j.Spec.Ports, port.Conflicts) }
 
@@ -196,7 +200,8 @@ func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string)
 	return nil
 }
 
-// withoutPorts removes ports from all versions of a jail.
+// withoutPorts returns a copy of a record without the matching ports. It also removes them from the successor, and from
+// the version that a trial may return to.
 func withoutPorts(r Record, remove func(apijail.Port) bool) Record {
 	r.Spec = new(*r.Spec)
 	r.Spec.Spec.Ports = slices.DeleteFunc(slices.Clone(r.Spec.Spec.Ports), remove)

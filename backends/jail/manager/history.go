@@ -8,25 +8,25 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// history is the observed history of a jail's command.
+// history is what this agent has observed of a jail's command. It is not stored.
 type history struct {
 	driver.Running
-	listErr      error         // why the jail could not be listed
-	lastExit     *jailapi.Exit // nil: none since the Manager was made
-	exitedRun    time.Time     // the start of the command that had lastExit
-	observed     time.Time     // when the listing began
+	listErr      error         // why the last listing of the jail failed, or nil
+	lastExit     *jailapi.Exit // nil if this Manager has seen no exit
+	exitedRun    time.Time     // when the command that ended with lastExit was started
+	observed     time.Time     // when the last successful listing began
 	restarts     int
 	blocked      string // see driver.Net.Blocked
 	portsBlocked bool
-	isolation    string // a warning
+	isolation    string // a warning about the jail's isolation rules, or ""
 
-	// These concern a Rollout.
+	// The remaining fields are used to evaluate a Rollout.
 	promoted           time.Time // when this version replaced its predecessor, or zero
-	excusedRun         time.Time // the start of a command whose exit does not count
+	excusedRun         time.Time // the start time of a command whose exit is not a failure
 	restartsWhenPassed int
 }
 
-// observe records the state of a jail at now.
+// observe records the state of a jail at the time now. It calls output for the last lines of a command that has failed.
 func (h *history) observe(j driver.Running, now time.Time, output func() string) {
 	switch {
 	case !exited(j):
@@ -44,7 +44,7 @@ func (h *history) observe(j driver.Running, now time.Time, output func() string)
 		if h.Started.Equal(j.Started) && h.Alive {
 			h.lastExit.At = &now // otherwise the time of the exit is unknown
 		}
-	case h.lastExit.Code == nil && j.Exit != nil: // it became known
+	case h.lastExit.Code == nil && j.Exit != nil: // the exit status became known only now
 		exit := *h.lastExit
 		h.lastExit = &exit
 		exit.Code = j.Exit
@@ -54,8 +54,8 @@ func (h *history) observe(j driver.Running, now time.Time, output func() string)
 	h.observed = now
 }
 
-// restarted records a restart by the agent. Unless a liveness probe caused it, the previous
-// command's exit is no longer of interest.
+// restarted records that the agent has restarted the command. unhealthy is the failure of the liveness probe that
+// caused the restart, or "". Only a restart after such a failure is counted, and keeps the previous command's exit.
 func (h *history) restarted(unhealthy string) {
 	exit := *cmp.Or(h.lastExit, &jailapi.Exit{})
 	h.lastExit = nil

@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
-// checkOverlap fails if a link's subnet overlaps that of another interface. The bridge would
-// take over that interface's route, and possibly its router's address.
+// checkOverlap fails if a link's subnet overlaps the subnet of one of the host's interfaces. The bridge would take over
+// that interface's route, and possibly the address of its router.
 func checkOverlap(network driver.Net, link driver.Link) error {
 	for _, name := range slices.Sorted(maps.Keys(network.Host)) {
 		if i := slices.IndexFunc(network.Host[name], link.Address.Overlaps); i >= 0 {
@@ -24,8 +24,8 @@ func checkOverlap(network driver.Net, link driver.Link) error {
 	return nil
 }
 
-// checkPorts fails if a program of the host listens on one of the ports. Forwarding would
-// silently divert its traffic.
+// checkPorts fails if a program on the host listens on one of the ports. Forwarding the port to a jail would silently
+// divert that program's traffic.
 func (o *Options) checkPorts(ports []apijail.Port) error {
 	for _, port := range ports {
 		if err := o.Driver.CheckPort(port); err != nil {

@@ -16,15 +16,15 @@ import (
 
 const hostsPath = "/etc/hosts"
 
-// hostsFiles lets the jails of a host find each other by name. Jails that see the same names share
-// one /etc/hosts, so a new jail costs one write for each application, and a lookup needs no process
-// of Keel. It is safe for concurrent use.
+// hostsFiles maintains the /etc/hosts files through which the jails of a host find each other by name. Jails that see
+// the same names share one file. A new jail therefore costs one write for each application, and a name lookup needs no
+// Keel process. It is safe for concurrent use.
 type hostsFiles struct {
 	options  *Options
 	registry *registry
 
 	mu      sync.Mutex
-	written uint64 // the version of the registry that the files have
+	written uint64 // the registry's specVersion when the files were last written
 }
 
 func namesOf(r Record) dnsconfig.Jail {
@@ -36,8 +36,8 @@ func namesOf(r Record) dnsconfig.Jail {
 	return dnsconfig.Jail{Name: r.name(), Address: address, Spec: &r.Spec.Spec}
 }
 
-// fileOf returns the /etc/hosts of a jail that is about to be created. It reports false if the jail
-// keeps its own, which its image or its root has. The root may not be mounted yet.
+// fileOf returns the /etc/hosts for a jail that is about to be created. provided is false if the jail keeps the file
+// from its own image or root instead. Pass the directories of both in roots, because the root may not be mounted yet.
 func (h *hostsFiles) fileOf(record Record, roots ...string) (file driver.File, provided bool, err error) {
 	names := namesOf(record)
 	file = driver.File{Path: hostsPath, Mode: 0o644}
@@ -68,14 +68,14 @@ func (h *hostsFiles) fileOf(record Record, roots ...string) (file driver.File, p
 	return file, true, err
 }
 
-// refresh updates the files, and reports the result if there was something to do.
+// refresh updates the files if they are outdated, and then reports the result to Options.Done.
 func (h *hostsFiles) refresh() {
 	if outdated, err := h.update(); outdated {
 		h.options.Done(drift.Result{Target: "hosts", Err: err})
 	}
 }
 
-// update writes the files if a record has changed since the last success.
+// update writes the files if a spec has changed since they were last written successfully.
 func (h *hostsFiles) update() (outdated bool, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

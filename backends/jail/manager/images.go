@@ -27,7 +27,8 @@ func (m *Manager) Images(ctx context.Context) ([]jailapi.Image, error) {
 	return list, err
 }
 
-// HasNewerImage reports whether a pull or an import has moved the tag of a jail since it was applied.
+// HasNewerImage reports whether the tag of a jail's image now refers to another digest than when the jail was applied,
+// because of a pull or an import.
 func (m *Manager) HasNewerImage(name string) bool {
 	current, _ := m.registry.get(name)
 
@@ -41,8 +42,10 @@ func (m *Manager) HasNewerImage(name string) bool {
 	return tagged != nil && tagged.Digest != latest.Image.Digest
 }
 
-// DeleteImage removes an image by name or digest. It returns ErrBusy if a jail uses it. If ctx is done
-// before, it does nothing; if ctx is done afterwards, the deletion continues, and the error reports it.
+// DeleteImage removes an image by name or digest. It returns ErrBusy if a jail uses the image.
+//
+// If ctx is done before the deletion begins, nothing is deleted. If ctx is done later, the deletion continues in the
+// background, and the error says so.
 func (m *Manager) DeleteImage(ctx context.Context, ref string) error {
 	err := m.tasks.Call(ctx, func(ctx context.Context) error { return m.deleteImage(ctx, ref) })
 	if errors.Is(err, task.ErrContinues) {
@@ -67,8 +70,8 @@ func (m *Manager) deleteImage(ctx context.Context, ref string) error {
 	})
 }
 
-// PruneImages removes the images that no jail uses and that could be pulled again, and the layers that no
-// image has. It treats the end of ctx like DeleteImage.
+// PruneImages removes the images that no jail uses and that could be pulled again, and the layers that belong to no
+// image. It handles a cancelled ctx as DeleteImage does.
 func (m *Manager) PruneImages(ctx context.Context) (jailapi.Pruned, error) {
 	var pruned jailapi.Pruned
 
@@ -111,7 +114,7 @@ func (m *Manager) pruneImages(ctx context.Context) (pruned jailapi.Pruned, err e
 	return pruned, nil
 }
 
-// imageInterval is the time between two looks for unused images, unless a jail has changed.
+// imageInterval is the time between two searches for unused images. A change of a jail's spec causes an earlier search.
 const imageInterval = time.Minute
 
 func (m *Manager) collectImagesRegularly(ctx context.Context) {
@@ -156,7 +159,8 @@ func (m *Manager) collectImages(ctx context.Context) drift.Result {
 	return result
 }
 
-// neededImages knows nothing while a record is unreadable or the control plane is away. Others report both.
+// neededImages returns the images that must be kept. isKnown is false while a record is unreadable or the control plane
+// is unreachable, and no image may be removed then. Both problems are reported elsewhere.
 func (m *Manager) neededImages(ctx context.Context) (needs image.Needs, isKnown bool) {
 	var err error
 	if m.options.ClusterImages != nil {
@@ -177,10 +181,11 @@ func (m *Manager) neededImages(ctx context.Context) (needs image.Needs, isKnown 
 	return needs, err == nil && !slices.ContainsFunc(m.registry.all(), isUnreadable)
 }
 
-// pullPollInterval is how often a jail checks on the pull of its image.
+// pullPollInterval is how often a jail checks whether its image has been pulled.
 const pullPollInterval = 500 * time.Millisecond
 
-// obtainImage plans for a missing image. The pull runs in the background, and the jail waits.
+// obtainImage adds the step that pulls the missing image of a record. The pull runs in the background while the jail
+// waits. A base image cannot be pulled, so the step is refused for one.
 func (p *plan) obtainImage(r *Record) {
 	t := p.t
 	ref := r.Spec.Spec.Image

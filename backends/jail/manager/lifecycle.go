@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Stop stops a jail gracefully and keeps it stopped, even across reboots. Like Start and
-// Restart, it returns what Apply does, or ErrNotFound.
+// Stop stops a jail gracefully and keeps it stopped, even across reboots. Stop, Start and Restart return the same
+// results as Apply, or ErrNotFound if the jail does not exist.
 func (m *Manager) Stop(ctx context.Context, name string) (drift.Result, error) {
 	return m.control(ctx, name, Record.stopped)
 }
@@ -32,7 +32,8 @@ func (m *Manager) Restart(ctx context.Context, name string) (drift.Result, error
 	return m.control(ctx, name, func(r Record) Record { return r.in(Restarting) })
 }
 
-// SetGrace replaces the grace period of a jail until its next start. It is not stored. Empty restores the spec's.
+// SetGrace overrides a jail's stopGracePeriod until the jail next starts. The override is not stored. An empty grace
+// removes the override.
 func (m *Manager) SetGrace(ctx context.Context, name string, grace apijail.Period) error {
 	if _, err := grace.Duration(); err != nil {
 		return jailapi.Invalid.Errorf("the time to stop %v", err)
@@ -51,7 +52,7 @@ func (m *Manager) SetGrace(ctx context.Context, name string, grace apijail.Perio
 	return nil
 }
 
-// control changes the record of a jail on an operator's request, and runs the jail.
+// control replaces a jail's record with next(record) on an operator's request, and then runs the jail.
 func (m *Manager) control(ctx context.Context, name string, next func(Record) Record) (drift.Result, error) {
 	changed := false
 	result, err := m.workers.do(ctx, name, func(ctx context.Context, w *worker) error {
@@ -68,7 +69,7 @@ func (m *Manager) control(ctx context.Context, name string, next func(Record) Re
 
 		wanted := next(record)
 
-		// A jail that could not start again keeps running.
+		// Do not stop a running jail for a restart if it could not start again.
 		isRestart := wanted.Phase == Restarting && w.target.history.Alive
 		if isRestart && m.options.Driver.CheckSandbox != nil {
 			if err := m.options.Driver.CheckSandbox(ctx, m.options.sandboxOf(wanted)); err != nil {
@@ -86,15 +87,16 @@ func (m *Manager) control(ctx context.Context, name string, next func(Record) Re
 	return result, err
 }
 
-// Delete records that a jail must be deleted and deletes it at once, without its
-// volumes. An update on trial is rolled back first. The error of the Result is a drift.Wait meanwhile.
-// After that, a failure or an interruption the Manager continues by itself. ErrNotFound:
-// there is no record with that name. It treats the end of ctx like Apply.
+// Delete records that a jail must be deleted, and begins the deletion at once. The jail's volumes are kept. It returns
+// ErrNotFound if there is no record with that name, and handles a cancelled ctx as Apply does.
+//
+// An update on trial is rolled back first. While the deletion waits for that, or for the command to stop, the error of
+// the Result is a drift.Wait. The Manager continues the deletion by itself after a wait, a failure or an interruption.
 func (m *Manager) Delete(ctx context.Context, name string) (drift.Result, error) {
 	return m.workers.do(ctx, name, m.recordDeletion)
 }
 
-// SubmitDelete is to Delete what Submit is to Apply.
+// SubmitDelete is like Delete, but waits at most a second for the run, as Submit does.
 func (m *Manager) SubmitDelete(ctx context.Context, name string) error {
 	run, err := m.workers.submit(ctx, name, m.recordDeletion)
 	if err == nil {
@@ -104,8 +106,8 @@ func (m *Manager) SubmitDelete(ctx context.Context, name string) error {
 	return err
 }
 
-// Continue continues a deletion at once. ErrNotFound: that jail is gone. Another one with its
-// name stays.
+// Continue resumes the deletion of a jail at once, without waiting for a backoff. It returns ErrNotFound once that jail
+// is gone. It never deletes a new jail that has the same name.
 func (m *Manager) Continue(ctx context.Context, name string) (drift.Result, error) {
 	return m.workers.do(ctx, name, func(ctx context.Context, w *worker) error {
 		record, err := w.record()
@@ -127,7 +129,7 @@ func (m *Manager) recordDeletion(ctx context.Context, w *worker) error {
 		return fmt.Errorf("delete jail %s: %w", w.name, err)
 	}
 
-	// Asking again also skips the backoff, although the record stays the same.
+	// A repeated request skips the backoff too, although it does not change the record.
 	w.target.skipBackoff()
 
 	if proven := lastProven(record); proven != nil && record.Phase != Deleting {
@@ -141,8 +143,8 @@ func (m *Manager) recordDeletion(ctx context.Context, w *worker) error {
 	return err
 }
 
-// Shutdown begins to stop all jails gracefully, dependants first, for a host that is shutting down. It is not
-// recorded, so the next Manager starts them again.
+// Shutdown begins to stop all jails gracefully, dependants first, because the host is shutting down. The shutdown is
+// not recorded, so the next Manager starts the jails again.
 func (m *Manager) Shutdown(ctx context.Context) error {
 	return m.tasks.Call(ctx, func(context.Context) error {
 		m.workers.shutDown()

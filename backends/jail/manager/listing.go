@@ -13,23 +13,23 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// A listing is the state of a host at one moment. Each part is complete or an error.
+// A listing is the state of a host at one moment. Each part holds either a complete result or an error.
 type listing struct {
 	began      time.Time
-	generation uint64 // of the hostCache at that time
+	generation uint64 // the generation of the hostCache when the listing began
 
 	jails    result[map[string]driver.Running]
 	limits   result[map[string]driver.Limits]
 	datasets result[map[string]driver.Dataset]
 	mounts   result[map[string]string] // source by target, topmost mount only
 	network  result[driver.Net]
-	// addresses has the jail of each address in network.
+	// addresses maps the address of each link in network to the link's jail.
 	addresses map[netip.Addr]string
 	// hasStrays is set if a jail without a readable record may have an address.
 	hasStrays bool
 }
 
-// dataset returns a dataset and whether it exists, or why that is unknown.
+// dataset returns a dataset and whether it exists. It returns an error if that is unknown.
 func (l *listing) dataset(name string) (set driver.Dataset, exists bool, err error) {
 	set, exists = l.datasets.value[name]
 	if set.Unknown != "" {
@@ -39,7 +39,7 @@ func (l *listing) dataset(name string) (set driver.Dataset, exists bool, err err
 	return set, exists, l.datasets.err
 }
 
-// command returns the state of a jail's command, or why that is unknown.
+// command returns the state of a jail's command, or an error if the state is unknown.
 func (l *listing) command(jail string) (driver.Running, error) {
 	running := l.jails.value[jail]
 	if running.Unknown != "" {
@@ -54,9 +54,8 @@ type result[T any] struct {
 	err   error
 }
 
-// A hostCache shares one listing among all jails, until something changes or a new pass begins.
-// Errors are cached too, so that a hanging host is not queried again for every jail. It is safe
-// for concurrent use.
+// A hostCache shares one listing of the host among all jails, until something changes or a new pass begins. Errors are
+// cached too, so that a hanging host is not queried again for every jail. It is safe for concurrent use.
 type hostCache struct {
 	options  *Options
 	registry *registry
@@ -64,22 +63,23 @@ type hostCache struct {
 	mu         sync.Mutex
 	generation uint64 // increased by forget
 	last       *listing
-	loading    chan struct{} // closed at the end of the listing in progress; nil: none
+	loading    chan struct{} // closed when the listing in progress ends; nil if there is none
 }
 
 func newHostCache(o *Options, registry *registry) *hostCache {
 	return &hostCache{options: o, registry: registry}
 }
 
-// listFor returns a listing that has at least what concerns the given records of one jail, and began
-// after the last forget. It lists only that if it can, so that a change costs the same on a full host.
+// listFor returns a listing that began after the last call of forget, and that covers at least the given records of one
+// jail. If the cached listing is outdated, listFor lists only that jail where possible. Changing one jail then costs
+// the same on a full host as on an empty one.
 func (c *hostCache) listFor(ctx context.Context, allMounts bool, records ...Record) (*listing, error) {
 	c.mu.Lock()
 	last := c.last
 	outdated := last != nil && last.generation < c.generation
 	c.mu.Unlock()
 
-	// Only a complete listing shows which addresses the jails without a record have.
+	// Jails without a record need a complete listing, because nothing else shows which addresses they use.
 	if c.options.Driver.Narrow == nil || !outdated || last.hasStrays {
 		return c.list(ctx)
 	}
@@ -103,7 +103,7 @@ func (c *hostCache) listFor(ctx context.Context, allMounts bool, records ...Reco
 	return c.query(ctx, c.options.Driver.Narrow(scope))
 }
 
-// forget makes later calls of list wait for a listing that begins after now.
+// forget invalidates the cached listing. Later calls of list wait for a listing that begins after this call.
 func (c *hostCache) forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -111,8 +111,8 @@ func (c *hostCache) forget() {
 	c.generation++
 }
 
-// list returns a listing that began after the last forget. Only one listing is in progress at a
-// time, and all who wait for it share the next. It returns an error only if ctx is done.
+// list returns a complete listing that began after the last call of forget. Only one listing is in progress at a time,
+// and all callers that need a newer listing share the next one. It returns an error only if ctx is done.
 func (c *hostCache) list(ctx context.Context) (*listing, error) {
 	c.mu.Lock()
 	wanted := c.generation
@@ -143,7 +143,7 @@ func (c *hostCache) list(ctx context.Context) (*listing, error) {
 	return c.last, nil
 }
 
-// load lists the host, caches the result, and wakes those who wait for it.
+// load lists the host, caches the result, and wakes the callers that are waiting in list.
 func (c *hostCache) load(ctx context.Context, generation uint64) (loaded *listing, err error) {
 	defer func() {
 		c.mu.Lock()
@@ -197,8 +197,8 @@ func (c *hostCache) query(ctx context.Context, list driver.Listings) (*listing, 
 	return l, nil
 }
 
-// listTimeout returns the error for a listing that ctx interrupted. It names the first query
-// that timed out, because the later ones never ran.
+// listTimeout returns the error for a listing that ctx has interrupted. The error names only the first query that timed
+// out, because the later queries never ran.
 func listTimeout(err error, requested ...error) error {
 	parts := []string{"jails", "limits", "datasets", "network", "mounts"}
 

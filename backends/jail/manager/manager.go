@@ -26,8 +26,8 @@ type Options struct {
 	Driver driver.Driver
 	Store  *Store
 	Images *image.Store
-	Pool   string // parent dataset of Keel's, such as "zroot"
-	Node   string // its name distinguishes this host from all others on its networks
+	Pool   string // the parent of Keel's datasets, such as "zroot"
+	Node   string // a name that distinguishes this host from all others on its networks
 
 	// Machine identifies this host in its backups.
 	Machine volume.Machine
@@ -35,16 +35,17 @@ type Options struct {
 	// Subnet provides the addresses of jails that declare none.
 	Subnet netip.Prefix
 
-	// Allowed is what jails may use of the host.
+	// Allowed says which paths, devices and privileges of the host the jails may use.
 	Allowed permission.Policy
 
-	// UserNamespaces gives one to each jail that does not declare hostUsers.
+	// UserNamespaces gives a user namespace to each jail that does not declare hostUsers.
 	UserNamespaces bool
 
 	// ResolvConfs are the host's resolver configurations, in order of preference.
 	ResolvConfs []string
 
-	// HostsDir is an existing directory for the /etc/hosts of the jails. Without it, each knows only itself.
+	// HostsDir is an existing directory for the /etc/hosts files of the jails. If it is empty, jails cannot find each
+	// other by name.
 	HostsDir string
 
 	// MinReady is how long a command without a readiness probe must run to be ready.
@@ -56,10 +57,10 @@ type Options struct {
 	// LowDiskSpace is the free space, in bytes, below which the disk is almost full. See volume.Options.
 	LowDiskSpace int64
 
-	// BackupCache is a directory for the caches of restic, or empty.
+	// BackupCache is a directory for restic's caches. It may be empty.
 	BackupCache string
 
-	// BackupPause limits the pause of a jail for the snapshot of a backup.
+	// BackupPause limits how long a jail is paused while the snapshot for a backup is taken.
 	BackupPause time.Duration
 
 	// WithLease, if set, calls create while no other node of the cluster creates the same backup repository.
@@ -68,36 +69,36 @@ type Options struct {
 	// ClusterImages, if set, returns the digests of the images that a control plane may assign to this node.
 	ClusterImages func(context.Context) ([]string, error)
 
-	// LastLines, if set, returns the end of a jail's output, by its name on the host.
+	// LastLines, if set, returns the last lines of a jail's output. name is the jail's name on the host.
 	LastLines func(name string) string
 
-	// Output, if set, returns the last lines that a jail has written since a time, by the jail's name on the host.
+	// Output, if set, returns the last lines that a jail has written since a time. name is the jail's name on the host.
 	Output func(ctx context.Context, name string, since time.Time) string
 
-	// Traffic knows the backends of the host's Ingresses. Without it, no jail gets a surge replica.
+	// Traffic knows which jails are backends of the host's Ingresses. If it is nil, no jail gets a surge replica.
 	Traffic Traffic
 
 	// Ingresses, if set, lets a rollback restore the Ingresses of an application.
 	Ingresses IngressStore
 
-	// Options for every run of a jail. Runs of different jails are concurrent.
+	// Options are passed to the drift engine for every run of a jail. Runs of different jails are concurrent.
 	Options drift.Options
 
-	// Begin, if set, is called at least every five seconds, unless a run is stuck: it has not
-	// returned although its deadline of five minutes has passed.
+	// Begin, if set, is called at the beginning of each regular pass, which is every five seconds. It is not called
+	// while a run is stuck, which means that the run has not returned after its deadline of five minutes.
 	Begin func()
 
-	// Done receives the result of every run, and regularly the error of an unreadable record. It
-	// is called for one result at a time.
+	// Done receives the result of every run. For an unreadable record, it receives the error in each regular pass.
+	// Calls of Done are never concurrent.
 	Done func(drift.Result)
 
 	Now func() time.Time
 }
 
-// A Manager manages the jails that have a record: it creates them, restarts them with
-// backoff when they end, and deletes them. It is safe for concurrent use.
+// A Manager manages the jails that have a record: it creates them, restarts them with backoff when they exit, and
+// deletes them. It is safe for concurrent use.
 //
-// Methods that change something wait until Run is running, and return task.ErrStopped after it.
+// Methods that change something wait until Run has been called, and return task.ErrStopped once Run has ended.
 type Manager struct {
 	Secrets  *Secrets
 	Releases *Releases
@@ -116,8 +117,8 @@ type Manager struct {
 	surges    *surgeController
 }
 
-// NewManager reads the records. It does not access the host. A jail whose record cannot be
-// read is left unchanged, and the others are managed. See Status.
+// NewManager returns a Manager for the records in o.Store. It does not access the host. If a jail's record cannot be
+// read, that jail is left unchanged and Status reports the error, while the other jails are managed as usual.
 func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	records, unreadable, err := o.Store.Load(ctx)
 	if err != nil {
@@ -212,8 +213,8 @@ func oneAtATime(done func(drift.Result)) func(drift.Result) {
 	}
 }
 
-// Run manages the jails until ctx is done. It returns ctx.Err() once nothing is changing any more.
-// The jails keep running. Call it once.
+// Run manages the jails until ctx is done. It then waits for the changes in progress to end, and returns ctx.Err(). The
+// jails keep running. Call Run only once.
 func (m *Manager) Run(ctx context.Context) error {
 	m.tasks.Run(ctx,
 		m.workers.dispatch,
@@ -228,12 +229,12 @@ func (m *Manager) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Apply records the spec of a jail and runs it at once. The error reports why it was not
-// recorded; the Result has the result of the run, which later passes retry. If ctx is done
-// during the run, that continues, and the Result only has the error of ctx. Do not change j
-// after the call.
+// Apply records the spec of a jail and runs the jail at once. Do not change j after the call.
 //
-// With recreate, a jail is replaced if an immutable field or its image's digest has changed.
+// An error means that the spec was not recorded. The Result is the outcome of the run, and later passes retry a run
+// that has failed. If ctx is done during the run, the run continues, and the Result holds only the error of ctx.
+//
+// If recreate is set, the jail is replaced if an immutable field or its image's digest has changed.
 func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (drift.Result, error) {
 	return m.ApplyWith(ctx, j, ApplyOptions{Recreate: recreate})
 }
@@ -248,7 +249,7 @@ type ApplyOptions struct {
 	Replacing []string
 }
 
-// ApplyWith is Apply for a jail that is part of a set.
+// ApplyWith is like Apply, but accepts all the options that a jail needs when it is applied as part of a set.
 func (m *Manager) ApplyWith(ctx context.Context, j *apijail.Jail, o ApplyOptions) (drift.Result, error) {
 	secrets, err := secret.Bind(&j.Spec, m.Secrets.store.Lookup)
 	if err != nil {
@@ -274,9 +275,9 @@ func (m *Manager) ApplyWith(ctx context.Context, j *apijail.Jail, o ApplyOptions
 	return result, nil
 }
 
-// Submit is like Apply, but waits at most a second for the run, and leaves its result to Status.
-// Use it to change several jails in a row, so that a slow one does not hold up the rest.
-// The jail gets the given secrets, and none of this host.
+// Submit is like Apply, but waits at most a second for the run, whose result is then available from Status. Use Submit
+// to change several jails in a row, so that a slow jail does not hold up the rest. The jail gets the given secrets, and
+// not the Secrets of this host.
 func (m *Manager) Submit(ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool) error {
 	run, _, err := m.submit(ctx, j, secrets, ApplyOptions{Recreate: recreate})
 	if err == nil {
@@ -314,13 +315,13 @@ func (m *Manager) submit(
 	return run, recorded, err
 }
 
-// storing is the step that records a spec.
+// storing returns the step that tells the user that a spec is stored.
 func storing(j *apijail.Jail) drift.Step {
 	return drift.Step{Text: "store the document of " + j.Metadata.Name}
 }
 
-// sharing returns a note for each volume that another jail declares too: a copied document
-// may still have the name of the other's volume.
+// sharing returns a note for each of j's volumes that a jail of another application, or of none, declares too. The
+// sharing may be a mistake: someone may have copied a document and forgotten to rename the volume.
 func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	var notes []drift.Outcome
 	for _, v := range j.Spec.Volumes {
@@ -343,5 +344,5 @@ func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	return notes
 }
 
-// Restrict returns the setting that says whose jails the allow-lists bind, such as permission.RestrictAll.
+// Restrict returns the setting that selects the jails to which the allow-lists apply, such as permission.RestrictAll.
 func (m *Manager) Restrict() string { return m.options.Allowed.Restrict }

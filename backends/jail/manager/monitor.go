@@ -13,23 +13,24 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A monitor observes a new version of a jail closely, so that an update need not wait for the periods of its probes.
-// It runs them every second, until they have all succeeded for some time. Their regular schedule goes on beside it.
+// A monitor observes a new version of a jail closely, so that an update need not wait for the regular periods of the
+// probes. The monitor runs the probes every second, until all of them have succeeded for the length of period. The
+// probes also keep running on their regular schedule.
 //
-// The monitor alone decides whether a version has passed: for spec.update, for spec.updateTrial, and for the replicas of
-// a cluster, whose control plane reads the result from the status.
+// The monitor alone decides whether a version has passed. That holds for spec.update, for spec.updateTrial, and for the
+// replicas of a cluster, whose control plane reads the result from the status.
 type monitor struct {
 	period time.Duration
 
-	// isUpdate lets the monitor declare the command ready. A first start has to wait for the regular schedule,
-	// because a database may pass its check while it is still being initialized.
+	// isUpdate lets the monitor declare the command ready. On a first start, the command has to become ready on the
+	// regular schedule instead, because a database may pass its check while it is still being initialized.
 	isUpdate bool
 
 	passed  atomic.Pointer[time.Time]
-	failure atomic.Pointer[string] // the last one
+	failure atomic.Pointer[string] // the most recent failure of a probe, or nil
 }
 
-// newMonitor returns nil for a record that needs none.
+// newMonitor returns the monitor for a record, or nil if the record needs no monitor.
 func newMonitor(r Record) *monitor {
 	labels := r.Spec.Metadata.Labels
 	update := r.Spec.Spec.Update
@@ -48,8 +49,8 @@ func newMonitor(r Record) *monitor {
 	}
 }
 
-// isPending reports whether a command, which was last seen running at the given time, has yet to pass. The monitor may
-// be nil.
+// isPending reports whether a command has yet to pass. seen is when the command was last observed running, and the
+// command has only passed if that observation came after the probes' success. A nil monitor is never pending.
 func (m *monitor) isPending(seen time.Time) bool {
 	if m == nil {
 		return false
@@ -60,8 +61,8 @@ func (m *monitor) isPending(seen time.Time) bool {
 	return passed == nil || seen.Before(*passed)
 }
 
-// overdue returns why a command has missed its deadline, or "" if it may still pass. The deadline is for becoming ready,
-// so the command also gets the time for which it has to stay ready.
+// overdue returns why a command has missed its deadline, or "" if the command may still pass. The deadline applies to
+// becoming ready, so the command gets minReady in addition, for staying ready.
 func (m *monitor) overdue(elapsed, deadline, minReady time.Duration) string {
 	if elapsed <= deadline+minReady {
 		return ""
@@ -110,7 +111,7 @@ func (m *monitor) run(ctx context.Context, p *prober, w *watch) {
 			m.passed.Store(&began)
 		}
 
-		p.workers.wake(w.record.name()) // to notice an exit at once
+		p.workers.wake(w.record.name()) // so that the worker notices an exit at once
 
 		if hasPassed {
 			return
@@ -122,8 +123,8 @@ func (*monitor) checkReadiness(ctx context.Context, p *prober, w *watch) error {
 	check := w.record.workload().ReadinessProbe()
 	visit := w.record.Spec.Spec.Update.Request()
 
-	// A health check may pass although the program does not listen where its visitors will arrive.
-	port, _ := strconv.Atoi(w.record.Spec.Metadata.Labels[clusterapi.NewPortLabel]) // 0 without the label
+	// Also probe the port that visitors use. A health check may pass although the program does not listen on that port.
+	port, _ := strconv.Atoi(w.record.Spec.Metadata.Labels[clusterapi.NewPortLabel]) // 0 if the label is absent
 
 	switch {
 	case visit != nil && check == nil:
@@ -146,7 +147,8 @@ func (*monitor) checkReadiness(ctx context.Context, p *prober, w *watch) error {
 	return w.readinessError(p.probeBetweenPauses(ctx, w, check))
 }
 
-// checkLiveness restarts nothing: only the regular schedule gives a command the time that its spec allows.
+// checkLiveness runs the liveness probe once. A failure does not restart the command, because only the regular schedule
+// gives the command as much time as its spec allows.
 func (*monitor) checkLiveness(ctx context.Context, p *prober, w *watch) error {
 	check := w.record.Spec.Spec.LivenessProbe
 	if check == nil || w.record.Trial.is(Probing) {

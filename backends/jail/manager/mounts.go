@@ -17,17 +17,17 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// A rootMounts finds, makes and removes the mounts below the root of one jail. Where a method takes a
-// table, that has the source of each mount by its target.
+// A rootMounts finds, creates and removes the mounts below the root of one jail. The parameter table of its methods
+// maps the target of each mount to the source.
 type rootMounts struct {
 	Driver  *driver.Driver
 	Pool    string
 	Allowed permission.Policy
 	Jail    *apijail.Jail
-	Path    string // on the host
+	Path    string // the path of the jail's root on the host
 }
 
-// table has at least the mounts of this jail.
+// table returns a mount table that contains at least the mounts of this jail.
 func (m rootMounts) table(ctx context.Context) (map[string]string, error) {
 	if m.Driver.Narrow == nil {
 		return mountSources(ctx, m.Driver.Mounts.List)
@@ -45,7 +45,8 @@ func (m rootMounts) source(v apijail.Volume) string {
 	return m.Driver.Datasets.Path(volume.Dataset(m.Pool, v.Name))
 }
 
-// Places returns where a volume is mounted in the jail.
+// Places returns the host paths below the jail's root at which a volume is mounted. If the spec mounts the same source
+// at other paths too, those mounts are left out.
 func (m rootMounts) Places(table map[string]string, v apijail.Volume) (places []string) {
 	volume := m.source(v)
 
@@ -62,7 +63,7 @@ func (m rootMounts) Places(table map[string]string, v apijail.Volume) (places []
 	return places
 }
 
-// IsMounted reports whether a volume is mounted where its path leads.
+// IsMounted reports whether a volume is mounted at its mount path, after following any symlinks in that path.
 func (m rootMounts) IsMounted(table map[string]string, v apijail.Volume) (bool, error) {
 	if table[m.Path+v.MountPath] == m.source(v) {
 		return true, nil
@@ -78,7 +79,8 @@ func (m rootMounts) IsMounted(table map[string]string, v apijail.Volume) (bool, 
 	return slices.Contains(places, place), err
 }
 
-// IsOutdated reports whether a volume is mounted from what its path led to earlier.
+// IsOutdated reports whether a volume's mount path still shows an earlier source. That happens if the directory was
+// replaced on the host, or if a symlink in the host path now leads elsewhere.
 func (m rootMounts) IsOutdated(table map[string]string, v apijail.Volume) bool {
 	place, err := m.Driver.Mounts.Place(m.Path, v.MountPath)
 	source, inUse := table[place]
@@ -88,8 +90,8 @@ func (m rootMounts) IsOutdated(table map[string]string, v apijail.Volume) bool {
 	return err == nil && inUse && leadsElsewhere
 }
 
-// CheckDirectories fails if one of the named volumes is a host path that no longer leads to what the jail has
-// mounted. A snapshot goes by the path, so it would lack the jail's data.
+// CheckDirectories fails if one of the named volumes is a host path that no longer leads to the directory which the
+// jail has mounted. A snapshot is taken of the path, so it would lack the jail's data.
 func (m rootMounts) CheckDirectories(ctx context.Context, volumes []string) error {
 	for _, v := range m.Jail.Spec.Volumes {
 		if !v.Managed || !slices.Contains(volumes, v.Name) {
@@ -128,7 +130,7 @@ func (m rootMounts) HasOthers(table map[string]string) bool {
 	return false
 }
 
-// CreateHostPaths creates the missing directories that the spec asks for.
+// CreateHostPaths creates the missing host directories of the volumes that have Create set.
 func (m rootMounts) CreateHostPaths() (err error) {
 	for _, v := range m.Jail.Spec.Volumes {
 		if v.Create && err == nil {
@@ -139,9 +141,10 @@ func (m rootMounts) CreateHostPaths() (err error) {
 	return err
 }
 
-// prepareHostPath fails if the operator has withdrawn the permission.
+// prepareHostPath checks that a volume's host path is still allowed, and creates the directory if v.Create is set. The
+// operator may have withdrawn the permission since the spec was admitted.
 func (m rootMounts) prepareHostPath(v apijail.Volume) error {
-	v.Via = "" // the jail keeps what that led to when it was admitted
+	v.Via = "" // the jail keeps the path that Via led to at admission
 
 	if err := m.Allowed.CheckHostPath(m.Jail, v); err != nil || !v.Create {
 		return err
@@ -150,7 +153,8 @@ func (m rootMounts) prepareHostPath(v apijail.Volume) error {
 	return volumefs.MakeHostPath(m.source(v))
 }
 
-// Mount mounts a volume. A host path must exist by now, unless each boot removes it.
+// Mount mounts a volume. A host path must already exist, except for a path below /run. That directory is emptied at
+// each boot, so Mount creates the path again if the spec asks for it.
 func (m rootMounts) Mount(ctx context.Context, v apijail.Volume) error {
 	source := m.source(v)
 	v.Create = v.Create && rootfs.Within(source, "/run") && !rootfs.Within(source, "/run/media")
@@ -168,8 +172,8 @@ func (m rootMounts) Mount(ctx context.Context, v apijail.Volume) error {
 	return m.Driver.Mounts.Mount(ctx, source, m.Path, v.MountPath, v.ReadOnly)
 }
 
-// Unmount removes the mounts of a volume in the jail. There is another one than usual if a
-// symlink in its path was changed.
+// Unmount removes all mounts of a volume in the jail. The volume may be mounted in an unexpected place if a symlink in
+// its mount path has changed.
 func (m rootMounts) Unmount(ctx context.Context, v apijail.Volume) error {
 	drv := m.Driver.Mounts
 
@@ -181,15 +185,16 @@ func (m rootMounts) Unmount(ctx context.Context, v apijail.Volume) error {
 	return err
 }
 
-// UnmountVolumes unmounts the volumes of a jail that does not exist. A busy mount can stay.
+// UnmountVolumes unmounts the volumes of a jail that does not exist on the host. It ignores errors, so a busy mount may
+// remain.
 func (m rootMounts) UnmountVolumes(ctx context.Context) {
 	for _, v := range slices.Backward(m.Jail.Spec.Mounts()) {
 		_ = m.Unmount(ctx, v)
 	}
 }
 
-// UnmountAll also unmounts what the jail or an operator has mounted, which would keep the volumes or
-// the root busy.
+// UnmountAll unmounts everything below the root. That includes what the jail or an operator has mounted, which would
+// keep the volumes or the root busy.
 func (m rootMounts) UnmountAll(ctx context.Context) error {
 	return unmountBelow(ctx, m.Driver.Mounts, m.Path)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// CheckDeparture returns why the volumes of a move, or their jails, cannot leave this host.
+// CheckDeparture returns an error if the volumes of a move, or the jails that use them, cannot leave this host.
 func (m *Manager) CheckDeparture(ctx context.Context, move volume.Move) error {
 	if err := m.Volumes.Guard.CheckUnfenced(move.Volumes); err != nil {
 		return err
@@ -28,7 +28,7 @@ func (m *Manager) CheckDeparture(ctx context.Context, move volume.Move) error {
 			continue
 		}
 
-		// The other node would start the assigned version, without a trial.
+		// The other node would simply start the assigned version, without a trial, whatever the jail's state here.
 		switch {
 		case record.Phase == Stopped:
 			return fmt.Errorf("jail %s is stopped, and would start on the other node: run keel start %[1]s first",
@@ -47,7 +47,8 @@ func (m *Manager) CheckDeparture(ctx context.Context, move volume.Move) error {
 	return nil
 }
 
-// CheckArrival returns why this host would not admit a jail, as far as that is known without its image.
+// CheckArrival returns an error if this host would not admit a jail of its cluster. It runs only the checks that need
+// no image.
 func (m *Manager) CheckArrival(j *apijail.Jail) error {
 	err := errors.Join(m.options.Allowed.CheckSandbox(clusterJail(j.Metadata.Name, j.Spec)), m.options.checkPorts(j.Spec.Ports))
 	if err != nil {
@@ -57,15 +58,15 @@ func (m *Manager) CheckArrival(j *apijail.Jail) error {
 	return nil
 }
 
-// clusterJail returns a jail that has only the permissions of a control plane.
+// clusterJail returns a jail that is labelled as belonging to a cluster, so that the allow-lists apply to it.
 func clusterJail(name string, spec apijail.Spec) *apijail.Jail {
 	labels := map[string]string{clusterapi.ClusterLabel: "any"}
 
 	return &apijail.Jail{Metadata: apijail.Metadata{Name: name, Labels: labels}, Spec: spec}
 }
 
-// CheckPreparation returns why this node could not run a spec of its cluster. The ports that jails have are for the
-// control plane to evaluate.
+// CheckPreparation returns an error if this node could not run a spec of its cluster. It ignores ports that other jails
+// publish, because the control plane evaluates those conflicts.
 func (m *Manager) CheckPreparation(ctx context.Context, name string, spec apijail.Spec) error {
 	j := clusterJail(name, spec)
 
@@ -88,14 +89,15 @@ func (m *Manager) CheckPreparation(ctx context.Context, name string, spec apijai
 	return m.CheckArrival(j)
 }
 
-// checkRootHasNoData refuses a jail that has data in a VOLUME of its image which is not in a volume, or could
-// have by the time that its root is destroyed. A program such as Redis writes its first file while it stops.
+// checkRootHasNoData refuses to move a jail that has data in a VOLUME of its image where no volume is mounted, because
+// that data is destroyed with the root. It also refuses a jail that could still write such data: a program such as
+// Redis writes its first file only while it stops.
 func (o *Options) checkRootHasNoData(ctx context.Context, record Record) error {
 	const remedy = "declare a volume or a tmpfs at that path first"
 
 	for _, dir := range record.workload().InRoot(imageVolumes(record)) {
 		file, err := o.findWritten(ctx, record, dir, nil)
-		hasRemedy := apijail.CheckMountPath(dir) == nil // not below /dev, for example
+		hasRemedy := apijail.CheckMountPath(dir) == nil // nothing can be mounted below /dev, for example
 
 		switch {
 		case err != nil:

@@ -11,14 +11,15 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// Names on the host follow from names in specs, so they need not be stored. pool is the
-// parent dataset of Keel's.
+// Names on the host are derived from the names in specs, so they need not be stored. In these functions, pool is the
+// parent of Keel's datasets.
 
 func imageDataset(pool, image string) string { return pool + "/keel/" + image }
 
 func rootDataset(pool, name string) string { return pool + "/keel/jails/" + name }
 
-// rootName returns the last component of a root dataset. Jail names contain no dots.
+// rootName returns the last component of a root dataset, such as "web" or "web.1". The name is unambiguous, because
+// jail names contain no dots.
 func rootName(name string, instance int) string {
 	if instance == 0 {
 		return name
@@ -26,15 +27,15 @@ func rootName(name string, instance int) string {
 	return fmt.Sprintf("%s.%d", name, instance)
 }
 
-// linkName returns the name of a jail's link: 14 characters, because an interface's name
-// has at most 15.
+// linkName returns the name of a jail's network link. The name is a hash of 14 characters, because the name of an
+// interface can have at most 15.
 func linkName(name string) string {
 	sum := sha256.Sum256([]byte(name))
 	return "kl" + hex.EncodeToString(sum[:6])
 }
 
-// macOf returns the MAC of one end of a jail's link: always the same one on a node, and
-// another one on every other node.
+// macOf returns the MAC address of one end of a jail's link. The address never changes on one node, and differs between
+// nodes.
 func macOf(node, name string, end int) (m driver.MAC) {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s\x00%s\x00%d", node, name, end))
 	copy(m[:], sum[:])
@@ -51,7 +52,7 @@ func linkOf(node string, r *Record) driver.Link {
 	return link
 }
 
-// addressingOf is linkOf without the MACs.
+// addressingOf is like linkOf, but leaves the MAC addresses empty.
 func addressingOf(r *Record) driver.Link {
 	name := r.Spec.Metadata.Name
 	address, _ := netip.ParsePrefix(r.address()) // records are valid

@@ -7,14 +7,14 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// An observation is what the host has of one jail at one moment, beside what its record asks for. Plans
-// and statuses read it. The engine and keel diff get it as a list of fields.
+// An observation compares the state of one jail on the host, at one moment, with what the jail's record asks for. Plans
+// and statuses read the observation directly. The drift engine and keel diff get it as a list of fields.
 type observation struct {
-	image       *property[string] // that the root was cloned from, or can be
-	dataset     *property[string] // of the root file system
-	root        *property[string] // its path, if the jail exists
-	quota       *property[int64]  // of the root file system, in bytes
-	otherMounts bool              // something that Keel did not mount keeps the root from being deleted
+	image       *property[string] // the image that the root was cloned from, or can be cloned from
+	dataset     *property[string] // the dataset of the root file system
+	root        *property[string] // the path of the root, if the jail exists
+	quota       *property[int64]  // the quota of the root file system, in bytes
+	otherMounts bool              // a mount that Keel did not make keeps the root from being deleted
 
 	volumes []volumeObservation // in the order of the spec
 	network networkObservation
@@ -22,8 +22,8 @@ type observation struct {
 	command commandObservation
 	update  verdict
 
-	// At most one of these is set.
-	record    *property[string] // of a jail that is being deleted
+	// At most one of the following three fields is set.
+	record    *property[string] // the record of a jail that is being deleted
 	trial     *property[string] // the stage of an update that can be rolled back
 	successor *successorObservation
 }
@@ -31,10 +31,10 @@ type observation struct {
 type volumeObservation struct {
 	apijail.Volume
 
-	field    string           // the name, and for its further mounts also the path
+	field    string           // the volume's name, or "name:path" for an extra mount
 	quota    *property[int64] // in bytes; nil for a host path
 	mounted  *property[bool]
-	outdated bool // it was replaced on the host after it was mounted
+	outdated bool // the source was replaced on the host after it was mounted
 }
 
 type networkObservation struct {
@@ -65,7 +65,7 @@ func (n networkObservation) hasOtherLink() bool {
 	return isAttached && (n.bridge.drifts() || n.macs.drifts())
 }
 
-// limitsObservation has the units of driver.Limits.
+// limitsObservation compares a jail's resource limits, in the units of driver.Limits.
 type limitsObservation struct {
 	cpu        *property[int64]
 	memory     *property[int64]
@@ -81,10 +81,10 @@ func (l limitsObservation) drifts() bool {
 
 type commandObservation struct {
 	alive    bool
-	running  *property[bool] // nil if the jail is going away, so that either is right
-	recorded *property[bool] // of a running command: the record says that it was started
+	running  *property[bool] // nil if the jail is being stopped or removed, when either state is fine
+	recorded *property[bool] // for a running command: whether the record says that it was started
 	outdated bool            // a restart is pending
-	stopping bool            // it has been sent its stop signal
+	stopping bool            // the stop signal has been sent
 	exited   bool
 	exitCode *int // nil if unknown
 }
@@ -98,13 +98,13 @@ func (c commandObservation) exitStatus() any {
 	return int64(*c.exitCode)
 }
 
-// successorObservation is about the record that will replace the jail's own.
+// successorObservation describes the record that will replace the jail's current record.
 type successorObservation struct {
 	hasImage bool
-	err      error // why that is unknown
+	err      error // why hasImage is unknown, or nil
 }
 
-// isMounted reports whether a volume was seen at its path.
+// isMounted reports whether a volume was observed to be mounted at its path.
 func (o *observation) isMounted(volume string) bool {
 	for _, v := range o.volumes {
 		if v.Name == volume {
@@ -115,16 +115,16 @@ func (o *observation) isMounted(volume string) bool {
 	return false
 }
 
-// isOnHost reports whether a jail that must not run still exists, or still has its link.
+// isOnHost reports whether the jail or its network link still exists. It is used for a jail that must not run.
 func (o *observation) isOnHost() bool { return o.root.exists() || o.network.link.exists() }
 
-// A property is one comparison between a record and the host. It is nil in a phase in which it does not matter.
-// One that is nil or unknown neither exists, nor is missing, nor drifts.
+// A property compares one value of a record with the host. A property is nil if the value does not matter in the jail's
+// current phase. For a property that is nil or unknown, exists, isMissing and drifts all report false.
 type property[T any] struct {
-	want *T     // nil: it must not exist
-	have *T     // nil: it does not exist
-	err  error  // why it is unknown
-	skip string // why it is not compared
+	want *T     // the declared value; nil if it must not exist
+	have *T     // the value on the host; nil if it does not exist
+	err  error  // why the value on the host is unknown, or nil
+	skip string // why the values are not compared, or ""
 }
 
 func (p *property[T]) isKnown() bool { return p != nil && p.err == nil }
@@ -137,7 +137,7 @@ func (p *property[T]) drifts() bool {
 	return p.isKnown() && p.skip == "" && !reflect.DeepEqual(p.want, p.have)
 }
 
-// value returns what the host has, or the zero value.
+// value returns the value on the host, or the zero value if that is missing or unknown.
 func (p *property[T]) value() (value T) {
 	if p.exists() {
 		value = *p.have
@@ -188,7 +188,7 @@ const (
 	fieldProvisioned = "provisioned"
 )
 
-// sides returns the observation as fields.
+// sides converts the observation to the lists of declared and observed fields.
 func (o *observation) sides() *sides {
 	s := &sides{}
 
@@ -300,7 +300,8 @@ func (s *sides) field(want, have any, path ...string) {
 	s.observed = append(s.observed, drift.Field{Path: path, Value: have})
 }
 
-// only adds a field that is not declared. It is no drift, but the engine plans again when it changes.
+// only adds an observed field that has no declared value. Such a field is not drift, but the engine plans again when
+// the field changes.
 func (s *sides) only(have any, path ...string) {
 	s.observed = append(s.observed, drift.Field{Path: path, Value: have})
 }

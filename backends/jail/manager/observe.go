@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Observe reads from the shared listing. If a part of that failed, its fields are unknown.
+// Observe returns the declared and the observed state of the jail, for the drift engine. If a part of the host's
+// listing has failed, the fields that depend on that part are unknown.
 func (t *target) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	seen, err := t.observe(ctx)
 	if err != nil {
@@ -25,8 +26,8 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return s.declared, s.observed, nil
 }
 
-// observe returns an observation, and keeps it for the next plan. It also records how long the jail has
-// been running, which resets its backoff.
+// observe observes the jail, and keeps the observation for the next plan. It also updates the jail's history, and
+// resets the backoff if the jail has been running long enough.
 func (t *target) observe(ctx context.Context) (observation, error) {
 	l, err := t.list(ctx)
 	if err != nil {
@@ -52,7 +53,8 @@ func (t *target) observe(ctx context.Context) (observation, error) {
 	return t.seen, nil
 }
 
-// list returns the listing that the jails of a regular pass share, and otherwise one for this jail.
+// list returns the listing to observe the jail in. The jails of a regular pass share a complete listing. Any other run
+// may get a listing of this jail alone.
 func (t *target) list(ctx context.Context) (*listing, error) {
 	if t.run.regular {
 		return t.host.list(ctx)
@@ -61,7 +63,8 @@ func (t *target) list(ctx context.Context) (*listing, error) {
 	return t.host.listFor(ctx, t.tearsDown(), t.rec.withNext()...)
 }
 
-// An observer finds one jail in the listing of a host. It changes neither.
+// An observer builds the observation of one jail from a listing of the host. It changes neither the jail nor the
+// listing.
 type observer struct {
 	jail *target
 	host *listing
@@ -166,7 +169,7 @@ func (o observer) image() *property[string] {
 	switch {
 	case hasRoot && root.Origin != "":
 		image.have = new(strings.TrimPrefix(root.Origin, imageDataset(t.Pool, "")))
-	case hasRoot: // restored or promoted: it is no clone any more
+	case hasRoot: // the dataset was restored or promoted, and is no longer a clone
 		image.have = image.want
 	case o.hasImageOf(t.rec):
 		image.have = image.want
@@ -181,7 +184,8 @@ func (o observer) hasImageOf(record Record) bool {
 	return exists
 }
 
-// quota observes the size of a dataset. A quota that is recorded but not enforced is neither the same nor drift.
+// quota observes the size limit of a dataset. If the quota is recorded correctly but the host does not enforce it, the
+// comparison is skipped, so the quota is reported neither as matching nor as drift.
 func (o observer) quota(dataset string, size apijail.Memory) *property[int64] {
 	want, _ := size.Bytes() // records are valid
 	have, exists, err := o.host.dataset(dataset)
@@ -341,7 +345,7 @@ func (o observer) limits() limitsObservation {
 		want = limitsOf(&t.rec.Spec.Spec)
 	}
 
-	// An unenforced limit is no drift, and is only reported for a jail that declares it.
+	// A limit that the host does not enforce is not drift. It is reported only if the jail declares that limit.
 	compare := func(want, have int64, isDeclared bool, unenforced string) *property[int64] {
 		switch {
 		case unenforced == "":
@@ -374,7 +378,7 @@ func (o observer) limits() limitsObservation {
 	return seen
 }
 
-// limitProperty compares a limit, where zero means that there is none.
+// limitProperty compares a limit. A zero value means that there is no limit.
 func limitProperty[T comparable](want, have T, err error) *property[T] {
 	if errors.Is(err, driver.ErrUnsupported) {
 		return &property[T]{want: nilIfZero(want), skip: err.Error()}

@@ -2,21 +2,21 @@ package manager
 
 import "slices"
 
-// A Phase is what the agent is doing with a jail. It is stored before the agent acts on it, so the
-// next agent continues after a crash. The phase in a status, jailapi.Phase, combines it with what
-// was observed on the host.
+// A Phase says what the agent is doing with a jail. The phase is stored before the agent acts on it, so the next agent
+// can continue after a crash. A status has a different type, jailapi.Phase, which combines this phase with what was
+// observed on the host.
 type Phase string
 
 // The phases. A jail begins in Creating.
 const (
-	// Creating means that the command has not been started, as far as known. The restart policy
-	// does not apply yet, because Never could otherwise leave the jail incomplete.
+	// Creating means that the command has not been started, as far as the agent knows. The restart policy does not
+	// apply yet, because the policy Never could otherwise leave the jail half created.
 	Creating Phase = "Creating"
 
 	// Started means that the command was started. When it exits, the restart policy applies.
 	Started Phase = "Started"
 
-	// Restarting means that the command must be stopped, and the jail created again on its root.
+	// Restarting means that the command must be stopped, and the jail must be created again with the same root.
 	Restarting Phase = "Restarting"
 
 	// Stopped means that an operator has stopped the jail.
@@ -25,20 +25,20 @@ const (
 	// Failed means that the liveness probe has failed, and the restart policy is Never.
 	Failed Phase = "Failed"
 
-	// Finished means that the command has exited, and the restart policy leaves it so.
+	// Finished means that the command has exited, and the restart policy does not restart it.
 	Finished Phase = "Finished"
 
 	// Replacing means that the jail and its root are being removed, to make way for Record.Next.
 	Replacing Phase = "Replacing"
 
-	// Deleting means that the jail and its root are being removed for good.
+	// Deleting means that the jail and its root are being removed permanently.
 	Deleting Phase = "Deleting"
 
-	// deleted means that the record is gone too. It is never stored.
+	// deleted means that the record has been removed too. This phase is never stored.
 	deleted Phase = "Deleted"
 )
 
-// successors returns the phases that may follow. It returns nil for one that cannot be stored.
+// successors returns the phases that may follow p. It returns nil for a phase that must not be stored.
 func (p Phase) successors() []Phase {
 	switch p {
 	case Creating:
@@ -54,8 +54,8 @@ func (p Phase) successors() []Phase {
 	case Started:
 		return []Phase{
 			Creating,   // the jail is gone from the host, as after a reboot
-			Finished,   // the command has exited for good
-			Restarting, // this and the rest as from Creating
+			Finished,   // the command has exited, and is not restarted
+			Restarting, // this and the following phases: for the same reasons as from Creating
 			Failed,
 			Stopped,
 			Replacing,
@@ -110,7 +110,7 @@ func (p Phase) successors() []Phase {
 	}
 }
 
-// canBecome reports whether a jail may go from this phase to next. It may always stay.
+// canBecome reports whether a jail may change from this phase to next. Remaining in the same phase is always allowed.
 func (p Phase) canBecome(next Phase) bool {
 	return next == p || slices.Contains(p.successors(), next)
 }
@@ -118,9 +118,8 @@ func (p Phase) canBecome(next Phase) bool {
 // wantsRunning reports whether the current command should run.
 func (p Phase) wantsRunning() bool { return p == Creating || p == Started }
 
-// keepsStopped reports whether only an operator can make the jail run again, and its command must
-// be stopped until then.
+// keepsStopped reports whether the command must remain stopped until an operator makes the jail run again.
 func (p Phase) keepsStopped() bool { return p == Stopped || p == Failed }
 
-// tearsDown reports whether everything of the jail but its volumes is being removed.
+// tearsDown reports whether the jail is being removed from the host. Only its volumes are kept.
 func (p Phase) tearsDown() bool { return p == Replacing || p == Deleting || p == deleted }

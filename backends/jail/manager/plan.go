@@ -11,19 +11,19 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A plan collects the steps of one run. It decides what the jail needs, and stops it if necessary. The other
-// steps come from a provisionPlan, a teardownPlan, a trialPlan or a rolloutPlan.
+// A plan collects the steps of one run. The plan itself decides what the jail needs, and adds the steps that stop the
+// jail. All other steps come from a provisionPlan, a teardownPlan, a trialPlan or a rolloutPlan.
 type plan struct {
 	t     *target
 	seen  observation
 	spec  *apijail.Spec
 	host  string // name of the jail on the host
 	steps []drift.Step
-	armed bool // a step has begun the backoff
+	armed bool // a step of this plan has already begun the backoff
 }
 
-// Plan returns the steps for the last observation, of which r is the report. While any
-// field is unknown it changes nothing.
+// Plan returns the steps for the last observation, for the drift engine. r is the engine's report on that observation.
+// If any field is unknown, Plan returns an error and no steps.
 func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	if err := unknown(r); err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 		err = p.replace(ctx)
 
 	default:
-		// The current jail stays managed while the image of its successor is pulled.
+		// Keep managing the current jail while the image of its successor is being pulled.
 		err = p.converge(ctx)
 		if hasSuccessor && !hasNextImage && !drift.Acts(p.steps) {
 			p.steps = nil
@@ -69,7 +69,8 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	return p.steps, err
 }
 
-// replace begins to make way for the successor. If that would do harm, the jail stays managed as it is.
+// replace adds the step that begins to replace the jail with its successor. If the successor could not start, or data
+// would be lost, replace keeps managing the current jail and reports the reason.
 func (p *plan) replace(ctx context.Context) error {
 	t := p.t
 	text := "recreate " + t.name()
@@ -109,7 +110,7 @@ func (p *plan) replace(ctx context.Context) error {
 	return err
 }
 
-// converge plans for a jail that is not being deleted.
+// converge adds the steps that bring the jail to its declared state, unless the jail is being deleted.
 func (p *plan) converge(ctx context.Context) error {
 	t := p.t
 	exists := p.seen.root.exists()
@@ -156,7 +157,7 @@ func (p *plan) converge(ctx context.Context) error {
 	return nil
 }
 
-// unknown returns an error if leaves are unknown, with one of them for each reason.
+// unknown returns an error if any field of the report is unknown. The error names one field for each distinct reason.
 func unknown(r drift.Report) error {
 	known := map[string]bool{}
 	texts := []string(nil)
@@ -174,8 +175,8 @@ func unknown(r drift.Report) error {
 	return errors.New(strings.Join(texts, "; "))
 }
 
-// otherImage adds a note if the root file system is a clone of another image. It may
-// contain data, so it stays.
+// otherImage adds a note if the root file system is a clone of another image than the declared one. The root is not
+// replaced, because it may contain data.
 func (p *plan) otherImage() {
 	if p.seen.image.drifts() && !p.seen.dataset.drifts() {
 		p.steps = append(p.steps, drift.Step{
@@ -188,7 +189,8 @@ func (p *plan) otherImage() {
 	}
 }
 
-// withBackoff adds the steps, or returns a Wait during a backoff.
+// withBackoff calls steps to add the steps, unless the jail is in a backoff. It then returns a Wait, whose reason
+// includes what, such as "is started again".
 func (p *plan) withBackoff(what string, steps func()) error {
 	pause := p.t.backoff
 	if backoff().Ready(pause, p.t.Now()) {
@@ -206,20 +208,20 @@ func (p *plan) withBackoff(what string, steps func()) error {
 	return &drift.Wait{Until: pause.Until, Reason: p.t.name() + " " + what + " after a backoff" + why}
 }
 
-// writes returns the paths for a step.
+// writes returns the Writes of a step that changes one field.
 func writes(path ...string) []drift.Path { return []drift.Path{path} }
 
-// everything is the Writes of a step that affects all fields.
+// everything returns the Writes of a step that may change any field.
 func everything() []drift.Path { return []drift.Path{{}} }
 
 func (p *plan) refuse(text, reason string) {
 	p.steps = append(p.steps, drift.Step{Text: text, Writes: []drift.Path{{}}, Refuse: reason})
 }
 
-// action changes the host or the record, or undoes a change.
+// An action changes the host or the record, or undoes such a change.
 type action func(context.Context) error
 
-// do adds a step. The next observation lists the host again.
+// do adds a step. The step invalidates the cached listing, so that the next observation lists the host again.
 func (p *plan) do(field, text string, writes []drift.Path, do, undo action) {
 	step := drift.Step{
 		Field:  field,
@@ -235,7 +237,8 @@ func (p *plan) do(field, text string, writes []drift.Path, do, undo action) {
 			p.t.run.unfinished = false
 			err := do(ctx)
 
-			// After these errors nothing was created. After others something may exist.
+			// After these two errors, the step has created nothing. After any other error, it may have created
+			// something.
 			made := !errors.Is(err, driver.ErrExists) && !errors.Is(err, driver.ErrNotFound)
 			return made, err
 		},
@@ -251,8 +254,8 @@ func (p *plan) do(field, text string, writes []drift.Path, do, undo action) {
 	p.steps = append(p.steps, step)
 }
 
-// try adds a step that counts as a start: the first one in a plan begins the backoff,
-// whatever its result.
+// try adds a step that is part of an attempt to start or delete the jail. The first such step of a plan begins the
+// backoff, whether the step succeeds or not.
 func (p *plan) try(field, text string, writes []drift.Path, do, undo action) {
 	p.do(field, text, writes, func(ctx context.Context) error {
 		if !p.armed {
@@ -264,7 +267,8 @@ func (p *plan) try(field, text string, writes []drift.Path, do, undo action) {
 	}, undo)
 }
 
-// advance adds a step after which more work follows, if necessary in another run.
+// advance adds a step that completes only one stage of a change. If the jail still differs from its record afterwards,
+// that is not an error, and the next run continues the change.
 func (p *plan) advance(field, text string, do action) {
 	p.do(field, text, everything(), func(ctx context.Context) error {
 		err := do(ctx)
@@ -274,7 +278,7 @@ func (p *plan) advance(field, text string, do action) {
 	}, nil)
 }
 
-// ignore returns nil if err is the given "does not exist" error.
+// ignore returns nil if err matches absent, which is usually a "does not exist" error. Otherwise it returns err.
 func ignore(err error, absent error) error {
 	if errors.Is(err, absent) {
 		return nil

@@ -18,12 +18,12 @@ const (
 	// interval is the time between two regular passes over all jails.
 	interval = 5 * time.Second
 
-	// minPause is the minimum time between two passes. Jails that become due meanwhile share a listing.
+	// minPause is the minimum time between two passes. Jails that become due during the pause share one listing.
 	minPause = 100 * time.Millisecond
 )
 
-// A workerPool has one worker for each jail, and decides when each runs. It never waits for a
-// worker on behalf of another jail.
+// A workerPool holds one worker for each jail, and decides when each worker runs. A slow worker never delays the worker
+// of another jail.
 type workerPool struct {
 	options    *Options
 	tasks      *task.Group
@@ -37,7 +37,7 @@ type workerPool struct {
 	releases   *Releases
 	throttle   throttle
 
-	rescheduled   wait.Signal               // a worker is due before the next regular pass
+	rescheduled   wait.Signal               // signals that a worker is due before the next regular pass
 	surgesChanged wait.Signal               // wakes the surgeController
 	shutdownBegan atomic.Pointer[time.Time] // see Manager.Shutdown
 
@@ -70,13 +70,13 @@ func newWorkerPool(
 
 // A schedule determines when a worker runs next.
 type schedule struct {
-	requested bool      // as soon as possible
-	waitUntil time.Time // the last run ended with a drift.Wait; zero: in each regular pass
-	began     time.Time // of the current or last run
+	requested bool      // run as soon as possible
+	waitUntil time.Time // when the last run's wait ends; if zero, run in each regular pass
+	began     time.Time // when the current or last run began
 	running   bool
 }
 
-// due reports whether the worker belongs in a pass.
+// due reports whether the worker should run in a pass. regular says whether that pass is a regular one.
 func (s schedule) due(now time.Time, regular bool) bool {
 	switch {
 	case s.requested:
@@ -104,7 +104,7 @@ func (p *workerPool) add(name string) *worker {
 	return w
 }
 
-// acquire waits for the lock of a jail, which need not exist. Call release after it.
+// acquire locks a jail and returns its worker. The jail need not exist. The caller must call release.
 func (p *workerPool) acquire(ctx context.Context, name string) (*worker, error) {
 	for {
 		w := p.add(name)
@@ -120,11 +120,11 @@ func (p *workerPool) acquire(ctx context.Context, name string) (*worker, error) 
 			return w, nil
 		}
 
-		w.lock.Release() // it was removed meanwhile
+		w.lock.Release() // the worker was removed while this call was waiting
 	}
 }
 
-// release unlocks a jail. It removes the worker of a jail that has no record.
+// release unlocks a jail. If the jail has no record, release also removes its worker.
 func (p *workerPool) release(w *worker) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -140,7 +140,7 @@ func (p *workerPool) release(w *worker) {
 	}
 }
 
-// An edit changes a jail on request, under its lock.
+// An edit changes a jail in response to a request. It is called with the jail's lock held.
 type edit func(context.Context, *worker) error
 
 // A pendingRun is a run that has begun.
@@ -149,8 +149,8 @@ type pendingRun struct {
 	result chan drift.Result
 }
 
-// wait returns the result. If ctx is done first, the run continues, and the Result only has the
-// error of ctx.
+// wait returns the result of the run. If ctx is done first, the run continues, and the Result holds only the error of
+// ctx.
 func (r pendingRun) wait(ctx context.Context) drift.Result {
 	select {
 	case result := <-r.result:
@@ -160,7 +160,8 @@ func (r pendingRun) wait(ctx context.Context) drift.Result {
 	}
 }
 
-// waitBriefly gives the run the time that it usually needs, so that what follows sees its effects.
+// waitBriefly waits up to a second for the run. That is usually enough for the caller's next action to see the run's
+// effects.
 func (r pendingRun) waitBriefly(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -168,8 +169,8 @@ func (r pendingRun) waitBriefly(ctx context.Context) {
 	r.wait(ctx)
 }
 
-// submit edits a jail, and begins to run it under the same lock. After an error, nothing runs. ctx
-// only limits the wait for the lock.
+// submit edits a jail, and then begins a run without releasing the jail's lock in between. If the edit fails, the jail
+// is not run. ctx limits only the wait for the lock, and not the edit or the run.
 func (p *workerPool) submit(ctx context.Context, name string, change edit) (pendingRun, error) {
 	run := pendingRun{name: name, result: make(chan drift.Result, 1)}
 	edited := make(chan error, 1)
@@ -202,7 +203,7 @@ func (p *workerPool) submit(ctx context.Context, name string, change edit) (pend
 	return run, <-edited
 }
 
-// do is submit followed by a wait for the run.
+// do calls submit, and then waits for the run.
 func (p *workerPool) do(ctx context.Context, name string, change edit) (drift.Result, error) {
 	run, err := p.submit(ctx, name, change)
 	if err != nil {
@@ -212,7 +213,7 @@ func (p *workerPool) do(ctx context.Context, name string, change edit) (drift.Re
 	return run.wait(ctx), nil
 }
 
-// run runs a worker under its lock, and schedules its next run.
+// run runs a worker, and schedules its next run. The caller must hold the worker's lock.
 func (p *workerPool) run(ctx context.Context, w *worker) drift.Result {
 	p.mu.Lock()
 	w.schedule = schedule{began: p.options.Now(), running: true}
@@ -225,7 +226,8 @@ func (p *workerPool) run(ctx context.Context, w *worker) drift.Result {
 
 	w.schedule.running = false
 
-	// Most jobs are short, and a deployment waits for them.
+	// Check a job that has just started again soon, at doubling intervals. Most jobs are short, and a deployment waits
+	// for them.
 	if w.runsAJob() {
 		now := p.options.Now()
 		if age := now.Sub(w.target.history.Started).Abs(); age < interval {
@@ -240,7 +242,7 @@ func (p *workerPool) run(ctx context.Context, w *worker) drift.Result {
 	return result
 }
 
-// wake makes a jail run soon.
+// wake schedules a run of a jail as soon as possible.
 func (p *workerPool) wake(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -267,8 +269,7 @@ func (p *workerPool) shutDown() {
 	p.rescheduled.Notify()
 }
 
-// dispatch makes passes until ctx is done. A pass starts the workers that are due, and does not
-// wait for them.
+// dispatch runs passes until ctx is done. A pass starts the workers that are due, and does not wait for them.
 func (p *workerPool) dispatch(ctx context.Context) {
 	var lastRegular time.Time
 
@@ -294,7 +295,8 @@ func (p *workerPool) dispatch(ctx context.Context) {
 	}
 }
 
-// takeDue acquires the locks of the idle workers that are due. They will share a new listing.
+// takeDue locks and returns the idle workers that are due. It invalidates the cached listing, so that these workers
+// share a new one.
 func (p *workerPool) takeDue(now time.Time, regular bool) []*worker {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -327,7 +329,8 @@ func (p *workerPool) startRun(w *worker) {
 	}
 }
 
-// untilDue returns the time until the next regular pass, or until an earlier wait is over.
+// untilDue returns the time until next, which is the next regular pass, or until a worker's wait ends, if that is
+// earlier.
 func (p *workerPool) untilDue(next time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -341,7 +344,7 @@ func (p *workerPool) untilDue(next time.Time) time.Duration {
 	return min(next.Sub(p.options.Now()), interval)
 }
 
-// stuck reports whether a run has not returned after its deadline.
+// stuck reports whether any run is still in progress after its deadline.
 func (p *workerPool) stuck(now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

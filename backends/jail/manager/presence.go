@@ -9,12 +9,14 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// overdueAfter is the age of an observation at which a regular pass should have renewed it.
+// overdueAfter is the age by which a regular pass should have renewed an observation.
 const overdueAfter = interval * 3 / 2
 
-// A presenceCheck keeps running jails ready while their workers cannot observe them. A worker needs
-// the whole listing, so it waits for a busy pool, or for another jail's change of the network.
-// Neither says anything about its command, and a jail that is not ready gets no traffic.
+// A presenceCheck keeps running jails ready while their workers cannot observe them.
+//
+// A worker needs a complete listing of the host, which a busy storage pool or another jail's network change can delay.
+// Such a delay says nothing about the jail's command, but without a recent observation the jail would stop being ready,
+// and would get no traffic. The presenceCheck therefore confirms separately that the command is still running.
 type presenceCheck struct {
 	options  *Options
 	registry *registry
@@ -27,7 +29,8 @@ func (c *presenceCheck) run(ctx context.Context) {
 	}
 }
 
-// check lists only the jails of the host, and only if an observation is overdue.
+// check confirms that the commands whose observation is overdue are still running. It lists only the host's jails, and
+// not its datasets or network.
 func (c *presenceCheck) check(ctx context.Context) {
 	began := c.options.Now()
 
@@ -41,7 +44,7 @@ func (c *presenceCheck) check(ctx context.Context) {
 
 	jails, err := c.options.Driver.Jails.List(ctx)
 	if err != nil {
-		return // the workers report it
+		return // the workers report this error
 	}
 
 	for _, s := range overdue {

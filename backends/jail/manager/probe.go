@@ -19,38 +19,38 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A prober checks the health of running commands. Probes run outside the jail's lock, so that a slow
-// one delays nothing.
+// A prober checks the health of running commands. Probes run without the jail's lock, so that a slow probe delays
+// nothing else.
 type prober struct {
 	options *Options
 	tasks   *task.Group
 	workers *workerPool
 }
 
-// A watch is the health of one start of a command.
+// A watch holds the probe results for one start of a command. A restarted command gets a new watch.
 type watch struct {
 	record  Record
 	started time.Time
 	cancel  context.CancelFunc
 	unready atomic.Pointer[string]    // why the readiness probe fails, or ""; nil before the first result
-	seen    atomic.Pointer[time.Time] // when the presenceCheck last found it running, or nil
+	seen    atomic.Pointer[time.Time] // when the presenceCheck last found the command running, or nil
 
-	// monitor is nil unless the command is that of a new version.
+	// monitor is nil unless the command belongs to a new version.
 	monitor *monitor
 
 	// passedTrial is set if this start of the command has been probed in a trial.
 	passedTrial bool
 
-	// resumed is closed at the end of the latest pause for a snapshot. It is nil before the first.
+	// resumed is closed when the jail's latest pause for a snapshot ends. It is nil if the jail has never been paused.
 	resumed atomic.Pointer[chan struct{}]
 
-	// grace is the time.Duration that a probe gets beyond its timeout. It follows the CPU limit, which
-	// changes without a restart. A new watch for that would begin as not ready.
+	// grace is the time.Duration that a probe gets in addition to its timeout. It depends on the CPU limit, which can
+	// change without a restart. The value is updated in place, because a new watch would begin as not ready.
 	grace atomic.Int64
 }
 
-// readiness returns why the command is not ready, or "", and whether its readiness probe has had a
-// result. The watch may be nil.
+// readiness returns why the command is not ready, or "" if it is ready. probed is false until the readiness probe has
+// had a result. The watch may be nil.
 func (w *watch) readiness() (unready string, probed bool) {
 	if w != nil {
 		if reason := w.unready.Load(); reason != nil {
@@ -81,8 +81,8 @@ func (w *watch) hasReadinessProbeOf(record Record) bool {
 	return sameJSON(w.record.workload().ReadinessProbe(), record.workload().ReadinessProbe())
 }
 
-// update returns the watch that a jail needs after a run, or nil. It stops the previous one, which
-// may be nil, unless it returns that.
+// update returns the watch that a jail needs after a run, or nil if the jail needs none. It returns previous if that
+// watch still applies, and otherwise stops previous and starts a new watch. previous may be nil.
 func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch {
 	began := t.history.Alive && !t.history.Starting
 	running := began && t.rec.Phase.wantsRunning() && !t.halted()
@@ -117,7 +117,7 @@ func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch 
 func (p *prober) watch(ctx context.Context, w *watch) {
 	spec := &w.record.Spec.Spec
 
-	// A trial has no regular probes, because a migration may take longer than those allow.
+	// During a trial, only the monitor runs, because a migration may take longer than the regular probes allow.
 	if w.record.Trial.is(Probing) {
 		w.monitor.run(ctx, p, w)
 		return
@@ -141,7 +141,7 @@ func (p *prober) watch(ctx context.Context, w *watch) {
 
 	left := p.remaining(w, p.options.MinReady)
 	if left > 0 && wait.Sleep(ctx, left) == nil {
-		p.workers.wake(w.record.name()) // observe whether it is still running
+		p.workers.wake(w.record.name()) // MinReady is over, so observe whether the command is still running
 	}
 }
 
@@ -161,7 +161,8 @@ func (p *prober) watchReadiness(ctx context.Context, w *watch) {
 	})
 }
 
-// readinessError says which check an error comes from. It returns nil for nil.
+// readinessError wraps the error of a readiness check to say which kind of check has failed. It returns nil if err is
+// nil.
 func (w *watch) readinessError(err error) error {
 	switch {
 	case err == nil:
@@ -175,12 +176,13 @@ func (w *watch) readinessError(err error) error {
 	}
 }
 
-// remaining returns how much of a delay after the command's start is left.
+// remaining returns how much is left of a delay that began when the command started.
 func (p *prober) remaining(w *watch, delay time.Duration) time.Duration {
 	return min(delay, w.started.Add(delay).Sub(p.options.Now()))
 }
 
-// poll runs a probe on its schedule, and reports the results that count.
+// poll runs a probe on its schedule until ctx is done. It calls report with each result that the schedule accepts,
+// which excludes failures below the threshold, for example. healthy is the state to assume at first.
 func (p *prober) poll(ctx context.Context, w *watch, check *apijail.Probe, healthy bool, report func(error)) {
 	schedule := probe.NewSchedule(check, healthy)
 	uptime := func() time.Duration { return p.options.Now().Sub(w.started) }
@@ -202,7 +204,8 @@ func (p *prober) poll(ctx context.Context, w *watch, check *apijail.Probe, healt
 	}
 }
 
-// probeBetweenPauses waits while the jail is paused, and repeats a probe that has failed across a pause.
+// probeBetweenPauses runs a probe once the jail is not paused for a snapshot. If the probe fails and the jail was
+// paused in the meantime, the probe is repeated.
 func (p *prober) probeBetweenPauses(ctx context.Context, w *watch, probe *apijail.Probe) error {
 	for {
 		pause := w.resumed.Load()
@@ -223,8 +226,8 @@ func (p *prober) probeBetweenPauses(ctx context.Context, w *watch, probe *apijai
 
 func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
 
-// failLiveness restarts an unhealthy command, or stops it under restartPolicy Never. If that
-// cannot be recorded, the next probe tries again.
+// failLiveness restarts an unhealthy command, or stops the command if the restart policy is Never. If the change cannot
+// be recorded, the next failed probe tries again.
 func (p *prober) failLiveness(watching context.Context, name string, cause error) {
 	_, _ = p.workers.do(watching, name, func(ctx context.Context, w *worker) error {
 		if err := watching.Err(); err != nil {
@@ -237,8 +240,8 @@ func (p *prober) failLiveness(watching context.Context, name string, cause error
 	})
 }
 
-// probeGrace returns how long the jail's probes get beyond their timeout. A command that its own limit holds
-// up is not unhealthy.
+// probeGrace returns the time that the jail's probes get in addition to their timeout. A command that answers late only
+// because of its own CPU limit is not unhealthy.
 func (t *target) probeGrace() time.Duration {
 	limits := t.limitStatus()
 	if limits.CPU == "" || limits.NotEnforced != "" {
@@ -248,8 +251,8 @@ func (t *target) probeGrace() time.Duration {
 	return t.Driver.CPULimitDelay
 }
 
-// graceFor returns the grace that applies to a probe, which may be nil. The kernel accepts connections for a
-// paused process, so a TCP probe needs none.
+// graceFor returns the grace that applies to a probe, which may be nil. A TCP probe gets no grace, because the kernel
+// accepts connections even while the process is throttled.
 func graceFor(probe *apijail.Probe, grace time.Duration) time.Duration {
 	if probe == nil || (probe.TCPSocket != nil && probe.Exec == nil) {
 		return 0
@@ -284,7 +287,7 @@ func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe,
 	return err
 }
 
-// exec runs a command of a spec.
+// exec runs a command from a jail's spec, such as a probe, inside the jail. A nonzero exit status is an error.
 func (o *Options) exec(ctx context.Context, record Record, argv []string, streams command.Streams) error {
 	cmd := record.workload().Command()
 	cmd.Argv = record.workload().WithSecretsIn(argv)

@@ -14,26 +14,27 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// up is the field of all steps that bring a jail up.
+// up is the drift.Step.Field of all steps that bring a jail up. If one of these steps fails, the engine undoes the
+// earlier ones.
 const up = "jail"
 
 // A provisionPlan adds the steps that create, start and repair a jail.
 type provisionPlan struct {
 	*plan
 
-	stuck bool // the jail could not be removed after a failed step
+	stuck bool // the jail could not be destroyed while a failed attempt was undone
 }
 
 func (p *plan) provisioning() *provisionPlan { return &provisionPlan{plan: p} }
 
-// create creates the jail, or completes what is left of it. An existing root file
-// system, as after a reboot of the host, is used and never removed. A failed step
-// undoes all others, but volumes stay.
+// create adds the steps that create and start the jail. It reuses the parts that already exist. In particular, an
+// existing root file system, for example after a reboot, is used and never removed. If a step fails, the earlier steps
+// are undone, but volumes are kept.
 func (p *provisionPlan) create() {
-	// The mount of a directory that was replaced, as by a restore, would be in the way of the new one.
+	// If a directory was replaced, for example by a restore, its old mount would be in the way of the new mount.
 	if slices.ContainsFunc(p.seen.volumes, func(v volumeObservation) bool { return v.outdated }) {
 		p.advance(up, "unmount everything below "+p.t.rootPath(), p.t.mounts().UnmountAll)
-		return // the next round provisions it
+		return // the next plan creates the jail
 	}
 
 	if p.t.rec.Phase != Creating {
@@ -56,7 +57,8 @@ func (p *provisionPlan) cloneRoot() {
 	quota, _ := cmp.Or(p.spec.Resources.EphemeralStorage, apijail.DefaultEphemeralStorage).Bytes()
 
 	clone := func(ctx context.Context) error {
-		// Only now: a directory that is missing after a reboot may be on a disk that was not mounted.
+		// Create host paths only together with a new root. A directory that is missing later, after a reboot, may be on
+		// a disk that was not mounted.
 		if err := p.t.mounts().CreateHostPaths(); err != nil {
 			return err
 		}
@@ -94,22 +96,22 @@ func (p *provisionPlan) createJail() {
 	p.try(up, "create jail "+p.host, writes(fieldRoot), create, undo)
 }
 
-// recordCreating records that the declared command has not been started yet.
+// recordCreating adds the step which records that the declared command has not been started yet.
 func (p *provisionPlan) recordCreating() {
 	p.try(up, "record that "+p.t.name()+" is being created", nil, func(ctx context.Context) error {
 		return p.t.save(ctx, p.t.rec.in(Creating))
 	}, nil)
 }
 
-// restart starts a jail that exists without a process. A failure undoes nothing: the
-// next run continues.
+// restart adds the steps that start the command of a jail which exists but has no process. A failed step undoes
+// nothing, and the next run continues from there.
 func (p *provisionPlan) restart() {
 	for _, v := range p.seen.volumes {
 		if v.mounted.drifts() {
 			text := fmt.Sprintf("destroy jail %s, to mount %s before it is created again", p.host, v.Name)
 			p.do(up, text, everything(), p.destroy, nil)
 
-			return // the next round provisions it
+			return // the next plan creates the jail again
 		}
 	}
 
@@ -117,8 +119,8 @@ func (p *provisionPlan) restart() {
 	p.bringUp(false)
 }
 
-// bringUp adds what an existing jail lacks, and starts its command last. In a jail that this plan
-// has created, a failure undoes the steps.
+// bringUp adds the steps that set up the network and limits of an existing jail, and then start its command. created
+// says that this plan has created the jail, in which case a failure undoes the steps.
 func (p *provisionPlan) bringUp(created bool) {
 	drv := p.t.Driver
 	link := p.t.link()
@@ -161,7 +163,7 @@ func (p *provisionPlan) bringUp(created bool) {
 	p.start(!created)
 }
 
-// start starts the command, and then records that.
+// start adds the steps that start the command, and then record that it was started.
 func (p *provisionPlan) start(isRestart bool) {
 	t := p.t
 	cmd := t.rec.workload().Command()
@@ -169,12 +171,13 @@ func (p *provisionPlan) start(isRestart bool) {
 
 	p.try(up, fmt.Sprintf("start %s in %s", cmd.Argv[0], p.host), writes(fieldRunning), func(ctx context.Context) error {
 		if t.Driver.QuotaNotEnforced != "" {
-			_ = t.Store.Ballast().Fill(ctx) // the next start tries again
+			_ = t.Store.Ballast().Fill(ctx) // after an error, the next start tries again
 		}
 
 		t.stopping = stopProgress{}
 
-		// After a power cut, a one-off command must rather not run at all than twice.
+		// Record the start of a one-off command beforehand. After a power cut, it is better that the command has not
+		// run at all than that it runs twice.
 		if isOneOff(t.rec.Spec) {
 			if err := t.save(ctx, t.rec.started()); err != nil {
 				return err
@@ -197,8 +200,8 @@ func (p *provisionPlan) start(isRestart bool) {
 	p.recordStarted(&started)
 }
 
-// recordStarted records that the jail was started. It has its own field: a running jail
-// is not stopped because its record cannot be written.
+// recordStarted adds the step which records that the jail was started. The step has its own Field, so that a failure to
+// write the record does not undo the other steps and stop a running jail.
 func (p *provisionPlan) recordStarted(started *bool) {
 	p.steps = append(p.steps, drift.Step{
 		Field:  "record",
@@ -213,9 +216,11 @@ func (p *provisionPlan) recordStarted(started *bool) {
 	})
 }
 
-// volumes creates and mounts missing volumes in the order of the spec. The record has a
-// volume before the jail can write to it. Nothing is mounted while the jail exists: its
-// processes could replace the mount point by a symlink that leads out of it.
+// volumes adds the steps that create and mount the missing volumes, in the order of the spec. A volume is added to
+// Record.UsedVolumes before the jail can write to it.
+//
+// Nothing is mounted while the jail exists, because the jail's processes could replace the mount point with a symlink
+// that leads out of the jail.
 func (p *provisionPlan) volumes() {
 	for _, v := range p.seen.volumes {
 		if v.quota.drifts() {
@@ -230,7 +235,7 @@ func (p *provisionPlan) volumes() {
 
 		undo := func(ctx context.Context) error {
 			if p.stuck {
-				return nil // its command may be running, and needs the volume
+				return nil // the jail's command may be running, and needs the volume
 			}
 
 			return p.t.mounts().Unmount(ctx, v.Volume)
@@ -263,9 +268,8 @@ func (p *provisionPlan) mount(ctx context.Context, v apijail.Volume) error {
 	return t.mounts().Mount(ctx, v)
 }
 
-// volumeSize creates a volume, or sets the quota of an existing one. Neither is ever
-// undone.
-// A new volume starts as a copy of the image's directory at its mount path.
+// volumeSize adds the step that creates a volume, or that sets the quota of an existing volume. Neither step is ever
+// undone. A new volume starts as a copy of the image's directory at the volume's mount path.
 func (p *provisionPlan) volumeSize(field string, v volumeObservation) {
 	t := p.t
 	at := []string{fieldVolumes, v.field, fieldSize}
@@ -297,7 +301,7 @@ func (p *provisionPlan) setQuota(field, dataset string, quota apijail.Memory, at
 		func(ctx context.Context) error { return p.t.Driver.Datasets.SetQuota(ctx, dataset, size) }, nil)
 }
 
-// publish forwards the declared host ports and repairs the firewall, if either has drifted.
+// publish adds the step that forwards the declared host ports and repairs the firewall, if either has drifted.
 func (p *provisionPlan) publish(field string) {
 	if !p.seen.network.ports.drifts() && !p.seen.network.firewallModified {
 		return
@@ -306,7 +310,7 @@ func (p *provisionPlan) publish(field string) {
 	affected := []drift.Path{{fieldPorts}, {fieldFirewall}}
 	p.do(field, "update the firewall rules of "+p.host, affected, func(ctx context.Context) error {
 		if err := p.t.checkPorts(p.spec.Ports); err != nil {
-			// The firewall is still repaired, but must not divert the host's own traffic.
+			// Still repair the firewall, but without the ports, which would divert the host's own traffic.
 			return errors.Join(err, p.t.Driver.Network.Publish(ctx, p.t.link(), nil))
 		}
 
@@ -318,7 +322,8 @@ func (p *provisionPlan) policyText() string { return "set the isolation rules of
 
 func (p *provisionPlan) setPolicy(ctx context.Context) error {
 	return p.t.Driver.Isolate(ctx, func(policy *isolation.Policy) {
-		// After a reboot, a jail may start before the one that declares its network as internal.
+		// Also set the rules of the jails that declare internal networks. After a reboot, this jail may start before
+		// the jail that declares their common network as internal.
 		for _, other := range p.t.registry.all() {
 			_, isKnown := policy.Jails[other.status.Name]
 			isLive := other.readErr == nil && other.record.Phase != Deleting
@@ -356,7 +361,7 @@ func (p *provisionPlan) limit(ctx context.Context) error {
 	return p.t.Driver.Jails.SetLimits(ctx, p.host, limitsOf(p.spec))
 }
 
-// repair fixes what can be fixed while the jail runs.
+// repair adds the steps that fix drift while the jail keeps running. Drift that needs a restart is only reported.
 func (p *provisionPlan) repair() {
 	for _, v := range p.seen.volumes {
 		at := []string{fieldVolumes, v.field}

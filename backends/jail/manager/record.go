@@ -15,7 +15,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/image"
 )
 
-// A Record is the stored state of a jail. It is passed by value, and what it points to never changes.
+// A Record is the stored state of a jail. Records are passed by value, and the data that a Record points to must never
+// be modified.
 type Record struct {
 	Phase Phase `json:"phase"`
 
@@ -27,50 +28,52 @@ type Record struct {
 
 	Spec *apijail.Jail `json:"spec"`
 
-	// Image is what the spec's reference resolved to at apply. It is nil for a base image.
+	// Image is the image that the spec's reference resolved to when the spec was applied. It is nil for a base image.
 	Image *image.Image `json:"image,omitempty"`
 
-	// Secrets has the values that the spec refers to, as they were when the record was last changed.
+	// Secrets holds the values of the Secrets that the spec refers to, as of the last change of the record.
 	Secrets apijail.BoundSecrets `json:"secrets,omitzero"`
 
-	// Address is the assigned address, if the spec has none.
+	// Address is the address that the agent has assigned. It is empty if the spec declares an address.
 	Address string `json:"address,omitempty"`
 
-	// Instance distinguishes this jail's root from those of deleted jails with the same name.
+	// Instance distinguishes this jail's root from the retired roots of deleted jails with the same name.
 	Instance int `json:"instance,omitempty"`
 
-	// UsedVolumes may contain the jail's data. If one is missing, it is not replaced by an empty one.
+	// UsedVolumes names the volumes that may contain the jail's data. If such a volume is missing, the agent does not
+	// replace it with an empty volume.
 	UsedVolumes []string `json:"usedVolumes,omitempty"`
 
-	// HadSecrets is set if an earlier spec had sensitive values, which the output may still contain.
+	// HadSecrets is set if an earlier spec had sensitive values, which the jail's output may still contain.
 	HadSecrets bool `json:"hadSecrets,omitempty"`
 
-	// AwaitsDependencies is set from a new or changed spec until its dependencies are met.
+	// AwaitsDependencies is set when a spec is new or has changed, and is cleared once its dependencies are met.
 	AwaitsDependencies bool `json:"awaitsDependencies,omitempty"`
 
 	// AwaitsSurge is set on a successor until its surge replica has passed and has taken over the requests.
 	AwaitsSurge bool `json:"awaitsSurge,omitempty"`
 
-	// Trial is set while this version can be rolled back.
+	// Trial is set while an update with spec.updateTrial can still be rolled back with its data.
 	Trial *Trial `json:"trial,omitempty"`
 
 	// Rollout is set while the agent observes whether this version works.
 	Rollout *Rollout `json:"rollout,omitempty"`
 
-	// FailedUpdate explains why an update has returned to this version, or why this version has failed.
+	// FailedUpdate explains why an update was rolled back to this version, or why this version has failed.
 	FailedUpdate string `json:"failedUpdate,omitempty"`
 
-	// FailedOutput has the last lines of the version that has failed. They may contain secrets.
+	// FailedOutput holds the last lines that the failed version has written. They may contain secrets.
 	FailedOutput string `json:"failedOutput,omitempty"`
 
-	// FailedSecrets are the new values that the FailedUpdate had. Only an apply tries them again.
+	// FailedSecrets are the new values of Secrets that came with the failed update. The agent does not try these values
+	// again by itself, but only when an operator applies them.
 	FailedSecrets *apijail.BoundSecrets `json:"failedSecrets,omitempty"`
 
-	// Next replaces this record after its image is present and this jail is removed.
+	// Next is the successor. It replaces this record once its image is present and the current jail has been removed.
 	Next *Record `json:"next,omitempty"`
 }
 
-// in returns the record in another phase, without the details of the current one.
+// in returns a copy of the record in the given phase. It clears Reason and ExitCode, which belong to the old phase.
 func (r Record) in(phase Phase) Record {
 	r.Phase = phase
 	r.Reason = ""
@@ -86,7 +89,7 @@ func (r Record) started() Record {
 	return r.in(Started)
 }
 
-// finished returns the record of a jail whose command has exited for good.
+// finished returns the record of a jail whose command has exited and will not be restarted.
 func (r Record) finished(exitCode *int) Record {
 	r = r.in(Finished)
 	r.ExitCode = exitCode
@@ -107,8 +110,8 @@ func (r Record) unhealthy(reason string) Record {
 	return r
 }
 
-// replacing returns the record of a jail that begins to make way for its successor. existing names the
-// volumes of the successor that are there already.
+// replacing returns the record of a jail that is about to be removed for its successor. existing names the successor's
+// volumes that already exist.
 func (r Record) replacing(existing []string) Record {
 	next := r.Next.released()
 	next.UsedVolumes = existing
@@ -134,7 +137,8 @@ func (r Record) stopped() Record {
 	return r.in(Stopped)
 }
 
-// unstarted keeps a new version of a jail from starting, and stops the one that it replaces.
+// unstarted returns a record whose new version will not start, for jailapi.NoStart. The version that is being replaced
+// is stopped.
 func unstarted(r Record) Record {
 	switch {
 	case r.Phase == Replacing:
@@ -146,11 +150,12 @@ func unstarted(r Record) Record {
 	return r.released()
 }
 
-// isOutdated reports whether the command has to make way for another.
+// isOutdated reports whether the current command must be stopped for a restart or for a successor.
 func (r Record) isOutdated() bool { return r.Next != nil || r.Phase == Restarting }
 
-// resumedIf makes the latest version of a jail run after its dependencies, even if it was stopped or has exited.
-// An outdated version stays down.
+// resumedIf returns r unchanged unless requested is set. In that case, it returns a record whose latest version will
+// run once its dependencies are met, even if the jail was stopped or has exited. If the jail has a successor, only the
+// successor is started, and not the outdated version.
 func (r Record) resumedIf(requested bool) Record {
 	switch {
 	case !requested:
@@ -168,7 +173,8 @@ func (r Record) resumedIf(requested bool) Record {
 // resumes reports whether the successor will start even if the jail is stopped.
 func (r Record) resumes() bool { return r.Next != nil && r.Next.Phase == Restarting }
 
-// withSpec returns the record after a change that needs no new root.
+// withSpec returns the record after an update that keeps the jail's root. The phase becomes Restarting if the change
+// requires a restart.
 func (r Record) withSpec(j *apijail.Jail, secrets apijail.BoundSecrets) Record {
 	old := r.workload().EffectiveSpec()
 	r.Spec = j
@@ -198,8 +204,8 @@ func (r Record) withSpec(j *apijail.Jail, secrets apijail.BoundSecrets) Record {
 	return r
 }
 
-// staysStopped reports whether the restart policy forbids a start after this exit code, which is
-// nil if it is unknown.
+// staysStopped reports whether the restart policy forbids a restart after the command has exited. exitCode is nil if
+// the exit status is unknown.
 func (r Record) staysStopped(exitCode *int) bool {
 	policy := r.Spec.Spec.Restart()
 	succeeded := exitCode != nil && *exitCode == 0
@@ -207,7 +213,7 @@ func (r Record) staysStopped(exitCode *int) bool {
 	return policy == apijail.Never || (policy == apijail.OnFailure && succeeded)
 }
 
-// stoppedByOperator reports whether keel stop is in effect. It outlasts a replacement.
+// stoppedByOperator reports whether keel stop is in effect. A stopped jail remains stopped when it is replaced.
 func (r Record) stoppedByOperator() bool {
 	if r.Phase == Replacing {
 		return r.Next.Phase == Stopped
@@ -216,8 +222,8 @@ func (r Record) stoppedByOperator() bool {
 	return r.Phase == Stopped && !r.resumes()
 }
 
-// withNext returns the record and its replacement, which both reserve addresses, ports,
-// volumes and images. It returns nothing for the zero Record.
+// withNext returns the record and its successor, if it has one. Both reserve addresses, ports, volumes and images. For
+// the zero Record, withNext returns nil.
 func (r Record) withNext() []Record {
 	switch {
 	case r.Spec == nil:
@@ -234,7 +240,7 @@ func (r Record) latest() Record { return *cmp.Or(r.Next, &r) }
 
 func (r Record) name() string { return r.Spec.Metadata.Name }
 
-// workloadName is the same for all replicas and jobs of a service.
+// workloadName returns a name that all replicas and jobs of a service have in common.
 func (r Record) workloadName() string {
 	metadata := r.Spec.Metadata
 	if component := metadata.Labels[apijail.ComponentLabel]; component != "" {
@@ -255,7 +261,8 @@ func (r Record) ip() string {
 	return ip
 }
 
-// owner returns who has applied the jail. The agent's own Ingress jail belongs to the host.
+// owner returns whether the jail was applied to this host or by a cluster. The agent's own Ingress jail belongs to the
+// host.
 func (r Record) owner() jailapi.Owner {
 	if r.Spec.Metadata.Labels[clusterapi.ClusterLabel] != "" {
 		return jailapi.ClusterOwner
@@ -264,7 +271,8 @@ func (r Record) owner() jailapi.Owner {
 	return jailapi.HostOwner
 }
 
-// isStandalone reports whether an operator has applied the jail to this host, and not to a cluster.
+// isStandalone reports whether an operator has applied the jail directly to this host. It is false for the jails of a
+// cluster, and for the agent's own Ingress jail.
 func (r Record) isStandalone() bool {
 	return r.owner() == jailapi.HostOwner && r.name() != apijail.IngressJail
 }
@@ -352,7 +360,8 @@ func (r Record) validate(name string) error {
 	return r.Next.validate(name)
 }
 
-// sameJSON compares two values, treating empty and omitted fields alike.
+// sameJSON reports whether two values have the same JSON encoding. An empty field and an omitted field are therefore
+// equal.
 func sameJSON(a, b any) bool {
 	first, errFirst := json.Marshal(a)
 	second, errSecond := json.Marshal(b)

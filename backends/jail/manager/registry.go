@@ -8,13 +8,13 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
-// A registry has the latest entry of each jail. Workers write it. Everybody else reads it, and
-// therefore never waits for a worker.
+// A registry holds the latest entry of each jail. Only workers write to the registry. All other code reads a jail's
+// state from here, and therefore never waits for a worker.
 type registry struct {
 	mu      sync.Mutex
 	entries map[string]*entry // by name
 	version uint64            // see specVersion
-	owners  isolation.Owners  // of the addresses of removed jails
+	owners  isolation.Owners  // the application that last used each address of a removed jail
 }
 
 func newRegistry() *registry {
@@ -72,7 +72,7 @@ func (r *registry) get(name string) (entry, bool) {
 	return entry{}, false
 }
 
-// all returns the entries, sorted by name. Do not change them.
+// all returns the entries, sorted by name. The caller must not modify them.
 func (r *registry) all() []*entry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -85,8 +85,8 @@ func (r *registry) all() []*entry {
 	return all
 }
 
-// records returns all readable records, their replacements and the versions that they may return to,
-// sorted by name.
+// records returns all readable records, sorted by name. It includes their successors, and the versions that their
+// trials may return to.
 func (r *registry) records() []Record {
 	entries := r.all()
 
@@ -103,7 +103,7 @@ func (r *registry) volumeUsers(volume string) []string {
 	return r.namesWhere(func(record Record) bool { return slices.Contains(record.managedVolumes(), volume) })
 }
 
-// imageUsers returns the sorted names of the jails that use an image.
+// imageUsers returns the sorted names of the jails that use an image, or that would need it for a rollback.
 func (r *registry) imageUsers(id string) []string {
 	return r.namesWhere(func(record Record) bool {
 		previous := record.Rollout.previous()

@@ -19,8 +19,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A release is the stored record of the latest change of an application. It is passed by value, and what it points to
-// never changes.
+// A release is the stored record of the latest change of an application. Releases are passed by value, and the data
+// that a release points to must never be modified.
 type release struct {
 	Application string               `json:"application"`
 	Number      int                  `json:"number"`
@@ -32,7 +32,7 @@ type release struct {
 	// Changes has the jails that the release adds, updates or removes, by name.
 	Changes map[string]jailChange `json:"changes,omitempty"`
 
-	// Ingresses are those that the application had before.
+	// Ingresses holds the Ingresses that the application had before the release.
 	Ingresses []*apijail.Ingress `json:"ingresses,omitempty"`
 
 	// Failure says why the release was rolled back. It is empty after a rollback on request.
@@ -49,13 +49,15 @@ type jailChange struct {
 	// Version is the [Record.version] that the jail gets. It is empty if the release removes the jail.
 	Version string `json:"version,omitempty"`
 
-	// Previous has the document, the image and the values of the Secrets from before. It is nil for a new jail.
+	// Previous holds the document, the image and the values of the Secrets from before the release. It is nil for a new
+	// jail.
 	Previous *Record `json:"previous,omitempty"`
 
 	// WasStopped is set if an operator had stopped the previous version.
 	WasStopped bool `json:"wasStopped,omitempty"`
 
-	// Automatic is set if the jail takes part in an automatic rollback, which its failure also causes.
+	// Automatic is set if an automatic rollback includes this jail. A failure of such a jail also triggers the
+	// rollback.
 	Automatic bool `json:"automatic,omitempty"`
 
 	// HasData and IsJob keep a rollback from undoing the change once the jail has been replaced.
@@ -70,10 +72,10 @@ type rollbackResult struct {
 	Problems []string `json:"problems,omitempty"`
 }
 
-// version identifies the document, the image and the values of the Secrets. It would confirm a guessed secret, so it
-// never leaves the agent.
+// version returns a hash of the document, the image and the values of the Secrets. The hash could be used to confirm a
+// guessed secret, so it must never leave the agent.
 func (r Record) version() string {
-	text, _ := json.Marshal([]any{r.Spec, r.imageID(), r.Secrets}) // plain data
+	text, _ := json.Marshal([]any{r.Spec, r.imageID(), r.Secrets}) // plain data can always be encoded
 
 	return fmt.Sprintf("%x", sha256.Sum256(text))
 }
@@ -123,7 +125,7 @@ func (r release) isRepeatedBy(next release) bool {
 	return repeats && r.Rejected
 }
 
-// undoes reports whether the rollback of this release concerns a jail. A rollback on request concerns all.
+// undoes reports whether a rollback of this release includes a change. A rollback on request includes all changes.
 func (r release) undoes(change jailChange) bool { return change.Automatic || r.Failure == "" }
 
 func (r release) status() jailapi.Release {
@@ -196,7 +198,7 @@ func (p releasePlanner) changes(ctx context.Context) (map[string]jailChange, err
 	return changes, nil
 }
 
-// update returns the change from the current version of a jail, which is nil for a new one, to the next.
+// update returns the change from the current version of a jail to the next. current is nil for a new jail.
 func (p releasePlanner) update(current *entry, next Record) jailChange {
 	spec := &next.Spec.Spec
 
@@ -224,8 +226,9 @@ func (p releasePlanner) mustComplete(name string) bool {
 	return slices.ContainsFunc(p.set.Jails, func(j *apijail.Jail) bool { return slices.ContainsFunc(j.Spec.DependsOn, awaitsExit) })
 }
 
-// isAutomatic reports whether a failure should roll the release back. That needs a previous release that works. While
-// someone is still trying to get a site up, each attempt stays in place, where it can be examined.
+// isAutomatic reports whether a failure should roll the release back. That requires a previous release that works.
+// While someone is still trying to get a site up for the first time, each failed attempt remains in place, so that it
+// can be examined.
 func (p releasePlanner) isAutomatic() bool {
 	members := slices.Collect(maps.Values(p.members))
 	sites := slices.DeleteFunc(slices.Clone(members), func(e *entry) bool { return e.record.Spec.Spec.Update.Request() == nil })
@@ -264,8 +267,8 @@ func (p releasePlanner) isHalfStored(last release) bool {
 	return false
 }
 
-// completing returns a release that also takes over the previous versions of one that was only half stored. A rollback
-// then returns to versions that have run together.
+// completing returns r merged with half, an earlier release that was only half stored. The result takes its previous
+// versions from half, so that a rollback returns to versions that have run together.
 func (r release) completing(half release) release {
 	changes := maps.Clone(half.Changes)
 
@@ -292,7 +295,7 @@ func releaseFormat() statefile.Format {
 
 func releaseFile(application string) string { return url.PathEscape(application) + releaseSuffix }
 
-// loadReleases returns the releases by application, and for each unreadable one the reason.
+// loadReleases returns the stored releases by application, and the error for each release that cannot be read.
 func (s *Store) loadReleases() (releases map[string]release, unreadable map[string]error, err error) {
 	names, err := s.list(releaseSuffix)
 	if err != nil {

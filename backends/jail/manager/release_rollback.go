@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// rollbackTimeout is how long a rollback waits for the previous versions. Other commands wait meanwhile.
+	// rollbackTimeout is how long a rollback waits for the previous versions to run. No other command can change the
+	// application during that time.
 	rollbackTimeout = 15 * time.Minute
 
 	rollbackInterval = 100 * time.Millisecond
@@ -36,7 +37,8 @@ func (r rollback) run(ctx context.Context) (result rollbackResult) {
 	waiting, cancel := context.WithTimeout(ctx, rollbackTimeout)
 	defer cancel()
 
-	// Whether a jail needs a surge replica depends on whether it works, which a new agent has yet to find out.
+	// Whether a jail needs a surge replica depends on whether the jail works. An agent that has just started must first
+	// observe that.
 	_ = wait.Poll{Interval: rollbackInterval, Timeout: interval}.Until(ctx, func() (bool, error) {
 		return r.manager.Observed(), nil
 	})
@@ -123,7 +125,7 @@ func (r rollback) portHolders(previous *Record) (ids []string) {
 	return ids
 }
 
-// admit is the edit that makes the previous version the latest of a jail.
+// admit is the edit that makes the previous version of a jail its latest version again.
 func (r rollback) admit(ctx context.Context, w *worker, change jailChange) error {
 	previous := change.Previous
 	current, err := w.record()
@@ -176,7 +178,8 @@ func (r Record) withLatest(change func(Record) Record) Record {
 	return r
 }
 
-// await returns nil once a jail runs its previous version, and otherwise why it does not.
+// await waits until a jail has settled. It returns nil if the jail is then back on its previous version, and otherwise
+// an error that says what went wrong.
 func (r rollback) await(ctx context.Context, name string) error {
 	var current entry
 	var status jailapi.JailStatus
@@ -211,8 +214,8 @@ func (r rollback) await(ctx context.Context, name string) error {
 	}
 }
 
-// restoreIngresses keeps the new Ingresses if the previous ones would lead nowhere, as after a stateful service was
-// renamed.
+// restoreIngresses restores the Ingresses from before the release. It keeps the new Ingresses if a previous backend no
+// longer exists, for example because a stateful service was renamed.
 func (r rollback) restoreIngresses(ctx context.Context) error {
 	store := r.manager.options.Ingresses
 	if store == nil {

@@ -37,7 +37,7 @@ type Releases struct {
 	mu         sync.Mutex
 	latest     map[string]release // by application
 	unreadable map[string]error   // by application
-	requests   map[string]int     // see Enter
+	requests   map[string]int     // the requests in progress, by application; see Enter
 	running    map[string]bool    // the applications whose rollback has a goroutine
 }
 
@@ -47,7 +47,7 @@ func openReleases(m *Manager) (*Releases, error) {
 		return nil, err
 	}
 
-	// The connections of all clients have ended with the previous agent.
+	// The clients lost their connections when the previous agent ended, so none of them will complete its release.
 	for application, stored := range latest {
 		latest[application] = stored.interrupted()
 	}
@@ -78,8 +78,8 @@ func (r *registry) membersOf(application string) map[string]*entry {
 	return members
 }
 
-// Begin records what a set is about to change. It returns the zero value if the set changes nothing, or if the
-// application is new. Unless retry is set, it refuses to repeat a release that was rolled back.
+// Begin starts a release by recording what a set is about to change. It returns the zero value if the set changes
+// nothing, or if the application is new. Unless retry is set, it refuses to repeat a release that was rolled back.
 func (r *Releases) Begin(ctx context.Context, application string, set *jailapi.Set, retry bool) (none jailapi.Release, err error) {
 	planner := releasePlanner{set: set, dryRun: r.manager.DryRun(set), members: r.manager.registry.membersOf(application)}
 	next := release{Application: application, State: jailapi.ReleaseStoring, Automatic: planner.isAutomatic()}
@@ -128,7 +128,7 @@ func (r release) busy() error {
 	return jailapi.Conflict.Errorf("another command is storing release %d of %s", r.Number, r.Application)
 }
 
-// save is called with r.mu held.
+// save stores a release, and makes it the latest of its application. The caller must hold r.mu.
 func (r *Releases) save(ctx context.Context, next release) error {
 	if err := r.manager.options.Store.saveRelease(ctx, next); err != nil {
 		return err
@@ -141,7 +141,8 @@ func (r *Releases) save(ctx context.Context, next release) error {
 	return nil
 }
 
-// beginRollback is save for a release that has failed. Its rollback must begin even if the record cannot be written.
+// beginRollback is like save, for a release that has failed. It ignores errors, because the rollback must begin even if
+// the record cannot be written.
 func (r *Releases) beginRollback(ctx context.Context, next release) {
 	if err := r.save(ctx, next); err != nil {
 		r.latest[next.Application] = next
@@ -149,7 +150,7 @@ func (r *Releases) beginRollback(ctx context.Context, next release) {
 	}
 }
 
-// forget is called with r.mu held.
+// forget removes the release of an application, if there is one. The caller must hold r.mu.
 func (r *Releases) forget(application string) error {
 	if _, exists := r.latest[application]; !exists {
 		return nil
@@ -164,7 +165,7 @@ func (r *Releases) forget(application string) error {
 	return nil
 }
 
-// find is called with r.mu held.
+// find returns the latest release of an application. The caller must hold r.mu.
 func (r *Releases) find(application string) (release, error) {
 	name := document.Printable(application)
 
@@ -229,7 +230,8 @@ func (r *Releases) Enter(application string, number int) (leave func(), err erro
 	}, nil
 }
 
-// Complete records that the client has stored all documents, and is no longer needed.
+// Complete records that the client has stored all documents. From then on, the client may disconnect without causing a
+// rollback.
 func (r *Releases) Complete(ctx context.Context, application string) (jailapi.Release, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -254,8 +256,9 @@ func (r *Releases) Abandon(ctx context.Context, application string, number int) 
 	}
 }
 
-// RollBack begins to return an application to its previous release. failure is empty if an operator asks for that.
-// Such a rollback is refused if a previous image is missing, or if all updated jails have data.
+// RollBack begins to return an application to its previous release. failure is the reason for the rollback, and is
+// empty if an operator has asked for it. An operator's rollback is refused if a previous image is missing, or if all
+// updated jails have data.
 func (r *Releases) RollBack(ctx context.Context, application, failure string) (none jailapi.Release, err error) {
 	datasets, err := r.manager.options.Driver.Datasets.List(ctx)
 	if err != nil && failure == "" {
@@ -291,7 +294,8 @@ func (r *Releases) RollBack(ctx context.Context, application, failure string) (n
 	return next.status(), r.save(ctx, next)
 }
 
-// checkReversible returns an error if a rollback would lack an image, or could only pretend to go back.
+// checkReversible returns an error if a rollback would lack an image, or would restore nothing because all updated
+// jails have data.
 func (r release) checkReversible(datasets map[string]driver.Dataset, pool string) error {
 	restoresAJail := false
 
@@ -327,7 +331,8 @@ func (r *Releases) guards(j *apijail.Jail) bool {
 	return last.State == jailapi.ReleaseStoring && last.Automatic && last.Changes[j.Metadata.Name].Automatic
 }
 
-// noteFailure rolls back the release that has brought a failed version, if there is one.
+// noteFailure begins to roll back the release that introduced a failed version, if that release and the jail's change
+// are automatic.
 func (r *Releases) noteFailure(ctx context.Context, failed Record, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -397,7 +402,7 @@ func (r *Releases) finish(ctx context.Context, last release, result rollbackResu
 
 	r.mu.Lock()
 	err := r.save(ctx, last)
-	r.latest[last.Application] = last // to repeat the rollback after a restart does no harm
+	r.latest[last.Application] = last // even if save failed: repeating the rollback after a restart is harmless
 	delete(r.running, last.Application)
 	r.mu.Unlock()
 

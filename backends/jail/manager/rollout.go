@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A Rollout is the stored state of a new version with spec.update, until the version's soak period is over.
+// A Rollout is the stored state of an update with spec.update. It exists until the new version's soak period is over.
 type Rollout struct {
 	// Previous is the last version that worked. It is nil if a failure cannot be rolled back.
 	Previous *Record `json:"previous,omitempty"`
@@ -26,7 +26,7 @@ type Rollout struct {
 	// FirstStart is set for a jail that has no earlier version. See monitor.isUpdate.
 	FirstStart bool `json:"firstStart,omitempty"`
 
-	// Passed is when the new version had worked for its minReadySeconds, or zero.
+	// Passed is the time at which the new version had worked for its minReadySeconds. It is zero until then.
 	Passed time.Time `json:"passed,omitzero"`
 
 	// Failed is set if the version has failed, and stays in place because there is no Previous.
@@ -66,18 +66,19 @@ func (r Record) withRollout(change func(*Rollout)) Record {
 	return r
 }
 
-// isMonitored reports whether this version has yet to pass, so that its first failure counts.
+// isMonitored reports whether this version has neither passed nor failed yet. During that time, a single failure makes
+// the update fail.
 func (r Record) isMonitored() bool {
 	return r.Rollout != nil && r.Rollout.Passed.IsZero() && !r.Rollout.Failed
 }
 
-// asPrevious returns what it takes to create this version again.
+// asPrevious returns a record with only the fields that are needed to create this version again.
 func (r Record) asPrevious() *Record {
 	return &Record{Phase: Creating, Spec: r.Spec, Image: r.Image, Secrets: r.Secrets, Address: r.Address}
 }
 
-// isWorking reports whether the jail runs, and is not known to be failing. A jail that this agent has not observed yet
-// gets the benefit of the doubt.
+// isWorking reports whether the jail runs, and is not known to be failing. A started jail that this agent has not
+// observed yet is assumed to work.
 func (e *entry) isWorking() bool {
 	isUnobserved := e.status.Phase == jailapi.Unknown && e.record.Phase == Started
 
@@ -105,8 +106,8 @@ func dataPreventsRollback(previous, next *apijail.Spec) bool {
 	return previous.IsStateful() && next.IsStateful() && !next.Update.SharesVolumes()
 }
 
-// rolloutFor returns the Rollout of a new jail or a successor, or nil if nothing depends on whether it passes.
-// isInRelease says that the result of a release does.
+// rolloutFor returns the Rollout for a new jail or a successor. It returns nil if nothing depends on whether the new
+// version passes. isInRelease says that the result of a release depends on it.
 func (e *entry) rolloutFor(next Record, isInRelease bool) *Rollout {
 	spec := &next.Spec.Spec
 
@@ -130,7 +131,7 @@ func (e *entry) rolloutFor(next Record, isInRelease bool) *Rollout {
 // A rolloutPlan adds the step that records the result of a Rollout.
 type rolloutPlan struct{ *plan }
 
-// A verdict is the next change of a Rollout. The zero value means none.
+// A verdict is the next change to record in a Rollout. The zero value means that nothing changes.
 type verdict struct {
 	failure string // why the new version has failed
 	passed  bool   // the new version has worked for its minReadySeconds
@@ -156,7 +157,8 @@ func (t *target) evaluateUpdate() verdict {
 		return verdict{isOver: true}
 	}
 
-	// A script without a restart policy cannot be told from a service until it has done its work.
+	// A command that has exited successfully was a job, and not a service that has crashed. Without a restart policy,
+	// the two cannot be told apart until then.
 	hasSucceeded := t.hasFinished() && t.history.Exit != nil && *t.history.Exit == 0
 	if hasSucceeded && t.rec.Spec.Spec.Update.Request() == nil {
 		return verdict{isOver: true}
@@ -169,7 +171,8 @@ func (t *target) evaluateUpdate() verdict {
 	return verdict{failure: cmp.Or(t.startFailure(), t.healthFailure())}
 }
 
-// currentWatch returns the watch of the running command. A command that has just started gets one without results.
+// currentWatch returns the watch of the running command. If the command has just started, it returns an empty watch
+// that has no results.
 func (t *target) currentWatch() *watch {
 	if w := t.run.watch; w != nil && w.covers(t) {
 		return w
@@ -183,7 +186,7 @@ func (t *target) hasPassed() bool {
 	return t.history.Alive && !t.currentWatch().monitor.isPending(t.history.observed)
 }
 
-// startFailure returns why the new version does not run, unless it gets another attempt.
+// startFailure returns why the new version is not running. It returns "" if the version runs, or gets another attempt.
 func (t *target) startFailure() string {
 	h := &t.history
 	hasEnded := exited(h.Running) && t.stopping.signalled.IsZero() && t.rec.Phase != Creating
@@ -192,7 +195,7 @@ func (t *target) startFailure() string {
 		h.excusedRun = h.Started
 	}
 
-	// After it has passed, one crash may be an accident.
+	// Once the version has passed, a single crash may be an accident, and is tolerated.
 	isFirstCrash := !t.rec.isMonitored() && h.restarts == h.restartsWhenPassed
 	getsAnotherStart := (isFirstCrash || h.excusedRun.Equal(h.Started)) && !t.rec.staysStopped(h.Exit)
 
@@ -208,7 +211,7 @@ func (t *target) startFailure() string {
 	}
 }
 
-// healthFailure returns why a version that runs does not work, or "".
+// healthFailure returns why a running version is unhealthy, or "".
 func (t *target) healthFailure() string {
 	if !t.history.Alive {
 		return ""
@@ -216,7 +219,7 @@ func (t *target) healthFailure() string {
 
 	w := t.currentWatch()
 
-	// Any other probe also fails while the command is starting.
+	// Only a failure of these kinds of check is final. Any other probe also fails while the command is still starting.
 	probe := t.rec.workload().ReadinessProbe()
 	isFinal := probe == nil || probe.FollowsDocker()
 
@@ -232,7 +235,8 @@ func (t *target) healthFailure() string {
 	update := t.rec.Spec.Spec.Update
 	deadline := update.ProgressDeadline()
 
-	// The start period may come from the image, which the client that has set the deadline does not know.
+	// Extend the deadline to cover the probe's start period. The start period may come from the image, so the client
+	// that set the deadline did not know it.
 	if probe.FollowsDocker() {
 		deadline = max(deadline, seconds(probe.StartPeriodSeconds+probe.PeriodSeconds))
 	}
@@ -243,7 +247,7 @@ func (t *target) healthFailure() string {
 }
 
 // awaitsItsData reports whether a stateful jail of the same application is just starting, such as a database that was
-// updated too. A failure then says nothing about this one.
+// updated too. A failure of this jail then says nothing about its new version.
 func (t *target) awaitsItsData() bool {
 	application := t.rec.Spec.Metadata.Application()
 
@@ -286,7 +290,7 @@ func (p rolloutPlan) carryOut(v verdict) {
 	})
 }
 
-// rolledBack begins the FailedUpdate of a jail that runs its previous version.
+// rolledBack is the prefix of the FailedUpdate of a jail that runs its previous version.
 const rolledBack = "the update was rolled back: "
 
 // fail adds the step that returns to the previous version, or else records that the failed version stays.
@@ -313,7 +317,8 @@ func (p rolloutPlan) fail(reason string) {
 	}
 
 	p.advance("", "return to the previous version of "+t.name(), func(ctx context.Context) error {
-		// This comes first, so that a crash cannot roll back this jail without the others.
+		// Record the failure of the release first, so that a crash of the agent cannot roll back this jail without the
+		// others.
 		t.workers.releases.noteFailure(ctx, t.rec, reason)
 
 		previous := p.previous()
@@ -338,11 +343,11 @@ func (t *target) outputOfVersion(ctx context.Context) string {
 	return t.Output(ctx, driver.JailName(t.name()), cmp.Or(t.history.promoted, t.managedSince))
 }
 
-// previous returns the successor of a version that has failed.
+// previous returns the record of the previous version, prepared to become the successor of the failed version.
 func (p rolloutPlan) previous() Record {
 	t := p.t
 
-	// The same deployment may have given one of its ports to another jail.
+	// The same deployment may have given one of the previous version's ports to another jail.
 	previous := withoutPorts(*t.rec.Rollout.Previous, func(port apijail.Port) bool {
 		return slices.ContainsFunc(t.registry.records(), func(other Record) bool {
 			return other.name() != t.name() && slices.ContainsFunc(other.Spec.Spec.Ports, port.Conflicts)
@@ -354,8 +359,8 @@ func (p rolloutPlan) previous() Record {
 	return previous.keepingItsSecrets(t.workers.secrets)
 }
 
-// keepingItsSecrets returns the record of a version that must not get the stored values of its Secrets, because those
-// values came with an update that was rolled back.
+// keepingItsSecrets returns a record that will keep its own values of its Secrets. It marks the currently stored values
+// as failed, because those values came with an update that was rolled back.
 func (r Record) keepingItsSecrets(secrets *secret.Store) Record {
 	stored, err := secret.Bind(&r.Spec.Spec, secrets.Lookup)
 	if err == nil && !sameJSON(stored, r.Secrets) {
@@ -365,8 +370,8 @@ func (r Record) keepingItsSecrets(secrets *secret.Store) Record {
 	return r
 }
 
-// FailedOutput returns the last lines of the version that the FailedUpdate in a jail's status is about. Like the jail's
-// log, they may contain secrets.
+// FailedOutput returns the last lines written by the failed version that a jail's status reports in FailedUpdate. Like
+// the jail's log, these lines may contain secrets.
 func (m *Manager) FailedOutput(name string) string {
 	current, _ := m.registry.get(name)
 

@@ -17,11 +17,13 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// scratchPrefix begins the names of a copy and of its volumes. No document can use it.
+// scratchPrefix is the prefix of the names of a temporary copy and of its volumes. No valid document can use such a
+// name.
 const scratchPrefix = "_verify-"
 
-// scratchDocument returns a jail like the original, with other volumes and without access to its devices or its files on
-// the host.
+// scratchDocument returns the document for a temporary copy of a jail. The copy has a random name and its own volumes.
+// It is not privileged, and gets neither devices nor the host's network or PID namespace. Host paths that are not
+// managed are mounted read-only.
 func scratchDocument(original *apijail.Jail) *apijail.Jail {
 	name := scratchPrefix + strings.ToLower(rand.Text()[:8])
 
@@ -48,23 +50,24 @@ func scratchDocument(original *apijail.Jail) *apijail.Jail {
 		spec.Volumes[i].ReadOnly = spec.Volumes[i].ReadOnly || spec.Volumes[i].HostPath != ""
 	}
 
-	// Its own name must lead to an address that it has.
+	// The copy has only a loopback interface, and its host name must resolve to an address that the copy has.
 	spec.Network.Address = "127.0.0.1/8"
 
 	return &document
 }
 
 // A scratchRunner runs temporary copies of jails, on which backups are verified and dumps are loaded. A copy has no
-// record and no network link, so its name is all that shows what has to be removed.
+// record and no network link, so the remains of a copy can be found only by their names.
 type scratchRunner struct {
 	Driver driver.Driver
 
-	// These precede the name of a jail in the dataset of its root, and in its name for the driver.
+	// RootPrefix followed by a jail's name is the jail's root dataset. NamePrefix followed by the name is the name that
+	// the driver uses for the jail.
 	RootPrefix string
 	NamePrefix string
 }
 
-// CheckProbe fails if the readiness probe of a jail, which may be nil, could not tell whether its copy works.
+// CheckProbe fails if a jail's readiness probe could not tell whether a copy of the jail works. probe may be nil.
 func (r scratchRunner) CheckProbe(jail string, probe *apijail.Probe) error {
 	switch {
 	case probe == nil:
@@ -76,7 +79,8 @@ func (r scratchRunner) CheckProbe(jail string, probe *apijail.Probe) error {
 	return nil
 }
 
-// CreateVolume creates the dataset for a copy of the original one.
+// CreateVolume creates the dataset that takes the place of the dataset original in a copy, and calls fill to populate
+// it.
 func (r scratchRunner) CreateVolume(ctx context.Context, dataset, original string, fill func(dir string) error) error {
 	if r.Driver.CreateCopy == nil {
 		return r.Driver.Datasets.Create(ctx, dataset, 0, fill)
@@ -85,7 +89,7 @@ func (r scratchRunner) CreateVolume(ctx context.Context, dataset, original strin
 	return r.Driver.CreateCopy(ctx, dataset, original, fill)
 }
 
-// Start creates and starts a jail that has only a loopback interface. Its root has its volumes.
+// Start creates and starts a jail that has only a loopback interface. The volumes must already be mounted in its root.
 func (r scratchRunner) Start(ctx context.Context, config driver.Config, limits driver.Limits, cmd driver.Command) error {
 	if err := r.Driver.Jails.Create(ctx, config); err != nil {
 		return err
@@ -102,7 +106,8 @@ func (r scratchRunner) Start(ctx context.Context, config driver.Config, limits d
 	return r.Driver.Jails.Start(ctx, config.Name, cmd)
 }
 
-// Stop sends the stop signal, and fails unless the command ends by itself within a minute after its grace period.
+// Stop sends the stop signal, and waits for the command to exit. It fails if the command is still running a minute
+// after its grace period.
 func (r scratchRunner) Stop(ctx context.Context, j *apijail.Jail) error {
 	name := r.NamePrefix + j.Metadata.Name
 	grace, _ := j.Spec.StopGracePeriod.Duration() // documents are valid
@@ -118,11 +123,11 @@ func (r scratchRunner) Stop(ctx context.Context, j *apijail.Jail) error {
 	})
 }
 
-// Remove removes everything whose name has a prefix. A dataset that is still held stays.
+// Remove removes all jails, roots and volumes whose names begin with prefix. It skips a dataset that is still held.
 func (r scratchRunner) Remove(ctx context.Context, prefix string) error {
 	datasets, err := r.Driver.Datasets.List(ctx)
 
-	// Roots come before volumes.
+	// In sorted order, the roots come before the volumes, so each volume is unmounted before it is destroyed.
 	for _, dataset := range slices.Sorted(maps.Keys(datasets)) {
 		if !strings.HasPrefix(path.Base(dataset), prefix) {
 			continue

@@ -11,12 +11,12 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
-// documentTimeout is how long new values wait for the document that was announced with them. The client may
-// have other updates to wait for first.
+// documentTimeout is how long new values of Secrets wait for a document that the client has announced. The timeout is
+// long, because the client may have to wait for other updates first.
 const documentTimeout = 10 * time.Minute
 
-// expectDocument makes new values of Secrets wait for a jail's next document, so that both get one trial. A
-// trial of the values alone would keep the document from being admitted.
+// expectDocument makes new values of Secrets wait for a jail's next document, so that the values and the document are
+// tried in one trial. A trial of the values alone would keep the document from being admitted.
 func (p *workerPool) expectDocument(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -32,8 +32,9 @@ func (w *worker) expectsDocument() bool {
 	return announced != nil && w.pool.options.Now().Sub(*announced).Abs() < documentTimeout
 }
 
-// refreshSecrets admits the jail's specs again if the values of their Secrets have changed, as a control
-// plane would assign them again. requested is set for an operator's apply, and not for a regular run.
+// refreshSecrets admits the jail's specs again if the values of their Secrets have changed. In a cluster, the control
+// plane assigns the jail again instead. requested is true when an operator applies a Secret, and false in a regular
+// run.
 func (w *worker) refreshSecrets(ctx context.Context, requested bool) error {
 	if w.target == nil || w.target.tearsDown() || w.target.rec.Trial.isUnderWay() {
 		return nil
@@ -45,8 +46,9 @@ func (w *worker) refreshSecrets(ctx context.Context, requested bool) error {
 
 	err := w.refreshVersion(ctx, *w.target.rec.Next, requested)
 
-	// The successor may never get its image, so the current version needs the values too. But a trial has to be
-	// able to return to those that are known to work, and a jail can have only one successor.
+	// The successor may never get its image, so the current version needs the new values too. There are two exceptions.
+	// A trial must be able to return to the values that are known to work. With recreateOnChange, the new values would
+	// need a second successor, and a jail can have only one.
 	if slices.ContainsFunc(w.target.rec.withNext(), hasCostlyUpdates) {
 		return err
 	}
@@ -54,7 +56,7 @@ func (w *worker) refreshSecrets(ctx context.Context, requested bool) error {
 	return errors.Join(err, w.refreshVersion(ctx, w.target.rec, requested))
 }
 
-// refreshVersion is refreshSecrets for the jail's record, or for its successor.
+// refreshVersion does the work of refreshSecrets for one version, which is the jail's record or its successor.
 func (w *worker) refreshVersion(ctx context.Context, version Record, requested bool) error {
 	if !version.usesLocalSecrets() {
 		return nil
@@ -62,13 +64,13 @@ func (w *worker) refreshVersion(ctx context.Context, version Record, requested b
 
 	bound, err := secret.Bind(&version.Spec.Spec, w.pool.secrets.Lookup)
 	if err != nil || version.isSettledOn(bound) {
-		return nil //nolint:nilerr // while a Secret is missing or unreadable, a jail keeps the values that it has
+		return nil //nolint:nilerr // while a Secret is missing or unreadable, the jail keeps its current values
 	}
 
 	hasFailed := sameJSON(version.FailedSecrets, bound)
 	isEarly := hasCostlyUpdates(version) && w.expectsDocument()
 
-	// A release that is rolled back must not leave its new values behind.
+	// Do not pick up new values while a release is open. They would remain in the jail if the release were rolled back.
 	isInRelease := w.pool.releases.CheckIdle(version.Spec.Metadata.Application()) != nil
 
 	if !requested && (hasFailed || isEarly || isInRelease) {
@@ -83,18 +85,18 @@ func (w *worker) refreshVersion(ctx context.Context, version Record, requested b
 	return nil
 }
 
-// hasCostlyUpdates reports whether new values take more than a restart.
+// hasCostlyUpdates reports whether new values of Secrets cause a trial or a new root, and not just a restart.
 func hasCostlyUpdates(r Record) bool {
 	return r.Spec.Spec.UpdateTrial != nil || r.Spec.Spec.RecreateOnChange
 }
 
-// isSettledOn reports whether the record has these values, and no failure of others to forget.
+// isSettledOn reports whether the record already has these values, and has no FailedSecrets that must be cleared.
 func (r Record) isSettledOn(bound apijail.BoundSecrets) bool {
 	return sameJSON(r.Secrets, bound) && r.FailedSecrets == nil
 }
 
-// triesNewSecrets reports whether the record is on trial with values that refreshSecrets would also give to the
-// previous version.
+// triesNewSecrets reports whether the trial of this record includes new values of Secrets that the previous version
+// uses too. After a rollback, refreshSecrets would give those values to the previous version.
 func (r Record) triesNewSecrets() bool {
 	references := func(r *Record) []apijail.SecretKeyRef {
 		spec := &r.Spec.Spec

@@ -17,17 +17,17 @@ import (
 // Secrets manages the Secrets that were applied directly to this host, without a control plane. It is safe for
 // concurrent use.
 //
-// A record has its own copy of the values that its jail runs with. Each run compares that with the
-// Secrets, so a change reaches the jails even if the agent is killed right after it was stored.
+// A record holds its own copy of the values that its jail runs with. Each run compares that copy with the stored
+// Secrets, so a change reaches the jails even if the agent is killed right after storing a Secret.
 type Secrets struct {
 	store    *secret.Store
 	registry *registry
 	workers  *workerPool
 }
 
-// Apply stores a valid Secret, and begins to update the jails that use it. It returns ErrBusy if
-// one of them could not run with it. If a jail is not admitted with the new values, the Secret is stored,
-// and the error names that jail. For replacing, see [jailapi.Replacing].
+// Apply stores a valid Secret, and begins to update the jails that use it. If one of those jails could not run with the
+// Secret, Apply stores nothing and returns ErrBusy. If admission rejects a jail's new values, the Secret remains
+// stored, and the error names that jail. For replacing, see [jailapi.Replacing].
 func (s *Secrets) Apply(
 	ctx context.Context, doc *apijail.Secret, replacing ...string,
 ) (change jailapi.SecretChange, err error) {
@@ -60,9 +60,10 @@ func (s *Secrets) Apply(
 	return change, err
 }
 
-// update gives a jail the current values, even if they have failed a trial. Afterwards its status shows the update.
+// update gives a jail the current values of its Secrets, even if those values have failed a trial. When it returns, the
+// jail's status shows the update.
 func (s *Secrets) update(ctx context.Context, name string) (refusal error) {
-	// If the jail's lock stays busy, its next run finds the new values.
+	// If the jail's lock cannot be acquired in time, the jail's next run finds the new values.
 	_, _ = s.workers.submit(ctx, name, func(ctx context.Context, w *worker) error {
 		refusal = w.refreshSecrets(ctx, true)
 		return refusal
@@ -105,7 +106,7 @@ func (s *Secrets) users(name string) []Record {
 // Compare returns what Apply would do.
 func (s *Secrets) Compare(doc *apijail.Secret, replacing ...string) jailapi.Comparison {
 	affected, conflict := s.affectedBy(doc, replacing)
-	status, _ := s.Get(doc.Metadata.Name) // a new one has none
+	status, _ := s.Get(doc.Metadata.Name) // the status is empty for a new Secret
 	stored, _ := s.store.Get(doc.Metadata.Name)
 
 	comparison := secret.Compare(doc, status, stored.Data, conflict)
@@ -175,8 +176,8 @@ func (s *Secrets) Delete(name string) error {
 	return s.store.Remove(name)
 }
 
-// usesLocalSecrets is false for a jail of a cluster, which gets its values from the control plane, and for a surge
-// replica, which gets them from the version that it tries.
+// usesLocalSecrets reports whether the jail takes values from the Secrets of this host. A jail of a cluster gets its
+// values from the control plane instead, and a surge replica gets them from the version that it tries.
 func (r Record) usesLocalSecrets() bool {
 	spec := &r.Spec.Spec
 	refersToSecrets := len(spec.SecretKeys())+len(spec.ImagePullSecrets)+len(spec.BackupKeys()) > 0

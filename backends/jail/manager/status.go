@@ -16,11 +16,11 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// maxObservationAge is how long a jail counts as ready after it was last seen running. It allows
-// for three passes that were slow or skipped.
+// maxObservationAge is how long a jail remains ready after it was last seen running. It allows for three passes that
+// were slow or skipped.
 const maxObservationAge = 4 * interval
 
-// An entry is the published state of a jail. It never changes.
+// An entry is the state of a jail as its worker has published it in the registry. A published entry is never modified.
 type entry struct {
 	status   jailapi.JailStatus
 	record   Record
@@ -28,7 +28,7 @@ type entry struct {
 	backoff  drift.BackoffState
 	observed time.Time // when the command was last observed
 	shutdown bool      // the status takes Manager.Shutdown into account
-	watch    *watch    // of the running command, or nil
+	watch    *watch    // the watch of the running command, or nil
 
 	awaitsSurge bool // the successor waits for nothing but its surge replica
 }
@@ -38,8 +38,8 @@ func unreadable(err error) *entry {
 	return &entry{status: jailapi.JailStatus{Phase: jailapi.Unknown, LastError: err.Error()}, readErr: err}
 }
 
-// Status returns what is known of every jail since its last run, sorted by name. It never
-// waits for a run or for the host. Do not change what the results point to.
+// Status returns the status of every jail as of its last run, sorted by name. It never waits for a run or for the host.
+// The caller must not modify the data that the results point to.
 func (m *Manager) Status() []jailapi.JailStatus {
 	entries := m.registry.all()
 
@@ -51,7 +51,7 @@ func (m *Manager) Status() []jailapi.JailStatus {
 	return list
 }
 
-// StatusOf is Status for one jail.
+// StatusOf is like Status, but for one jail.
 func (m *Manager) StatusOf(name string) (status jailapi.JailStatus, exists bool) {
 	s, exists := m.registry.get(name)
 	if !exists {
@@ -61,7 +61,8 @@ func (m *Manager) StatusOf(name string) (status jailapi.JailStatus, exists bool)
 	return m.statusOf(&s), true
 }
 
-// statusOf adds what depends on other jails to a status. An update is not over until its surge replica is gone.
+// statusOf returns the current status of an entry, including the part that depends on other jails: an update is not
+// over until its surge replica is gone.
 func (m *Manager) statusOf(e *entry) jailapi.JailStatus {
 	status := e.statusAt(m.options.Now(), m.since, m.workers.isShuttingDown())
 
@@ -73,7 +74,8 @@ func (m *Manager) statusOf(e *entry) jailapi.JailStatus {
 	return status
 }
 
-// statusAt adds what changes between two runs to the status.
+// statusAt returns the status at the time now. It adds what can change between two runs, such as the remaining backoff
+// and the result of the readiness probe.
 func (e *entry) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi.JailStatus {
 	status := e.status
 	status.ObservedSince = agentStarted
@@ -111,8 +113,8 @@ func (e *entry) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi
 	return status
 }
 
-// Observed reports whether Status has a result for every jail and every readiness probe. It has
-// none right after a start.
+// Observed reports whether Status has a result for every jail and every readiness probe. That is not yet the case right
+// after the agent has started.
 func (m *Manager) Observed() bool {
 	for _, s := range m.registry.all() {
 		if s.status.Phase == jailapi.Unknown && s.status.LastError == "" {
@@ -179,10 +181,10 @@ func (t *target) status() jailapi.JailStatus {
 	}
 
 	s.Message, s.Progressing = t.activity()
-	s.Progressing = s.Progressing && (t.lastErr == nil || t.rec.Trial.is(Probing)) // an error ends the trial
+	s.Progressing = s.Progressing && (t.lastErr == nil || t.rec.Trial.is(Probing)) // a trial handles errors itself
 	s.Ready = s.Phase == jailapi.Running && s.Message == ""
 
-	// Another firewall may be why the command keeps exiting.
+	// Show the warnings during a backoff too, because another firewall may be the reason why the command keeps exiting.
 	if s.Running || s.Phase == jailapi.BackOff {
 		s.Warning = report.JoinMessages(t.history.blocked, t.dnsWarning, t.rec.volumeWarning())
 	}
@@ -324,7 +326,7 @@ func (t *target) statusPhase() jailapi.Phase {
 		return jailapi.BackOff
 	case phase == Restarting, phase == Replacing:
 		return jailapi.Pending
-	case t.hasFinished(): // the next run records that
+	case t.hasFinished(): // the next run records the phase Finished
 		return jailapi.Pending
 	case exited(t.history.Running):
 		return jailapi.BackOff
@@ -332,5 +334,5 @@ func (t *target) statusPhase() jailapi.Phase {
 		return jailapi.Pending
 	}
 
-	return jailapi.Unknown // it was started once, and this agent has not seen it yet
+	return jailapi.Unknown // the jail was started earlier, and this agent has not observed it yet
 }

@@ -9,11 +9,12 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// stopField is the field of all steps that stop a jail.
+// stopField is the drift.Step.Field of all steps that stop a jail.
 const stopField = "stop"
 
-// stop sends the stop signal and then returns a Wait until the command has exited or the grace
-// period is over, so that requests for the jail are served meanwhile. After that it reports done.
+// stop plans the graceful stop of the command, and is called in each run until it reports done. It first adds a step
+// that sends the stop signal. It then returns a Wait until the command has exited or the grace period is over. Waiting
+// between runs lets the worker serve requests for the jail in the meantime.
 func (p *plan) stop() (done bool, err error) {
 	t := p.t
 	grace, _ := cmp.Or(t.stopping.grace, p.spec.StopGracePeriod).Duration() // both are valid
@@ -46,7 +47,7 @@ func (p *plan) stop() (done bool, err error) {
 	return false, &drift.Wait{Until: t.Now().Add(delay), Reason: "the command of " + p.host + " is stopping"}
 }
 
-// halt stops the command and destroys the jail, but keeps its root.
+// halt adds the steps that stop the command and destroy the jail. The jail's root is kept.
 func (p *plan) halt() error {
 	t := p.t
 
@@ -63,7 +64,7 @@ func (p *plan) halt() error {
 			return err
 		}
 
-		t.mounts().UnmountVolumes(ctx) // the operator may now replace one, which FreeBSD would not notice
+		t.mounts().UnmountVolumes(ctx) // FreeBSD would not notice if the operator replaced a mounted volume
 
 		return t.Driver.Network.Prune(ctx)
 	}, nil)
@@ -90,7 +91,7 @@ func (p *plan) destroy(ctx context.Context) error {
 	return ignore(p.t.Driver.Jails.Destroy(ctx, p.host), driver.ErrNotFound)
 }
 
-// finish records that the restart policy leaves the command stopped.
+// finish adds the step which records that the command has exited and will not be restarted.
 func (p *plan) finish() {
 	t := p.t
 	p.advance("", "record that "+t.name()+" has finished", func(ctx context.Context) error {

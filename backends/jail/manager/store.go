@@ -15,7 +15,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A Store keeps the records of jails, private and synced, in the top directory of a tree:
+// A Store keeps the records of jails in the top directory of a tree. The records are readable only by their owner, and
+// each write is synced to disk. The files are:
 //
 //	NAME.jail.json      the Record of a jail
 //	ROOT.retired.json   the root of a deleted jail, which still has to be destroyed
@@ -23,7 +24,8 @@ import (
 //
 // Packages secret and volume keep their files in the same directory.
 //
-// Only one agent may use it at a time. It is safe for concurrent use, but for two calls for one jail.
+// Only one agent may use the directory at a time. A Store is safe for concurrent use, except that two calls for the
+// same jail must not overlap.
 type Store struct{ files *host.Tree }
 
 // NewStore returns a Store for a tree.
@@ -34,7 +36,8 @@ const (
 	retiredSuffix = ".retired.json"
 )
 
-// recordFormat is strict, because a jail must not run without a part of its spec.
+// recordFormat returns the file format of a record. It rejects unknown fields, because a jail must not run with a part
+// of its spec ignored.
 func recordFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 8 << 20, Strict: true}
 }
@@ -45,7 +48,7 @@ type storedRecord struct {
 	Record
 }
 
-// storedCapability lets an agent tell a field of a later release from a damaged record.
+// storedCapability lets an agent distinguish a record that has fields of a later Keel release from a damaged record.
 type storedCapability struct {
 	// Capability is the apijail.CapabilityVersion that the specs in the record need.
 	Capability int `json:"capability"`
@@ -54,9 +57,9 @@ type storedCapability struct {
 // ErrUnreadable is wrapped by the error for a jail whose record cannot be read.
 var ErrUnreadable = jailapi.NewError(jailapi.Conflict, "fix it, or move it away and Keel no longer manages the jail")
 
-// Load returns all records by name, and for each that cannot be read the reason. Keel
-// deletes jails according to records, so nothing is known of a jail without a readable one.
-// Other files are ignored.
+// Load returns all readable records by name, and the error for each record that cannot be read. Records decide which
+// jails Keel deletes, so the caller must assume nothing about a jail whose record is unreadable. Load ignores other
+// files.
 func (s *Store) Load(ctx context.Context) (records map[string]Record, unreadable map[string]error, err error) {
 	names, err := s.list(recordSuffix)
 	if err != nil {
@@ -83,7 +86,7 @@ func (s *Store) Load(ctx context.Context) (records map[string]Record, unreadable
 	return records, unreadable, nil
 }
 
-// list returns the names of the files with a suffix, without it.
+// list returns the names of the files that have a suffix, with the suffix removed.
 func (s *Store) list(suffix string) ([]string, error) {
 	files, err := s.files.List("/")
 
@@ -98,7 +101,7 @@ func (s *Store) list(suffix string) ([]string, error) {
 	return names, err
 }
 
-// read returns one record. The error wraps fs.ErrNotExist if there is none, and otherwise
+// read returns the record of one jail. The error wraps fs.ErrNotExist if the jail has no record. Any other error wraps
 // ErrUnreadable.
 func (s *Store) read(name string) (Record, error) {
 	file := name + recordSuffix
@@ -136,7 +139,8 @@ func (s *Store) read(name string) (Record, error) {
 	return stored.Record, nil
 }
 
-// capabilityOf returns the capability version of a record that has unknown keys, or 0.
+// capabilityOf returns the capability version of a record, ignoring any unknown fields. It returns 0 if the file cannot
+// be read even then.
 func (s *Store) capabilityOf(file string) int {
 	lenient := recordFormat()
 	lenient.Strict = false
@@ -149,7 +153,7 @@ func (s *Store) capabilityOf(file string) int {
 	return stored.Capability
 }
 
-// Save writes a record and syncs it to disk. It does not replace one of a newer format.
+// Save writes a record and syncs it to disk. It refuses to replace a record that has a newer format.
 func (s *Store) Save(ctx context.Context, r *Record) error {
 	stored := storedRecord{Record: *r}
 	for _, one := range r.withPrevious() {
@@ -204,7 +208,7 @@ func (s *Store) retire(ctx context.Context, root string) error {
 	return retiredFormat().Save(ctx, s.files, root+retiredSuffix, retiredRoot{Root: root}, host.Attr{})
 }
 
-// checkRetired returns an error unless the mark of a root is understood, so that it may be destroyed.
+// checkRetired returns nil if a root has a valid mark, which means that the collector may destroy the root.
 func (s *Store) checkRetired(root string) error {
 	var mark retiredRoot
 	if err := retiredFormat().Load(s.files, root+retiredSuffix, &mark); err != nil {
@@ -222,10 +226,10 @@ func (s *Store) forgetRetired(root string) error {
 	return retiredFormat().Remove(s.files, root+retiredSuffix)
 }
 
-// retired returns the roots that have a mark, readable or not.
+// retired returns the roots that have a mark, even if the mark is unreadable.
 func (s *Store) retired() ([]string, error) { return s.list(retiredSuffix) }
 
-// freeInstance returns the lowest instance of a jail whose root is not retired.
+// freeInstance returns the lowest Record.Instance for a jail whose root name is not taken by a retired root.
 func (s *Store) freeInstance(name string) (instance int, err error) {
 	retired, err := s.retired()
 	for slices.Contains(retired, rootName(name, instance)) {

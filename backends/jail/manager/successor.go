@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// checkSuccessor returns why the root of a jail must not be destroyed for a successor: that could not
-// start, or data would be lost. datasets is a listing of the host.
+// checkSuccessor returns an error if the root of a jail must not be destroyed for a successor, because the successor
+// could not start or because data would be lost. datasets is the listing of the host's datasets.
 func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets map[string]driver.Dataset) error {
 	if _, hasRoot := datasets[rootDataset(o.Pool, old.rootName())]; !hasRoot {
 		return nil
@@ -29,7 +29,7 @@ func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets
 	return o.checkImageVolumes(ctx, old, next, newVolumes(next, o.existingVolumes(next, datasets)))
 }
 
-// existingVolumes returns the names of the volumes of a record that are in a listing.
+// existingVolumes returns the names of a record's managed volumes that exist in datasets.
 func (o *Options) existingVolumes(r Record, datasets map[string]driver.Dataset) []string {
 	return slices.DeleteFunc(r.managedVolumes(), func(name string) bool {
 		_, exists := datasets[volume.Dataset(o.Pool, name)]
@@ -37,7 +37,8 @@ func (o *Options) existingVolumes(r Record, datasets map[string]driver.Dataset) 
 	})
 }
 
-// newVolumes returns the volumes of a record that can be created from a root.
+// newVolumes returns the volumes of a record that do not exist yet and are not host paths. Only these volumes can
+// receive data from the old root.
 func newVolumes(r Record, existing []string) []apijail.Volume {
 	return slices.DeleteFunc(slices.Clone(r.Spec.Spec.Volumes), func(v apijail.Volume) bool {
 		return v.HostPath != "" || slices.Contains(existing, v.Name)
@@ -48,15 +49,17 @@ func (o *Options) readImage(r Record, read func(dir string) error) error {
 	return o.Driver.ReadImage(imageDataset(o.Pool, r.imageID()), read)
 }
 
-// checkImage returns what its image lacks for a jail. It accepts an image that is not here yet.
+// checkImage returns an error if a jail's image lacks something that the jail needs to start. It returns nil if the
+// image has not been pulled yet.
 func (o *Options) checkImage(r Record) error {
 	return ignore(o.readImage(r, r.workload().CheckImage), driver.ErrNotFound)
 }
 
-// checkImageVolumes fails if a jail has written to a VOLUME of its image that lies in its root, unless the
-// successor has a tmpfs there, or one of the volumes that will get the data.
+// checkImageVolumes fails if replacing a jail would lose data that the jail has written to a VOLUME of its image where
+// no volume is mounted. The replacement is allowed if the successor mounts a tmpfs at that path, or one of the
+// receivers, which are the new volumes that will get the data.
 func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, receivers []apijail.Volume) error {
-	// To refuse would only make the control plane move it, and blame this node.
+	// Do not refuse a stateless replica. The control plane would only move the replica, and blame this node.
 	if next.isStatelessReplica() {
 		return nil
 	}
@@ -125,7 +128,8 @@ func imageVolumes(records ...Record) []string {
 	return slices.Compact(all)
 }
 
-// volumeWarning names the VOLUMEs that nothing protects, or returns "".
+// volumeWarning returns a warning if a stateless replica has VOLUMEs whose data each update deletes. Otherwise it
+// returns "".
 func (r Record) volumeWarning() string {
 	if !r.isStatelessReplica() {
 		return ""
@@ -148,7 +152,7 @@ func (p teardownPlan) keepImageVolumes(field string) {
 	}
 
 	if t.rec.Trial.is(Reverting) {
-		return // what a failed version has written must not keep it in place
+		return // data that a failed version has written must not prevent its rollback
 	}
 
 	if dirs := t.rec.workload().InRoot(imageVolumes(t.rec, *t.rec.Next)); len(dirs) > 0 {
@@ -157,11 +161,13 @@ func (p teardownPlan) keepImageVolumes(field string) {
 	}
 }
 
-// moveImageVolumes copies the data of VOLUMEs to the new volumes of the successor. If it cannot, the jail
-// starts again on its root. A program such as Redis may have written its first file while it stopped.
+// moveImageVolumes copies the data in the image's VOLUMEs to the new volumes of the successor. If that fails, the
+// replacement is abandoned, and the jail starts again with its old root.
+//
+// It repeats checkImageVolumes, because a program such as Redis may have written its first file while it stopped.
 func (t *target) moveImageVolumes(ctx context.Context) error {
 	next := *t.rec.Next
-	receivers := newVolumes(next, next.UsedVolumes) // a listing would include what an interrupted run has created
+	receivers := newVolumes(next, next.UsedVolumes) // not from a listing: an interrupted run may have created some
 
 	err := t.checkImageVolumes(ctx, t.rec, next, receivers)
 	for _, v := range receivers {
@@ -184,7 +190,8 @@ func (t *target) moveImageVolumes(ctx context.Context) error {
 	return errors.Join(err, t.save(ctx, t.rec.in(phase)))
 }
 
-// seedVolume creates a volume of the successor from the root, if it takes the place of a VOLUME with data.
+// seedVolume creates a volume of the successor as a copy of the old root's directory at the same path. It does nothing
+// unless the volume overlaps a VOLUME of the image, and the jail has written data there.
 func (t *target) seedVolume(ctx context.Context, v apijail.Volume) error {
 	overlaps := slices.ContainsFunc(imageVolumes(t.rec, *t.rec.Next), func(dir string) bool {
 		return rootfs.Within(dir, v.MountPath) || rootfs.Within(v.MountPath, dir)

@@ -27,7 +27,7 @@ type Traffic interface {
 }
 
 const (
-	// surgeInterval is how often the surgeController looks at the jails while a surge replica is needed.
+	// surgeInterval is how often the surgeController checks the jails while a surge replica is needed.
 	surgeInterval = 100 * time.Millisecond
 
 	// switchTimeout is how long nginx may take to send the requests to a surge replica that has passed.
@@ -46,8 +46,8 @@ func (r Record) standsInFor() string {
 	return r.Spec.Metadata.Labels[apijail.SurgeLabel]
 }
 
-// surgeDocument returns the document of this version's surge replica. The replica has nothing that only one jail can
-// have: no published port, no alias and no fixed address.
+// surgeDocument returns the document of this version's surge replica. The replica runs beside the jail, so it gets no
+// published port, no alias and no fixed address.
 func (r Record) surgeDocument() *apijail.Jail {
 	doc := *r.Spec
 
@@ -58,7 +58,7 @@ func (r Record) surgeDocument() *apijail.Jail {
 	doc.Spec.Ports = nil
 	doc.Spec.Network.Aliases = nil
 	doc.Spec.Network.Address = ""
-	doc.Spec.DependsOn = nil // the jail itself has waited for them
+	doc.Spec.DependsOn = nil // the jail itself has already waited for the dependencies
 
 	return &doc
 }
@@ -102,8 +102,9 @@ func (a *admission) needsSurge(current *entry, next Record) bool {
 	return isServing && canOverlap && a.options.Traffic.IsBackend(old.name())
 }
 
-// checkRoomForSurge refuses a surge replica that could make the kernel kill the version which is serving. The new
-// version is expected to need as much memory as the running one. A host that cannot tell is not refused.
+// checkRoomForSurge refuses a surge replica if the host has so little memory that the kernel might kill the version
+// which is serving. The new version is assumed to need as much memory as the running one. If the host cannot report its
+// memory, the replica is allowed.
 func (a *admission) checkRoomForSurge(ctx context.Context, name string) error {
 	drv := &a.options.Driver
 
@@ -168,14 +169,15 @@ type Backend struct {
 	// nil otherwise.
 	Backup *jailapi.JailStatus
 
-	// Surge is the name of the surge replica, or "". The firewall must admit nginx to it for as long as it exists.
+	// Surge is the name of the surge replica, or "". The firewall must let nginx reach the replica for as long as the
+	// replica exists.
 	Surge string
 
 	Ready bool
 }
 
 // BackendOf returns the Backend for a jail. It reports false if the jail is missing, unreadable or being deleted,
-// because the address of such a jail may soon belong to another.
+// because the address of such a jail may soon belong to another jail.
 func (m *Manager) BackendOf(name string) (Backend, bool) {
 	current, _ := m.registry.get(name)
 	if current.record.Spec == nil || current.record.Phase == Deleting {
@@ -295,7 +297,8 @@ func (c *surgeController) isDrained(record Record) bool {
 	return c.options.Traffic.IsDrained(record.name(), addressingOf(&record).Address.Addr(), graceOf(record))
 }
 
-// isOverdue reports whether a jail should have been drained by now. Time without an agent does not count.
+// isOverdue reports whether a jail should have been drained by now. Time during which no agent was running is not
+// counted.
 func (c *surgeController) isOverdue(record, surge Record) bool {
 	now := c.options.Now()
 
@@ -317,7 +320,7 @@ func (c *surgeController) edit(ctx context.Context, name string, change edit) er
 	return err
 }
 
-// editSuccessor stores a changed record, unless the jail has got another successor since seen was read.
+// editSuccessor stores change(record), unless the jail's successor has changed since the record seen was read.
 func (c *surgeController) editSuccessor(ctx context.Context, seen Record, change func(Record) Record) error {
 	return c.edit(ctx, seen.name(), func(ctx context.Context, w *worker) error {
 		if w.target == nil || w.target.rec.Next != seen.Next {
@@ -356,7 +359,8 @@ func (c *surgeController) letReplace(ctx context.Context, seen Record, isProven 
 	})
 }
 
-// reject drops the successor of a jail. The jail itself has not been touched.
+// reject drops the successor of a jail, and records why the update has failed. The jail keeps running its current
+// version.
 func (c *surgeController) reject(ctx context.Context, seen Record, reason, output string) error {
 	return c.editSuccessor(ctx, seen, func(record Record) Record {
 		c.workers.releases.noteFailure(ctx, *record.Next, reason)

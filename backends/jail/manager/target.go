@@ -13,13 +13,13 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// backoff returns the limits for starts of a jail, and for attempts to delete one.
+// backoff returns the backoff settings for attempts to start or delete a jail.
 func backoff() drift.Backoff {
 	return drift.Backoff{Min: time.Second, Max: 5 * time.Minute, Reset: time.Minute}
 }
 
-// A target is one jail with a record, for the drift engine. Only the holder of its worker's lock
-// uses it.
+// A target presents one jail that has a record to the drift engine. Only the holder of the worker's lock may use the
+// target.
 type target struct {
 	*Options
 
@@ -29,31 +29,31 @@ type target struct {
 	workers    *workerPool
 	rec        Record
 
-	// The rest is not stored. A new agent begins without it.
+	// The remaining fields are not stored, so they are reset when the agent restarts.
 	run      runState
 	stopping stopProgress
 	history  history
-	copying  *backgroundCopy // of its trial, or nil
+	copying  *backgroundCopy // the snapshot or restore of the jail's trial, or nil
 	backoff  drift.BackoffState
-	seen     observation // the last one
-	lastErr  error       // of the last run that did more than wait
+	seen     observation // the last observation
+	lastErr  error       // the error of the last run that did more than wait
 
 	managedSince time.Time
-	dnsWarning   string // from when the jail was created
+	dnsWarning   string // a warning about name servers, set when the jail is created
 
-	// successorErr is why a replacement was abandoned after the jail had stopped. It prevents another
-	// attempt until the next request.
+	// successorErr says why a replacement was abandoned after the jail had already stopped. It prevents another attempt
+	// until the next request.
 	successorErr error
 
-	observing sync.Mutex // Observe may be called concurrently, and updates seen, history and backoff
+	observing sync.Mutex // guards seen, history and backoff, because Observe may be called concurrently
 }
 
-// runState is reset for each run.
+// runState is the state of one run. It is reset at the beginning of each run.
 type runState struct {
 	shutdown   bool                  // see Manager.Shutdown
-	evicted    bool                  // one of its volumes is being restored
+	evicted    bool                  // one of the jail's volumes is being restored or read
 	regular    bool                  // the run is part of a regular pass, and has not found anything to change
-	watch      *watch                // from the previous run, or nil
+	watch      *watch                // the watch from the previous run, or nil
 	beforeStep func(context.Context) // if set, is called before each step
 
 	unfinished  bool     // the last step was added by plan.advance
@@ -63,11 +63,11 @@ type runState struct {
 	obstacle    obstacle // the dependency that the jail or its successor waits for
 }
 
-// stopProgress is how far the jail has come in being stopped or torn down.
+// stopProgress records how far the stop or the teardown of a jail has progressed.
 type stopProgress struct {
 	signalled   time.Time      // when the stop signal was sent; zero after a start
-	grace       apijail.Period // replaces that of the spec, unless it is empty
-	rootRetired bool           // the root is left to the collector
+	grace       apijail.Period // overrides the spec's stopGracePeriod, unless it is empty
+	rootRetired bool           // the root is retired, so the collector will destroy it
 }
 
 // idPrefix is the prefix of a target's ID.
@@ -90,16 +90,15 @@ func (t *target) halted() bool {
 // tearsDown reports whether the jail is being removed from the host.
 func (t *target) tearsDown() bool { return t.rec.Phase.tearsDown() }
 
-// hasFinished reports whether the command was seen to exit by itself, and the restart policy
-// leaves it so.
+// hasFinished reports whether the command was seen to exit by itself, and the restart policy does not restart it.
 func (t *target) hasFinished() bool {
 	byItself := exited(t.history.Running) && t.stopping.signalled.IsZero()
 
 	return t.rec.Phase == Started && byItself && t.rec.staysStopped(t.history.Exit)
 }
 
-// hasHadItsRun reports whether a one-off command has ended for any reason, such as a reboot. To repeat an import
-// or a payment is for the operator to decide.
+// hasHadItsRun reports whether a one-off command has ended for any reason, including a reboot. Such a command is never
+// started again, because only the operator can decide whether to repeat an import or a payment.
 func (t *target) hasHadItsRun() bool {
 	return isOneOff(t.rec.Spec) && t.rec.Phase == Started && !t.seen.command.alive
 }
@@ -118,7 +117,7 @@ func (t *target) mounts() rootMounts {
 	return rootMounts{Driver: &t.Driver, Pool: t.Pool, Allowed: t.Allowed, Jail: t.rec.Spec, Path: t.rootPath()}
 }
 
-// lastLines returns the end of the output, unless the command may have printed a secret.
+// lastLines returns the last lines of the jail's output. It returns "" if the command may have printed a secret.
 func (t *target) lastLines() string {
 	if t.LastLines == nil || t.rec.HadSecrets || t.rec.Spec.Spec.Sensitive() {
 		return ""
@@ -126,9 +125,10 @@ func (t *target) lastLines() string {
 	return t.LastLines(driver.JailName(t.name()))
 }
 
-// ran records the result of a run, and returns its error in terms of the jail.
+// ran records the result of a run, and returns the error to report. Where the engine only says that the jail still
+// differs, ran returns a Wait if the change continues in the next run, or the exit status if the command has exited.
 func (t *target) ran(r drift.Result) error {
-	// The engine reports what still differs after successful steps as an error.
+	// If the jail still differs after all steps have succeeded, the engine reports that as an error.
 	waiting := errors.As(r.Err, new(*drift.Wait))
 	stepsSucceeded := r.Changed && !slices.ContainsFunc(r.Steps, drift.Outcome.Failed)
 	stillDiffers := r.Err != nil && !waiting && stepsSucceeded && r.Last().Count(drift.Unreadable) == 0
@@ -153,8 +153,8 @@ func (t *target) ran(r drift.Result) error {
 	return r.Err
 }
 
-// save replaces the record of the jail, on disk first. Every change of the phase passes here, except
-// for the last one in remove.
+// save replaces the record of the jail, first on disk and then in memory. It rejects an invalid change of the phase.
+// Every change of the phase goes through save, except for the final change in remove.
 func (t *target) save(ctx context.Context, next Record) error {
 	if !t.rec.Phase.canBecome(next.Phase) {
 		return fmt.Errorf("internal error: jail %s cannot go from %s to %s", t.name(), t.rec.Phase, next.Phase)
@@ -169,7 +169,7 @@ func (t *target) save(ctx context.Context, next Record) error {
 	return nil
 }
 
-// remove removes the record of a jail of which nothing else is left.
+// remove removes the record of a jail. Call it only after everything else of the jail has been removed.
 func (t *target) remove() error {
 	if err := t.Store.Remove(t.name()); err != nil {
 		return err

@@ -11,9 +11,9 @@ const (
 	throttleLease = time.Second
 )
 
-// A throttle spreads out the runs that change the host. After a reboot, hundreds of simultaneous
-// starts would exceed their timeouts. A run releases its slot after throttleLease even if it is not
-// done, so slow runs cannot keep the others waiting.
+// A throttle limits how many runs begin to change the host at the same time. After a reboot, hundreds of simultaneous
+// starts would exceed their timeouts. A run loses its slot after throttleLease even if the run is not finished, so slow
+// runs cannot keep the others waiting.
 type throttle chan struct{}
 
 func newThrottle() throttle { return make(throttle, throttleSlots) }

@@ -19,50 +19,54 @@ import (
 type Trial struct {
 	Stage TrialStage `json:"stage"`
 
-	// Previous is the version to return to. It keeps its image and its address reserved. Its phase is Failed
-	// if there is none: see isFirst.
+	// Previous is the version to return to. Its image and its address remain reserved. If there is no earlier version,
+	// Previous is a placeholder in the phase Failed. See isFirst.
 	Previous *Record `json:"previous"`
 
 	// NewRoot is set if the update has replaced the root file system.
 	NewRoot bool `json:"newRoot,omitempty"`
 
-	// Snapshot has the data of the previous version. It is empty until the snapshot is complete.
+	// Snapshot names the snapshot that holds the data of the previous version. It is empty until the snapshot is
+	// complete.
 	Snapshot string `json:"snapshot,omitempty"`
 
-	// Began is when the snapshot was complete.
+	// Began is when the snapshot was completed and the probing began.
 	Began time.Time `json:"began,omitzero"`
 
 	// Failure is why the update is being rolled back.
 	Failure string `json:"failure,omitempty"`
 }
 
-// A TrialStage says how far a [Trial] has got. Like a [Phase], it is stored before the agent acts on it, so the next
-// agent continues after a crash.
+// A TrialStage says how far a [Trial] has progressed. Like a [Phase], the stage is stored before the agent acts on it,
+// so the next agent can continue after a crash.
 type TrialStage string
 
 // The stages. A trial begins in Preparing, and ends after Admitting or Reverting.
 const (
-	// Preparing means that the new version has not run. The snapshot is taken once the old one has stopped.
+	// Preparing means that the new version has not run yet. The snapshot is taken once the old version has stopped.
 	Preparing TrialStage = "Preparing"
 
 	// Probing means that the new version may change the data, and that only its probe can reach it.
 	Probing TrialStage = "Probing"
 
-	// Admitting means that it has passed, and may have got traffic. There is no way back from here.
+	// Admitting means that the new version has passed, and may already have received traffic. The trial can no longer
+	// be rolled back.
 	Admitting TrialStage = "Admitting"
 
-	// Reverting means that it has failed. Nothing runs until the snapshot, if there is one, is restored.
+	// Reverting means that the new version has failed. No version runs until the snapshot, if there is one, is
+	// restored.
 	Reverting TrialStage = "Reverting"
 )
 
-// is reports whether a trial is in a stage. It may be nil.
+// is reports whether the trial is in the given stage. The trial may be nil.
 func (t *Trial) is(stage TrialStage) bool { return t != nil && t.Stage == stage }
 
-// isUnderWay reports whether a trial, which may be nil, has to end before the jail can be changed again.
+// isUnderWay reports whether the trial is past Preparing. It then has to end before the jail can be changed again. The
+// trial may be nil.
 func (t *Trial) isUnderWay() bool { return t != nil && t.Stage != Preparing }
 
-// isFirst reports whether a trial, which may be nil, is that of a new jail on the data of a deleted one. A failure
-// restores the data, and leaves the jail down.
+// isFirst reports whether this is the trial of a new jail on the volumes of a deleted jail. There is no version to
+// return to, so a failure restores the data and leaves the jail stopped. The trial may be nil.
 func (t *Trial) isFirst() bool { return t != nil && t.Previous.Phase == Failed }
 
 func (t *Trial) validate(name string) error {
@@ -95,21 +99,22 @@ func (r Record) withPrevious() []Record {
 	return append(r.withNext(), *r.Trial.Previous)
 }
 
-// asksForTrial reports whether an update from old to this record gets a trial, if it changes the command.
-// Neither a job nor a jail that has never had its volumes is worth returning to.
+// asksForTrial reports whether an update from old to this record gets a trial, provided that the update restarts the
+// command. There is no trial if old is a job, or has never used its volumes, because such a version is not worth
+// returning to.
 func (r Record) asksForTrial(old Record) bool {
 	isService := old.Spec.Spec.Restart() == apijail.Always
 
 	return r.Spec.Spec.UpdateTrial != nil && isService && len(old.UsedVolumes) > 0
 }
 
-// trialAfter returns the trial for this record, which follows old, or nil.
+// trialAfter returns the trial for an update from old to this record, or nil if the update needs no trial.
 func (r Record) trialAfter(old Record, newRoot bool) *Trial {
 	switch {
 	case !r.asksForTrial(old), old.Trial.is(Reverting):
 		return nil
 
-	case old.Trial.is(Preparing): // old has never run
+	case old.Trial.is(Preparing): // old has never run, so keep the version before it as Previous
 		return &Trial{Stage: Preparing, Previous: old.Trial.Previous, NewRoot: newRoot || old.Trial.NewRoot}
 
 	case !newRoot && !apijail.NeedsRestart(old.workload().EffectiveSpec(), r.workload().EffectiveSpec()):
@@ -119,7 +124,8 @@ func (r Record) trialAfter(old Record, newRoot bool) *Trial {
 	return &Trial{Stage: Preparing, Previous: old.asPrevious(), NewRoot: newRoot}
 }
 
-// withFirstTrial returns the record of a jail whose next start is tried on its UsedVolumes.
+// withFirstTrial returns a record whose next start is a trial on its UsedVolumes, with no previous version to return
+// to. See Trial.isFirst.
 func withFirstTrial(r Record) Record {
 	none := r.in(Failed)
 	none.Trial = nil
@@ -130,7 +136,7 @@ func withFirstTrial(r Record) Record {
 	return r
 }
 
-// triedVolumes returns those in the snapshot of the trial.
+// triedVolumes returns the names of the volumes that the trial's snapshot covers.
 func triedVolumes(r Record) []string {
 	if r.Trial.isFirst() {
 		return r.Trial.Previous.UsedVolumes
@@ -139,7 +145,8 @@ func triedVolumes(r Record) []string {
 	return r.managedVolumes()
 }
 
-// lastProven returns the version that has last served on the volumes of a jail with trials, or nil.
+// lastProven returns the last version that is known to have worked with the jail's volumes. It returns nil if there is
+// no such version, or if the jail has no spec.updateTrial.
 func lastProven(r Record) *Record {
 	switch {
 	case r.Spec.Spec.UpdateTrial == nil:
@@ -153,7 +160,8 @@ func lastProven(r Record) *Record {
 	}
 }
 
-// deleting returns the record of a jail that is being deleted. It keeps a trial whose data is not restored yet.
+// deleting returns the record of a jail that is being deleted. If an unproven version may have changed the data, the
+// trial is kept in the stage Reverting, so that the data is restored before the deletion.
 func deleting(r Record) Record {
 	r.Next = nil
 
@@ -173,7 +181,8 @@ func deleting(r Record) Record {
 // revertsForDeletion reports whether data has to be restored before the jail is deleted.
 func revertsForDeletion(r Record) bool { return r.Phase == Deleting && r.Trial != nil }
 
-// afterRestore returns the record once the data of a failed trial is back.
+// afterRestore returns the record to store once the data of a failed trial has been restored. message becomes the
+// record's FailedUpdate.
 func afterRestore(r Record, message string) Record {
 	if r.Phase == Deleting {
 		r.Trial = nil
@@ -195,7 +204,7 @@ func afterRestore(r Record, message string) Record {
 	return withFirstTrial(r)
 }
 
-// reverted returns the record that leads back to the previous version, once its data is restored.
+// reverted returns the record that takes the jail back to its previous version. The data must already be restored.
 func reverted(r Record, message string) Record {
 	previous := *r.Trial.Previous
 	previous.FailedUpdate = message
@@ -206,7 +215,8 @@ func reverted(r Record, message string) Record {
 		previous.FailedSecrets = new(r.Secrets)
 	}
 
-	// A control plane only sends traffic to the generation that it has assigned.
+	// Keep the metadata of the failed version, because a control plane sends traffic only to the generation that it has
+	// assigned.
 	if !r.isStandalone() {
 		document := *previous.Spec
 		document.Metadata = r.Spec.Metadata
@@ -229,8 +239,8 @@ func reverted(r Record, message string) Record {
 	return previous.in(Restarting)
 }
 
-// hasTried reports whether a control plane's assignment is the update that this record has rolled back. An
-// agent gets that again when it starts.
+// hasTried reports whether j is a control plane's assignment that this jail has already tried and rolled back. An agent
+// receives that assignment again each time it starts, and must not repeat the update.
 func (r Record) hasTried(j *apijail.Jail) bool {
 	generation := j.Metadata.Labels[clusterapi.GenerationLabel]
 	isAssigned := !r.isStandalone() && generation == r.Spec.Metadata.Labels[clusterapi.GenerationLabel]
@@ -263,8 +273,9 @@ func (a *admission) checkTrial(old, wanted Record) error {
 	return nil
 }
 
-// planFirstTrial gives a new jail the trial that it asks for, if it finds the data of another version. In a cluster,
-// data of an unknown version has moved here with the jail.
+// planFirstTrial gives a new jail with spec.updateTrial a trial if its volumes already exist, because the new version
+// may not understand the old data. The trial is skipped if the same version used those volumes last. In a cluster, it
+// is also skipped if the last version is unknown, because such volumes have moved here with the jail.
 func (a *admission) planFirstTrial(l *listing, wanted Record) (Record, error) {
 	if wanted.Spec.Spec.UpdateTrial == nil {
 		return wanted, nil
@@ -289,7 +300,8 @@ func (a *admission) planFirstTrial(l *listing, wanted Record) (Record, error) {
 	return wanted, l.datasets.err
 }
 
-// checkVolumesUnshared rejects a volume that two jails declare, if one of them could restore it by itself.
+// checkVolumesUnshared rejects a volume that two jails declare, if either jail has spec.updateTrial. A failed trial
+// would restore the volume, and so discard what the other jail has written.
 func checkVolumesUnshared(wanted, other Record) error {
 	if wanted.Spec.Spec.UpdateTrial == nil && other.Spec.Spec.UpdateTrial == nil {
 		return nil

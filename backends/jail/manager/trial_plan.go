@@ -21,7 +21,7 @@ const trialInterval = 500 * time.Millisecond
 // A trialPlan adds the steps that take an update through the stages of its Trial.
 type trialPlan struct{ *plan }
 
-// proceed plans for a jail whose trial is under way.
+// proceed adds the steps for the current stage of a trial that is under way.
 func (p trialPlan) proceed() error {
 	switch p.t.rec.Trial.Stage {
 	case Probing:
@@ -58,8 +58,8 @@ func (p trialPlan) fail(reason string) {
 	})
 }
 
-// prepare takes the snapshot of a jail that does not exist on the host. Without one, the new version
-// never starts.
+// prepare takes the snapshot of the jail's volumes, and then begins the stage Probing. The jail must not exist on the
+// host. If the snapshot fails, the new version is never started.
 func (p trialPlan) prepare() error {
 	t := p.t
 	volumes := triedVolumes(t.rec)
@@ -88,8 +88,8 @@ func (p trialPlan) prepare() error {
 	return nil
 }
 
-// probe starts the new version once, and waits for its result. It repairs nothing, because that could end
-// the quarantine.
+// probe starts the new version once, and waits until it has passed or failed. It repairs no drift, because a repair
+// could end the jail's quarantine.
 func (p trialPlan) probe() error {
 	t := p.t
 
@@ -125,7 +125,7 @@ func (p trialPlan) failure() string {
 	t := p.t
 	trial := t.rec.Spec.Spec.UpdateTrial
 
-	// Nothing was probed while there was no agent, which says nothing about the new version.
+	// Do not count the time during which no agent was running, because nothing was probed then.
 	elapsed := min(t.Now().Sub(t.rec.Trial.Began).Abs(), t.Now().Sub(t.managedSince).Abs())
 
 	switch {
@@ -150,7 +150,7 @@ func (p trialPlan) await() error {
 	return &drift.Wait{Until: p.t.Now().Add(trialInterval), Reason: p.t.rec.Trial.activity()}
 }
 
-// activity describes the stage in a status.
+// activity describes the trial's stage for the jail's status.
 func (t *Trial) activity() string {
 	switch t.Stage {
 	case Preparing:
@@ -167,7 +167,7 @@ func (p trialPlan) admit() {
 	t := p.t
 
 	if p.seen.command.alive {
-		p.provisioning().publish("") // before the jail counts as ready
+		p.provisioning().publish("") // publish the ports before the jail is reported as ready
 	}
 
 	p.advance("", "let traffic reach "+p.host, func(ctx context.Context) error {
@@ -179,15 +179,16 @@ func (p trialPlan) admit() {
 		next.Trial = nil
 
 		if t.rec.Trial.isFirst() {
-			next.FailedUpdate = "" // of an earlier start
+			next.FailedUpdate = "" // the message was about an earlier start
 		}
 
 		return t.save(ctx, next)
 	})
 }
 
-// revert kills the new version, restores the data, and only then returns to the previous version. After a
-// crash it restores the data again, which is harmless because nothing has run on it.
+// revert kills the new version, restores the data, and only then returns to the previous version. If the agent crashes
+// in between, the next agent restores the data again. That is harmless, because no version has run on the restored
+// data.
 func (p trialPlan) revert() error {
 	t := p.t
 	trial := t.rec.Trial
@@ -210,7 +211,7 @@ func (p trialPlan) revert() error {
 	case !done:
 		return err
 
-	case t.rec.Phase == Deleting && errors.Is(t.copying.err, driver.ErrNotFound): // no later attempt would find it
+	case t.rec.Phase == Deleting && errors.Is(t.copying.err, driver.ErrNotFound): // a retry would fail too
 
 	case t.copying.err != nil && !backoff().Ready(t.backoff, t.Now()):
 		return t.copying.err
@@ -254,23 +255,25 @@ func (p trialPlan) returnToPrevious(message string) {
 	})
 }
 
-// A backgroundCopy is a snapshot or a restore for a trial. It may take longer than a run.
+// A backgroundCopy takes or restores the snapshot of a trial. It runs in its own goroutine, because it may take longer
+// than a run is allowed to.
 type backgroundCopy struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	// These are valid once done is closed.
-	snapshot string // the one that was made
+	// The following fields are valid once done is closed.
+	snapshot string // the name of the snapshot that was taken
 	err      error
 }
 
-// awaitCopy plans to start a backgroundCopy, and then returns a Wait until t.copying has its result.
+// awaitCopy runs work as a backgroundCopy. The first call adds the step that starts the copy. Later calls return a Wait
+// until the copy has ended, and then report done. The result is in t.copying.
 func (p trialPlan) awaitCopy(text string, work func(context.Context) (snapshot string, err error)) (done bool, err error) {
 	t := p.t
 
 	if t.copying == nil {
 		p.advance("", text, func(ctx context.Context) error {
-			t.mounts().UnmountVolumes(ctx) // a reboot or a failed start may have left them mounted
+			t.mounts().UnmountVolumes(ctx) // a reboot or a failed start may have left the volumes mounted
 
 			return t.startCopy(work)
 		})
@@ -301,7 +304,7 @@ func (t *target) startCopy(work func(context.Context) (string, error)) error {
 		defer cancel()
 
 		go func() {
-			_ = wait.Signal(cancelled).Wait(ctx, volume.CopyTimeout) // whichever ends it
+			_ = wait.Signal(cancelled).Wait(ctx, volume.CopyTimeout) // ends with cancelCopy, ctx or the timeout
 			cancel()
 		}()
 
@@ -320,7 +323,7 @@ func (t *target) startCopy(work func(context.Context) (string, error)) error {
 	return nil
 }
 
-// cancelCopy ends the backgroundCopy, if there is one, and forgets its result.
+// cancelCopy cancels the backgroundCopy, if there is one, and discards its result.
 func (t *target) cancelCopy() {
 	if t.copying != nil {
 		t.copying.cancel()
@@ -328,8 +331,8 @@ func (t *target) cancelCopy() {
 	}
 }
 
-// needsCopy reports whether a backgroundCopy is still of use. An operator may change the volumes of a stopped
-// jail, so its snapshot would be out of date.
+// needsCopy reports whether a backgroundCopy is still needed. A snapshot in preparation is not needed once the jail is
+// stopped: an operator may then change the volumes, which would make the snapshot outdated.
 func (t *target) needsCopy() bool {
 	isPreparing := t.rec.Trial.is(Preparing) && !t.halted()
 

@@ -78,7 +78,7 @@ func volumesOf(versions []Record) (names []string) {
 	return names
 }
 
-// backups returns those that the jail declares.
+// backups returns the backups that the jail's volumes declare.
 func (r Record) backups() (backups []volume.DeclaredBackup) {
 	for _, v := range r.Spec.Spec.Volumes {
 		if v.Backup.IsSet() {
@@ -102,7 +102,8 @@ func (r Record) useOf(v apijail.Volume) volume.Use {
 	}}
 }
 
-// sensitiveValues returns those of the jail's variables and files.
+// sensitiveValues returns the values that the jail takes from Secrets, and the contents of its sensitive variables and
+// files.
 func (r Record) sensitiveValues() (values []string) {
 	for _, ref := range r.Spec.Spec.SecretKeys() {
 		values = append(values, string(r.Secrets.Values[ref.Name][ref.Key]))
@@ -123,7 +124,8 @@ func (r Record) sensitiveValues() (values []string) {
 	return values
 }
 
-// admitVolume asks the volume.Admission. A comparison does not, because that would use the repository.
+// admitVolume asks the volume.Admission whether the jail may use a volume. During a comparison, which has no workers,
+// it only checks that the volume has not been lost, because the full check would access the backup repository.
 func (p *plan) admitVolume(ctx context.Context, r Record, v apijail.Volume, exists bool) error {
 	switch {
 	case !v.IsManaged():
@@ -137,7 +139,9 @@ func (p *plan) admitVolume(ctx context.Context, r Record, v apijail.Volume, exis
 	}
 }
 
-// admitVolumes lets a command keep running on a blocked volume, and comes before a stop that a start would follow.
+// admitVolumes checks the jail's volumes with admitVolume if the command is about to start. Call it before stopping the
+// command for a restart, so that a command which could not start again keeps running. While the command simply keeps
+// running, only missing volumes are checked.
 func (p *plan) admitVolumes(ctx context.Context) (err error) {
 	starts := !p.seen.command.alive || p.t.rec.Phase == Restarting || p.t.rec.Trial.is(Preparing)
 
@@ -152,7 +156,8 @@ func (p *plan) admitVolumes(ctx context.Context) (err error) {
 	return err
 }
 
-// admitNextVolumes leaves out those that only the successor could load.
+// admitNextVolumes checks the successor's volumes before a running command is stopped for the successor. It skips
+// existing volumes that the current version has not used, because only the successor could load those.
 func (p *plan) admitNextVolumes(ctx context.Context, datasets map[string]driver.Dataset) (err error) {
 	t := p.t
 
@@ -165,7 +170,8 @@ func (p *plan) admitNextVolumes(ctx context.Context, datasets map[string]driver.
 	return err
 }
 
-// awaitVolume refuses a step, unless the cause will end by itself.
+// awaitVolume handles an error that blocks a step. It returns a Wait if a volume is only being prepared, which will end
+// by itself. For any other cause, it adds the step as refused.
 func (p *plan) awaitVolume(step string, cause error) error {
 	if !errors.Is(cause, volume.ErrPreparing) {
 		p.t.run.refused = !errors.Is(cause, driver.ErrBusy)
@@ -191,7 +197,7 @@ func (u volumeUsers) Reserve(name string, check func() error) (release func(), e
 	return u.admission.lockVolume(name, check)
 }
 
-// Hold takes the locks of the jails.
+// Hold implements volume.Jails. It locks the workers of the jails, and suspends their probes, until capture returns.
 func (u volumeUsers) Hold(
 	ctx context.Context, jails, volumes []string, capture func([]string) error,
 ) (running bool, err error) {
@@ -201,7 +207,7 @@ func (u volumeUsers) Hold(
 	var hostNames []string
 	var watches []*watch
 
-	// The sorted order keeps two snapshots from waiting for each other.
+	// The jails are sorted, so two concurrent snapshots take the locks in the same order and cannot deadlock.
 	for _, name := range jails {
 		w, err := u.workers.acquire(waiting, name)
 		if err != nil {
@@ -232,7 +238,8 @@ func (u volumeUsers) Hold(
 	return len(watches) > 0, capture(hostNames)
 }
 
-// Evict runs the jail once.
+// Evict implements volume.Jails. It runs the jail once, and reports whether the previous run had already removed the
+// jail from the host.
 func (u volumeUsers) Evict(ctx context.Context, name string) bool {
 	left := false
 
@@ -245,7 +252,7 @@ func (u volumeUsers) Evict(ctx context.Context, name string) bool {
 
 		left = t.run.evicted && t.history.listErr == nil && t.history.Root == ""
 		if left {
-			t.mounts().UnmountVolumes(ctx) // a failed start may have left them mounted without a jail
+			t.mounts().UnmountVolumes(ctx) // a failed start may have left the volumes mounted
 		}
 
 		return nil
@@ -255,7 +262,7 @@ func (u volumeUsers) Evict(ctx context.Context, name string) bool {
 }
 
 func (u volumeUsers) Readmit(ctx context.Context, name string) {
-	// After an error, the next regular pass starts it.
+	// If this fails, the next regular pass starts the jail.
 	_, _ = u.workers.do(ctx, name, func(_ context.Context, w *worker) error {
 		if w.target != nil {
 			w.target.skipBackoff()

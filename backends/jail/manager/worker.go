@@ -16,17 +16,17 @@ import (
 // runTimeout is the maximum time of one run.
 const runTimeout = 5 * time.Minute
 
-// A worker does everything that concerns one jail, one thing at a time: requests and runs hold
-// its lock. It has a goroutine only while it is locked, so an idle jail costs no stack.
+// A worker performs all requests and runs for one jail. Each of them holds the worker's lock, so they happen one at a
+// time. A worker has a goroutine only while it is locked, so an idle jail costs no stack.
 type worker struct {
 	name string
 	pool *workerPool
 	lock task.Lock
 
-	// These belong to the holder of the lock. Without target and readErr, the jail has no record.
+	// The following fields are guarded by lock. If both target and readErr are nil, the jail has no record.
 	target  *target
 	readErr error  // why the record cannot be read
-	watch   *watch // of the running command, or nil
+	watch   *watch // the watch of the running command, or nil
 	regular bool   // the next run is part of a regular pass
 
 	schedule  schedule                  // guarded by pool.mu
@@ -36,7 +36,8 @@ type worker struct {
 // exists reports whether the jail has a record, readable or not.
 func (w *worker) exists() bool { return w.target != nil || w.readErr != nil }
 
-// record returns the jail's record, or why it is unreadable, or ErrNotFound.
+// record returns the jail's record. It returns ErrNotFound if there is none, and the read error if the record is
+// unreadable.
 func (w *worker) record() (Record, error) {
 	switch {
 	case w.readErr != nil:
@@ -75,10 +76,10 @@ func (w *worker) drop() {
 	w.target = nil
 	w.readErr = nil
 	w.pool.registry.remove(w.name)
-	w.pool.releases.wake.Notify() // the application may be gone
+	w.pool.releases.wake.Notify() // this may have been the last jail of its application
 }
 
-// admit stores the record that a request leads to. It reports whether the record changed.
+// admit passes a request through admission, and stores the resulting record. It reports whether the record changed.
 func (w *worker) admit(ctx context.Context, req request) (changed bool, err error) {
 	if req.start {
 		w.noticeExit(ctx)
@@ -107,14 +108,14 @@ func (w *worker) admit(ctx context.Context, req request) (changed bool, err erro
 	}
 
 	if err == nil && req.image != nil {
-		w.pool.options.Images.Retry(req.image) // the login may be new
+		w.pool.options.Images.Retry(req.image) // retry a failed pull, because the request may have a new login
 	}
 
 	return changed, err
 }
 
-// update stores a record on an operator's request, and reports whether it differs from the current
-// one. A real change skips the current backoff.
+// update stores a record in response to a request, and reports whether the record differs from the current one. If it
+// does, the jail's backoff is cancelled.
 func (w *worker) update(ctx context.Context, record Record) (changed bool, err error) {
 	if w.target == nil {
 		if err := w.pool.options.Store.Save(ctx, &record); err != nil {
@@ -140,7 +141,7 @@ func (w *worker) update(ctx context.Context, record Record) (changed bool, err e
 	return true, nil
 }
 
-// publish makes the jail's record and status visible to others.
+// publish puts the jail's current record and status in the registry.
 func (w *worker) publish() {
 	if w.readErr != nil {
 		w.pool.registry.put(w.name, unreadable(w.readErr))
@@ -149,7 +150,8 @@ func (w *worker) publish() {
 
 	current := w.target.entry()
 
-	// A changed probe gets its own watch at the end of the run, and has no result until then.
+	// Do not publish the watch of a readiness probe that has changed. The new probe gets its own watch at the end of
+	// the run, and has no result until then.
 	if w.watch != nil && w.watch.hasReadinessProbeOf(w.target.rec) {
 		current.watch = w.watch
 	}
@@ -195,7 +197,8 @@ func (w *worker) run(ctx context.Context) drift.Result {
 	return result
 }
 
-// runsAJob reports whether the command of an application's jail was running, and may exit for good.
+// runsAJob reports whether the jail belongs to an application, has been started, and has a restart policy that lets its
+// command finish.
 func (w *worker) runsAJob() bool {
 	record, err := w.record()
 	if err != nil || record.Spec.Metadata.Application() == "" {
@@ -205,7 +208,8 @@ func (w *worker) runsAJob() bool {
 	return record.Phase == Started && record.Spec.Spec.Restart() != apijail.Always
 }
 
-// noticeExit precedes a request to start, which would do nothing for a job that has exited since the last run.
+// noticeExit runs the jail once if it is a job, so that an exit since the last run is recorded. Call it before a
+// request to start the jail. The request would otherwise do nothing, because the job would still appear to be running.
 func (w *worker) noticeExit(ctx context.Context) {
 	if w.runsAJob() {
 		w.run(ctx)
@@ -236,11 +240,12 @@ func (w *worker) ensure(ctx context.Context) drift.Result {
 		w.target.run.regular = false
 
 		if release == nil {
-			w.publish() // the steps may take long, and a command that has exited is not ready meanwhile
+			w.publish() // the steps may be slow, so report now if the command has exited
 			release = w.pool.throttle.enter(ctx)
 		}
 
-		// A successor has taken over in this run. Its /etc/hosts is made from the registry.
+		// Publish a successor that has taken over during this run, because its /etc/hosts is generated from the
+		// registry.
 		if published, _ := w.pool.registry.get(w.name); published.record.Spec != w.target.rec.Spec {
 			w.publish()
 		}

@@ -19,7 +19,7 @@ func (r Record) workload() workload.Workload {
 func (o *Options) sandboxOf(r Record) driver.Sandbox {
 	sandbox := r.workload().Sandbox(o.Driver.OS, o.UserNamespaces)
 
-	// Docker gives NET_RAW, without which the ping of most images fails.
+	// Docker grants NET_RAW by default, and ping fails without it in most images.
 	isLikeDocker := o.Driver.OS == "linux" && r.Spec.Metadata.Application() != "" && !o.Allowed.Binds(r.Spec)
 	if isLikeDocker && !sandbox.Capabilities.Drops("NET_RAW") {
 		sandbox.Capabilities.Add = append(slices.Clip(sandbox.Capabilities.Add), "NET_RAW")
@@ -40,7 +40,7 @@ func (t *target) config() (driver.Config, error) {
 	}
 
 	if spec.HostNetwork && spec.Hostname == "" {
-		hostname, _ := os.Hostname() // or it keeps the jail's
+		hostname, _ := os.Hostname() // after an error, the jail's name is used
 		c.Hostname = cmp.Or(hostname, c.Hostname)
 	}
 
@@ -98,7 +98,7 @@ func (t *target) config() (driver.Config, error) {
 
 func (t *target) dns() (dnsconfig.DNS, error) {
 	switch spec := &t.rec.Spec.Spec; {
-	case spec.HostNetwork && spec.DNSConfig == nil && len(t.ResolvConfs) > 0: // it also reaches a resolver on loopback
+	case spec.HostNetwork && spec.DNSConfig == nil && len(t.ResolvConfs) > 0: // a loopback resolver works too
 		content, err := os.ReadFile(t.ResolvConfs[0])
 
 		return dnsconfig.DNS{ResolvConf: string(content)}, ignore(err, os.ErrNotExist)
@@ -113,8 +113,8 @@ func (t *target) dns() (dnsconfig.DNS, error) {
 	}
 }
 
-// Command returns the user, environment and directory of a jail's command, for running
-// another program like it. Without argv, it is the declared command itself.
+// Command returns the user, environment and working directory of a jail's command, so that argv can be run in the same
+// way. If argv is empty, it returns the declared command itself.
 func (m *Manager) Command(name string, argv []string) (c driver.Command) {
 	if current, _ := m.registry.get(name); current.record.Spec != nil {
 		c = current.record.workload().DeclaredCommand()

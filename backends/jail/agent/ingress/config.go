@@ -17,32 +17,35 @@ import (
 //go:embed nginx.conf.tmpl
 var configTemplate string
 
-// A site is a valid Ingress with its certificate and the addresses of its backends.
+// A site is a valid Ingress as the template of nginx.conf needs it, with its certificate and the addresses of its
+// backends.
 type site struct {
 	Name       string
-	Hosts      []string // those that the certificate covers
-	Unserved   []string // the others
+	Hosts      []string // the host names that the certificate covers
+	Unserved   []string // the host names that have no certificate yet
 	Routes     []route
 	Limits     limits
 	Challenges []*acme.Challenge
-	Orderer    netip.Addr // the node that has the challenges, if that is another
+	Orderer    netip.Addr // set if another node orders the certificate, and so answers the challenges
 
-	// File is named after its content, so a new certificate changes the configuration, and never
-	// touches the file of the running one.
+	// File is the name of the file with the certificate and its key. The name includes a digest of the content, so a
+	// new certificate changes the configuration, and never overwrites the file that the running nginx uses.
 	File string
 	pair *acme.Pair
 }
 
 type route struct {
-	Prefix  string
-	Service string         // names the upstream: web, or 8080.web for another port than the main one
+	Prefix string
+	// Service names the nginx upstream: "web" for the main port of a Service, and "8080.web" for another port or for a
+	// jail on a single host.
+	Service string
 	VIP     netip.AddrPort // zero if the service is missing
 	Direct  netip.AddrPort // zero if nginx only uses the relay
-	Backup  netip.AddrPort // zero unless VIP is a surge replica; it is then the jail that is being replaced
+	Backup  netip.AddrPort // the jail that is being replaced, if VIP is its surge replica; otherwise zero
 }
 
 type limits struct {
-	BodyBytes    int64 // 0: none
+	BodyBytes    int64 // 0 means no limit
 	ReadSeconds  int
 	WriteSeconds int
 }
@@ -57,7 +60,8 @@ func limitsOf(spec *apijail.IngressSpec) limits {
 	}
 }
 
-// newSite returns a site without routes. pair may be nil.
+// newSite returns a site without routes. It divides hosts into the names that the certificate covers and the rest. pair
+// is nil if there is no certificate yet.
 func newSite(name string, hosts []string, pair *acme.Pair) site {
 	s := site{Name: name}
 	for _, host := range hosts {
@@ -80,7 +84,9 @@ func pairFile(name string, pair *acme.Pair) string {
 	return name + "." + pki.Fingerprint(pair.PEM)[:32] + ".pem"
 }
 
-// lookalikes returns the spellings with underscores of the forwarding headers.
+// lookalikes returns the forwarding headers spelled with underscores, such as X_Real_IP. The configuration removes
+// these headers from requests. A CGI application cannot tell them from the real ones, so a client could otherwise forge
+// its address.
 func lookalikes() (spellings []string) {
 	headers := []string{"X-Real-IP", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Port", "X-Forwarded-Proto"}
 
@@ -96,7 +102,8 @@ func lookalikes() (spellings []string) {
 	return spellings
 }
 
-// render returns nginx.conf, and the version that nginx reports while it runs with it.
+// render returns the content of nginx.conf and its version, which is a digest of that content. nginx serves the version
+// on versionPort, so the agent can tell which configuration is running.
 func render(sites []site, workers int64) (text []byte, version string) {
 	const placeholder = "<version>"
 	upstreams := map[string]route{}

@@ -1,6 +1,9 @@
 // Package ingress serves public HTTPS sites. It writes the nginx configuration for the Ingresses of one host, gets
-// their certificates, and runs nginx in a jail. The Ingresses come from a control plane, or on a single host from
-// [Standalone].
+// their certificates, and runs nginx in a jail.
+//
+// The jail agent creates one [Controller], which does that work. In a cluster, the member passes it the Ingresses that
+// the control plane has assigned. On a single host, [Standalone] stores the Ingresses instead. [Traffic] tells the jail
+// manager when nginx has stopped using a backend.
 package ingress
 
 import (
@@ -38,16 +41,16 @@ type Options struct {
 	Jails        driver.Jails
 	Isolate      isolation.Enforce
 	Certificates *acme.Manager
-	// ShortenKeepAlive is driver.Driver.ShortenKeepAlive. Without it nginx uses the relay, because it would not
-	// notice that the replica of a connection is gone.
+	// ShortenKeepAlive is [driver.Driver.ShortenKeepAlive]. If it is nil, nginx always connects through the relay,
+	// because on a direct connection it would not notice that the replica is gone.
 	ShortenKeepAlive func(pid int) error
 
 	// Subnet is the range from which this node's jails get their addresses. It is the zero value on a single host.
 	Subnet netip.Prefix
 
-	Dial        driver.DialFunc          // that of the driver
-	CheckPort   func(apijail.Port) error // that of the driver
-	Unsupported string                   // why the host cannot run nginx, if so
+	Dial        driver.DialFunc          // driver.Driver.Dial
+	CheckPort   func(apijail.Port) error // driver.Driver.CheckPort
+	Unsupported string                   // why the host cannot run nginx; empty if it can
 	Log         *slog.Logger
 	Now         func() time.Time
 }
@@ -60,18 +63,21 @@ type Controller struct {
 	wake    wait.Signal
 	desired atomic.Pointer[desired]
 	report  atomic.Pointer[clusterapi.IngressReport]
-	tuned   int // the PID of the nginx whose keep-alives were shortened
+	tuned   int // the PID of the last nginx whose keep-alives were shortened
 
-	kept func() (*desired, error) // see KeepServing; may be nil
+	// kept loads the host's own Ingresses on a cluster node. It is nil unless [Standalone.KeepServing] was called.
+	kept func() (*desired, error)
 }
 
+// desired is the input of one pass of the Controller: the Ingresses to serve, and their backends.
 type desired struct {
 	*clusterapi.Assignments
 	services map[string]clusterapi.Endpoints
 
-	// jails are the backends of the host's own Ingresses, by name. It is nil if all are those of a cluster.
+	// jails holds the backends of the host's own Ingresses, by jail name. It is nil if all Ingresses belong to a
+	// cluster.
 	jails     map[string]jailBackend
-	ofCluster map[string]clusterapi.IngressAssignment // only set beside jails
+	ofCluster map[string]clusterapi.IngressAssignment // the cluster's Ingresses; only set together with jails
 }
 
 const (
@@ -99,7 +105,8 @@ func New(o Options) *Controller {
 	return c
 }
 
-// Jail returns the document of the nginx jail, or nil if the host cannot run it. Do not change it.
+// Jail returns the document of the nginx jail, or nil if the host cannot run nginx. The caller must not modify the
+// document.
 func (c *Controller) Jail() *apijail.Jail {
 	if c.options.Unsupported != "" {
 		return nil
@@ -108,8 +115,9 @@ func (c *Controller) Jail() *apijail.Jail {
 	return c.options.Jail
 }
 
-// Update sets the desired state without blocking. Until both parts are known, nginx is left as it
-// is. The arguments must not be modified afterwards.
+// Update sets the Ingresses and the Services of a cluster as the desired state. It does not block. Until the node has
+// received both its assignments and the network, Update does nothing, and nginx keeps its current configuration. The
+// arguments must not be modified afterwards.
 func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Network) {
 	if a == nil || !network.ClusterCIDR.IsValid() {
 		return
@@ -119,7 +127,8 @@ func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Networ
 	c.wake.Notify()
 }
 
-// DirectBackends returns the services that nginx reaches at their [driver.DirectAddress].
+// DirectBackends returns the names of the Services that nginx reaches at their [driver.DirectAddress], which bypasses
+// the relay.
 func (c *Controller) DirectBackends() map[string]bool {
 	want := c.desired.Load()
 	if want == nil || c.options.ShortenKeepAlive == nil {
@@ -140,10 +149,10 @@ func (c *Controller) DirectBackends() map[string]bool {
 	return services
 }
 
-// CheckPorts returns an error if nginx could not start because a program of the host has its ports.
+// CheckPorts returns an error if a program on the host already listens on a port that nginx needs.
 func (c *Controller) CheckPorts() error {
 	if c.options.Unsupported != "" {
-		return nil // the status says more
+		return nil // the status of the Ingress explains why nginx cannot run
 	}
 
 	for _, port := range apijail.IngressPorts() {
@@ -158,7 +167,8 @@ func (c *Controller) CheckPorts() error {
 // Report returns the result of the last pass. It is safe for concurrent use.
 func (c *Controller) Report() clusterapi.IngressReport { return *c.report.Load() }
 
-// Run works until ctx is done, and calls changed whenever the Report changes. nginx keeps running.
+// Run reconciles nginx and the certificates until ctx is done. It calls changed whenever the state of an Ingress in the
+// Report changes. nginx keeps running after Run returns.
 func (c *Controller) Run(ctx context.Context, changed func()) {
 	defer c.options.Certificates.Wait()
 
@@ -183,7 +193,8 @@ func (c *Controller) Run(ctx context.Context, changed func()) {
 	}
 }
 
-// sync makes one pass, and reports whether the next should follow soon.
+// sync runs one pass and publishes the result. It returns true if the pass is waiting for something, such as the start
+// of nginx, so that the next pass should follow soon.
 func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
 	want, err := c.withKept(want)
 	if err != nil {
@@ -211,8 +222,8 @@ func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
 	return waiting
 }
 
-// confirmTraffic records where the requests go after a pass. If the pass has failed and nginx is running, nginx may
-// still have its earlier configuration.
+// confirmTraffic tells Traffic which backends nginx uses after a pass. If the pass has failed while nginx is running,
+// nothing is confirmed, because nginx may still have its earlier configuration.
 func (c *Controller) confirmTraffic(want *desired, passErr error) {
 	switch status := c.nginx.server.status(); {
 	case !status.Running && status.Phase != jailapi.Unknown:
@@ -222,12 +233,14 @@ func (c *Controller) confirmTraffic(want *desired, passErr error) {
 	}
 }
 
-// publish makes the Report from the results of converge.
+// publish builds the Report from the results of converge, and logs new errors. sharedErr is the error that affects all
+// Ingresses, if there is one.
 func (c *Controller) publish(want *desired, states map[string]clusterapi.IngressState, sharedErr error) {
 	previous := c.Report()
 	next := clusterapi.IngressReport{ACME: previous.ACME, Synced: previous.Synced, States: states}
 
-	// An Ingress may be served for as long as its certificate is there.
+	// nginx may still serve a deleted Ingress for as long as its certificate file exists, so keep reporting that
+	// Ingress until the file is gone.
 	owners, err := c.nginx.files.pairs()
 	if err == nil {
 		next.Synced = want.Position
@@ -246,10 +259,10 @@ func (c *Controller) publish(want *desired, states map[string]clusterapi.Ingress
 
 		if sharedErr != nil {
 			state = blocked(state, sharedErr)
-			state.Expires = previous.States[name].Expires // a newer certificate may not be in use
+			state.Expires = previous.States[name].Expires // nginx may not have loaded a newer certificate
 		}
 
-		if assignment.Withheld != "" { // what nginx serves is not this generation
+		if assignment.Withheld != "" { // nginx still serves an earlier generation
 			state.Ready = false
 			state.LastError = assignment.Withheld
 		}
@@ -264,7 +277,8 @@ func (c *Controller) publish(want *desired, states map[string]clusterapi.Ingress
 	c.report.Store(&next)
 }
 
-// blocked returns the state of an Ingress while nginx does not follow the assignments.
+// blocked marks an Ingress as not ready, because nginx could not be brought to the desired state. A waitError becomes
+// the message of the state, and any other cause marks the Ingress as failed.
 func blocked(state clusterapi.IngressState, cause error) clusterapi.IngressState {
 	state.Ready = false
 
@@ -279,7 +293,9 @@ func blocked(state clusterapi.IngressState, cause error) clusterapi.IngressState
 	return state
 }
 
-// converge returns the state of every assigned Ingress, and an error that affects all of them.
+// converge requests the certificates, opens the firewall to the backends, and configures nginx. It returns the state of
+// every assigned Ingress. A problem of a single Ingress is part of its state, and the error is for a problem that
+// affects all Ingresses.
 func (c *Controller) converge(ctx context.Context, want *desired) (map[string]clusterapi.IngressState, error) {
 	documents, states := validate(want.Ingresses)
 	if c.options.Unsupported != "" {
@@ -293,7 +309,8 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 		return states, err
 	}
 
-	// Without its document, a new configuration would take such an Ingress offline.
+	// The control plane may withhold the document of an Ingress that nginx already serves. A new configuration would
+	// lack that Ingress and take it offline, so keep the current configuration.
 	for _, name := range slices.Sorted(maps.Keys(installed)) {
 		if assignment := want.Ingresses[name]; assignment.Withheld != "" && assignment.Ingress == nil {
 			return states, fmt.Errorf("nginx is left as it is because of ingress %s: %s", name, assignment.Withheld)
@@ -309,7 +326,7 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 		name := doc.Metadata.Name
 		cert := c.certificate(doc, issued[name])
 
-		// The previous certificate serves until its successor is usable.
+		// Keep serving the previous certificate until the new one is usable.
 		sites[i] = newSite(name, doc.Spec.Hosts(), cmp.Or(cert.Pair, installed[name]))
 
 		sites[i].Limits = limitsOf(&doc.Spec)
@@ -354,7 +371,8 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 	return states, nil
 }
 
-// openBackends lets nginx into the applications of its backends, and no others.
+// openBackends updates the firewall, so that nginx can reach the applications of its backends, and no other
+// applications.
 func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingress, want *desired) error {
 	var jails, services []string
 
@@ -368,7 +386,8 @@ func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingr
 		}
 	}
 
-	// The firewall changes before nginx does, so a jail and its surge replica are both open during a switch.
+	// The firewall changes before nginx does, so during a switch nginx must be able to reach both a jail and its surge
+	// replica.
 	for _, name := range slices.Sorted(maps.Keys(want.jails)) {
 		if surge := want.jails[name].surge; surge != "" {
 			jails = append(jails, surge)
@@ -381,8 +400,8 @@ func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingr
 	})
 }
 
-// addJailWarning passes on the warning of nginx's jail, which the cluster does not list. No site is ready
-// while another firewall drops its traffic.
+// addJailWarning copies the warning of the nginx jail to the state of every Ingress, because a cluster does not list
+// that jail. If another firewall drops the jail's traffic, all Ingresses are marked as not ready.
 func (c *Controller) addJailWarning(states map[string]clusterapi.IngressState) {
 	status := c.nginx.server.status()
 
@@ -398,7 +417,8 @@ func (c *Controller) addJailWarning(states map[string]clusterapi.IngressState) {
 	}
 }
 
-// shortenKeepAlive acts once for each start of nginx. The sites work without it.
+// shortenKeepAlive tunes the TCP keep-alives of the nginx jail, once after each start of nginx. A failure is only
+// logged, because the sites work without the tuning.
 func (c *Controller) shortenKeepAlive() {
 	if c.options.ShortenKeepAlive == nil {
 		return
@@ -416,8 +436,9 @@ func (c *Controller) shortenKeepAlive() {
 	}
 }
 
-// validate returns the usable documents by name, and a first state for every assignment. Fields go
-// into nginx.conf verbatim, and a newer control plane may allow more.
+// validate returns the valid Ingresses, sorted by name, and an initial state for every assignment. The node must
+// validate the documents itself, because their fields are copied into nginx.conf verbatim, and a newer control plane
+// may accept values that this version cannot handle.
 func validate(
 	assigned map[string]clusterapi.IngressAssignment,
 ) (valid []*apijail.Ingress, states map[string]clusterapi.IngressState) {
@@ -442,7 +463,8 @@ func validate(
 	return valid, states
 }
 
-// offer returns the certificate that this node has ordered, if the control plane lacks it.
+// offer returns a certificate that this node has ordered, with its key, for the report to the control plane. It returns
+// nil if there is no such certificate, or if the control plane already has it.
 func offer(assignment clusterapi.IngressAssignment, cert acme.Status) []byte {
 	orders := assignment.Ingress.Spec.TLS.Email != "" && !assignment.Passive
 	if !orders || !cert.Current || bytes.Equal(cert.Pair.PEM, assignment.Certificate) {
@@ -473,7 +495,9 @@ func certificateRequests(
 	return requests
 }
 
-// certificate returns the declared certificate of an Ingress, unless nginx has rejected it.
+// certificate returns the certificate that an Ingress should use. That is cert if the Ingress uses ACME, and otherwise
+// the certificate in its spec. If the certificate cannot be parsed or nginx has rejected it, the result contains only
+// the error.
 func (c *Controller) certificate(doc *apijail.Ingress, cert acme.Status) acme.Status {
 	var err error
 	if tls := doc.Spec.TLS; tls.Email == "" {
@@ -492,7 +516,8 @@ func (c *Controller) certificate(doc *apijail.Ingress, cert acme.Status) acme.St
 	return cert
 }
 
-// resolve returns all routes, and the first reason why one of them cannot work.
+// resolve looks up the addresses for the routes of a cluster's Ingress. It returns all routes, including those that
+// cannot work, and the first problem that it has found.
 func (c *Controller) resolve(
 	declared []apijail.Route, services map[string]clusterapi.Endpoints,
 ) (routes []route, first error) {
@@ -502,13 +527,14 @@ func (c *Controller) resolve(
 		port := clusterapi.Port{Number: uint16(backend.Port)}
 		resolved := route{Prefix: wanted.Prefix, Service: backend.Service, VIP: service.VIP}
 
-		// keel compose changes the port of a Service before that of its Ingress.
+		// keel compose changes the port of a Service before it updates the Ingress. In between, the Ingress names a
+		// port that no longer exists, so use the main port of the Service.
 		isOutdated := service.Access.Application != "" && service.VIP.Port() != 0 && !slices.Contains(service.Ports(), port)
 		if isOutdated {
 			port.Number = service.VIP.Port()
 		}
 
-		// Only the main port has a way around the relay.
+		// Only the main port of a Service has a direct address. All other ports go through the relay.
 		if port.Number != service.VIP.Port() {
 			resolved.Service = fmt.Sprintf("%d.%s", backend.Port, backend.Service)
 			resolved.VIP = netip.AddrPortFrom(service.VIP.Addr(), port.Number)
@@ -535,7 +561,8 @@ func (c *Controller) resolve(
 	return routes, first
 }
 
-// describe returns the state that a site has once nginx serves it.
+// describe returns the state that an Ingress will have once nginx serves the site. problem is the error from resolving
+// the site's backends, or nil.
 func describe(s site, cert acme.Status, problem error, now time.Time) (state clusterapi.IngressState) {
 	if s.pair != nil {
 		leaf := s.pair.Leaf

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// The files besides the certificates, which are named INGRESS.DIGEST.pem.
+// The names of the configuration files. The directory also contains the certificates, as INGRESS.DIGEST.pem.
 const (
 	configFile    = "nginx.conf"
 	candidateFile = "candidate.conf"
@@ -18,7 +18,8 @@ const (
 
 const maxFile = 64 << 20
 
-// files is the directory that the jail mounts. At any time, nginx can start with its configFile.
+// files is the directory that the nginx jail mounts. Its files are changed in such an order that nginx can start with
+// configFile at any time.
 type files struct{ *host.Tree }
 
 func (f files) write(ctx context.Context, name string, data []byte) error {
@@ -26,7 +27,7 @@ func (f files) write(ctx context.Context, name string, data []byte) error {
 	return err
 }
 
-// config returns nil if there is none.
+// config returns the content of nginx.conf, or nil if the file does not exist.
 func (f files) config() ([]byte, error) {
 	text, err := f.Read(configFile, maxFile)
 	if host.IsMissing(err) {
@@ -36,7 +37,7 @@ func (f files) config() ([]byte, error) {
 	return text, err
 }
 
-// pairs returns the name of the Ingress for each certificate file.
+// pairs maps the name of each certificate file to the name of its Ingress.
 func (f files) pairs() (map[string]string, error) {
 	names, err := f.List("/")
 	owners := map[string]string{}
@@ -49,7 +50,7 @@ func (f files) pairs() (map[string]string, error) {
 	return owners, err
 }
 
-// installed returns the certificates of the current configuration, by Ingress.
+// installed returns the certificates that nginx.conf refers to, by the name of their Ingress.
 func (f files) installed() (map[string]*acme.Pair, error) {
 	text, err := f.config()
 	if err != nil {
@@ -72,7 +73,7 @@ func (f files) installed() (map[string]*acme.Pair, error) {
 			return nil, err
 		}
 
-		found[owner], _ = acme.ParsePair(data) // a damaged one is of no use
+		found[owner], _ = acme.ParsePair(data) // a damaged file is treated like a missing one
 	}
 
 	return found, nil
@@ -83,7 +84,8 @@ func refersTo(config []byte, file string) bool {
 	return bytes.Contains(config, []byte("/"+file+";"))
 }
 
-// prune removes the certificates that the sites do not use. nginx must no longer serve them.
+// prune removes the certificate files that the sites do not use. Call it only when nginx no longer serves those
+// certificates.
 func (f files) prune(sites []site) error {
 	owners, err := f.pairs()
 	if err != nil {

@@ -27,8 +27,8 @@ const (
 	versionTimeout = 5 * time.Second
 )
 
-// JailSpec returns the nginx jail for an operating system. It mounts dir, which has the
-// configuration and the certificates. An empty image means the system's default.
+// JailSpec returns the document of the nginx jail for an operating system. The jail mounts dir, which contains the
+// configuration and the certificates. An empty image selects the default image for that system.
 func JailSpec(os, image, dir string, resources apijail.Resources) *apijail.Jail {
 	program := "/usr/sbin/nginx"
 	defaultImage := "docker.io/library/nginx:1.28"
@@ -49,7 +49,8 @@ func JailSpec(os, image, dir string, resources apijail.Resources) *apijail.Jail 
 			Resources:     resources,
 			RestartPolicy: apijail.Always,
 
-			RecreateOnChange: !apijail.IsBaseImage(cmp.Or(image, defaultImage)), // so that it follows a pull
+			// Recreate the jail when a newer image has been pulled.
+			RecreateOnChange: !apijail.IsBaseImage(cmp.Or(image, defaultImage)),
 
 			LivenessProbe: &apijail.Probe{
 				HTTPGet:             &apijail.HTTPGetAction{Port: versionPort},
@@ -66,24 +67,24 @@ func nginxCommand(program, file string, args ...string) []string {
 	return append([]string{program, "-e", "stderr", "-c", mountPath + "/" + file}, args...)
 }
 
-// A server runs nginx with the files of a Controller.
+// A server runs nginx with the files that a Controller writes.
 type server interface {
-	// status has an empty phase if there is no jail.
+	// status returns the status of the nginx jail. The phase is empty if the jail does not exist.
 	status() jailapi.JailStatus
-	// apply and remove return before the jail has started or stopped.
+	// apply creates or updates the jail, and remove deletes it. Both return before the jail has started or stopped.
 	apply(ctx context.Context) error
 	remove(ctx context.Context) error
 	restartJail(ctx context.Context) error
-	// test checks candidateFile. The error wraps errRejected if nginx has found a problem.
+	// test runs nginx -t on candidateFile. The error wraps errRejected if nginx has found a problem in the file.
 	test(ctx context.Context) error
 	reload(ctx context.Context) error
-	// version returns that of the running configuration.
+	// version asks nginx for the version of the configuration that it is running. See [render].
 	version(ctx context.Context) (string, error)
 }
 
 var errRejected = errors.New("nginx rejected the configuration")
 
-// jailServer is nginx in a jail of the Manager, which restarts it and publishes its ports.
+// A jailServer runs nginx in an ordinary jail of the Manager, which restarts nginx and publishes its ports.
 type jailServer struct {
 	Options
 	applied  bool
@@ -104,7 +105,7 @@ func (j *jailServer) status() jailapi.JailStatus {
 func (j *jailServer) apply(ctx context.Context) error {
 	old := j.status().Record
 
-	// An attempt may query a registry that limits requests.
+	// Back off after a failure, because each attempt may query a registry that has a rate limit.
 	backoff := drift.Backoff{Min: time.Second, Max: time.Minute}
 	upToDate := j.applied && old.Spec != nil && !j.Manager.HasNewerImage(apijail.IngressJail)
 	if upToDate || old.Deleting || !backoff.Ready(j.retry, j.Now()) {
@@ -168,7 +169,7 @@ func (j *jailServer) run(ctx context.Context, file string, args ...string) error
 	return fmt.Errorf("nginx %s exited with status %d: %s", strings.Join(args, " "), status, stderr)
 }
 
-// tail keeps the end of what is written to it.
+// tail is a writer that keeps only the last KiB of its input.
 type tail []byte
 
 func (t *tail) Write(p []byte) (int, error) {

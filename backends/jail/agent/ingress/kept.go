@@ -13,7 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager"
 )
 
-// KeepServing makes the Controller of a node also serve the Ingresses that its host had before it joined the
+// KeepServing makes the Controller of a cluster node also serve the Ingresses that the host had before it joined the
 // cluster. Call it before the Controller runs.
 func (s *Standalone) KeepServing(manager *manager.Manager, c *Controller) {
 	s.node = c
@@ -27,7 +27,9 @@ func (s *Standalone) KeepServing(manager *manager.Manager, c *Controller) {
 	}
 }
 
-// withKept adds the host's own Ingresses to those of the cluster. They release only the hosts that the cluster serves.
+// withKept returns the cluster's desired state together with the host's own Ingresses. If an Ingress of the cluster has
+// the same host name as one of the host's own, the cluster's Ingress gets that name. The host's own Ingress continues
+// to serve its other host names.
 func (c *Controller) withKept(cluster *desired) (*desired, error) {
 	if c.kept == nil {
 		return cluster, nil
@@ -66,10 +68,11 @@ func (c *Controller) withKept(cluster *desired) (*desired, error) {
 	return kept, nil
 }
 
-// spareName is the one under which a host serves its own Ingress beside a namesake of the cluster.
+// spareName returns the name under which the host serves one of its own Ingresses if the cluster has assigned an
+// Ingress with the same name.
 func spareName(name string) string { return fmt.Sprintf("local-%.6x", sha256.Sum256([]byte(name))) }
 
-// divideHosts returns the hosts that none of the Ingresses has, and the others.
+// divideHosts splits host names into those that no Ingress of d uses, and those that are taken.
 func (d *desired) divideHosts(hosts []string) (free, taken []string) {
 	var served []string
 
@@ -90,7 +93,8 @@ func (d *desired) divideHosts(hosts []string) (free, taken []string) {
 	return free, taken
 }
 
-// withOwnNames undoes spareName in a report.
+// withOwnNames returns a copy of a report in which the host's own Ingresses appear under their real names, instead of
+// the names from [spareName].
 func (r standaloneRecord) withOwnNames(served clusterapi.IngressReport) clusterapi.IngressReport {
 	served.States = maps.Clone(served.States)
 
@@ -104,7 +108,8 @@ func (r standaloneRecord) withOwnNames(served clusterapi.IngressReport) clustera
 	return served
 }
 
-// noteTakenHosts completes the status of one of the host's own Ingresses.
+// noteTakenHosts adds a message to the status of one of the host's own Ingresses if an Ingress of the cluster has taken
+// over some of its host names.
 func (s *Standalone) noteTakenHosts(status clusterapi.Ingress) clusterapi.Ingress {
 	if s.node == nil || s.node.desired.Load() == nil {
 		return status
@@ -117,17 +122,19 @@ func (s *Standalone) noteTakenHosts(status clusterapi.Ingress) clusterapi.Ingres
 	return status
 }
 
-// isLocal reports whether the backends of an Ingress are jails of this host, and not services.
+// isLocal reports whether an Ingress is one of the host's own. Its backends are then jails of this host, and not
+// Services.
 func (d *desired) isLocal(name string) bool {
 	_, isAssigned := d.ofCluster[name]
 
 	return d.jails != nil && !isAssigned
 }
 
-// enterSubnet replaces an nginx from before the host joined, once it has an Ingress of the cluster. With its old
-// address it would reach no other node.
+// enterSubnet removes an nginx jail that was created before the host joined the cluster, as soon as the cluster assigns
+// an Ingress to the node. The address of the old jail is outside the node's subnet, so nginx could not reach other
+// nodes. A later pass creates the jail again with a new address.
 func (c *Controller) enterSubnet(ctx context.Context, want *desired) error {
-	address, _ := netip.ParseAddr(c.nginx.server.status().Address) // there may be no jail
+	address, _ := netip.ParseAddr(c.nginx.server.status().Address) // invalid if the jail does not exist
 	isOutside := c.options.Subnet.IsValid() && address.IsValid() && !c.options.Subnet.Contains(address)
 
 	for name := range want.Ingresses {

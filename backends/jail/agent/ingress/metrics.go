@@ -2,7 +2,8 @@ package ingress
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Metrics returns a collector for the last Report.
+// Metrics returns a Prometheus collector for the readiness, errors and certificate expiry of each Ingress in the last
+// Report.
 func (c *Controller) Metrics() prometheus.Collector {
 	describe := func(name, help string) *prometheus.Desc {
 		return prometheus.NewDesc(name, help, []string{"ingress"}, nil)

@@ -12,27 +12,28 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// nginx converges a server and its files. It compares with the running configuration, so it needs
-// no journal to continue after a crash.
+// nginx brings the nginx jail and its files to the desired state. It compares the desired configuration with the one
+// that nginx is actually running, so it needs no journal to continue after a crash of the agent.
 type nginx struct {
 	server  server
 	files   files
 	workers int64
 	log     *slog.Logger
-	// rejected has the reasons why nginx refused certificate files.
+	// rejected maps the name of each certificate file that nginx has refused to the reason.
 	rejected map[string]error
-	// ignoredReloads counts those in a row that had no effect.
+	// ignoredReloads counts the consecutive reloads that had no effect.
 	ignoredReloads int
 }
 
-// A waitError describes a state that normally passes within moments.
+// A waitError describes a temporary state that normally ends within moments, such as "starting nginx".
 type waitError string
 
 func (e waitError) Error() string { return string(e) }
 
 const reloadTimeout = 20 * time.Second
 
-// serve returns nil once nginx runs with exactly these sites. Without sites, it removes the jail.
+// serve takes the next steps towards an nginx that serves exactly these sites, and returns nil once it does. While
+// nginx is starting or stopping, the error is a waitError. If there are no sites, serve removes the jail.
 func (n *nginx) serve(ctx context.Context, sites []site) error {
 	if len(sites) == 0 {
 		return n.shutDown(ctx)
@@ -45,7 +46,7 @@ func (n *nginx) serve(ctx context.Context, sites []site) error {
 	applyErr := n.server.apply(ctx)
 	status := n.server.status()
 
-	// The old jail needs renewed certificates even if its replacement fails.
+	// Configure nginx even if applying the jail has failed, because the old jail still needs renewed certificates.
 	var configErr error = waitError("starting nginx")
 	if status.Running && !status.Record.Deleting {
 		configErr = n.configure(ctx, sites)
@@ -58,7 +59,7 @@ func (n *nginx) serve(ctx context.Context, sites []site) error {
 	return configErr
 }
 
-// jailProblem returns why the jail does not run as declared, if that is known.
+// jailProblem returns the reason why the nginx jail does not run as declared, or nil if no reason is known.
 func jailProblem(applyErr error, status jailapi.JailStatus) error {
 	switch {
 	case applyErr != nil:
@@ -90,8 +91,9 @@ func (n *nginx) shutDown(ctx context.Context) error {
 	return n.files.prune(nil)
 }
 
-// prepareStart gives a stopped nginx an empty configuration if it has none, cannot load its own,
-// or would serve a deleted Ingress. Only a running jail can test a better one.
+// prepareStart makes sure that a stopped nginx can start. It writes a configuration without sites if nginx.conf is
+// missing, if nginx has failed to load it, or if it would serve a deleted Ingress. The real configuration follows after
+// the start, because it can only be tested in the running jail.
 func (n *nginx) prepareStart(ctx context.Context, sites []site) error {
 	status := n.server.status()
 	if status.Running || status.Phase == jailapi.Unknown {
@@ -176,11 +178,15 @@ func (n *nginx) test(ctx context.Context, sites []site) error {
 	return n.server.test(ctx)
 }
 
-// errIsolated means that a certificate was added to rejected, and the sites must be planned again.
+// errIsolated means that nginx has refused a certificate, which is now listed in nginx.rejected. The caller must build
+// the sites again without that certificate.
 var errIsolated = errors.New("nginx rejected a certificate")
 
-// isolate finds the certificate that made a test fail. Validation rules out other problems of a
-// single Ingress. Certificates that nginx already serves are never blamed.
+// isolate handles a failed configuration test. It tests each site with a new certificate on its own, and records the
+// certificates that nginx rejects. It returns errIsolated if it has found one, and otherwise cause.
+//
+// Only certificates are suspected, because validation rules out other problems of a single Ingress. A certificate that
+// nginx already serves is never blamed.
 func (n *nginx) isolate(ctx context.Context, sites []site, cause error) error {
 	current, err := n.files.config()
 	if err != nil || !errors.Is(cause, errRejected) || n.test(ctx, nil) != nil {
@@ -203,7 +209,8 @@ func (n *nginx) isolate(ctx context.Context, sites []site, cause error) error {
 
 var errReloadIgnored = errors.New("nginx did not load its new configuration: see keel logs ingress on the node")
 
-// restartIfStuck is for a master process that hangs. Its workers still pass the liveness probe.
+// restartIfStuck restarts the jail after nginx has ignored two reloads in a row, which indicates that its master
+// process hangs. The liveness probe does not detect that, because the workers still answer.
 func (n *nginx) restartIfStuck(ctx context.Context, reloadErr error) error {
 	if errors.Is(reloadErr, errReloadIgnored) {
 		n.ignoredReloads++
@@ -219,7 +226,8 @@ func (n *nginx) restartIfStuck(ctx context.Context, reloadErr error) error {
 	return n.server.restartJail(ctx)
 }
 
-// reload waits for the new version, because the command only sends a signal.
+// reload makes nginx load its configuration, and waits until nginx reports the new version. The wait is necessary
+// because nginx -s reload only sends a signal.
 func (n *nginx) reload(ctx context.Context, version string) error {
 	if err := n.server.reload(ctx); err != nil {
 		return err
@@ -228,7 +236,8 @@ func (n *nginx) reload(ctx context.Context, version string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, reloadTimeout, errReloadIgnored)
 	defer cancel()
 
-	// Old and new workers both accept connections for 100 ms.
+	// After a reload, both old and new workers accept connections for 100 ms, so one answer with the new version is not
+	// enough.
 	const (
 		confirmations = 4
 		interval      = 60 * time.Millisecond

@@ -14,23 +14,25 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager/probe"
 )
 
-// portCheckTimeout bounds all connections of one pass.
+// portCheckTimeout limits the total time for all test connections of one pass.
 const portCheckTimeout = time.Second
 
-// A portCheck finds backends that are ready by their own probe, but refuse connections on the port of their Ingress.
-// nginx answers 502 for those. A listener that has accepted once is not disturbed again.
+// A portCheck finds backends that pass their own readiness probe, but refuse connections on the port that their Ingress
+// names. nginx would answer 502 for such a backend. Once a listener has accepted a test connection, it is not tested
+// again.
 type portCheck struct {
 	dial     driver.DialFunc
-	accepted map[listener]bool // as of the last pass
+	accepted map[listener]bool // the results of the last pass
 }
 
-// A listener is a port of one run of a jail.
+// A listener identifies a port of a backend. It includes the PID, so that a restarted jail is tested again.
 type listener struct {
 	address netip.AddrPort
-	pid     int // 0 for a replica, which is not listed while it restarts
+	pid     int // 0 for a replica of a Service, which is missing from the endpoints while it restarts
 }
 
-// run gives an error to each Ingress that is ready but for such a backend.
+// run tests the backends of each ready Ingress. If all listeners of a backend refuse the connection, it marks the
+// Ingress as not ready and sets its error.
 func (p *portCheck) run(ctx context.Context, want *desired, states map[string]clusterapi.IngressState) {
 	ctx, cancel := context.WithTimeout(ctx, portCheckTimeout)
 	defer cancel()
@@ -46,7 +48,8 @@ func (p *portCheck) run(ctx context.Context, want *desired, states map[string]cl
 
 		p.accepted[l] = err == nil
 
-		// Other errors are about the way from the host, which is not that of nginx.
+		// Only a refusal shows that the port is wrong. Other errors may come from the network path between the host and
+		// the jail, and nginx uses a different path.
 		return !proxy.IsRefused(err)
 	}
 
@@ -70,7 +73,8 @@ func (p *portCheck) run(ctx context.Context, want *desired, states map[string]cl
 	}
 }
 
-// listeners returns where the requests for a backend of an Ingress end up.
+// listeners returns the addresses that finally receive the requests for a backend of an Ingress: either a jail of this
+// host, or the replicas of a Service.
 func (d *desired) listeners(ingress string, backend apijail.Backend) (all []listener) {
 	port := uint16(backend.Port)
 
@@ -81,7 +85,8 @@ func (d *desired) listeners(ingress string, backend apijail.Backend) (all []list
 
 	service := d.services[backend.Service]
 
-	// While the main port changes, each replica has its own.
+	// For the main port, use the port that each replica reports. While an update changes the main port, old and new
+	// replicas listen on different ports.
 	replicas := service.Replicas
 	if port != service.VIP.Port() {
 		replicas = clusterapi.OnPort(replicas, port)

@@ -27,9 +27,10 @@ const standaloneFile = "/ingresses.json"
 
 func standaloneFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: 16 << 20} }
 
-// standaloneRecord is the content of standaloneFile. It may have private keys.
+// standaloneRecord is the content of standaloneFile. The Ingresses in it may contain private keys.
 type standaloneRecord struct {
-	Generation uint64                                  `json:"generation"` // of the last change; 0: there never was an Ingress
+	// Generation increases whenever an Ingress is added or changed. It is 0 if the host has never had an Ingress.
+	Generation uint64                                  `json:"generation"`
 	Ingresses  map[string]clusterapi.IngressAssignment `json:"ingresses"`
 }
 
@@ -41,7 +42,7 @@ type Standalone struct {
 
 	mu sync.Mutex // held while the file is being changed
 
-	node *Controller // see KeepServing; may be nil
+	node *Controller // set by KeepServing on a cluster node; otherwise nil
 }
 
 // OpenStandalone returns the store for the Ingresses of a single host. It does no I/O. files is the agent's state
@@ -76,7 +77,7 @@ func (s *Standalone) save(ctx context.Context, record standaloneRecord) error {
 	return standaloneFormat().Save(ctx, s.files, standaloneFile, record, host.Attr{})
 }
 
-// checkHosts fails if another Ingress has one of the hosts of a document.
+// checkHosts returns an error if another stored Ingress already uses one of the host names of doc.
 func (r standaloneRecord) checkHosts(doc *apijail.Ingress) error {
 	for _, name := range slices.Sorted(maps.Keys(r.Ingresses)) {
 		if err := doc.CheckHostsAgainst(r.Ingresses[name].Ingress); err != nil {
@@ -87,7 +88,8 @@ func (r standaloneRecord) checkHosts(doc *apijail.Ingress) error {
 	return nil
 }
 
-// compare compares a document with the stored one.
+// compare compares a document with the stored version of the same Ingress. ready says whether the stored version is
+// ready.
 func (r standaloneRecord) compare(doc *apijail.Ingress, ready bool) jailapi.Comparison {
 	stored, exists := r.Ingresses[doc.Metadata.Name]
 	old := cmp.Or(stored.Ingress, &apijail.Ingress{})
@@ -96,7 +98,8 @@ func (r standaloneRecord) compare(doc *apijail.Ingress, ready bool) jailapi.Comp
 	return docdiff.Compare(docdiff.WithoutPEM(*doc), docdiff.WithoutPEM(*old), exists, converged, r.checkHosts(doc))
 }
 
-// Apply stores a valid Ingress.
+// Apply stores an Ingress, which the caller must have validated. It fails if another Ingress uses one of the same host
+// names.
 func (s *Standalone) Apply(ctx context.Context, doc *apijail.Ingress) (changed bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,7 +123,7 @@ func (s *Standalone) Apply(ctx context.Context, doc *apijail.Ingress) (changed b
 	return true, s.save(ctx, record)
 }
 
-// Delete removes an Ingress. It is listed until nginx no longer serves it.
+// Delete removes an Ingress from the store. List still shows the Ingress as "deleting" until nginx no longer serves it.
 func (s *Standalone) Delete(ctx context.Context, name string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,8 +155,8 @@ func (s *Standalone) OfApplication(application string) (docs []*apijail.Ingress,
 	return docs, err
 }
 
-// Restore replaces all Ingresses of an application in one step. It changes nothing if another application has taken
-// one of their names or hosts meanwhile.
+// Restore replaces all Ingresses of an application with docs, in a single write. It fails without changing anything if
+// another application has meanwhile taken one of their names or host names.
 func (s *Standalone) Restore(ctx context.Context, application string, docs []*apijail.Ingress) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -199,7 +202,8 @@ func noIngress(name string) error {
 	return jailapi.NotFound.Errorf("there is no ingress %s: keel get ingresses lists them", document.Quote(name))
 }
 
-// Compare returns what Apply would do. served is the Report of the Controller.
+// Compare returns what Apply would change. served is the Report of the Controller. replacing lists objects such as
+// "ingress/old" that the caller is going to remove, so that their host names cause no conflict.
 func (s *Standalone) Compare(
 	doc *apijail.Ingress, served clusterapi.IngressReport, replacing ...string,
 ) (jailapi.Comparison, error) {
@@ -215,7 +219,7 @@ func (s *Standalone) Compare(
 	return record.compare(doc, record.status(doc.Metadata.Name, record.withOwnNames(served)).Ready), nil
 }
 
-// List returns the status of all Ingresses, sorted by name.
+// List returns the status of all Ingresses, sorted by name. served is the Report of the Controller.
 func (s *Standalone) List(served clusterapi.IngressReport) ([]clusterapi.Ingress, error) {
 	record, err := s.load()
 	if err != nil {
@@ -235,7 +239,7 @@ func (s *Standalone) List(served clusterapi.IngressReport) ([]clusterapi.Ingress
 	return all, nil
 }
 
-// Get is List for one Ingress.
+// Get is like List, but returns the status of one Ingress.
 func (s *Standalone) Get(name string, served clusterapi.IngressReport) (clusterapi.Ingress, error) {
 	all, err := s.List(served)
 	for _, status := range all {
@@ -274,17 +278,18 @@ func (r standaloneRecord) status(name string, served clusterapi.IngressReport) c
 	}
 }
 
-// JailsChanged says that the address of a backend may be out of date. It does not block.
+// JailsChanged tells Run that the address or the readiness of a backend may have changed. It does not block.
 func (s *Standalone) JailsChanged() { s.wake.Notify() }
 
-// Run runs a Controller until ctx is done.
+// Run runs the Controller until ctx is done, and keeps it supplied with the stored Ingresses and the current state of
+// their backends.
 func (s *Standalone) Run(ctx context.Context, manager *manager.Manager, c *Controller) {
 	var controller sync.WaitGroup
 	defer controller.Wait()
 
 	controller.Go(func() { c.Run(ctx, func() {}) })
 
-	// A probe changes the readiness of a backend without a run.
+	// Also check every second, because a probe can change the readiness of a backend without a call of JailsChanged.
 	for s.wake.Wait(ctx, time.Second) == nil {
 		want := s.desired(manager.BackendOf)
 		if want != nil && !reflect.DeepEqual(c.desired.Swap(want), want) {
@@ -296,8 +301,9 @@ func (s *Standalone) Run(ctx context.Context, manager *manager.Manager, c *Contr
 // A backendLookup is [manager.Manager.BackendOf].
 type backendLookup func(jail string) (manager.Backend, bool)
 
-// desired returns nil if nginx and the certificates must be left as they are. Without a file, they may be those
-// of a cluster whose credentials are missing.
+// desired loads the stored Ingresses and looks up their backends. It returns nil if the file is unreadable, or if the
+// host has never stored an Ingress. The Controller must then leave nginx and the certificates alone, because they may
+// belong to a cluster whose credentials are missing.
 func (s *Standalone) desired(backendOf backendLookup) *desired {
 	record, err := s.load() // List reports the error
 	if err != nil || record.Generation == 0 {
@@ -318,7 +324,8 @@ func (r standaloneRecord) desired(backendOf backendLookup) *desired {
 		for i, route := range routes {
 			jail := route.Backend.Service
 
-			// All routes to a jail must get the same answer, even if its surge replica takes over meanwhile.
+			// Look up each jail only once, so that all routes to it agree even if its surge replica takes over during
+			// this loop.
 			backend, exists := chosen[jail]
 			if !exists {
 				backend, exists = backendOf(jail)
@@ -340,8 +347,9 @@ func (r standaloneRecord) desired(backendOf backendLookup) *desired {
 	return &desired{Assignments: &clusterapi.Assignments{Ingresses: served}, jails: backends}
 }
 
-// portOf returns the port on which a jail gets the requests of a route. When a release changes that port, the jail and
-// its Ingress are not updated at the same moment, so the version that is serving decides.
+// portOf returns the port on which a jail receives the requests of a route. When a release changes that port, the jail
+// and its Ingress are not updated at the same moment. So if the spec of the serving jail declares a port for the same
+// host and path, that port takes precedence over the port in the Ingress.
 func portOf(status jailapi.JailStatus, request apijail.HTTPGetAction) int {
 	declared := status.Record.Spec.Spec.Update.Request()
 	if declared != nil && declared.Host == request.Host && declared.Path == request.Path {
@@ -351,9 +359,10 @@ func portOf(status jailapi.JailStatus, request apijail.HTTPGetAction) int {
 	return request.Port
 }
 
-// A jailBackend is a jail that gets requests, whether or not it is ready: there is no other.
+// A jailBackend is the jail that receives the requests for a backend on a single host. It receives them even if it is
+// not ready, because there is no other replica.
 type jailBackend struct {
-	name    string // of the jail that the Ingress names, or of its surge replica
+	name    string // the jail that the Ingress names, or that jail's surge replica
 	address netip.Addr
 	backup  netip.Addr // see manager.Backend
 	surge   string     // see manager.Backend
@@ -383,12 +392,13 @@ func newJailBackend(chosen manager.Backend) jailBackend {
 
 // addressOf returns the address at which nginx reaches a jail.
 func addressOf(status jailapi.JailStatus) netip.Addr {
-	address, _ := netip.ParseAddr(cmp.Or(status.Gateway, status.Address)) // every record has one
+	address, _ := netip.ParseAddr(cmp.Or(status.Gateway, status.Address)) // every jail's record has an address
 
 	return address
 }
 
-// routeToJails returns all routes, and the first reason why one of them cannot work.
+// routeToJails looks up the addresses for the routes of one of the host's own Ingresses. It returns all routes,
+// including those that cannot work, and the first problem that it has found.
 func routeToJails(declared []apijail.Route, jails map[string]jailBackend) (routes []route, first error) {
 	for _, wanted := range declared {
 		name := wanted.Backend.Service

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// settleTime is how long a jail still counts as busy after nginx has switched away from it. An old worker of nginx
-	// may have accepted a client whose request has not arrived yet, and sends that request to the old backend.
+	// settleTime is how long a jail is still considered busy after nginx has switched away from it. An old nginx worker
+	// may have accepted a client whose request has not arrived yet, and will send that request to the old backend.
 	settleTime = 500 * time.Millisecond
 
 	// maxGrace is the longest grace period that a jail can have.
@@ -28,13 +28,13 @@ type Traffic struct {
 
 	mu       sync.Mutex
 	nginxPID int                  // 0 if nginx is not running
-	known    time.Time            // when this agent first confirmed a configuration, or zero
-	active   map[string]bool      // the jails that may get new requests
-	left     map[string]time.Time // when the others stopped getting them
+	known    time.Time            // when this agent process first confirmed a configuration, or zero
+	active   map[string]bool      // the jails that may receive new requests
+	left     map[string]time.Time // when each former backend stopped receiving new requests
 }
 
-// NewTraffic returns a Traffic for the Ingresses of a single host. isConnectedTo is that of the driver. If it is nil, a
-// jail always gets its whole grace period.
+// NewTraffic returns a Traffic for the Ingresses of a single host. isConnectedTo is [driver.Driver.IsConnectedTo]. If
+// it is nil, Traffic cannot see open connections, and waits for the whole grace period while nginx is running.
 func NewTraffic(stored *Standalone, isConnectedTo func(int, netip.Addr) (bool, error), now func() time.Time) *Traffic {
 	return &Traffic{
 		stored:        stored,
@@ -45,7 +45,8 @@ func NewTraffic(stored *Standalone, isConnectedTo func(int, netip.Addr) (bool, e
 	}
 }
 
-// IsBackend reports whether an Ingress routes requests to a jail. If the Ingresses are unreadable, any jail may be one.
+// IsBackend reports whether an Ingress routes requests to a jail. If the stored Ingresses are unreadable, it returns
+// true, because any jail might be a backend.
 func (t *Traffic) IsBackend(jail string) bool {
 	record, err := t.stored.load()
 	if err != nil {
@@ -63,8 +64,9 @@ func (t *Traffic) IsBackend(jail string) bool {
 	return false
 }
 
-// IsDrained reports whether nginx sends a jail no new requests, and has either closed its connections to the jail or
-// has had the grace period to do so.
+// IsDrained reports whether a jail can be stopped without interrupting requests. That is the case if nginx no longer
+// sends new requests to the jail, and either has closed its connections to the jail or has had the grace period to do
+// so.
 func (t *Traffic) IsDrained(jail string, address netip.Addr, grace time.Duration) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -75,7 +77,7 @@ func (t *Traffic) IsDrained(jail string, address netip.Addr, grace time.Duration
 
 	since, hasLeft := t.left[jail]
 	if !hasLeft {
-		since = t.known // an earlier agent may have used the jail
+		since = t.known // the jail may have been a backend before the agent restarted
 	}
 
 	switch waited := t.now().Sub(since).Abs(); {
@@ -90,7 +92,8 @@ func (t *Traffic) IsDrained(jail string, address netip.Addr, grace time.Duration
 	return err == nil && !isConnected
 }
 
-// expect records that nginx is about to be reloaded with these backends. Until confirm, the earlier ones count too.
+// expect records that nginx is about to be reloaded with these backends. Until confirm is called, both these and the
+// earlier backends are considered active.
 func (t *Traffic) expect(backends map[string]jailBackend) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,7 +101,8 @@ func (t *Traffic) expect(backends map[string]jailBackend) {
 	maps.Copy(t.active, activeJails(backends))
 }
 
-// confirm records that nginx sends new requests to no other backends than these.
+// confirm records that nginx now sends new requests only to these backends. The drain time of all earlier backends
+// starts at this moment. nginxPID is 0 if nginx is not running.
 func (t *Traffic) confirm(backends map[string]jailBackend, nginxPID int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -1,7 +1,11 @@
-// Package compose converts a Compose application to Keel documents, for keel compose.
+// Package compose converts a Compose application to Keel documents. Package cli calls it for the subcommands of keel
+// compose. [Load] reads the files that a [Source] names, and [Convert] turns the loaded project into a [Result] with
+// the documents. Warnings and errors about individual keys are values of type [Finding].
 //
-// Every key is either converted, reported as a warning because leaving it out is harmless, or an
-// error. A key that this package does not know is an error.
+// Every key is either converted, or reported as a warning if omitting it is harmless, or reported as an error. A key
+// that this package does not know is an error.
+//
+// In the comments of this package, "the library" is compose-go, which parses the Compose files.
 package compose
 
 import (
@@ -37,13 +41,13 @@ func (f Finding) Error() string {
 // A Result holds the Keel documents that a Compose application was converted to, and the warnings from the conversion.
 type Result struct {
 	Secrets []*apijail.Secret
-	// Workloads are *apijail.Jail and *apijail.Service, each after those that it depends on.
+	// Workloads holds *apijail.Jail and *apijail.Service values. Each workload comes after its dependencies.
 	Workloads []any
 	Ingresses []*apijail.Ingress
 	Warnings  []Finding
 }
 
-// Objects returns all documents, in the order of the fields.
+// Objects returns all documents: first the Secrets, then the workloads, then the Ingresses.
 func (r Result) Objects() (all application.Objects) {
 	for _, doc := range r.Secrets {
 		all = append(all, application.Of(doc))
@@ -60,7 +64,7 @@ func (r Result) Objects() (all application.Objects) {
 	return all
 }
 
-// A Target is where an application runs.
+// A Target says whether an application is converted for a single host or for a cluster.
 type Target int
 
 // The targets.
@@ -73,13 +77,13 @@ const (
 type converter struct {
 	project   *types.Project
 	cluster   bool
-	passwords []string // the longest first
+	passwords []string // see findPasswords
 	hostPorts map[uint32]bool
 	owners    map[string]string // see claim
 
 	extension         apijail.ProjectExtension
 	serviceExtensions map[string]apijail.ServiceExtension
-	protected         map[string]apijail.Backup // by the volume's key or the directory that x-keel names
+	protected         map[string]apijail.Backup // keyed by the volume's key or the directory; see protect
 
 	result Result
 	errors []error
@@ -98,8 +102,8 @@ func newConverter(project *types.Project, target Target) *converter {
 	}
 }
 
-// Convert returns the documents for a target. The error joins a Finding for each
-// key that cannot be honoured; the Result then has only warnings.
+// Convert converts a project to the documents for a target. The project must have been loaded with [ToConvert]. The
+// error joins one Finding for each key that Keel cannot honour. After an error, the Result holds only the warnings.
 func Convert(project *types.Project, target Target) (Result, error) {
 	c := newConverter(project, target)
 
@@ -167,12 +171,13 @@ func sortedKeys[M ~map[string]V, V any](m M) []string {
 	return slices.Sorted(maps.Keys(m))
 }
 
-// Marshal returns a stream of YAML documents.
+// Marshal encodes documents as a stream of YAML documents.
 func Marshal(documents []any) ([]byte, error) {
 	var out bytes.Buffer
 
 	for _, doc := range documents {
-		// That quotes the values which the library alone would not read back.
+		// jailapi.Marshal quotes the values that the YAML package would otherwise write in a form that it cannot read
+		// back.
 		text, err := jailapi.Marshal(doc, jailapi.YAML)
 		if err != nil {
 			return nil, err
@@ -198,7 +203,7 @@ func Marshal(documents []any) ([]byte, error) {
 
 // Render returns an application as one Compose file, in YAML or JSON.
 func Render(project *types.Project, asJSON bool) ([]byte, error) {
-	// Load has put the content of the env files into the environment.
+	// Drop env_file, because Load has already merged the content of those files into each service's environment.
 	project, err := project.WithServicesTransform(func(_ string, s types.ServiceConfig) (types.ServiceConfig, error) {
 		s.EnvFiles = nil
 

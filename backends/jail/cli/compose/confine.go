@@ -13,11 +13,12 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// A boundary has the files and directories whose content may get into an application. keel compose usually runs
-// as root, and the Compose file may be someone else's. The first is the project's directory.
+// A boundary lists the files and directories whose content an application may read. The first entry is the project's
+// directory. The restriction exists because keel compose usually runs as root, while someone else may have written the
+// Compose file.
 type boundary []string
 
-// check fails unless a file lies within the boundary once all symlinks are resolved. A missing one passes.
+// check fails unless a file lies within the boundary once all symlinks are resolved. A missing file passes the check.
 func (b boundary) check(key, file string) error {
 	resolved, err := resolve(file)
 	if errors.Is(err, fs.ErrNotExist) || resolved == os.DevNull {
@@ -51,8 +52,9 @@ func (b boundary) check(key, file string) error {
 	}
 }
 
-// checkNamed is check for files that the operator has named, which may lie anywhere. It checks only those behind a
-// symlink that a jail could have planted: in a subdirectory of the project, or in a directory that a jail has mounted.
+// checkNamed is like check, for files that the operator has named. Such files may lie anywhere, so checkNamed only
+// checks a file whose path passes through a symlink that a jail could have planted. That is a symlink in a subdirectory
+// of the project, or in a directory that a jail has mounted.
 func (b boundary) checkNamed(key string, files []string) error {
 	for _, file := range files {
 		if !filepath.IsAbs(file) {
@@ -79,14 +81,16 @@ func (b boundary) checkNamed(key string, files []string) error {
 	return nil
 }
 
-// isPlainlyOutside reports whether a path leaves a project as it is written, and not through a symlink.
+// isPlainlyOutside reports whether a path lies outside the project as written, such as /etc/app.env. It is false for a
+// path that only gets there through the project's directory or a suspicious symlink.
 func isPlainlyOutside(file, project string) bool {
 	passesProject := slices.Contains(rootfs.Follow(file).Entries, realPath(project))
 
 	return filepath.IsAbs(file) && !passesProject && escapingLink(file, project) == ""
 }
 
-// resolve follows symlinks before it cleans a path, as the kernel does.
+// resolve returns the absolute path of a file, with all symlinks resolved. Like the kernel, it follows each symlink
+// before it applies a later "..".
 func resolve(file string) (string, error) {
 	if filepath.IsAbs(file) {
 		return filepath.EvalSymlinks(file)

@@ -15,14 +15,14 @@ func DockerRoot() string {
 		DataRoot string `json:"data-root"`
 	}{DataRoot: "/var/lib/docker"}
 
-	text, _ := os.ReadFile("/etc/docker/daemon.json") // the default applies without it
+	text, _ := os.ReadFile("/etc/docker/daemon.json") // without this file, the default applies
 	_ = json.Unmarshal(text, &settings)
 
 	return settings.DataRoot
 }
 
-// DataInDocker returns a warning for each volume that would begin empty, while Docker has data under its name.
-// existing has the names of Keel's volumes.
+// DataInDocker returns a warning for each volume that Keel would create empty although Docker has data in a volume of
+// the same name. existing lists the names of Keel's existing volumes.
 func DataInDocker(project *types.Project, dockerRoot string, existing []string) (warnings []Finding) {
 	c := &converter{project: project}
 
@@ -37,7 +37,7 @@ func DataInDocker(project *types.Project, dockerRoot string, existing []string) 
 
 		dir := dockerRoot + "/volumes/" + volume.Name + "/_data"
 
-		if files, _ := os.ReadDir(dir); len(files) > 0 { // most machines have no Docker
+		if files, _ := os.ReadDir(dir); len(files) > 0 { // an error is normal: most machines have no Docker
 			const format = "does not get the data of Docker's volume %s. To move that, run docker compose stop, " +
 				"keel compose stop, and then: tar -c --numeric-owner -C %s . | keel volume import %s - --replace"
 

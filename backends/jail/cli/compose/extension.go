@@ -16,7 +16,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// decodeExtension fills a struct from the x-keel of the object at a key, if it has one.
+// decodeExtension decodes the x-keel block among extensions into a struct, if there is such a block. at is the key of
+// the enclosing object, such as "services.web", or "" for the top level.
 func (c *converter) decodeExtension(at string, extensions types.Extensions, into any) {
 	raw := extensions[apijail.ExtensionKey]
 	if raw == nil {
@@ -24,7 +25,7 @@ func (c *converter) decodeExtension(at string, extensions types.Extensions, into
 	}
 
 	key := strings.TrimPrefix(at+"."+apijail.ExtensionKey, ".")
-	text, _ := json.Marshal(raw) // it was decoded from YAML
+	text, _ := json.Marshal(raw) // cannot fail, because raw was decoded from YAML
 
 	value, err := document.ReadOne(text)
 	if err != nil || value == nil {
@@ -37,7 +38,7 @@ func (c *converter) decodeExtension(at string, extensions types.Extensions, into
 	}
 }
 
-// readExtensions decodes every x-keel, and converts the Secrets.
+// readExtensions decodes all x-keel blocks of the project, and converts the Secrets that the top-level block declares.
 func (c *converter) readExtensions() {
 	c.decodeExtension("", c.project.Extensions, &c.extension)
 
@@ -89,7 +90,8 @@ func (c *converter) readServiceExtension(config types.ServiceConfig) {
 	c.decodeExtension(at, config.Extensions, &extension)
 	c.serviceExtensions[config.Name] = extension
 
-	// Compose accepts an extension almost anywhere, and a backup must not be ignored silently.
+	// Compose accepts an extension almost anywhere. Refuse x-keel on a mount, so that a backup declared there is not
+	// silently ignored.
 	for _, mount := range config.Volumes {
 		if mount.Extensions[apijail.ExtensionKey] != nil {
 			c.fail(at+".volumes", "cannot have x-keel: move it to the top-level volume, or to the service's x-keel.binds")
@@ -115,7 +117,8 @@ func (c *converter) readServiceExtension(config types.ServiceConfig) {
 	}
 }
 
-// protect records that x-keel names a volume or a directory. The backup may be the zero value.
+// protect records that an x-keel block names a volume or a bind directory, with the backup that the block declares. The
+// backup may be the zero value.
 func (c *converter) protect(key, source string, backup apijail.Backup) {
 	source = path.Clean(source)
 
@@ -135,14 +138,16 @@ func (c *converter) protect(key, source string, backup apijail.Backup) {
 	c.protected[source] = cmp.Or(earlier, backup)
 }
 
-// withProtection returns a volume with what x-keel says about its source, in any service.
+// withProtection returns the volume with the backup that x-keel declares for its source, in any service. A bind
+// directory that x-keel names also becomes a managed volume.
 func (c *converter) withProtection(volume apijail.Volume, source string) apijail.Volume {
 	backup, isNamed := c.protected[path.Clean(source)]
 
 	volume.Backup = backup
 	volume.Managed = isNamed && volume.HostPath != ""
 
-	// The commands are for the image of the one that writes.
+	// The dump commands are written for the image of the service that writes to the volume, so a read-only mount gets
+	// no backup.
 	if backup.Dump != nil && volume.ReadOnly {
 		volume.Backup = apijail.Backup{}
 	}
@@ -150,7 +155,7 @@ func (c *converter) withProtection(volume apijail.Volume, source string) apijail
 	return volume
 }
 
-// countWriters returns how many services mount a volume or a directory without ro.
+// countWriters returns the number of services that mount a volume or a directory writable.
 func (c *converter) countWriters(source string) (count int) {
 	writes := func(mount types.ServiceVolumeConfig) bool {
 		return !mount.ReadOnly && path.Clean(cmp.Or(c.hostPath(mount), mount.Source)) == source
@@ -193,7 +198,8 @@ func (s *service) convertTrial() {
 	}
 }
 
-// checkBindOnTrial reports a bind mount of which a failed update would roll back too little, or too much.
+// checkBindOnTrial checks a bind mount of a service with an update trial. It warns if a failed update would not roll
+// the directory back. It fails if the rollback would also revert the project's own files, or data that other jails use.
 func (s *service) checkBindOnTrial(key, source string, readOnly bool) {
 	_, isCovered := s.protected[source]
 
@@ -216,7 +222,7 @@ func (s *service) addIngress() {
 
 	key := s.key(apijail.ExtensionKey + ".ingress")
 
-	// Its name comes from the host, so that it keeps its certificate when the service is renamed.
+	// The Ingress is named after its host name, so that it keeps its certificate when the service is renamed.
 	name := s.inProject(strings.ReplaceAll(extension.Host, "*", "any"))
 	s.claim(key, "ingress", name, s.config.Name)
 
@@ -238,7 +244,8 @@ func (s *service) addIngress() {
 	s.result.Ingresses = append(s.result.Ingresses, doc)
 }
 
-// backendName returns the Jail or Service to which an Ingress sends the requests for a service.
+// backendName returns the name of the Jail or Service to which an Ingress sends the requests for a Compose service. It
+// reports an error if that service cannot be a backend.
 func (c *converter) backendName(key, service string) string {
 	config, exists := c.project.Services[service]
 
@@ -256,8 +263,9 @@ func (c *converter) backendName(key, service string) string {
 	return c.nameOf(service)
 }
 
-// servicePorts returns none unless an Ingress leads to the service. Its name then reaches only these, so they
-// include all that the file mentions.
+// servicePorts returns the ports to declare in a Service, or nil if no Ingress routes to the service. Once a Service
+// declares ports, its name reaches only those ports. So the result includes every port that the Compose file mentions
+// for the service.
 func (s *service) servicePorts() (ports []apijail.ServicePort) {
 	add := func(number int, protocol string) {
 		port := apijail.ServicePort{Port: number, Protocol: strings.TrimPrefix(strings.ToUpper(protocol), "TCP")}
@@ -294,7 +302,7 @@ func (s *service) servicePorts() (ports []apijail.ServicePort) {
 	return ports
 }
 
-// ingresses returns those of all services, with the names of the Compose file.
+// ingresses returns the Ingress specs of all services. Their backends are still named as in the Compose file.
 func (c *converter) ingresses() (all []apijail.IngressSpec) {
 	for _, name := range sortedKeys(c.serviceExtensions) {
 		if ingress := c.serviceExtensions[name].Ingress; ingress != nil {

@@ -10,8 +10,9 @@ import (
 )
 
 // CheckHandOver returns an error if a service would start in a cluster without the data that it has in a volume on a
-// host. That happens with an anonymous volume, such as a VOLUME of the image: on a host it is named after the jail,
-// whereas each replica of a Service gets a new one. The error shows how to mount the volume by its name.
+// single host. That happens with an anonymous volume, such as a VOLUME of the image: on a host the volume is named
+// after the jail, whereas each replica of a Service gets a new volume. The error shows how to mount the existing volume
+// by its name.
 func CheckHandOver(project *types.Project, service string, volume apijail.Volume) error {
 	c := newConverter(project, Cluster)
 	c.readExtensions()

@@ -16,7 +16,7 @@ const (
 	hostMode = "host"
 
 	minMemory = 8 << 20
-	maxPIDs   = 1 << 22 // of Linux
+	maxPIDs   = 1 << 22 // the upper limit of Linux
 )
 
 func (s *service) convertResources() {
@@ -51,7 +51,7 @@ func (s *service) convertResources() {
 	}
 }
 
-// cores returns "" for none.
+// cores formats a number of CPU cores. It returns "" if n is not positive.
 func cores(n float32) apijail.CPU {
 	if n <= 0 {
 		return ""
@@ -60,7 +60,7 @@ func cores(n float32) apijail.CPU {
 	return apijail.CPU(strconv.FormatFloat(float64(n), 'f', -1, 32))
 }
 
-// size returns "" for none.
+// size formats a number of bytes. It returns "" for 0.
 func size(bytes types.UnitBytes) apijail.Memory { return apijail.MemoryOf(int64(bytes)) }
 
 func (s *service) convertSecurity() {
@@ -140,7 +140,7 @@ func (s *service) convertSecurityOption(option string) {
 	case "no-new-privileges", "no-new-privileges:true":
 		s.spec.SecurityContext.AllowPrivilegeEscalation = new(false)
 	case "no-new-privileges:false", "label:disable":
-		// A jail is like that anyway.
+		// These options describe the default of a jail, so there is nothing to convert.
 	case "seccomp:unconfined", "apparmor:unconfined":
 		if !s.config.Privileged {
 			s.warn(s.key("security_opt"), "%s is left out: the default profile applies", option)

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// checkOtherKeys reports the keys that are set in a struct of the library, except the converted ones.
+// checkOtherKeys reports every key that is set in object but is not listed in converted. object is a struct of the
+// library, and at is its path in the Compose file. A key from harmlessKeys is a warning, and any other key is an error.
 func (c *converter) checkOtherKeys(at string, object any, converted ...string) {
 	value := reflect.ValueOf(object)
 
@@ -44,7 +45,7 @@ func isSet(value reflect.Value) bool {
 	return !value.IsZero()
 }
 
-// harmlessKeys has the keys that can be left out, with what happens instead.
+// harmlessKeys returns the keys that the conversion can safely omit, each with a description of what happens instead.
 func harmlessKeys() map[string]string {
 	const (
 		metadata   = "no program reads it here"
@@ -103,8 +104,8 @@ func remedyFor(key string) string {
 
 var specField = regexp.MustCompile(`\bspec(\.[A-Za-z]+)+`)
 
-// InComposeTerms replaces the fields of a document in a server's message by the keys that the user wrote, such as
-// spec.hostPID by pid.
+// InComposeTerms rewrites a server's message so that it names the Compose keys that the user wrote, instead of the
+// fields of a document. For example, spec.hostPID becomes pid.
 func InComposeTerms(message string) string {
 	return specField.ReplaceAllStringFunc(message, func(field string) string {
 		if strings.HasSuffix(field, ".allowPrivilegeEscalation") {
@@ -115,7 +116,7 @@ func InComposeTerms(message string) string {
 	})
 }
 
-// keyOf returns the key of a service from which a field of its documents comes, or "".
+// keyOf returns the key of a Compose service from which a field of a document is converted, or "" if it is unknown.
 func keyOf(field string) string {
 	keys := map[string]string{
 		"allowPrivilegeEscalation": "security_opt",

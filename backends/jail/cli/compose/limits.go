@@ -20,16 +20,16 @@ import (
 )
 
 const (
-	// maxNodes limits the keys and values of one Compose file, with each alias replaced by its content.
+	// maxNodes limits the number of keys and values in one Compose file, after all aliases are expanded.
 	maxNodes = 200_000
 
-	// maxLoadedPorts limits the ports of all services together, including those that are not active or not published.
-	// The library turns a range into single ports, which takes about a second for 10,000.
+	// maxLoadedPorts limits the total number of ports in all services, including inactive services and unpublished
+	// ports. The library expands a range into single ports, which takes about a second for 10,000 ports.
 	maxLoadedPorts = 20_000
 )
 
-// checkAliases refuses YAML whose aliases expand without end, or to an unreasonable size. It accepts invalid YAML, for
-// which the library has the better error.
+// checkAliases refuses YAML whose aliases expand endlessly, or to an unreasonable size. It accepts invalid YAML,
+// because the library reports that with a better error.
 func checkAliases(content []byte) error {
 	counter := nodeCounter{open: map[*yaml.Node]bool{}}
 
@@ -80,8 +80,9 @@ func (c *nodeCounter) add(node *yaml.Node) error {
 	return nil
 }
 
-// limitPorts makes the library refuse large ranges before it expands them. The check is a conversion of interpolated
-// values, because only that hook sees the variables, and applies to included and extended files too.
+// limitPorts is a loader option that makes the library refuse large port ranges before it expands them. The check is
+// registered as a type cast for interpolated values. That is the only hook that sees the values of variables, and also
+// applies to included and extended files.
 func limitPorts(o *loader.Options) {
 	total := 0
 
@@ -100,7 +101,7 @@ func limitPorts(o *loader.Options) {
 	o.Interpolate.TypeCastMapping = casts
 }
 
-// rangeSize returns the number of the container's ports in a value such as "127.0.0.1:8000-8009:80-89/udp".
+// rangeSize returns the number of container ports in a port mapping. For "127.0.0.1:8000-8009:80-89/udp", that is 10.
 func rangeSize(ports string) int {
 	target, _, _ := strings.Cut(ports[strings.LastIndex(ports, ":")+1:], "/")
 	from, to, _ := strings.Cut(target, "-")
@@ -111,9 +112,9 @@ func rangeSize(ports string) int {
 	return max(1, int(last)-int(first)+1)
 }
 
-// A budget is the last line of defence for loading an application. The library opens included files by name, so a jail
-// can replace one after its check. Variables, includes and extends can also multiply each other in too many ways to
-// check each of them.
+// A budget limits the time and memory for loading an application. It is the last line of defence, for cases that the
+// other checks miss. The library opens included files by name, so a jail can replace a file after it was checked.
+// Variables, includes and extends can also multiply each other in too many ways to check each of them.
 type budget struct {
 	time   time.Duration
 	memory uint64 // bytes
@@ -121,8 +122,8 @@ type budget struct {
 
 func defaultBudget() budget { return budget{time: 30 * time.Second, memory: 256 << 20} }
 
-// run calls load, and abandons it when the budget is used up. The library cannot be interrupted, so the program should
-// exit after an error.
+// run calls load, and abandons it once the budget is used up. The library cannot be interrupted and may keep running,
+// so the program should exit after an error.
 func (b budget) run(ctx context.Context, load func(context.Context) (loaded, error)) (loaded, error) {
 	const remedy = "look for variables, includes or extends that multiply each other, and for files that a service replaces"
 
@@ -145,7 +146,8 @@ func (b budget) run(ctx context.Context, load func(context.Context) (loaded, err
 	}()
 
 	result, err := localfile.Await(ctx, func() (_ loaded, err error) {
-		// The library asserts the types of some values before it validates them, as in extends: {file: 1}.
+		// The library asserts the types of some values before it validates them, and so panics on input such as
+		// extends: {file: 1}.
 		defer func() {
 			if recover() != nil {
 				err = errors.New("cannot read the Compose files: a value has the wrong type: check include and extends")

@@ -19,28 +19,29 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A Source says where an application is, as the options of docker compose do.
+// A Source says where the files of an application are. Most fields correspond to the options of docker compose.
 type Source struct {
-	Files    []string // later ones override earlier ones; none: those of the working directory
-	Name     string   // empty: that of the file, or of its directory
-	EnvFiles []string // none: .env beside the first file
+	Files    []string // later files override earlier ones; default: searched from the working directory
+	Name     string   // default: the name in the Compose file, or the name of its directory
+	EnvFiles []string // default: .env beside the first Compose file
 	Profiles []string
-	Services []string // must exist; their profiles become active
+	Services []string // these services must exist, and their profiles become active
 	Environ  []string // KEY=VALUE; these override EnvFiles
 
-	Directory string // of the project; empty: that of the first file
+	Directory string // the project's directory; default: the directory of the first Compose file
 
 	Purpose Purpose
 
-	// Except for ToFind, the files that the active services get must lie in the project's directory, or at or below one
-	// of AllowFiles.
+	// AllowFiles lists further files and directories that the application may read. Unless the purpose is ToFind, each
+	// file that an active service uses must lie in the project's directory, or at or below one of these paths.
 	AllowFiles []string
-	// TrustsPaths also accepts the files outside the project that the Compose file names, without a doubtful symlink.
+	// TrustsPaths also allows files outside the project that the Compose file names directly. It does not allow a path
+	// through a symlink that a jail may have planted.
 	TrustsPaths bool
 }
 
-// A Purpose says what the caller of [Load] does with an application. That decides where its files may lie. For every
-// purpose, Load reads only regular files of limited size.
+// A Purpose says what the caller of [Load] will do with an application, which determines where the application's files
+// may lie. For every purpose, Load reads only regular files of limited size.
 type Purpose int
 
 // The purposes.
@@ -53,15 +54,17 @@ const (
 // ErrNoFile means that no Compose file was named or found.
 var ErrNoFile = errors.New("there is no compose.yaml in this directory or above it: name the Compose file with -f")
 
-// Load reads an application. It returns the library's warnings, such as for a variable that is not set, and is
-// therefore not safe for concurrent use. After an error, the library may still be at work, so the program should exit.
+// Load reads an application, and also returns warnings, such as for a variable that is not set.
+//
+// Load is not safe for concurrent use, because it collects the library's warnings from a global logger. After an error,
+// the library may still be running in the background, so the program should exit.
 func Load(ctx context.Context, source Source) (*types.Project, []Finding, error) {
 	result, err := source.load(ctx, defaultBudget())
 
 	return result.project, result.warnings, err
 }
 
-// loaded is the result of Load. It has no project after an error.
+// loaded is the result of Load. After an error, project must not be used.
 type loaded struct {
 	project  *types.Project
 	warnings []Finding
@@ -94,7 +97,7 @@ func (s Source) load(ctx context.Context, limits budget) (loaded, error) {
 func (r *reading) run(ctx context.Context) (loaded, error) {
 	var logged logCollector
 
-	// The library only has the process's logger.
+	// The library reports its warnings only through the global logger, so intercept that.
 	logger := logrus.StandardLogger()
 
 	hooks := logger.ReplaceHooks(logrus.LevelHooks{logrus.WarnLevel: {&logged}})
@@ -152,7 +155,7 @@ func (r *reading) readProject(ctx context.Context) (*types.Project, error) {
 // parseRawEnv reads an env file as docker run --env-file does: without quotes, escapes or variables.
 func parseRawEnv(r io.Reader, file string, variables map[string]string, lookup func(string) (string, bool)) error {
 	lines, err := kvfile.ParseFromReader(r, lookup)
-	if err != nil { // it quotes the line
+	if err != nil { // err is dropped, because it quotes the line, which may hold a password
 		return fmt.Errorf("%s: each line must be NAME=VALUE, in UTF-8", file)
 	}
 
@@ -161,8 +164,8 @@ func parseRawEnv(r io.Reader, file string, variables map[string]string, lookup f
 	return nil
 }
 
-// discover finds the files as docker compose does: .env may name the Compose files, and their directory may have
-// a further .env.
+// discover finds the Compose files and reads the variables, as docker compose does. A .env file in the working
+// directory may name the Compose files, and the directory of those files may have a second .env file.
 func (r *reading) discover(ctx context.Context) (*cli.ProjectOptions, error) {
 	var start boundary
 
@@ -183,7 +186,7 @@ func (r *reading) discover(ctx context.Context) (*cli.ProjectOptions, error) {
 		return start.check(".env", dir+"/.env")
 	}
 
-	// This is the library's WithDotEnv, which would open the files itself.
+	// readDotEnv replaces the library's WithDotEnv, which would open the files itself and so bypass the checks.
 	readDotEnv := func(o *cli.ProjectOptions) error {
 		variables := types.Mapping{}
 
@@ -200,7 +203,8 @@ func (r *reading) discover(ctx context.Context) (*cli.ProjectOptions, error) {
 		return nil
 	}
 
-	// The project's directory is a permission, so the project must not choose another.
+	// The application may read everything in the project's directory. So a COMPOSE_FILE from the project's own .env
+	// must not select another directory. The operator's flags and environment may.
 	checkDirectory := func(o *cli.ProjectOptions) error {
 		dir, err := o.GetWorkingDir()
 		if _, isOperators := types.NewMapping(r.Environ)["COMPOSE_FILE"]; err != nil || isOperators || len(r.Files) > 0 {
@@ -235,7 +239,7 @@ func (r *reading) discover(ctx context.Context) (*cli.ProjectOptions, error) {
 	)
 }
 
-// withoutValue cuts the library's errors before they quote a value, which may be a password.
+// withoutValue truncates an error of the library at the point where it would quote a value, which may be a password.
 func withoutValue(err error) error {
 	if errors.As(err, new(Finding)) {
 		return err
@@ -260,7 +264,7 @@ func withoutValue(err error) error {
 	return errors.New(strings.ReplaceAll(text, "\n", " "))
 }
 
-// A logCollector is a logrus.Hook.
+// A logCollector is a logrus.Hook that collects the library's warnings, without duplicates.
 type logCollector struct{ warnings []Finding }
 
 func (*logCollector) Levels() []logrus.Level { return []logrus.Level{logrus.WarnLevel} }

@@ -29,7 +29,7 @@ func (s *service) convertMounts() {
 		s.convertMount(mount)
 	}
 
-	// A directory is mounted before what lies in it.
+	// Sort by depth, so that a directory is mounted before the mounts inside it.
 	slices.SortStableFunc(s.spec.Volumes, func(a, b apijail.Volume) int {
 		return cmp.Compare(strings.Count(a.MountPath, "/"), strings.Count(b.MountPath, "/"))
 	})
@@ -121,13 +121,14 @@ func (s *service) convertAnonymousVolume(mount types.ServiceVolumeConfig) {
 	})
 }
 
-// maxCopiedFile is the size of the largest file of the project that goes into a document.
+// maxCopiedFile is the maximum size, in bytes, of a bind-mounted project file that is copied into a document.
 const maxCopiedFile = 64 << 10
 
 func (s *service) convertBind(mount types.ServiceVolumeConfig) {
 	source := path.Clean(mount.Source)
 
-	// The nodes of a cluster do not have the project's directory.
+	// The nodes of a cluster do not have the project's directory, so a read-only file from there is copied into the
+	// document if possible.
 	mayCopy := s.cluster && mount.ReadOnly && strings.HasPrefix(source, s.project.WorkingDir+"/")
 
 	switch {
@@ -146,7 +147,7 @@ func (s *service) convertBind(mount types.ServiceVolumeConfig) {
 	}
 }
 
-// withoutDocker returns the alternative to an image that needs Docker's socket.
+// withoutDocker returns advice on how to replace a service whose image needs Docker's socket.
 func withoutDocker(image string) string {
 	isOneOf := func(names ...string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return strings.Contains(image, name) })
@@ -162,7 +163,7 @@ func withoutDocker(image string) string {
 	}
 }
 
-// convertDeviceBind takes a mount such as /dev/bus/usb:/dev/bus/usb.
+// convertDeviceBind converts a bind mount below /dev, such as /dev/bus/usb:/dev/bus/usb, to a device.
 func (s *service) convertDeviceBind(source string, mount types.ServiceVolumeConfig) {
 	permissions := "rw"
 	if mount.ReadOnly {
@@ -174,8 +175,9 @@ func (s *service) convertDeviceBind(source string, mount types.ServiceVolumeConf
 	}
 }
 
-// lacksTimeZone is true for /etc/timezone on a system that no longer has it, such as Debian 13. Docker would create a
-// directory in its place, which breaks the host's own tools.
+// lacksTimeZone reports whether source is /etc/timezone or /etc/localtime, and this system has no such file. For
+// example, Debian 13 no longer has /etc/timezone. The mount is then skipped. Docker would create a directory in the
+// file's place, which breaks the host's own tools.
 func lacksTimeZone(source string) bool {
 	info, err := os.Stat(source)
 	isNoFile := errors.Is(err, fs.ErrNotExist) || (err == nil && info.IsDir())
@@ -198,15 +200,15 @@ func (s *service) addHostPath(source string, mount types.ServiceVolumeConfig) {
 
 	name := objectName(s.project.Name + "-" + path.Base(volume.HostPath))
 	if !s.isData(source, mount.ReadOnly) {
-		name = "host" // the name of a replica may come before it
+		name = "host" // kept short, because the name of a replica may be prefixed to it
 	}
 
 	volume.Name = withHash(name, volume.HostPath)
 	s.addVolume(volume, mount.Source)
 }
 
-// realSource resolves the symlinks in a path of the project, except where one of its services could have planted
-// them. The agent decides about those that are left.
+// realSource resolves the symlinks in a path inside the project. It stops resolving at the first place where one of the
+// project's services could have planted a symlink. The agent decides whether to follow the remaining symlinks.
 func (c *converter) realSource(source string) string {
 	resolved := realPath(c.project.WorkingDir)
 	trusted := true
@@ -238,7 +240,8 @@ func (c *converter) isWritableByServices(dir string) bool {
 	return false
 }
 
-// hostPath returns what a mount binds, directly or through the options of its volume, or "".
+// hostPath returns the host path that a mount binds, either directly or through the driver_opts of its volume. It
+// returns "" for any other mount.
 func (c *converter) hostPath(mount types.ServiceVolumeConfig) string {
 	if mount.Type == types.VolumeTypeBind {
 		return mount.Source
@@ -247,7 +250,7 @@ func (c *converter) hostPath(mount types.ServiceVolumeConfig) string {
 	return c.project.Volumes[mount.Source].DriverOpts["device"]
 }
 
-// realPath returns a path without symlinks, or as it is if it leads nowhere.
+// realPath returns a path with all symlinks resolved, or the unchanged path if it cannot be resolved.
 func realPath(file string) string {
 	resolved, err := filepath.EvalSymlinks(file)
 	if err != nil {
@@ -257,13 +260,15 @@ func realPath(file string) string {
 	return resolved
 }
 
-// copyFile puts a small text file that everyone may read into the document, and reports whether it is one.
+// copyFile copies a file of the project into the document, and reports whether it did. It only copies a small text file
+// that all users may read.
 func (s *service) copyFile(source, target string) bool {
 	const readableByAll = 0o004
 
 	isInProject := boundary{s.project.WorkingDir}.check("", source) == nil
 
-	// Whatever a jail does to the path meanwhile, this stays in the project.
+	// Open the file through a view of the project, so that the read cannot leave the project even if a jail changes the
+	// path in the meantime.
 	dir := realPath(s.project.WorkingDir)
 
 	project, err := host.OpenView(dir)
@@ -274,7 +279,7 @@ func (s *service) copyFile(source, target string) bool {
 
 	name := strings.TrimPrefix(realPath(source), dir+"/")
 
-	file, err := project.Open(name) // only a regular file
+	file, err := project.Open(name) // fails unless this is a regular file
 	if err != nil {
 		return false
 	}
@@ -295,8 +300,10 @@ func (s *service) copyFile(source, target string) bool {
 	return true
 }
 
-// addVolume adds the volume for a source of Compose. In a cluster, it keeps its name in every replica, and
-// ties its users to one node.
+// addVolume adds a volume to the spec. source is the volume's key or host path in the Compose file. If the service
+// already mounts that volume, addVolume adds an extra mount instead.
+//
+// In a cluster, a volume with data is shared: it has the same name in every replica, and all its users run on one node.
 func (s *service) addVolume(volume apijail.Volume, source string) {
 	isSame := func(other apijail.Volume) bool {
 		return cmp.Or(other.HostPath, other.Name) == cmp.Or(volume.HostPath, volume.Name)
@@ -318,7 +325,7 @@ func (s *service) addVolume(volume apijail.Volume, source string) {
 		return
 	}
 
-	// An extra mount can only narrow the access.
+	// An extra mount cannot grant more access than the volume itself, so the writable mount must be the volume.
 	if s.spec.Volumes[earlier].ReadOnly && !volume.ReadOnly {
 		s.spec.RenameVolume(earlier, volume.Name)
 		s.spec.Volumes[earlier], volume = volume, s.spec.Volumes[earlier]
@@ -328,7 +335,8 @@ func (s *service) addVolume(volume apijail.Volume, source string) {
 	s.spec.ExtraMounts = append(s.spec.ExtraMounts, extra)
 }
 
-// isData reports whether it matters which node has a source. Every node has files such as /etc/localtime.
+// isData reports whether a mount source holds data that ties its users to one node. That is false for a read-only bind
+// of a system file such as /etc/localtime, which every node has.
 func (c *converter) isData(source string, readOnlyBind bool) bool {
 	ofTheSystem := strings.HasPrefix(source, "/etc/") || strings.HasPrefix(source, "/usr/")
 	_, isProtected := c.protected[path.Clean(source)]
@@ -338,7 +346,7 @@ func (c *converter) isData(source string, readOnlyBind bool) bool {
 	return source != "" && !isOnEveryNode
 }
 
-// sharesData reports whether another service mounts something that this one mounts.
+// sharesData reports whether another service mounts any of the data that this service mounts.
 func (s *service) sharesData() bool {
 	return slices.ContainsFunc(s.config.Volumes, func(mount types.ServiceVolumeConfig) bool {
 		readOnlyBind := mount.Type == types.VolumeTypeBind && mount.ReadOnly
@@ -382,7 +390,7 @@ func (s *service) convertTmpfsMount(mount types.ServiceVolumeConfig) {
 	s.spec.Tmpfs = append(s.spec.Tmpfs, tmpfs)
 }
 
-// convertTmpfs takes PATH[:OPTION,...].
+// convertTmpfs converts one entry of the tmpfs key, which has the form PATH[:OPTION,...].
 func (s *service) convertTmpfs(entry string) {
 	target, options, _ := strings.Cut(entry, ":")
 	tmpfs := apijail.Tmpfs{MountPath: path.Clean(target)}

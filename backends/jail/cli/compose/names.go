@@ -8,11 +8,11 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// maxName leaves room for the index of a replica.
+// maxName is the maximum length of a generated name. It leaves room to append the index of a replica.
 const maxName = 58
 
-// objectName returns a valid name for a text of Compose, which may also have underscores, dots and
-// capitals. A name that is too long ends with a hash of the text.
+// objectName converts a name from a Compose file, which may contain underscores, dots and capitals, to a valid Keel
+// name. A name that is too long is shortened, and ends with a hash of the original text.
 func objectName(text string) string {
 	isOther := func(r rune) bool {
 		isLetter := r >= 'a' && r <= 'z'
@@ -29,7 +29,7 @@ func objectName(text string) string {
 	return name
 }
 
-// withHash makes a name unique to a text.
+// withHash appends a short hash of text to name, and shortens name if the result would exceed maxName.
 func withHash(name, text string) string {
 	sum := sha256.Sum256([]byte(text))
 	suffix := fmt.Sprintf("-%x", sum[:3])
@@ -42,7 +42,8 @@ func (c *converter) nameOf(service string) string {
 	return c.inProject(service)
 }
 
-// metadata marks a document as part of the application, and of a service unless that is empty.
+// metadata returns the metadata of a document. The labels mark the document as part of the application, and of a
+// service unless service is empty.
 func (c *converter) metadata(name, service string) apijail.Metadata {
 	labels := map[string]string{apijail.ApplicationLabel: c.project.Name}
 	if service != "" {
@@ -56,7 +57,8 @@ func (c *converter) metadata(name, service string) apijail.Metadata {
 	return apijail.Metadata{Name: name, Labels: labels}
 }
 
-// projectName returns a valid name for an application. A hash keeps my_shop apart from my-shop.
+// projectName converts the name of an application to a valid Keel name. If the name has to change, a hash is appended,
+// so that my_shop and my-shop remain distinct.
 func projectName(application string) string {
 	if name := objectName(application); name != application {
 		return withHash(name, application)
@@ -67,8 +69,9 @@ func projectName(application string) string {
 
 func (c *converter) inProject(text string) string { return qualify(c.project.Name, text) }
 
-// qualify returns a name that no other application has. Two hyphens follow a name that has one itself,
-// because db of shop-admin would otherwise be admin-db of shop.
+// qualify prefixes text with the name of the application, so that no other application has the same name. The separator
+// is a double hyphen if the application's name contains a hyphen. Otherwise the service db of shop-admin and the
+// service admin-db of shop would both be named shop-admin-db.
 func qualify(application, text string) string {
 	project := projectName(application)
 
@@ -85,7 +88,8 @@ func qualify(application, text string) string {
 	return name
 }
 
-// jailNames returns the names of the Jails of a service, or that of its Service.
+// jailNames returns the names of the Jails that a Compose service becomes, or the name of the Service if it becomes
+// one.
 func (c *converter) jailNames(service string) (names []string) {
 	config := c.project.Services[service]
 
@@ -94,7 +98,7 @@ func (c *converter) jailNames(service string) (names []string) {
 		return []string{c.nameOf(service)}
 	}
 
-	// The first has no number, so that scaling leaves it alone.
+	// The first replica has no number, so that scaling the service does not rename it.
 	for i := range min(replicas, maxJails) {
 		names = append(names, strings.TrimSuffix(fmt.Sprintf("%s-%d", c.nameOf(service), i+1), "-1"))
 	}
@@ -102,10 +106,11 @@ func (c *converter) jailNames(service string) (names []string) {
 	return names
 }
 
-// maxJails is the most replicas of a service that become Jails.
+// maxJails is the maximum number of replicas of a service that is converted to Jails.
 const maxJails = 100
 
-// claim records what a name stands for, and fails if it already stands for something else.
+// claim records that a generated name belongs to owner, and reports an error if it already belongs to another owner.
+// For example, the services my_db and my-db would get the same name.
 func (c *converter) claim(key, kind, name, owner string) {
 	earlier, taken := c.owners[kind+" "+name]
 	if taken && earlier != owner {

@@ -14,7 +14,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// checkNetworks checks those that are in use.
+// checkNetworks checks the networks that the active services use.
 func (c *converter) checkNetworks() {
 	for _, name := range sortedKeys(c.project.Services) {
 		for _, network := range sortedKeys(c.project.Services[name].Networks) {
@@ -38,7 +38,8 @@ func (c *converter) checkNetwork(name string) {
 	}
 }
 
-// convertNames gives the service all names by which Compose would know it, within the application.
+// convertNames converts the network settings of the service. It adds an alias for every name by which the application's
+// other services would reach it under Docker Compose.
 func (s *service) convertNames() {
 	config := &s.config
 
@@ -78,7 +79,8 @@ func (s *service) convertNames() {
 	s.convertResolver()
 }
 
-// withContainerNames returns the aliases with Docker's names for a replica, such as shop-db-1 and the older shop_db_1.
+// withContainerNames returns the service's aliases together with Docker's container names for a replica, such as
+// shop-db-1 and the older shop_db_1.
 func (s *service) withContainerNames(number int) []string {
 	aliases := slices.Clone(s.spec.Network.Aliases)
 
@@ -93,8 +95,8 @@ func (s *service) withContainerNames(number int) []string {
 	return aliases
 }
 
-// networksOf decides whom a service reaches. Networks have their names in Docker, by which other
-// applications join them.
+// networksOf returns the networks of a service, which determine the jails that it can reach. Each network keeps the
+// name that it has in Docker, because other applications join it by that name.
 func (c *converter) networksOf(config *types.ServiceConfig) (converted apijail.Network) {
 	converted.AllowFrom = c.serviceExtensions[config.Name].AllowFrom
 
@@ -103,7 +105,7 @@ func (c *converter) networksOf(config *types.ServiceConfig) (converted apijail.N
 	case "none":
 		converted.Networks = []string{c.nameOf(config.Name) + ".none"}
 		converted.InternalNetworks = converted.Networks
-	default: // Docker's default bridge would connect it to other applications too
+	default: // Docker's default bridge is shared with other applications, whereas this network is not
 		converted.Networks = []string{c.project.Name + ".bridge"}
 	}
 
@@ -148,12 +150,13 @@ func (s *service) convertResolver() {
 const (
 	maxPorts = 1024
 
-	// Chosen ports lie below Kubernetes' node ports and Linux's ephemeral ones.
+	// If the Compose file names no host port, Keel chooses one from this range, which lies below the node ports of
+	// Kubernetes and the ephemeral ports of Linux.
 	firstChosenPort = 20000
 	chosenPorts     = 10000
 )
 
-// publishedPorts returns the ports of the host that the application names.
+// publishedPorts returns the host ports that the Compose file names explicitly.
 func publishedPorts(project *types.Project) map[uint32]bool {
 	used := map[uint32]bool{}
 	for _, service := range project.Services {
@@ -166,10 +169,10 @@ func publishedPorts(project *types.Project) map[uint32]bool {
 	return used
 }
 
-// publish returns the ports of one Jail or Service.
+// publish returns the published ports for the Jail or Service with the given name.
 func (s *service) publish(name string) (ports []apijail.Port) {
 	if s.spec.HostNetwork {
-		return nil // as in Docker
+		return nil // Docker ignores the ports in this case too
 	}
 
 	if len(s.config.Ports) > 0 && s.spec.Network.IsInternal() {
@@ -203,8 +206,9 @@ func (s *service) publish(name string) (ports []apijail.Port) {
 	return ports
 }
 
-// hostPort returns the published port. Where Compose would take any, it chooses one that is the same in
-// every conversion, and most likely differs from those of other applications.
+// hostPort returns the host port on which a port is published. If the Compose file gives a range or no host port,
+// hostPort chooses one by a hash of the jail's name and the container port. The choice is therefore the same in every
+// conversion, and most likely differs from the ports of other applications.
 func (s *service) hostPort(name string, port types.ServicePortConfig) int {
 	from, to, isRange := strings.Cut(cmp.Or(port.Published, "0"), "-")
 	first, firstErr := strconv.ParseUint(from, 10, 16)

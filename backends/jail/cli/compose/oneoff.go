@@ -12,8 +12,9 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// OneOff returns the Jail, and its Secret if it needs one, that runs a service's command once. config is a changed
-// copy of the service. The jail has its named volumes, but neither its names nor its backups.
+// OneOff returns the documents for keel compose run: a Jail that runs a service's command once, and its Secret if it
+// needs one. config is a copy of the service with the changes from the command line. The jail mounts the service's
+// named volumes, but gets neither the service's network aliases nor its backups.
 func OneOff(project *types.Project, config types.ServiceConfig, target Target) (Result, error) {
 	component := config.Name
 
@@ -22,14 +23,14 @@ func OneOff(project *types.Project, config types.ServiceConfig, target Target) (
 	config.HealthCheck = &types.HealthCheckConfig{Disable: true}
 	config.Scale = new(1)
 	config.ContainerName = ""
-	config.Tty = false // the session has its own
+	config.Tty = false // the exec session provides its own terminal
 	config.StdinOpen = false
 
 	if config.Deploy != nil {
 		config.Deploy = &types.DeployConfig{Resources: config.Deploy.Resources}
 	}
 
-	// What would be an anonymous volume goes with the root.
+	// Drop the anonymous volumes. Their data is written to the jail's root instead, and is deleted with it.
 	config.Volumes = slices.DeleteFunc(slices.Clone(config.Volumes), isAnonymous)
 
 	extended := *project

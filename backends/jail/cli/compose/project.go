@@ -19,7 +19,8 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// parse is the library's LoadProject, which has no way to check or change a file between reading and parsing it.
+// parse reads and parses the Compose files. It replaces the library's LoadProject, which has no way to check or change
+// a file between reading and parsing it.
 func (r *reading) parse(ctx context.Context, options *cli.ProjectOptions) (*types.Project, error) {
 	dir, err := options.GetWorkingDir()
 	if err != nil {
@@ -48,7 +49,7 @@ func (r *reading) parse(ctx context.Context, options *cli.ProjectOptions) (*type
 			Name string `yaml:"name"`
 		}
 
-		_ = yaml.Unmarshal(content, &head) // the library reports that
+		_ = yaml.Unmarshal(content, &head) // the library reports invalid YAML later
 
 		isNamed = isNamed || head.Name != ""
 		names = append(names, file.Filename)
@@ -57,7 +58,7 @@ func (r *reading) parse(ctx context.Context, options *cli.ProjectOptions) (*type
 		details.ConfigFiles[i].Content = append([]byte{}, withTextKeys(content)...)
 	}
 
-	// For a missing or malformed file, the library has the better error.
+	// Stop only if a file is refused. For a missing or malformed file, the library has the better error.
 	if err := r.checkReferences(ctx, details); errors.As(err, new(Finding)) {
 		return nil, err
 	}
@@ -75,7 +76,7 @@ func (r *reading) parse(ctx context.Context, options *cli.ProjectOptions) (*type
 		profiles = strings.Fields(strings.ReplaceAll(options.Environment[consts.ComposeProfiles], ",", " "))
 	}
 
-	// See readServiceFiles.
+	// readServiceFiles reads the env files and label files later, after checking them.
 	skipServiceFiles := func(o *loader.Options) {
 		o.SkipResolveEnvironment = true
 		o.SkipResolveLabels = true
@@ -102,7 +103,7 @@ var (
 	undeclared = regexp.MustCompile(`^(.* refers to undefined (volume|network) (\S+)): invalid compose project$`)
 )
 
-// reword replaces those errors of the library that name no cause or no remedy.
+// reword replaces the errors of the library that name no cause or no remedy with clearer messages.
 func reword(err error) error {
 	if match := unknownKey.FindStringSubmatch(err.Error()); match != nil {
 		return fmt.Errorf("%s: Compose has no such key: check its spelling and indentation", match[1])
@@ -117,8 +118,9 @@ func reword(err error) error {
 	return err
 }
 
-// withTextKeys quotes the keys in x- blocks that are numbers or booleans. podman-compose accepts them, and the library
-// does not. Any other file stays as it is, so that errors have its line numbers.
+// withTextKeys quotes the keys in x- blocks that are numbers or booleans, because podman-compose accepts such keys and
+// the library does not. A file without such keys is returned unchanged, so that the line numbers in errors remain
+// correct.
 func withTextKeys(content []byte) []byte {
 	var out bytes.Buffer
 
@@ -142,9 +144,10 @@ func withTextKeys(content []byte) []byte {
 	}
 }
 
-// quoteKeys returns the number of keys that it has changed.
+// quoteKeys turns the numeric and boolean keys in the x- blocks below node into strings, and returns how many it
+// changed.
 func quoteKeys(node *yaml.Node, inExtension bool) (quoted int) {
-	// The encoder does not keep every value in these styles.
+	// Avoid the folded, literal and flow styles, in which the encoder does not preserve every value.
 	if node.Style&(yaml.FoldedStyle|yaml.LiteralStyle) != 0 {
 		node.Style = node.Style&yaml.TaggedStyle | yaml.DoubleQuotedStyle
 	}

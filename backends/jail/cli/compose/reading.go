@@ -21,26 +21,27 @@ import (
 	"github.com/tlspu/keel/core/localfile"
 )
 
-// A reading is one attempt to read the files of an application. A jail may have written any of them, so each is checked
-// before it is read, and all reads pass through [reading.read].
+// A reading is one attempt to read the files of an application. A jail may have written any of those files, so each
+// file is checked before it is read, and all reads pass through [reading.read].
 type reading struct {
 	Source
 
 	streams  map[string][]byte // see readStreams
 	boundary boundary          // set once the project's directory is known
 
-	// referenced lists the files behind include and extends, with the env files of the includes. Their content can
-	// reach any service. outside lists those of them that lie outside the boundary.
+	// referenced lists the files that include and extends refer to, and the env files of the includes. Their content
+	// can reach any service. outside lists the referenced files that lie outside the boundary.
 	referenced []string
 	outside    []string
 
-	// These are for checkSettled.
+	// checkSettled uses these fields to verify that none of the files has changed since the reading began.
 	began time.Time
 	files []string
 }
 
-// readStreams returns the content of the pipes that the operator has named, such as "-" or the shell's <(command).
-// They can be read only once. A FIFO with an ordinary path is not among them, because a jail could have created it.
+// readStreams returns the content of the pipes that the operator has named, such as "-" or the shell's <(command). A
+// pipe can be read only once, so its content is kept for all attempts. A FIFO with an ordinary path is not read,
+// because a jail could have created it.
 func readStreams(ctx context.Context, names []string) (map[string][]byte, error) {
 	streams := map[string][]byte{}
 
@@ -63,14 +64,14 @@ func readStreams(ctx context.Context, names []string) (map[string][]byte, error)
 	return streams, nil
 }
 
-// read returns the content of a regular file of limited size. key says where the Compose file names it, and may be
+// read returns the content of a regular file of limited size. key is the Compose key that names the file, and may be
 // empty. The error is a [Finding], unless the file is missing.
 func (r *reading) read(ctx context.Context, key, file string) ([]byte, error) {
 	if content, isStream := r.streams[file]; isStream {
 		return content, nil
 	}
 
-	// filepath.Abs would also clean the path, and "link/.." does not lead to the same file as ".".
+	// Do not use filepath.Abs, which would also clean the path: "link/.." does not lead to the same directory as ".".
 	if !filepath.IsAbs(file) {
 		dir, err := os.Getwd()
 		if err != nil {
@@ -98,7 +99,7 @@ func (r *reading) read(ctx context.Context, key, file string) ([]byte, error) {
 	}
 }
 
-// readYAML is read for a Compose file.
+// readYAML reads a Compose file, and refuses it if its aliases expand too far.
 func (r *reading) readYAML(ctx context.Context, key, file string) ([]byte, error) {
 	content, err := r.read(ctx, key, file)
 	if err != nil {
@@ -126,7 +127,8 @@ func (r *reading) readVariables(
 	}
 
 	if err := dotenv.ParseWithFormat(bytes.NewReader(content), file.Path, into, lookup, file.Format); err != nil {
-		// In A=${B:?${PASSWORD}}, the file's author chooses the rest of the message.
+		// Cut off the rest of this message, which the file's author chooses. With A=${B:?${PASSWORD}}, it would reveal
+		// the password.
 		const missing = "is missing a value"
 
 		if before, _, isMissing := strings.Cut(err.Error(), missing); isMissing {
@@ -139,7 +141,7 @@ func (r *reading) readVariables(
 	return nil
 }
 
-// firstOf looks a variable up in several mappings.
+// firstOf returns a lookup function that takes a variable from the first mapping that has it.
 func firstOf(mappings ...types.Mapping) dotenv.LookupFn {
 	return func(name string) (string, bool) {
 		for _, mapping := range mappings {
@@ -152,8 +154,8 @@ func firstOf(mappings ...types.Mapping) dotenv.LookupFn {
 	}
 }
 
-// admit fails unless the content of a file may get into the application. isOutside is true for a file that lies outside
-// the boundary, and is admitted only because of TrustsPaths.
+// admit fails unless the application may read a file. isOutside is true for a file that lies outside the boundary, and
+// is admitted only because of TrustsPaths.
 func (r *reading) admit(key, file string) (isOutside bool, err error) {
 	if r.Purpose == ToFind {
 		return false, nil
@@ -167,8 +169,8 @@ func (r *reading) admit(key, file string) (isOutside bool, err error) {
 	return false, err
 }
 
-// readServiceFiles gives the active services the content of their env files and label files. For a conversion, it also
-// gives their secrets and configs the content of their files.
+// readServiceFiles reads the env files and label files of the active services into the project. For a conversion, it
+// also reads the files of their secrets and configs.
 func (r *reading) readServiceFiles(ctx context.Context, project *types.Project) error {
 	var errs []error
 
@@ -201,7 +203,8 @@ func (r *reading) readServiceFiles(ctx context.Context, project *types.Project) 
 	return errors.Join(errs...)
 }
 
-// admitFilesOf records in a label which files outside the project a service gets.
+// admitFilesOf checks that the application may read every file that a service uses. For a conversion, it also lists the
+// admitted files outside the project in a label of the service.
 func (r *reading) admitFilesOf(project *types.Project, service *types.ServiceConfig) error {
 	var errs []error
 
@@ -245,7 +248,8 @@ func (r *reading) admitFilesOf(project *types.Project, service *types.ServiceCon
 	return errors.Join(errs...)
 }
 
-// resolveEnvironment is the library's WithServicesEnvironmentResolved, which would open the files itself.
+// resolveEnvironment merges a service's env files into its environment. It replaces the library's
+// WithServicesEnvironmentResolved, which would open the files itself and so bypass the checks.
 func (r *reading) resolveEnvironment(ctx context.Context, project *types.Project, service *types.ServiceConfig) error {
 	declared := service.Environment.Resolve(project.Environment.Resolve)
 	lookup := firstOf(project.Environment, declared.ToMapping())
@@ -262,7 +266,8 @@ func (r *reading) resolveEnvironment(ctx context.Context, project *types.Project
 	return nil
 }
 
-// resolveLabels is the library's WithServicesLabelsResolved, for the same reason.
+// resolveLabels merges a service's label files into its labels. It replaces the library's WithServicesLabelsResolved,
+// which would open the files itself and so bypass the checks.
 func (r *reading) resolveLabels(ctx context.Context, service *types.ServiceConfig) error {
 	labels := types.Mapping{}
 
@@ -282,7 +287,7 @@ func (r *reading) resolveLabels(ctx context.Context, service *types.ServiceConfi
 	return nil
 }
 
-// inline replaces the name of the file of a secret or a config by its content.
+// inline reads the file of a secret or a config, and stores the content in place of the file name.
 func inline[T types.SecretConfig | types.ConfigObjConfig](
 	ctx context.Context, r *reading, key string, sources map[string]T, name string,
 ) (err error) {

@@ -23,7 +23,8 @@ import (
 
 const extendsKey = "extends.file"
 
-// references checks the files behind include and extends. The library opens those itself, and does not report them.
+// references walks and checks the files that include and extends refer to. The library opens those files itself, and
+// does not report which files it has opened.
 type references struct {
 	*reading
 
@@ -35,10 +36,11 @@ type references struct {
 type reference struct {
 	key  string // "include" or "extends.file"
 	file string
-	dir  string // what the file's include and extends are relative to
+	dir  string // the directory to which the paths in the file's include and extends are relative
 
-	// workingDir is what the env files and project directories of the file's includes are relative to. For an included
-	// file, the library makes it relative to the including one, and then resolves it from the current directory.
+	// workingDir is the directory to which the env_file and project_directory of the file's includes are relative. For
+	// an included file, the library makes this path relative to the including file, but then resolves it from the
+	// current directory.
 	workingDir string
 }
 
@@ -66,7 +68,8 @@ func (r *reading) checkReferences(ctx context.Context, details *types.ConfigDeta
 	return err
 }
 
-// follow visits what a Compose file refers to. variables is nil within an include, which has its own.
+// follow visits the files that a Compose file includes or extends. variables is nil within an included file, which has
+// its own variables that are not known here.
 func (r *references) follow(ctx context.Context, content []byte, from reference, variables types.Mapping) {
 	includes, bases, err := parseReferences(content)
 	r.errs = append(r.errs, err)
@@ -100,7 +103,7 @@ func (r *references) followInclude(
 		to.workingDir = r.substitute("include", include.ProjectDirectory, variables)
 	}
 
-	// A directory with this name is usually a virtual environment of Python.
+	// Skip .env if it is a directory, which is usually a Python virtual environment.
 	if info, err := os.Stat(to.dir + "/.env"); len(include.EnvFile) == 0 && (err != nil || !info.IsDir()) {
 		r.visitEnvFile(ctx, "include", to.dir+"/.env")
 	}

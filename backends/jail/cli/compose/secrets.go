@@ -16,8 +16,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// namesPassword reports whether a variable's name suggests that its value is confidential. A needless
-// Secret does no harm, so it errs on that side.
+// namesPassword reports whether a variable's name suggests that its value is confidential. In doubt it returns true,
+// because storing a harmless value in a Secret does no harm.
 func namesPassword(name string) bool {
 	words := strings.FieldsFunc(strings.ToUpper(name), func(r rune) bool { return r < 'A' || r > 'Z' })
 	if len(words) == 0 || name == "PWD" || name == "OLDPWD" {
@@ -44,16 +44,16 @@ func namesPassword(name string) bool {
 	return slices.ContainsFunc(words, isConfidential) || words[len(words)-1] == "AUTH"
 }
 
-// isSwitch reports whether a value turns something on or off.
+// isSwitch reports whether a value is empty or a boolean such as "true", "off" or "1", and so is not a password.
 func isSwitch(value string) bool {
 	return slices.Contains([]string{"", "true", "false", "yes", "no", "on", "off", "0", "1"}, strings.ToLower(value))
 }
 
-// embeddedPasswords returns the passwords in URLs, connection strings and options.
+// embeddedPasswords returns the passwords that a text contains in URLs, connection strings and command-line options.
 func embeddedPasswords(text string) (passwords []string) {
 	const (
 		inURL    = `://[^/:@\s]*:([^@\s]+(?:@[^/?@\s;,"']*)*)@`
-		inDSN    = `^[^/:@\s]+:(\S+)@(?:tcp|unix)\(` // of Go's driver for MySQL
+		inDSN    = `^[^/:@\s]+:(\S+)@(?:tcp|unix)\(` // the format of Go's MySQL driver
 		assigned = `(?i:(?:pass(?:word|wd)?|pwd|secret|token)["']?[=:] ?["']?|Bearer )([^\s;&"',]+)`
 		asOption = `--?(?:requirepass|masterauth|pass|password|token)\s+["']?([^\s"']+)`
 	)
@@ -72,10 +72,10 @@ func embeddedPasswords(text string) (passwords []string) {
 	return passwords
 }
 
-// minPassword is the length from which a password is recognized within other values.
+// minPassword is the minimum length of a password that is searched for within other values.
 const minPassword = 6
 
-// findPasswords returns the values that are known to be passwords, the longest first.
+// findPasswords returns the values of all variables whose names suggest a password, with the longest value first.
 func findPasswords(project *types.Project) []string {
 	var passwords, public []string
 
@@ -95,7 +95,7 @@ func findPasswords(project *types.Project) []string {
 		}
 	}
 
-	// A password such as "postgres" is in the documents anyway.
+	// Skip a password such as "postgres" that is part of a name or an image, because the documents show it anyway.
 	publicText := project.Name + " " + strings.Join(public, " ")
 	passwords = slices.DeleteFunc(passwords, func(password string) bool {
 		return len(password) < minPassword || strings.Contains(publicText, password)
@@ -148,7 +148,7 @@ func (s *service) convertEnvironment() {
 		value := s.config.Environment[name]
 
 		switch {
-		case value == nil: // it has no value in the environment of this process either
+		case value == nil: // listed without a value, and not set in this process's environment either
 		case s.isConfidential(name, *value):
 			s.spec.Env = append(s.spec.Env, apijail.EnvVar{Name: name, ValueFrom: s.store(name, []byte(*value))})
 		default:
@@ -157,8 +157,8 @@ func (s *service) convertEnvironment() {
 	}
 }
 
-// hidePasswordsInCommands replaces passwords by references to variables from the Secret, which the agent
-// expands again.
+// hidePasswordsInCommands replaces the passwords in the service's command, arguments and health check with references
+// such as $(DB_PASSWORD). The variables come from the service's Secret, and the agent expands the references again.
 func (s *service) hidePasswordsInCommands() {
 	var arguments []*string
 	collect := func(argv []string) {
@@ -171,7 +171,7 @@ func (s *service) hidePasswordsInCommands() {
 		collect(s.spec.Command[1:])
 	}
 
-	// Unless the image has an entrypoint, the first argument is the program, in which nothing is expanded.
+	// Unless the image has an entrypoint, the first argument is the program, in whose name the agent expands nothing.
 	args := s.spec.Args
 	if len(s.spec.Command) == 0 && len(args) > 0 && s.mayBeProgram(args[0]) {
 		collect(args[1:])
@@ -201,14 +201,16 @@ func (s *service) hidePasswordsInCommands() {
 	}
 }
 
-// mayBeProgram is false for an option, a URL and a password.
+// mayBeProgram reports whether an argument could be the name of a program. That is false for an option, a URL and a
+// password.
 func (c *converter) mayBeProgram(argument string) bool {
 	isOption := strings.HasPrefix(argument, "-") || strings.ContainsAny(argument, "=: ")
 
 	return !isOption && !slices.Contains(c.passwords, argument)
 }
 
-// variableWith returns a variable that gets a password from the Secret, and adds one if necessary.
+// variableWith returns the name of a variable that takes the given password from the service's Secret. It adds such a
+// variable if there is none.
 func (s *service) variableWith(password string) string {
 	for _, variable := range s.spec.Env {
 		if variable.ValueFrom != nil && s.secret.StringData[variable.Name] == password {
@@ -222,7 +224,7 @@ func (s *service) variableWith(password string) string {
 	return name
 }
 
-// convertFiles converts the keys secrets and configs.
+// convertFiles converts the service's secrets and configs to files in the jail.
 func (s *service) convertFiles() {
 	for _, reference := range s.config.Secrets {
 		source := types.FileObjectConfig(s.project.Secrets[reference.Source])
@@ -248,7 +250,8 @@ func (s *service) convertFiles() {
 	}
 }
 
-// mountedFile returns a file without content. It is readable by all, as in Compose, unless it has a mode.
+// mountedFile returns the path, mode and owner for a secret or a config, without the content. A relative target is
+// placed in dir. As in Compose, the file is readable by all users unless the reference sets a mode.
 func mountedFile(reference types.FileReferenceConfig, dir string) apijail.File {
 	file := apijail.File{
 		Path:  cmp.Or(reference.Target, reference.Source),
@@ -270,7 +273,7 @@ func mountedFile(reference types.FileReferenceConfig, dir string) apijail.File {
 func (s *service) contentOf(key string, source types.FileObjectConfig) []byte {
 	s.checkOtherKeys(key, source, "name", "file", "environment", "content")
 
-	// The library has looked it up already if it is among the variables of an include.
+	// If the variable comes from an include, the library has already looked it up and stored it in Content.
 	if source.Environment != "" && source.Content == "" {
 		value, isSet := s.project.Environment[source.Environment]
 		if !isSet {
@@ -287,7 +290,8 @@ func (s *service) contentOf(key string, source types.FileObjectConfig) []byte {
 	return []byte(source.Content)
 }
 
-// addFile adds a file. Its content goes into the Secret if it is confidential, has a password or is no text.
+// addFile adds a file to the spec. The content is stored in the service's Secret if it is confidential, contains a
+// password, or is not valid UTF-8.
 func (s *service) addFile(file apijail.File, content []byte, confidential bool) {
 	if confidential || !utf8.Valid(content) || s.containsPassword(string(content)) {
 		file.ValueFrom = s.store(withHash(objectName(path.Base(file.Path)), file.Path), content)
@@ -298,7 +302,8 @@ func (s *service) addFile(file apijail.File, content []byte, confidential bool) 
 	s.spec.Files = append(s.spec.Files, file)
 }
 
-// Withholding returns what removes confidential values from a line of output, also the passwords within them.
+// Withholding returns a replacer that masks confidential values in a line of output. It masks each word of a value
+// separately, and also the passwords embedded in a value, such as the password in a URL.
 func Withholding(values []string) *strings.Replacer {
 	var parts, replacements []string
 
@@ -313,7 +318,8 @@ func Withholding(values []string) *strings.Replacer {
 	return strings.NewReplacer(replacements...)
 }
 
-// LoginSecret returns the Secret with the registry logins of an application. login is a config.json of Docker.
+// LoginSecret returns the Secret that holds the registry logins of an application. login has the format of Docker's
+// config.json.
 func LoginSecret(application string, login []byte) *apijail.Secret {
 	return &apijail.Secret{
 		APIVersion: apijail.APIVersion,

@@ -15,7 +15,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A service is one service of the application while it is being converted.
+// A service holds the state of one Compose service while it is being converted.
 type service struct {
 	*converter
 
@@ -24,7 +24,7 @@ type service struct {
 	secret apijail.Secret
 }
 
-// key returns the path of one of the service's keys.
+// key returns the full path of one of the service's keys, such as services.web.ports for "ports".
 func (s *service) key(name string) string {
 	return strings.TrimSuffix("services."+s.config.Name+"."+name, ".")
 }
@@ -73,7 +73,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 	s.convertFiles()
 	s.hidePasswordsInCommands()
 
-	// Otherwise the documents lack something, and would be reported again for that.
+	// After an error the documents would be incomplete, and validating them would report the same problem again.
 	if len(c.errors) == errorsBefore {
 		s.addDocuments()
 		s.addIngress()
@@ -120,14 +120,15 @@ func (s *service) addDocuments() {
 	}
 }
 
-// addService adds a Service. Without ports of its own, its name reaches every port of its replicas, as in Compose.
+// addService adds the Service document. If the Service declares no ports, its name reaches every port of its replicas,
+// as in Compose.
 func (s *service) addService() {
 	name := s.nameOf(s.config.Name)
 	s.spec.Ports = s.publish(name)
 	s.spec.Network.Aliases = s.withContainerNames(1)
 
-	// Some programs, such as RabbitMQ, store their data under their host name. On a host that is the name of the jail,
-	// which lacks the number of a replica.
+	// Some programs, such as RabbitMQ, store their data under their host name. On a single host, that is the name of
+	// the jail, without a replica number. Use the same host name in a cluster, so that the program finds its data.
 	if s.spec.Hostname == "" && s.spec.IsStateful() && s.config.GetScale() <= 1 {
 		s.spec.Hostname = name
 	}
@@ -149,7 +150,7 @@ func (s *service) addService() {
 	s.result.Workloads = append(s.result.Workloads, doc)
 }
 
-// report turns the problems of a document into errors for the keys that caused them.
+// report converts the validation problems of a document to errors about the Compose keys that caused them.
 func (s *service) report(problems document.Problems) {
 	for _, problem := range problems {
 		key := keyOf(problem.Path.String())
@@ -167,7 +168,7 @@ func (s *service) report(problems document.Problems) {
 
 // imageOf returns the reference of a service's image.
 func imageOf(config types.ServiceConfig) string {
-	// Keel reserves the short form for the root file systems of a host.
+	// Keel reserves names of the form base/NAME for the base images of a host, but in Compose they refer to Docker Hub.
 	if apijail.IsBaseImage(config.Image) {
 		return "docker.io/" + config.Image
 	}
@@ -175,7 +176,8 @@ func imageOf(config types.ServiceConfig) string {
 	return config.Image
 }
 
-// Images returns the references that a pull of the named services gets, or else of all active ones.
+// Images returns the sorted references of the images to pull for the named services, or for all active services if none
+// is named. It skips services with pull_policy: never.
 func Images(project *types.Project, services []string) (refs []string) {
 	for name, config := range project.Services {
 		isSelected := len(services) == 0 || slices.Contains(services, name)
@@ -255,7 +257,7 @@ func (s *service) convertProcess() {
 // maxSeconds is the longest period of a probe or an update.
 const maxSeconds = 86400
 
-// seconds rounds a duration up. It returns the fallback for none.
+// seconds rounds a duration up to whole seconds, at most maxSeconds. It returns fallback if d is nil or zero.
 func seconds(d *types.Duration, fallback int) int {
 	if d == nil || *d == 0 {
 		return fallback
@@ -264,7 +266,8 @@ func seconds(d *types.Duration, fallback int) int {
 	return min(int(math.Ceil(time.Duration(*d).Seconds())), maxSeconds)
 }
 
-// restartOf returns the policy of a service without its number of attempts, or "" if it has none.
+// restartOf returns the restart policy of a service without the number of attempts, such as "on-failure" for
+// "on-failure:3". It returns "" if the service has no policy.
 func restartOf(config types.ServiceConfig) string {
 	if config.Deploy != nil && config.Deploy.RestartPolicy != nil {
 		return cmp.Or(config.Deploy.RestartPolicy.Condition, "any")
@@ -275,12 +278,12 @@ func restartOf(config types.ServiceConfig) string {
 	return policy
 }
 
-// mustComplete reports whether another service waits for this one to exit.
+// mustComplete reports whether another service waits for the named service to exit successfully.
 func (c *converter) mustComplete(name string) bool {
 	return c.isAwaited(name, types.ServiceConditionCompletedSuccessfully)
 }
 
-// isAwaited reports whether another service depends on this one with a condition, such as service_healthy.
+// isAwaited reports whether another service depends on the named service with a condition, such as service_healthy.
 func (c *converter) isAwaited(name, condition string) bool {
 	for _, other := range c.project.Services {
 		if other.DependsOn[name].Condition == condition {
@@ -305,9 +308,10 @@ func (c *converter) isBackend(name string) bool {
 	return slices.ContainsFunc(c.routes(), func(route apijail.Route) bool { return route.Backend.Service == name })
 }
 
-// isService reports whether a Compose service becomes a Service. A Service always restarts its replicas, so a command
-// that may be meant to exit, such as a seed script, becomes a Jail in a cluster too. So does a service in the host's
-// network, which has no address of its own.
+// isService reports whether a Compose service is converted to a Service rather than to Jails. That only happens in a
+// cluster. A Service always restarts its replicas, so a command that may be meant to exit, such as a seed script,
+// becomes a Jail in a cluster too. The same applies to a service in the host's network, which has no address of its
+// own.
 func (c *converter) isService(config types.ServiceConfig) bool {
 	policy := restartOf(config)
 	mayExit := slices.Contains([]string{"no", "none", "on-failure"}, policy) || (policy == "" && !c.isServer(config))
@@ -335,7 +339,7 @@ func (s *service) convertRestart() {
 	}
 }
 
-// checkDeploy reports the keys below deploy that nothing converts.
+// checkDeploy reports the keys below deploy that are not converted.
 func (s *service) checkDeploy() {
 	deploy := s.config.Deploy
 	if deploy == nil {
@@ -386,7 +390,7 @@ func (s *service) convertHealthcheck() {
 	s.spec.ReadinessProbe = probe
 
 	if len(check.Test) == 0 {
-		return // the rest comes from the image
+		return // the command and the other settings come from the image
 	}
 
 	argv := slices.Clone(check.Test[1:])

@@ -13,9 +13,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// escapingLink returns a symlink on the way to a file that leads out of its own directory, or "". A jail may have
-// planted it through a mount that the Compose file no longer has. Those at the top of the project are trusted,
-// because whoever can write there can also change that file.
+// escapingLink returns the first symlink in the path of a file that points outside the directory that contains the
+// symlink, or "" if there is none. A jail may have planted such a symlink through a mount that the Compose file no
+// longer has. Symlinks directly in the project's directory are trusted, because whoever can write there can also change
+// the Compose file.
 func escapingLink(file, project string) string {
 	toProject := rootfs.Follow(project).Entries
 
@@ -31,17 +32,17 @@ func escapingLink(file, project string) string {
 	return ""
 }
 
-// clockTick is more than the time stamps of files lag behind the clock.
+// clockTick is an upper bound for how far the time stamps of files lag behind the clock.
 const clockTick = 20 * time.Millisecond
 
-func fileClock() time.Time { return time.Now() } //nolint:forbidigo // it must be the clock of the kernel
+func fileClock() time.Time { return time.Now() } //nolint:forbidigo // must match the kernel's time stamps
 
-// errUnsettled is wrapped by the error for a file that may not have been what it is now.
+// errUnsettled is wrapped by the error for a file that may have changed while the application was being read.
 var errUnsettled = errors.New("was changed while it was read, perhaps by a service: stop that, or try again")
 
-// checkSettled fails unless each file, and each step on the way to it, has been the same since the reading began.
-// A file is checked and opened by name, so a jail could show the check a regular file, and the read a symlink. But no
-// jail can hide the change time that this leaves.
+// checkSettled fails if any file that was read, or any element of its path, has changed since the reading began. A file
+// is checked and then opened by name, so a jail could present a regular file to the check, and swap in a symlink for
+// the read. But such a swap updates a change time, which no jail can hide.
 func (r *reading) checkSettled(project string) error {
 	trusted := rootfs.Follow(project).Entries
 
@@ -50,7 +51,8 @@ func (r *reading) checkSettled(project string) error {
 			continue
 		}
 
-		// A directory comes last, and so vouches for the lookups in it.
+		// Check each directory after its entries, so that an unchanged directory proves that the lookups in it were
+		// valid.
 		for _, entry := range slices.Backward(rootfs.Follow(file).Entries) {
 			if slices.Contains(trusted, entry) {
 				continue
@@ -71,7 +73,9 @@ func (r *reading) checkEntry(entry string) error {
 		return nil
 	}
 
-	// A directory also changes with its other entries. To replace it, or to remove a file, changes the parent.
+	// The entry is missing or has changed. That alone proves little for a directory, whose change time also moves when
+	// unrelated entries in it change. But replacing a directory, or removing a file, also changes the parent, so the
+	// parent decides in those cases.
 	parent, parentErr := os.Lstat(path.Dir(entry))
 	hasSettledParent := parentErr != nil || !r.hasChanged(parent)
 
@@ -89,7 +93,7 @@ func (r *reading) hasChanged(info fs.FileInfo) bool {
 	changed := host.ChangeTime(info)
 
 	since := r.began.Add(-clockTick)
-	if changed.Nanosecond() == 0 { // the file system may count whole seconds
+	if changed.Nanosecond() == 0 { // the file system may only store whole seconds
 		since = since.Truncate(time.Second)
 	}
 

@@ -9,7 +9,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// updateConfigOf returns the key deploy.update_config, or its zero value.
+// updateConfigOf returns the deploy.update_config of a service, or the zero value if there is none.
 func updateConfigOf(config types.ServiceConfig) types.UpdateConfig {
 	if config.Deploy == nil || config.Deploy.UpdateConfig == nil {
 		return types.UpdateConfig{}
@@ -23,8 +23,8 @@ func (s *service) updateOrder() string {
 	return map[string]string{"start-first": apijail.StartFirst, "stop-first": apijail.StopFirst}[updateConfigOf(s.config).Order]
 }
 
-// convertUpdate gives a jail on a single host its surge replica and its automatic rollback. It must follow the conversion
-// of the volumes.
+// convertUpdate configures the surge replica and the automatic rollback of a jail on a single host. For a cluster, it
+// only checks the keys. It must be called after the volumes have been converted.
 func (s *service) convertUpdate() {
 	config := updateConfigOf(s.config)
 	key := s.key("deploy.update_config")
@@ -45,7 +45,8 @@ func (s *service) convertUpdate() {
 	switch {
 	case s.spec.UpdateTrial != nil, isJob, !rollsBack && !isSite:
 		return
-	case isAsked && s.cluster && s.spec.IsStateful() && !sharesVolumes: // on a host, up says so when the service changes
+	case isAsked && s.cluster && s.spec.IsStateful() && !sharesVolumes:
+		// On a single host, keel compose up prints a note about this instead, when the service changes.
 		s.warn(key+".failure_action", "cannot roll back a service with a writable volume: use x-keel.updateTrial")
 	}
 
@@ -77,7 +78,7 @@ func (s *service) checkUpdateConfig(key string, config types.UpdateConfig) {
 	}
 }
 
-// setRollingUpdate is convertUpdate for a Service.
+// setRollingUpdate converts deploy.update_config for a Service, as convertUpdate does for a Jail.
 func (s *service) setRollingUpdate(spec *apijail.ServiceSpec) {
 	config := updateConfigOf(s.config)
 
@@ -85,8 +86,8 @@ func (s *service) setRollingUpdate(spec *apijail.ServiceSpec) {
 	spec.UpdateOrder = s.updateOrder()
 	spec.ProgressDeadlineSeconds = s.deadlineSeconds()
 
-	// A Service without ports has no virtual IP, and clients such as nginx look its name up only once. A replica keeps
-	// its address only if it is replaced in place, as on a host.
+	// A Service without ports has no virtual IP, and clients such as nginx resolve its name only once. So stop the old
+	// replica first: a replica keeps its address only if it is replaced in place, as on a single host.
 	if config.Order == "" && len(spec.Ports) == 0 {
 		spec.UpdateOrder = apijail.StopFirst
 	}
@@ -96,8 +97,8 @@ func (s *service) setRollingUpdate(spec *apijail.ServiceSpec) {
 	}
 }
 
-// deadlineSeconds returns how long Compose would wait for the service to become healthy, or 0 if the default deadline
-// of an update covers that.
+// deadlineSeconds returns the deadline for an update, which is how long Compose would wait for the service to become
+// healthy. It returns 0 if the default deadline is long enough.
 func (s *service) deadlineSeconds() int {
 	probe := cmp.Or(s.spec.ReadinessProbe, &apijail.Probe{})
 	attempts := cmp.Or(probe.FailureThreshold, defaultRetries)
@@ -110,8 +111,8 @@ func (s *service) deadlineSeconds() int {
 	return min(startup, maxSeconds)
 }
 
-// rollsBackByDefault reports whether a service without a failure_action takes part in automatic rollbacks. That is so if
-// any service asks for them, or is behind an Ingress and does not turn them off.
+// rollsBackByDefault reports whether the services without a failure_action take part in automatic rollbacks. They do if
+// any service sets failure_action: rollback, or is behind an Ingress and sets no failure_action.
 func (c *converter) rollsBackByDefault() bool {
 	for name, config := range c.project.Services {
 		action := updateConfigOf(config).FailureAction
@@ -124,7 +125,8 @@ func (c *converter) rollsBackByDefault() bool {
 	return false
 }
 
-// visitorsRequest returns one that an Ingress would send to a service, or nil.
+// visitorsRequest returns an HTTP request like those that an Ingress sends to a service, or nil if no Ingress routes to
+// the service.
 func (c *converter) visitorsRequest(service string) *apijail.HTTPGetAction {
 	for _, ingress := range c.ingresses() {
 		for _, route := range ingress.Routes() {

@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/application"
 )
 
-// volumeName returns the name of a top-level volume. One that the file gives is meant to be the same in other
-// applications.
+// volumeName returns Keel's name for the top-level volume with the given key. An explicit name: in the Compose file is
+// not prefixed with the project, because it is meant to identify the same volume in other applications.
 func (c *converter) volumeName(key string) string {
 	if name := c.project.Volumes[key].Name; name != c.project.Name+"_"+key {
 		return pinnedName(name)
@@ -24,7 +24,8 @@ func (c *converter) volumeName(key string) string {
 
 var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// pinnedName returns the volume for a name in the file, which may be Keel's or Docker's PROJECT_KEY.
+// pinnedName converts an explicit name: of a volume to Keel's name. The file may give Keel's own name, such as
+// shop-data, or Docker's PROJECT_KEY, such as shop_data.
 func pinnedName(name string) string {
 	switch project, key, _ := strings.Cut(name, "_"); {
 	case validName.MatchString(name):
@@ -57,8 +58,8 @@ func CheckPinnedVolumes(project *types.Project, existing []string) error {
 	return nil
 }
 
-// anonymousName returns the name of a volume that has none in the file. It is that of a VOLUME at the same path,
-// so that declaring one keeps its data.
+// anonymousName returns the name for an anonymous volume mounted at target. A VOLUME of the image at the same path gets
+// the same name, so that the service keeps its data when such a mount is added to the Compose file.
 func (c *converter) anonymousName(config types.ServiceConfig, target string) string {
 	owner := application.Object{Kind: apijail.Kind, Metadata: c.metadata(c.nameOf(config.Name), config.Name)}
 	if c.isService(config) {
@@ -68,7 +69,8 @@ func (c *converter) anonymousName(config types.ServiceConfig, target string) str
 	return owner.ImageVolumeName(target)
 }
 
-// ExternalVolumes returns the names of the volumes that must exist before the services start.
+// ExternalVolumes returns the names of the external volumes that the services mount. Those volumes must exist before
+// the services start.
 func ExternalVolumes(project *types.Project, services []string) (names []string) {
 	c := &converter{project: project}
 
@@ -83,12 +85,13 @@ func ExternalVolumes(project *types.Project, services []string) (names []string)
 	return names
 }
 
-// OwnsVolume reports whether keel compose down --volumes deletes a volume: one of the services has it for
-// itself, or mounts it and the file does not call it external.
+// OwnsVolume reports whether a volume belongs to one of the services, so that keel compose down --volumes may delete
+// it. That is true for a service's anonymous and image volumes, and for the named volumes that it mounts, unless the
+// Compose file marks them as external.
 func OwnsVolume(project *types.Project, services []string, cluster bool, volume string) bool {
 	c := newConverter(project, Host)
 	c.cluster = cluster
-	c.readExtensions() // an Ingress makes its backend a Service
+	c.readExtensions() // needed because the backend of an Ingress becomes a Service, which affects the names
 
 	for key, declared := range project.Volumes {
 		if bool(declared.External) && c.volumeName(key) == volume {

@@ -1,6 +1,8 @@
-// Package setup implements keel cluster init, join and restore, which each make a server with systemd part of a
-// cluster. It checks the host, edits the settings file and starts the services, as an operator otherwise would. Each
-// command can be repeated.
+// Package setup implements keel cluster init, join and restore, which make a Linux server with systemd part of a
+// cluster, and keel cluster backups. Package plugins/all registers them through [Commands].
+//
+// The setup commands check the host, edit the settings file and start the services, as an operator would otherwise do
+// by hand. Each command can be repeated. A server represents the host, and a settingsFile its /etc/keel/keel.yaml.
 package setup
 
 import (
@@ -109,7 +111,8 @@ func usage(text string) error {
 	return &report.ExitError{Code: report.ExitUsage, Err: errors.New(text)}
 }
 
-// controlPlaneOf returns the only argument, as HOST:PORT.
+// controlPlaneOf returns the control plane's address from the command's only argument, as HOST:PORT. It adds the
+// default port if the argument has none.
 func controlPlaneOf(args []string) (string, error) {
 	if len(args) != 1 {
 		return "", usage("specify the DNS name or the address of the control plane")
@@ -123,7 +126,7 @@ func controlPlaneOf(args []string) (string, error) {
 }
 
 func portOf(address string) string {
-	_, port, _ := net.SplitHostPort(address) // it has none
+	_, port, _ := net.SplitHostPort(address) // after an error, port is empty
 
 	return port
 }

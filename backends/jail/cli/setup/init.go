@@ -35,7 +35,7 @@ func initCluster(ctx context.Context, s *server, set *initSettings) error {
 	return s.invite(ctx, node.controlPlane, set.Others)
 }
 
-// startCluster starts the control plane, and its first node.
+// startCluster checks this host, starts the control plane on it, and joins it as the first node.
 func (s *server) startCluster(ctx context.Context, set *initSettings) (candidate, error) {
 	node, err := s.checkNode(ctx, set.nodeSettings)
 	if err != nil {
@@ -77,7 +77,8 @@ func (s *server) startCluster(ctx context.Context, set *initSettings) (candidate
 	return node, s.join(ctx, node, token)
 }
 
-// checkCluster comes before the control plane's first start, after which its name and ranges cannot change.
+// checkCluster checks the name and the address ranges of a new cluster. It runs before the control plane's first start,
+// because they cannot be changed afterwards.
 func (s *server) checkCluster(ctx context.Context, set *initSettings, node candidate) error {
 	ranges, err := controlplane.ParseRanges(set.ClusterCIDR, set.ServiceCIDR, set.Network)
 	if err != nil {
@@ -106,7 +107,8 @@ func (s *server) checkCluster(ctx context.Context, set *initSettings, node candi
 	return checkUnit(ctx, controlPlaneSection)
 }
 
-// checkRepeatable refuses what would break the cluster that this server is in, if any.
+// checkRepeatable fails if running keel cluster init would break a cluster that this server already belongs to.
+// Repeating the command with the same name and ranges is allowed.
 func (s *server) checkRepeatable(address string, set clusterSettings) error {
 	operator, operatorErr := clusterclient.Load(s.operatorFile())
 	node, nodeErr := clusterclient.Load(s.agentDir() + agent.CredentialsFile)
@@ -133,7 +135,8 @@ func (s *server) checkRepeatable(address string, set clusterSettings) error {
 	return nil
 }
 
-// prepareRepository returns the zero value if none is wanted.
+// prepareRepository opens the repository for the control plane's backups, and creates it if necessary. Without
+// --backup-credentials, it prints a warning and returns the zero value.
 func (s *server) prepareRepository(ctx context.Context, set backupSettings) (backup.Repository, error) {
 	if set.Credentials == "" {
 		_, _ = fmt.Fprintln(s.env.Err, "Warning: without --backup-credentials, the control plane is lost with this server")

@@ -21,7 +21,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A candidate is a host that has passed its checks.
+// A candidate is a host that has passed the checks for becoming a node.
 type candidate struct {
 	nodeSettings
 	clusterapi.NodeInfo
@@ -42,14 +42,14 @@ func joinCluster(ctx context.Context, s *server, set *joinSettings) error {
 	return s.join(ctx, node, set.Token)
 }
 
-// checkNode changes nothing.
+// checkNode checks that this host can become a node, and determines its name and address. It changes nothing.
 func (s *server) checkNode(ctx context.Context, set nodeSettings) (node candidate, err error) {
 	node.controlPlane, err = controlPlaneOf(s.env.Args)
 	if err != nil {
 		return node, err
 	}
 
-	hostname, _ := os.Hostname() // an empty name is refused
+	hostname, _ := os.Hostname() // after an error, CheckName refuses the empty name
 	short, _, _ := strings.Cut(strings.ToLower(hostname), ".")
 
 	node.NodeID = cmp.Or(set.NodeID, s.settings.text(agentSection, "node-id"), short)
@@ -99,8 +99,8 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 		return fmt.Errorf("join %s: %w", node.controlPlane, err)
 	}
 
-	// With join, an agent without its credentials does not start as a single host. An earlier token would be
-	// redeemed again.
+	// The join setting prevents an agent that has lost its credentials from starting as a single host. Any earlier
+	// token is removed, because the agent would redeem it again.
 	settings := map[string]any{"node-id": node.NodeID, "advertise-addr": node.Advertise, "join": servers, "token": nil}
 	if err := s.settings.update(ctx, agentSection, settings); err != nil {
 		return err
@@ -132,7 +132,8 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 	return nil
 }
 
-// confirm asks the control plane, because a token that was redeemed before is not sent again.
+// confirm verifies that the control plane accepts the node's credentials. This needs its own request, because
+// clusterclient.Join does not send a token again that it has already redeemed.
 func confirm(ctx context.Context, joined clusterclient.Context, node candidate) error {
 	if joined.Name != node.NodeID {
 		return fmt.Errorf("this host is the node %s already: leave out --node-id", joined.Name)

@@ -54,13 +54,13 @@ func listBackups(ctx context.Context, env plugin.Env, settings any) error {
 
 func timeOf(entry backup.Entry) string { return entry.Created.UTC().Format(time.RFC3339) }
 
-// A restoration is a backup that is about to be restored.
+// A restoration is a backup of a control plane that has been read, and is about to be restored.
 type restoration struct {
 	backup.Archive
 
 	repository backup.Repository
 	entry      backup.Entry
-	era        int64 // later than that of any backup
+	era        int64 // the era of the restored control plane; later than the era of any backup
 }
 
 func restoreCluster(ctx context.Context, s *server, set *repositorySettings) error {
@@ -174,7 +174,8 @@ func (s *server) restoreFiles(ctx context.Context, r restoration) error {
 	})
 }
 
-// networkOf returns the setting that keeps the encryption of either the backup or this host, or "".
+// networkOf returns the network setting for the restored control plane. It is "wireguard" if either the backup or this
+// host's settings use encryption, so that a restore never turns encryption off. Otherwise it is "".
 func (s *server) networkOf(r restoration) string {
 	if r.IsEncrypted() || s.settings.text(controlPlaneSection, "network") == "wireguard" {
 		return "wireguard"
@@ -183,7 +184,8 @@ func (s *server) networkOf(r restoration) string {
 	return ""
 }
 
-// restoreKey never replaces another key, which may be its only copy.
+// restoreKey writes the backup's key for Secrets to the key file. It never replaces a different key, because the file
+// may be the only copy of that key.
 func (s *server) restoreKey(ctx context.Context, key string) error {
 	standard := filepath.Join(s.controlPlaneDir(), controlplane.SecretKeyFile)
 	path := cmp.Or(s.settings.text(controlPlaneSection, "secret-key-file"), standard)

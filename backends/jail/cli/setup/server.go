@@ -20,7 +20,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// The sections of the settings file. Each has a unit keel-SECTION.
+// The sections of the settings file. Each section configures the systemd unit keel-SECTION.
 const (
 	agentSection        = "jail-agent"
 	controlPlaneSection = "controlplane"
@@ -41,7 +41,7 @@ func openServer(env plugin.Env) (*server, error) {
 		return nil, &report.ExitError{Code: report.ExitNeedsRoot, Err: errors.New("setting up a server requires root")}
 	}
 
-	// The services read this file, whatever --config says.
+	// The services always read this file, even if --config names another one for this command.
 	settings, err := readSettings("/etc/keel/keel.yaml")
 
 	return &server{env: env, settings: settings}, err
@@ -77,7 +77,7 @@ func checkUnit(ctx context.Context, section string) error {
 	return nil
 }
 
-// start enables and restarts a service, and waits until it works.
+// start enables and restarts the service of a section, and waits up to a minute until works returns nil.
 func start(ctx context.Context, section string, works func() error) error {
 	for _, verb := range []string{"enable", "restart"} {
 		if err := systemctl(ctx, verb, section); err != nil {
@@ -98,7 +98,8 @@ func start(ctx context.Context, section string, works func() error) error {
 	return nil
 }
 
-// call sends a request to the control plane on this host, whose name may still lead elsewhere.
+// call sends a request to the control plane on this host. It connects to the listen address, because the control
+// plane's DNS name may still point to another server.
 func (s *server) call(ctx context.Context, port, pattern string, body, into any) error {
 	operator, err := clusterclient.Load(s.operatorFile())
 	if err != nil {

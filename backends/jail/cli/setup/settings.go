@@ -18,11 +18,11 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A settingsFile is edited in a way that keeps its comments and all other settings.
+// A settingsFile is Keel's YAML configuration file. Editing it preserves the comments and all other settings.
 type settingsFile struct {
 	path     string
 	document yaml.Node
-	sections map[string]map[string]any // as they were read
+	sections map[string]map[string]any // the settings as first read; update does not change this map
 }
 
 func readSettings(path string) (*settingsFile, error) {
@@ -36,7 +36,7 @@ func readSettings(path string) (*settingsFile, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 
-	// The library drops the comments of a file that has nothing else.
+	// The YAML package drops the comments of a file that has only comments, so copy them into a new document.
 	if file.sections == nil {
 		comments := regexp.MustCompile(`(?m)^#.*`).FindAllString(string(data), -1)
 		top := &yaml.Node{Kind: yaml.MappingNode, HeadComment: strings.Join(comments, "\n")}
@@ -48,14 +48,15 @@ func readSettings(path string) (*settingsFile, error) {
 	return file, yaml.Unmarshal(data, &file.document)
 }
 
-// text returns a setting as it was read, or "".
+// text returns a string setting as it was when the file was read, or "" if it was not set.
 func (f *settingsFile) text(section, key string) string {
 	text, _ := f.sections[section][key].(string)
 
 	return text
 }
 
-// update saves some settings of a section. It skips those that are "", and removes those that are nil.
+// update changes settings in one section, and saves the file. A value of "" leaves the setting unchanged, and nil
+// removes the setting.
 func (f *settingsFile) update(ctx context.Context, section string, values map[string]any) error {
 	settings := valueOf(f.document.Content[0], section)
 
@@ -92,7 +93,7 @@ func (f *settingsFile) update(ctx context.Context, section string, values map[st
 		return err
 	}
 
-	// Every command reads the file, so it keeps its mode, and a new one is public.
+	// Every keel command reads this file, so an existing file keeps its mode, and a new file is readable by all users.
 	_, err = root.Put(ctx, f.path, bytes.NewReader(text.Bytes()), host.Attr{})
 
 	return err
@@ -118,7 +119,7 @@ func set(mapping *yaml.Node, key string, value any) error {
 	return err
 }
 
-// valueOf returns the value of a key, which it adds if necessary.
+// valueOf returns the value node of a key in a mapping. It adds the key if it is missing.
 func valueOf(mapping *yaml.Node, key string) *yaml.Node {
 	for pair := range slices.Chunk(mapping.Content, 2) {
 		if pair[0].Value == key {

@@ -10,10 +10,10 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// WithImageVolumes returns a valid jail with the volumes that spec.imageVolumes asks for. paths are the sorted VOLUMEs
-// of its image. It does not change j, and adds nothing to its own result.
+// WithImageVolumes returns j with a volume for each VOLUME of its image that no mount covers, if spec.imageVolumes is
+// set. paths are the image's VOLUMEs, sorted. j is not modified, and a second call on the result adds nothing.
 //
-// A VOLUME at which nothing can be mounted stays in the root.
+// A VOLUME is skipped if a volume at that path would make the jail invalid. Its data then remains in the jail's root.
 func WithImageVolumes(j *apijail.Jail, paths []string) *apijail.Jail {
 	if !j.Spec.ImageVolumes {
 		return j
@@ -39,8 +39,9 @@ func WithImageVolumes(j *apijail.Jail, paths []string) *apijail.Jail {
 	return j
 }
 
-// DeclareImageVolumes adds a volume to the document of a workload for each of these VOLUMEs of its image that no
-// mount covers. On a host the agent does that, but a control plane must know of data to keep its jail in place.
+// DeclareImageVolumes adds a volume to a workload's document for each VOLUME in paths that no mount covers. On a single
+// host, the agent adds these volumes. A cluster needs them in the document, because the control plane must know that a
+// jail has data in order to keep the jail on its node.
 func (o Object) DeclareImageVolumes(paths []string) {
 	jail := &apijail.Jail{APIVersion: apijail.APIVersion, Kind: apijail.Kind, Metadata: o.Metadata, Spec: *o.Spec}
 	jail.Spec.ImageVolumes = true
@@ -48,7 +49,7 @@ func (o Object) DeclareImageVolumes(paths []string) {
 	volumes := WithImageVolumes(jail, slices.Sorted(slices.Values(paths))).Spec.Volumes
 
 	for i, v := range volumes {
-		// A shared one is declared, and has the data from a single host.
+		// Do not rename a shared volume. It was declared explicitly, and holds the data from a single host.
 		if apijail.IsImageVolume(o.Name, v.Name) && !v.Shared {
 			volumes[i].Name = o.ImageVolumeName(v.MountPath)
 		}
@@ -68,8 +69,8 @@ func (o Object) ImageVolumes() (paths []string) {
 	return paths
 }
 
-// ImageVolumeName returns the volume for a VOLUME. It is short in a Service, because the name of each replica
-// comes before it.
+// ImageVolumeName returns the name of the volume for the VOLUME at path. For a Service the name is short, because each
+// replica prefixes it with the replica's own name.
 func (o Object) ImageVolumeName(path string) string {
 	if o.Kind == apijail.Kind {
 		return o.Metadata.ImageVolumeName(path)
@@ -78,15 +79,15 @@ func (o Object) ImageVolumeName(path string) string {
 	return fmt.Sprintf("image-%.3x", sha256.Sum256([]byte(path)))
 }
 
-// IsImageVolume reports whether a volume holds a VOLUME of the image of a jail, which may be a replica.
+// IsImageVolume reports whether a volume was created for a VOLUME of a jail's image. The jail may be a replica.
 func IsImageVolume(jail, volume string) bool {
 	ofReplica := regexp.MustCompile("^" + regexp.QuoteMeta(jail) + "-image-[0-9a-f]{6}$")
 
 	return apijail.IsImageVolume(jail, volume) || ofReplica.MatchString(volume)
 }
 
-// AbandonedVolumes returns a warning for each VOLUME of some orphans that no declared workload writes. A renamed
-// service begins without them.
+// AbandonedVolumes returns a warning for each image volume of the orphans that no declared workload writes. For
+// example, a renamed service gets new, empty image volumes, and its data remains in the volumes of the orphan.
 func AbandonedVolumes(orphans, declared Objects) (warnings []string) {
 	for _, o := range orphans {
 		for _, v := range volumesOf(o) {

@@ -10,14 +10,14 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// Locks lets one client at a time change each application. A lock lasts as long as a connection, so a client
-// that is killed leaves none behind. The zero value is ready to use.
+// Locks lets only one client at a time change each application. A lock is held for as long as the client's connection
+// is open, so a client that is killed leaves no lock behind. The zero value is ready to use.
 type Locks struct {
-	held sync.Map // by name
+	held sync.Map // the names of the locked applications
 }
 
-// Serve implements [jailapi.LockApplication]. It returns when the client is gone or ctx is done, and returns an
-// error only if it has not begun a response.
+// Serve implements [jailapi.LockApplication]. It holds the lock until the client disconnects or ctx is done. If Serve
+// returns an error, it has not written a response.
 func (l *Locks) Serve(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
 	// A server notices a closed connection only once the body has been read.
 	if _, err := io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, 1<<10)); err != nil {
@@ -30,7 +30,7 @@ func (l *Locks) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reques
 	}
 	defer l.held.Delete(name)
 
-	_ = http.NewResponseController(w).Flush() // if the client is gone, the request is done
+	_ = http.NewResponseController(w).Flush() // if the client is gone, the select below returns at once
 
 	select {
 	case <-ctx.Done():

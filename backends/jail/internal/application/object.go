@@ -1,7 +1,9 @@
-// Package application treats several Jails, Services, Secrets and Ingresses as one thing. An application is
-// the objects that have its name in a label. On a single host, the agent also records its latest release.
+// Package application treats the Jails, Services, Secrets and Ingresses of a Compose application as one unit. An
+// application consists of the objects that have the application's name in a label.
 //
-// [NewPlan] decides what a deployment does, without any I/O. Package cli carries that out.
+// An [Object] is one of these four kinds, either as declared or as a server reports it. [NewPlan] compares a [Request]
+// with the existing objects, and returns the [Plan] of a deployment without doing any I/O. The keel compose commands
+// carry out that plan. The agent and the control plane use [Locks] to let one client at a time change an application.
 package application
 
 import (
@@ -19,17 +21,19 @@ type Object struct {
 	Kind string
 	apijail.Metadata
 
-	// Spec is the spec of a Jail, or the template of a Service. It is nil for other kinds, and if it is unreadable.
+	// Spec is the spec of a Jail, or the template of a Service. It is nil for other kinds, and for a jail whose record
+	// is unreadable.
 	Spec *apijail.Spec
 	// Document is only set for a declared object. It is a pointer, such as *apijail.Jail.
 	Document any
-	// Jails is only set for a reported object. It has the jail itself, or the replicas of a Service.
+	// Jails is only set for a reported object. It holds the status of the jail itself, or of each replica of a Service.
 	Jails []jailapi.JailStatus
-	// Deleting is set for a reported workload that is on its way out.
+	// Deleting is set for a reported workload that is being deleted.
 	Deleting bool
 }
 
-// Of returns the object that a document declares. It panics unless that points to one of the four kinds.
+// Of returns the object that a document declares. It panics unless document is a pointer to a Jail, Service, Secret or
+// Ingress.
 func Of(document any) Object {
 	switch doc := document.(type) {
 	case *apijail.Jail:
@@ -53,7 +57,7 @@ func Of(document any) Object {
 // ID returns the kind and the name, such as jail/db.
 func (o Object) ID() string { return strings.ToLower(o.Kind) + "/" + o.Name }
 
-// Component returns the service of the Compose file, or "".
+// Component returns the name of the Compose service that the object belongs to, or "".
 func (o Object) Component() string { return o.Labels[apijail.ComponentLabel] }
 
 // IsOneOff reports whether keel compose run has created the object.
@@ -65,12 +69,13 @@ func (o Object) IsWorkload() bool { return o.Spec != nil }
 // IsDeclared reports whether the object comes from a document, and not from a server's status.
 func (o Object) IsDeclared() bool { return o.Document != nil }
 
-// MayRun is false only if all jails of a reported object are known to be stopped.
+// MayRun reports whether any jail of a reported object may be running. It is false only if all of the jails are known
+// to be stopped.
 func (o Object) MayRun() bool {
 	return slices.ContainsFunc(o.Jails, func(j jailapi.JailStatus) bool { return j.Phase != jailapi.Stopped })
 }
 
-// DependsOn reports whether the object waits for a workload.
+// DependsOn reports whether the object is a workload that names the workload other as a dependency.
 func (o Object) DependsOn(other Object) bool {
 	isOther := func(d apijail.Dependency) bool { return d.Name == other.Name }
 
@@ -85,7 +90,7 @@ func (o Object) RoutesTo(workload Object) bool {
 	return isIngress && workload.IsWorkload() && slices.ContainsFunc(ingress.Spec.Routes(), leadsToIt)
 }
 
-// Objects is a list of objects. Its methods do not change it.
+// Objects is a list of objects. Its methods never modify the list.
 type Objects []Object
 
 // Where returns the objects that match.
@@ -110,7 +115,8 @@ func (all Objects) OfComponents(names ...string) Objects {
 	return all.Where(func(o Object) bool { return slices.Contains(names, o.Component()) })
 }
 
-// Needs returns the strictest condition for which any of the objects waits on a workload, or "" if none depends on it.
+// Needs returns the strictest condition that any of the objects requires of the workload o. It returns "" if none of
+// the objects depends on o.
 func (all Objects) Needs(o Object) apijail.Condition {
 	ascending := []apijail.Condition{"", apijail.Started, apijail.Ready, apijail.Completed}
 	most := 0
@@ -126,7 +132,7 @@ func (all Objects) Needs(o Object) apijail.Condition {
 	return ascending[most]
 }
 
-// WithDependencies returns some of the objects, and all others that they wait for, directly or not.
+// WithDependencies returns the objects in some, together with all objects that they depend on, directly or indirectly.
 func (all Objects) WithDependencies(some Objects) Objects {
 	more := all.Where(func(o Object) bool { return some.Has(o) || some.Needs(o) != "" })
 	if len(more) == len(some) {
@@ -136,7 +142,7 @@ func (all Objects) WithDependencies(some Objects) Objects {
 	return all.WithDependencies(more)
 }
 
-// Find returns the object with the kind and name of another.
+// Find returns the object that has the same kind and name as like.
 func (all Objects) Find(like Object) (Object, bool) {
 	i := slices.IndexFunc(all, func(o Object) bool { return o.Kind == like.Kind && o.Name == like.Name })
 	if i < 0 {
@@ -146,14 +152,14 @@ func (all Objects) Find(like Object) (Object, bool) {
 	return all[i], true
 }
 
-// Has reports whether Find would succeed.
+// Has reports whether the list contains an object with the same kind and name as like.
 func (all Objects) Has(like Object) bool {
 	_, found := all.Find(like)
 
 	return found
 }
 
-// IDs returns the ID of each.
+// IDs returns the ID of each object.
 func (all Objects) IDs() (ids []string) {
 	for _, o := range all {
 		ids = append(ids, o.ID())
@@ -171,7 +177,7 @@ func (all Objects) Images() (refs []string) {
 	return refs
 }
 
-// Documents returns the Document of each.
+// Documents returns the Document of each object.
 func (all Objects) Documents() (documents []any) {
 	for _, o := range all {
 		documents = append(documents, o.Document)
@@ -180,8 +186,8 @@ func (all Objects) Documents() (documents []any) {
 	return documents
 }
 
-// Members returns the reported objects of an application. It fails if a jail that may belong to it is unreadable,
-// because that may still run and write.
+// Members returns the reported objects that belong to an application. It fails if a jail has an unreadable record and a
+// name that suggests it belongs to the application, because that jail may still be running and writing data.
 func (all Objects) Members(application string) (Objects, error) {
 	prefix := strings.ReplaceAll(application, "_", "-") + "-"
 
@@ -224,8 +230,9 @@ func (all Objects) InStartOrder() (ordered Objects) {
 	return ordered
 }
 
-// StopWaves returns groups whose members can stop at the same time, once the earlier groups have: the
-// Ingresses, then each workload before its dependencies, then the Secrets.
+// StopWaves returns the objects in the order in which they are stopped, as groups. The members of a group can stop at
+// the same time, once the earlier groups have stopped. The Ingresses come first, then each workload before its
+// dependencies, and then the Secrets.
 func (all Objects) StopWaves() []Objects {
 	waves := []Objects{all.OfKind(apijail.IngressKind)}
 
@@ -234,7 +241,7 @@ func (all Objects) StopWaves() []Objects {
 			return !slices.ContainsFunc(rest, func(other Object) bool { return other.DependsOn(o) })
 		})
 
-		// Old and new versions can form a cycle during an update.
+		// During an update, the dependencies of old and new versions can form a cycle. Stop all the rest together then.
 		if len(wave) == 0 {
 			wave = rest
 		}

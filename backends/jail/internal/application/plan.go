@@ -15,39 +15,42 @@ import (
 type Request struct {
 	Objects Objects
 
-	// Application is empty for documents that need not be all of one. Nothing is removed then, and the rest of
-	// the fields do not apply.
+	// Application is the name of the application to deploy. It is empty if the documents need not belong to one
+	// application. In that case nothing is removed, and the following fields are ignored.
 	Application string
-	// Declared has all services of the Compose file, including those of inactive profiles.
+	// Declared names all services of the Compose file, including the services of inactive profiles.
 	Declared []string
-	// Active has the documents of all services of the active profiles, selected or not.
+	// Active holds the documents of all services in the active profiles, whether or not they are selected.
 	Active Objects
-	// Selected has the services whose documents are all in Objects.
+	// Selected names the services for which Objects holds all documents.
 	Selected      []string
 	RemoveOrphans bool
-	// NoRecreate keeps the objects of the services that are deployed as they are.
+	// NoRecreate leaves the existing objects of services that are already deployed unchanged.
 	NoRecreate bool
 }
 
 // A Plan lists the objects that a deployment removes, stops, stores and prunes, in that order.
 type Plan struct {
-	// Orphans belong to services that the Compose file no longer has, and stay.
+	// Orphans are the objects of services that are no longer in the Compose file. The deployment does not remove them.
 	Orphans  Objects
 	Warnings []string
 
-	// Remove is deleted, dependants first.
+	// Remove holds the objects to delete, which is done dependants first.
 	Remove Objects
-	// Stop has the workloads that pass their data or a port on to another, and must not run beside it.
+	// Stop holds the workloads that hand their data or a port over to another workload, and must not run at the same
+	// time as that workload.
 	Stop Objects
-	// Store has the documents, in start order. What NoRecreate keeps is there as it was reported.
+	// Store holds the documents to store, in start order. An object that NoRecreate keeps is listed as the server
+	// reported it, without a Document.
 	Store Objects
-	// Prune has the Secrets that are deleted once nothing uses them.
+	// Prune holds the Secrets to delete once nothing uses them.
 	Prune Objects
 
 	existing Objects
 }
 
-// NewPlan compares a request with all objects of a host or cluster. A refusal has the reason Conflict.
+// NewPlan returns the plan for deploying a request. existing must hold all objects of the host or cluster. If the
+// deployment is refused, the error has the reason Conflict.
 func NewPlan(request Request, existing Objects) (*Plan, error) {
 	p := &Plan{Store: request.Objects.InStartOrder(), existing: existing}
 
@@ -93,8 +96,9 @@ func (p *Plan) keepDeployed(members Objects) {
 	p.Store = p.Store.InStartOrder()
 }
 
-// passesPortOn reports whether another workload gets a host port that a Service releases. Each could otherwise wait
-// for the other. A jail on a single host hands it over while it runs: see [Plan.PortHolders].
+// passesPortOn reports whether a Service releases a host port that another workload gets. Such a Service is stopped
+// first, because the two updates could otherwise wait for each other. A jail on a single host hands a port over while
+// it keeps running. See [Plan.PortHolders].
 func (p *Plan) passesPortOn(old Object) bool {
 	next, _ := p.Store.Find(old)
 	if !next.IsDeclared() || old.Kind != apijail.ServiceKind || len(old.Jails) == 0 {
@@ -108,7 +112,8 @@ func (p *Plan) passesPortOn(old Object) bool {
 	})
 }
 
-// placeUndeclared decides about the members for which the request has no document.
+// placeUndeclared adds each member for which the request has no document to Prune, Remove or Orphans, or leaves the
+// member alone.
 func (p *Plan) placeUndeclared(request Request, members Objects) {
 	for _, o := range members {
 		isOrphan := o.Component() != "" && !slices.Contains(request.Declared, o.Component())
@@ -131,7 +136,8 @@ func (p *Plan) placeUndeclared(request Request, members Objects) {
 	}
 }
 
-// checkOwners keeps an application from replacing what merely has the same name.
+// checkOwners refuses to replace an existing object that has the same name, but belongs to another application or
+// another service.
 func (p *Plan) checkOwners() (err error) {
 	for _, o := range p.Store {
 		old, exists := p.existing.Find(o)
@@ -150,8 +156,8 @@ func (p *Plan) checkOwners() (err error) {
 	return err
 }
 
-// checkOrphans refuses a second writer for the data of an orphan, as after a service was renamed. A stopped
-// orphan counts too, because it can be started.
+// checkOrphans refuses a workload that would write the same data as an orphan, for example after a service was renamed.
+// This also applies to a stopped orphan, because the orphan can be started again.
 func (p *Plan) checkOrphans() (err error) {
 	for _, o := range p.Store {
 		for _, volume := range p.newlyWritten(o) {
@@ -184,7 +190,9 @@ func (p *Plan) checkChangedKinds() (err error) {
 	return err
 }
 
-// checkBystanders looks for second writers among the workloads that the deployment leaves alone.
+// checkBystanders checks whether a workload of the plan would begin to write the same data as a workload that the
+// deployment does not touch. That is fine if the Compose file declares both as writers. Otherwise checkSecondWriter
+// decides.
 func (p *Plan) checkBystanders(active Objects) (err error) {
 	handled := slices.Concat(p.Store.Where(Object.IsDeclared), p.Remove, p.Orphans)
 	bystanders := p.existing.Where(func(o Object) bool { return !handled.Has(o) && !o.IsOneOff() })
@@ -205,8 +213,9 @@ func (p *Plan) checkBystanders(active Objects) (err error) {
 	return err
 }
 
-// checkSecondWriter refuses to start a workload beside what looks like its predecessor. Otherwise it only warns,
-// because applications also share data on purpose.
+// checkSecondWriter handles a workload o that would write a volume which other writes too. It refuses o if other may be
+// running and looks like o's predecessor. Otherwise it only adds a warning, because applications also share data on
+// purpose.
 func (p *Plan) checkSecondWriter(o, other Object, volume apijail.Volume) error {
 	problem := fmt.Sprintf("services.%s.volumes: %s writes %s too", o.Component(), other.ID(), describe(volume))
 
@@ -242,7 +251,8 @@ func (p *Plan) warnOfReplacedVolumes() {
 	}
 }
 
-// warnOfMovedVolumes is for a mistyped mount path. A database would start empty, and be healthy.
+// warnOfMovedVolumes warns if a writable volume gets another mount path, which may be a typing error. A database would
+// then start empty, and still look healthy.
 func (p *Plan) warnOfMovedVolumes() {
 	for _, o := range p.Store {
 		old, _ := p.existing.Find(o)
@@ -268,7 +278,8 @@ func (p *Plan) passesDataOn(old Object) bool {
 	})
 }
 
-// newlyWritten returns the volumes that a declared object would write, and its service does not write yet.
+// newlyWritten returns the volumes that a declared object would write, and that no existing object of the same service
+// writes yet.
 func (p *Plan) newlyWritten(o Object) []apijail.Volume {
 	siblings := p.existing.Where(func(old Object) bool {
 		return old.Application() == o.Application() && old.Component() == o.Component()
@@ -279,7 +290,7 @@ func (p *Plan) newlyWritten(o Object) []apijail.Volume {
 	})
 }
 
-// volumesOf returns a copy of the volumes. Those that each replica has for itself are named as for the first.
+// volumesOf returns a copy of a workload's volumes. For a Service, it returns the volumes of the first replica.
 func volumesOf(o Object) []apijail.Volume {
 	switch {
 	case !o.IsWorkload():
@@ -334,7 +345,8 @@ func backedUp(all Objects) (data []string) {
 // Existing returns an object as it was before the deployment.
 func (p *Plan) Existing(o Object) (Object, bool) { return p.existing.Find(o) }
 
-// PortHolders returns the other jails of the plan that publish a port which a workload is about to get.
+// PortHolders returns the other jails that the plan stores, and that currently publish a port which the workload o
+// needs.
 func (p *Plan) PortHolders(o Object) Objects {
 	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(o.Spec.Ports, port.Conflicts) }
 

@@ -9,8 +9,9 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// Reported returns the workloads of a host or cluster. A replica is part of its Service, whose Spec has only the
-// volumes and dependencies. Surge replicas are left out, because only the agent creates and removes them.
+// Reported converts the jails and Services that a host or cluster reports to objects. A replica is not an object of its
+// own, but is listed in the Jails of its Service. The Spec of a Service holds only the volumes and dependencies. Surge
+// replicas are left out, because only the agent creates and removes them.
 func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Objects) {
 	indexOf := map[string]int{}
 
@@ -42,7 +43,8 @@ func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Ob
 			o.Spec = &jail.Record.Spec.Spec
 		}
 
-		// To a node, the jails of its cluster belong to no application of its own.
+		// Drop the labels of a cluster's jail that a node reports, so that the jail is not mistaken for a member of an
+		// application on that node.
 		if jail.Labels()[clusterapi.ClusterLabel] == "" {
 			o.Labels = jail.Labels()
 		}
@@ -53,7 +55,7 @@ func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Ob
 	return all
 }
 
-// IsUp reports whether a jail of a reported object is ready, or has done its work.
+// IsUp reports whether any jail of a reported object is ready, or has exited successfully.
 func (o Object) IsUp() bool {
 	return slices.ContainsFunc(o.Jails, func(j jailapi.JailStatus) bool { return j.Ready || j.HasSucceeded() })
 }
@@ -68,7 +70,7 @@ func (all Objects) Jails() []jailapi.JailStatus {
 	return jails
 }
 
-// A Summary counts the jails of an application, without those of keel compose run.
+// A Summary counts the jails of an application. One-off jails from keel compose run are not counted.
 type Summary struct {
 	Name     string   `json:"name"`
 	Services []string `json:"services"`

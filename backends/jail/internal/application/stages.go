@@ -8,15 +8,15 @@ import (
 
 // A Stage is the part of a release that has to succeed before the next part begins.
 type Stage struct {
-	// Remove is deleted before the stage's documents are stored.
+	// Remove holds the objects to delete before the stage's documents are stored.
 	Remove Objects
-	// Store has documents, in start order.
+	// Store holds the documents to store, in start order.
 	Store Objects
 }
 
-// Stages divides a plan for a release that may be rolled back, so that a bad version of a site changes as little as
-// possible. The first stage has the backends of the Ingresses and everything that those depend on, and the second has the
-// rest. last is what can be removed after both have succeeded.
+// Stages divides the plan of a release that may be rolled back into two stages, so that a bad version of a site changes
+// as little as possible. The first stage has the backends of the Ingresses and everything that they depend on. The
+// second stage has the rest. last holds the objects to remove after both stages have succeeded.
 func (p *Plan) Stages() (stages []Stage, last Objects) {
 	sites := p.Store.Where(func(o Object) bool {
 		routesToIt := func(ingress Object) bool { return ingress.RoutesTo(o) }
@@ -26,7 +26,8 @@ func (p *Plan) Stages() (stages []Stage, last Objects) {
 
 	early := p.Store.WithDependencies(sites)
 
-	// A Secret is stored together with its users, who would otherwise get the new values without their new documents.
+	// A Secret is stored in the same stage as the workloads that use it. They would otherwise get the new values
+	// without their new documents.
 	isEarly := func(o Object) bool {
 		usesIt := func(user Object) bool { return user.IsWorkload() && user.Spec.UsesSecret(o.Name) }
 
@@ -36,7 +37,7 @@ func (p *Plan) Stages() (stages []Stage, last Objects) {
 	first := Stage{Remove: p.Remove.Where(p.isInTheWay), Store: p.Store.Where(isEarly)}
 
 	second := Stage{
-		Remove: p.Remove.OfKind(apijail.IngressKind), // another Ingress may need their hosts
+		Remove: p.Remove.OfKind(apijail.IngressKind), // another Ingress may need their host names
 		Store:  p.Store.Where(func(o Object) bool { return !isEarly(o) }),
 	}
 
@@ -45,7 +46,8 @@ func (p *Plan) Stages() (stages []Stage, last Objects) {
 	return []Stage{first, second}, last
 }
 
-// isInTheWay reports whether a workload that leaves has a port or data that one of the documents needs.
+// isInTheWay reports whether a workload that is to be removed has a port or a volume that one of the new documents
+// needs.
 func (p *Plan) isInTheWay(leaving Object) bool {
 	if !leaving.IsWorkload() {
 		return false

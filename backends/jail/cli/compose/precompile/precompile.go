@@ -1,7 +1,9 @@
-// Package precompile compiles the schema of Compose files while keel compose starts. Import it for that side effect.
+// Package precompile compiles the schema of Compose files in the background while keel compose starts. Package compose
+// imports it for that side effect.
 //
-// That takes about as long as the initialization of the Kubernetes libraries, and a sixth of an unchanged up. This
-// package has few imports, so it is initialized before them.
+// The compilation takes about a sixth of a keel compose up that changes nothing, and about as long as the
+// initialization of the Kubernetes libraries. This package has few imports, so it is initialized before those
+// libraries, and the two run in parallel.
 package precompile
 
 import (
@@ -10,8 +12,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/schema"
 )
 
-func init() { //nolint:gochecknoinits // main is too late
+func init() { //nolint:gochecknoinits // starting this in main would be too late
 	if len(os.Args) >= 2 && os.Args[1] == "compose" {
-		go schema.Validate(map[string]any{}) //nolint:errcheck // the library keeps the schema, or its error
+		go schema.Validate(map[string]any{}) //nolint:errcheck // the library caches the compiled schema, or the error
 	}
 }
