@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/dotenv"
@@ -54,11 +55,17 @@ const (
 // ErrNoFile means that no Compose file was named or found.
 var ErrNoFile = errors.New("there is no compose.yaml in this directory or above it: name the Compose file with -f")
 
+// libraryLock guards the library's global state: its logger, and its table of formats for env files.
+var libraryLock sync.Mutex //nolint:gochecknoglobals // what it guards is global
+
 // Load reads an application, and also returns warnings, such as for a variable that is not set.
 //
-// Load is not safe for concurrent use, because it collects the library's warnings from a global logger. After an error,
-// the library may still be running in the background, so the program should exit.
+// Concurrent calls take turns. After an error, the library may still be running in the background, so the program
+// should exit.
 func Load(ctx context.Context, source Source) (*types.Project, []Finding, error) {
+	libraryLock.Lock()
+	defer libraryLock.Unlock()
+
 	result, err := source.load(ctx, defaultBudget())
 
 	return result.project, result.warnings, err
