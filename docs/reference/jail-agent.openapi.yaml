@@ -9,40 +9,41 @@ components:
             description: 'Applied is the response to PutJail: the steps that the agent took, and the jail''s status after them.'
             properties:
                 address:
-                    description: without the prefix length
+                    description: Address is the jail's IP address, without the prefix length.
                     type: string
                 advice:
-                    description: Advice names something that works, but at a cost. Unlike a Warning, it is no problem to be solved.
+                    description: Advice describes something that works, but has a drawback. Unlike a Warning, Advice needs no action.
                     type: string
                 backoff:
                     $ref: '#/components/schemas/Backoff'
                 blocked:
-                    description: Blocked is set if the jail is not ready because another firewall drops the traffic to its ports, or because an operator has to look at one of its volumes.
+                    description: Blocked is true if the jail is not ready because another firewall drops the traffic to the jail's ports, or because one of the jail's volumes needs an operator's attention.
                     type: boolean
                 changed:
-                    description: the record or the host
+                    description: true if the stored record or the host has changed
                     type: boolean
                 failedUpdate:
-                    description: FailedUpdate explains why the last update has failed, and says whether it was rolled back. It stays until the next apply.
+                    description: FailedUpdate explains why the last update failed, and says whether the update was rolled back. The next apply clears this field.
                     type: string
                 gateway:
-                    description: 'with hostNetwork: where jails reach it'
+                    description: Gateway is only set for a jail with hostNetwork. It is the address at which other jails reach this jail.
                     type: string
                 imageDigest:
                     description: ImageDigest identifies the OCI image. It is empty for a base image.
                     type: string
                 lastError:
-                    description: LastError is the error of the last run, in one line. It is empty after a success.
+                    description: LastError is the error of the last attempt to reconcile the jail, in one line. It is empty if that attempt succeeded.
                     type: string
                 lastExit:
                     $ref: '#/components/schemas/Exit'
+                    description: LastExit describes the most recent exit of the command that the agent knows of.
                 limits:
                     $ref: '#/components/schemas/Limits'
                 message:
-                    description: Message explains why the jail is not ready, unless the cause is an error.
+                    description: Message explains why the jail is not ready. If the cause is an error, see LastError instead.
                     type: string
                 monitoring:
-                    description: Monitoring is true until a new version has passed its probes for its whole monitor period. It may be Ready before.
+                    description: Monitoring is true until a new version has passed its probes for the whole monitor period. The jail may become Ready before that period ends.
                     type: boolean
                 name:
                     type: string
@@ -50,35 +51,36 @@ components:
                     description: Node is only set by a control plane.
                     type: string
                 observedSince:
+                    description: ObservedSince is when the agent started.
                     format: date-time
                     type: string
                 oomKills:
-                    description: OOMKills counts the processes of the last start that exceeded the memory limit, on Linux.
+                    description: OOMKills is the number of processes that were killed at the memory limit since the jail last started. It is only set on Linux.
                     type: integer
                 phase:
                     type: string
                 pid:
-                    description: of the command, on the host
+                    description: PID is the process ID of the jail's command, as the host sees it.
                     type: integer
                 progressing:
-                    description: Progressing is true while the agent pulls an image or stops an outdated command.
+                    description: Progressing is true while the agent is carrying out a change, for example while it pulls an image or stops an outdated command.
                     type: boolean
                 pullFailed:
                     description: PullFailed is true if LastError comes from pulling the image, or from a missing base image.
                     type: boolean
                 ready:
-                    description: Ready is true if the declared command passes its readiness probe or, without a probe, has stayed up for the agent's min-ready time.
+                    description: Ready is true if the declared command passes its readiness probe. Without a probe, Ready is true once the command has been running for the agent's min-ready time.
                     type: boolean
                 record:
                     $ref: '#/components/schemas/Record'
                 restarts:
-                    description: Restarts and LastExit are known since ObservedSince, when the agent started.
+                    description: Restarts is the number of times that the command was restarted since ObservedSince.
                     type: integer
                 running:
-                    description: 'Running is also false if it is unknown: see Phase.'
+                    description: Running is true if the jail's command is running. It is also false if the state is unknown, so check Phase too.
                     type: boolean
                 stale:
-                    description: Stale is true if Ready is false only for want of a recent result, as after a pause of the agent.
+                    description: Stale is true if Ready is false only because the agent has no recent observation of the jail, for example after the agent was paused.
                     type: boolean
                 startedAt:
                     format: date-time
@@ -88,17 +90,17 @@ components:
                         $ref: '#/components/schemas/Step'
                     type: array
                 unhealthy:
-                    description: Unhealthy is set once a probe on Docker's schedule has used up its retries, until it succeeds again.
+                    description: Unhealthy becomes true once a readiness probe with the schedule Docker has used up its retries. It remains true until the probe succeeds again.
                     type: boolean
                 volumes:
                     items:
                         $ref: '#/components/schemas/MountedState'
                     type: array
                 waiting:
-                    description: Waiting is true while the latest spec waits for a dependency. An earlier one may still run.
+                    description: Waiting is true while the latest spec waits for a dependency. An earlier version of the jail may still be running.
                     type: boolean
                 warning:
-                    description: Warning names something that keeps a jail from doing its job, or from keeping its data.
+                    description: Warning describes a problem that prevents the jail from doing its job, or from keeping its data.
                     type: string
             required:
                 - backoff
@@ -117,11 +119,12 @@ components:
             description: Backoff says when the agent next tries to start a jail that keeps failing. Both fields are nil if the agent is not waiting.
             properties:
                 current_delay_secs:
-                    description: the next delay, after another failure
+                    description: Delay is how many seconds the agent will wait if the next attempt fails too.
                     type:
                         - integer
                         - "null"
                 retry_in_secs:
+                    description: RetryIn is the time until the next attempt, in seconds.
                     type:
                         - integer
                         - "null"
@@ -134,7 +137,7 @@ components:
             properties:
                 dump:
                     $ref: '#/components/schemas/Dump'
-                    description: it has the output of a command, and no files
+                    description: Dump is true if the backup contains the output of a dump command instead of the volume's files.
                 every:
                     type: string
                 keep:
@@ -164,17 +167,17 @@ components:
             required: []
             type: object
         Comparison:
-            description: 'A Comparison is the response to DiffJail: the declared and the observed fields of a jail, and the steps that applying it would take.'
+            description: A Comparison is the response to DiffJail and the other diff endpoints. It lists the declared and the observed fields of an object, and the steps that applying the document would take.
             properties:
                 conflict:
-                    description: Conflict is the error with which PutJail would return 409, or empty.
+                    description: Conflict is the error message with which PutJail would return status 409. It is empty if there is no conflict.
                     type: string
                 declared:
                     items:
                         $ref: '#/components/schemas/Field'
                     type: array
                 failure:
-                    description: Failure is the error with which PutJail would return 507, or that of the run as far as known, or empty.
+                    description: Failure is the error message with which PutJail would return status 507, or with which reconciling is already known to fail. It is empty if no failure is expected.
                     type: string
                 observed:
                     items:
@@ -250,7 +253,7 @@ components:
                 - name
             type: object
         Error:
-            description: An Error is the body of a response with status 400 or more. The text names the object, and describes what is wrong and what to do.
+            description: An Error is the body of a response with status 400 or higher. The message names the object, and says what is wrong and what to do.
             properties:
                 error:
                     type: string
@@ -258,26 +261,26 @@ components:
                 - error
             type: object
         Exec:
-            description: 'Exec is the request of ExecJail. It has the headers "Connection: Upgrade" and "Upgrade: keel-exec".'
+            description: 'Exec is the body of an ExecJail request. The request must also have the headers "Connection: Upgrade" and "Upgrade: keel-exec".'
             properties:
                 command:
-                    description: Command is empty for the own command of a jail on standby.
+                    description: Command is the program to run, and its arguments. For a jail on standby, an empty Command runs the jail's own command.
                     items:
                         type: string
                     type: array
                 dir:
-                    description: 'Dir is the working directory. Default: that of the jail''s command.'
+                    description: Dir is the working directory. The default is the working directory of the jail's command.
                     type: string
                 env:
-                    description: Env has further variables, as NAME=VALUE.
+                    description: Env lists additional environment variables, as NAME=VALUE.
                     items:
                         type: string
                     type: array
                 terminal:
                     $ref: '#/components/schemas/Terminal'
-                    description: 'nil: the command gets no terminal'
+                    description: Terminal describes the client's terminal. If it is omitted, the command gets no terminal.
                 user:
-                    description: 'User is USER[:GROUP] of the jail, by name or ID. Default: that of the jail''s command.'
+                    description: User is USER[:GROUP] in the jail, by name or ID. The default is the user of the jail's command.
                     type: string
             required:
                 - command
@@ -298,12 +301,12 @@ components:
                     format: date-time
                     type: string
                 code:
-                    description: 'nil: unknown, and treated as a failure'
+                    description: Code is the exit status. It is nil if the status is unknown, which the agent treats as a failure.
                     type:
                         - integer
                         - "null"
                 output:
-                    description: the last lines; empty if the spec has sensitive values
+                    description: Output holds the last lines that the command wrote. It is empty if the spec has sensitive values.
                     type: string
                 reason:
                     description: OOMKilled, or empty
@@ -324,12 +327,13 @@ components:
                 - name
             type: object
         Field:
-            description: A Field is one value of a jail. Value is nil, a string, a bool, a whole number or a list of strings. At most one of Unknown and Skip is set.
+            description: A Field is one declared or observed value in a Comparison. Value is nil, a string, a bool, an integer or a list of strings. At most one of Unknown and Skip is set.
             properties:
                 kind:
+                    description: Kind classifies the reason in Unknown for programs, such as "timeout".
                     type: string
                 note:
-                    description: 'Note, on an observed field, explains why drift is not corrected: the field cannot change.'
+                    description: Note is set on an observed field that cannot be changed. It explains why the agent does not correct the drift.
                     type: string
                 path:
                     items:
@@ -339,7 +343,7 @@ components:
                     description: Skip is the reason why a declared value is not compared.
                     type: string
                 unknown:
-                    description: Unknown is the reason why an observed value is unknown. Kind is its kind for programs, such as "timeout".
+                    description: Unknown says why an observed value could not be determined.
                     type: string
                 value: {}
             required:
@@ -380,24 +384,24 @@ components:
             description: HandedOver is the response to SetVolumeOwner.
             properties:
                 changed:
-                    description: false if the volume had that owner already
+                    description: false if the volume already had that owner
                     type: boolean
             required:
                 - changed
             type: object
         Host:
-            description: A Host is what an agent tells its local clients about its host.
+            description: 'A Host is the response to GetHost: the host''s disk space, and the agent''s settings that local clients need.'
             properties:
                 free:
                     type: integer
                 lowSpace:
-                    description: LowSpace is the agent's setting low-disk-space, or 0 if the default applies.
+                    description: LowSpace is the value of the agent's low-disk-space setting in bytes, or 0 if the default applies.
                     type: integer
                 restrict:
-                    description: 'Restrict is the agent''s setting of that name: cluster, all or none.'
+                    description: 'Restrict is the value of the agent''s restrict setting: cluster, all or none. The setting says whose jails may use only the paths, devices, capabilities and sysctls that the agent allows.'
                     type: string
                 size:
-                    description: what is used and what is free, without a reserve for root
+                    description: Size is the sum of the used and the free space, in bytes. It excludes space that is reserved for root.
                     type: integer
             required:
                 - free
@@ -428,7 +432,7 @@ components:
                         type: string
                     type: array
                 name:
-                    description: empty if its tag has moved to another image
+                    description: empty if the tag has moved to another image
                     type: string
             required:
                 - jails
@@ -456,37 +460,38 @@ components:
             description: A JailStatus is the state of a jail as the agent last observed it. keel get jails prints it.
             properties:
                 address:
-                    description: without the prefix length
+                    description: Address is the jail's IP address, without the prefix length.
                     type: string
                 advice:
-                    description: Advice names something that works, but at a cost. Unlike a Warning, it is no problem to be solved.
+                    description: Advice describes something that works, but has a drawback. Unlike a Warning, Advice needs no action.
                     type: string
                 backoff:
                     $ref: '#/components/schemas/Backoff'
                 blocked:
-                    description: Blocked is set if the jail is not ready because another firewall drops the traffic to its ports, or because an operator has to look at one of its volumes.
+                    description: Blocked is true if the jail is not ready because another firewall drops the traffic to the jail's ports, or because one of the jail's volumes needs an operator's attention.
                     type: boolean
                 failedUpdate:
-                    description: FailedUpdate explains why the last update has failed, and says whether it was rolled back. It stays until the next apply.
+                    description: FailedUpdate explains why the last update failed, and says whether the update was rolled back. The next apply clears this field.
                     type: string
                 gateway:
-                    description: 'with hostNetwork: where jails reach it'
+                    description: Gateway is only set for a jail with hostNetwork. It is the address at which other jails reach this jail.
                     type: string
                 imageDigest:
                     description: ImageDigest identifies the OCI image. It is empty for a base image.
                     type: string
                 lastError:
-                    description: LastError is the error of the last run, in one line. It is empty after a success.
+                    description: LastError is the error of the last attempt to reconcile the jail, in one line. It is empty if that attempt succeeded.
                     type: string
                 lastExit:
                     $ref: '#/components/schemas/Exit'
+                    description: LastExit describes the most recent exit of the command that the agent knows of.
                 limits:
                     $ref: '#/components/schemas/Limits'
                 message:
-                    description: Message explains why the jail is not ready, unless the cause is an error.
+                    description: Message explains why the jail is not ready. If the cause is an error, see LastError instead.
                     type: string
                 monitoring:
-                    description: Monitoring is true until a new version has passed its probes for its whole monitor period. It may be Ready before.
+                    description: Monitoring is true until a new version has passed its probes for the whole monitor period. The jail may become Ready before that period ends.
                     type: boolean
                 name:
                     type: string
@@ -494,51 +499,52 @@ components:
                     description: Node is only set by a control plane.
                     type: string
                 observedSince:
+                    description: ObservedSince is when the agent started.
                     format: date-time
                     type: string
                 oomKills:
-                    description: OOMKills counts the processes of the last start that exceeded the memory limit, on Linux.
+                    description: OOMKills is the number of processes that were killed at the memory limit since the jail last started. It is only set on Linux.
                     type: integer
                 phase:
                     type: string
                 pid:
-                    description: of the command, on the host
+                    description: PID is the process ID of the jail's command, as the host sees it.
                     type: integer
                 progressing:
-                    description: Progressing is true while the agent pulls an image or stops an outdated command.
+                    description: Progressing is true while the agent is carrying out a change, for example while it pulls an image or stops an outdated command.
                     type: boolean
                 pullFailed:
                     description: PullFailed is true if LastError comes from pulling the image, or from a missing base image.
                     type: boolean
                 ready:
-                    description: Ready is true if the declared command passes its readiness probe or, without a probe, has stayed up for the agent's min-ready time.
+                    description: Ready is true if the declared command passes its readiness probe. Without a probe, Ready is true once the command has been running for the agent's min-ready time.
                     type: boolean
                 record:
                     $ref: '#/components/schemas/Record'
                 restarts:
-                    description: Restarts and LastExit are known since ObservedSince, when the agent started.
+                    description: Restarts is the number of times that the command was restarted since ObservedSince.
                     type: integer
                 running:
-                    description: 'Running is also false if it is unknown: see Phase.'
+                    description: Running is true if the jail's command is running. It is also false if the state is unknown, so check Phase too.
                     type: boolean
                 stale:
-                    description: Stale is true if Ready is false only for want of a recent result, as after a pause of the agent.
+                    description: Stale is true if Ready is false only because the agent has no recent observation of the jail, for example after the agent was paused.
                     type: boolean
                 startedAt:
                     format: date-time
                     type: string
                 unhealthy:
-                    description: Unhealthy is set once a probe on Docker's schedule has used up its retries, until it succeeds again.
+                    description: Unhealthy becomes true once a readiness probe with the schedule Docker has used up its retries. It remains true until the probe succeeds again.
                     type: boolean
                 volumes:
                     items:
                         $ref: '#/components/schemas/MountedState'
                     type: array
                 waiting:
-                    description: Waiting is true while the latest spec waits for a dependency. An earlier one may still run.
+                    description: Waiting is true while the latest spec waits for a dependency. An earlier version of the jail may still be running.
                     type: boolean
                 warning:
-                    description: Warning names something that keeps a jail from doing its job, or from keeping its data.
+                    description: Warning describes a problem that prevents the jail from doing its job, or from keeping its data.
                     type: string
             required:
                 - backoff
@@ -565,13 +571,13 @@ components:
                 memory:
                     type: string
                 notEnforced:
-                    description: NotEnforced is the reason why the host does not enforce them, or empty.
+                    description: NotEnforced says why the host does not enforce the CPU and memory limits. It is empty if they are enforced.
                     type: string
                 quotaNotEnforced:
-                    description: QuotaNotEnforced is the same as NotEnforced for the sizes of the root and the volumes.
+                    description: QuotaNotEnforced says why the host does not enforce the size limits of the root file system and the volumes. It is empty if they are enforced.
                     type: string
                 softMemory:
-                    description: SoftMemory is true if the jail's memory is paged out at the limit, and no process is killed.
+                    description: SoftMemory is true if the host pages out the jail's memory at the limit, instead of killing a process.
                     type: boolean
             required: []
             type: object
@@ -587,7 +593,7 @@ components:
                 - name
             type: object
         MountedState:
-            description: MountedState says whether one volume of a jail is mounted. Mounted is also false if it is unknown.
+            description: MountedState says whether one volume of a jail is mounted. Mounted is also false if the state is unknown.
             properties:
                 mountPath:
                     type: string
@@ -672,10 +678,10 @@ components:
             required: []
             type: object
         Progress:
-            description: Progress is the state of an image pull. The last one has Done or Error set.
+            description: Progress is the state of an image pull. The last Progress in a stream has Done or Error set.
             properties:
                 complete:
-                    description: compressed bytes
+                    description: the compressed bytes downloaded so far
                     type: integer
                 digest:
                     type: string
@@ -684,9 +690,10 @@ components:
                 error:
                     type: string
                 for:
-                    description: 'For and Reason are only set by PullSet: the ID of the jail that needs the image, and the class of Error.'
+                    description: For is the ID of the object that needs the image, such as jail/db. It is only set by PullSet.
                     type: string
                 reason:
+                    description: Reason classifies Error as an HTTP status. It is only set by PullSet.
                     type: integer
                 total:
                     type: integer
@@ -696,15 +703,15 @@ components:
                 - total
             type: object
         Pruned:
-            description: Pruned is what PruneImages has removed.
+            description: Pruned is the response to PruneImages. It describes what was removed.
             properties:
                 images:
-                    description: by name, or else by digest
+                    description: Images lists the removed images by name, or by digest if an image had no name.
                     items:
                         type: string
                     type: array
                 partialBytes:
-                    description: what unfinished pulls had downloaded
+                    description: PartialBytes is the size of the unfinished downloads that were removed.
                     type: integer
             required:
                 - partialBytes
@@ -717,7 +724,7 @@ components:
                 spec:
                     $ref: jail.schema.json
                 stopped:
-                    description: by keel stop
+                    description: true after keel stop
                     type: boolean
             required:
                 - deleting
@@ -726,12 +733,12 @@ components:
             description: Recovered is the response to RestoreBackup. It says which backups were restored on which node, and which jails can now start.
             properties:
                 jails:
-                    description: Jails names the jails of a cluster that have waited for the volumes.
+                    description: Jails lists the jails that were waiting for the restored volumes. It is only set in a cluster.
                     items:
                         type: string
                     type: array
                 node:
-                    description: only in a cluster
+                    description: only set in a cluster
                     type: string
                 volumes:
                     items:
@@ -741,18 +748,18 @@ components:
                 - volumes
             type: object
         RecoveredVolume:
-            description: A RecoveredVolume is a volume that has been filled from a backup.
+            description: A RecoveredVolume is a volume that has been restored from a backup.
             properties:
                 backup:
                     $ref: '#/components/schemas/Backup'
                 deferred:
-                    description: Deferred is set if the backup is only loaded when the volume's jail starts, as a dump has to be.
+                    description: Deferred is true if the backup will only be loaded when the volume's jail starts. For example, a dump can only be loaded by a command in the running jail.
                     type: boolean
                 identity:
                     $ref: '#/components/schemas/VolumeIdentity'
-                    description: Identity has the Series of the backup as its ID, unless this is another volume than the one that was backed up.
+                    description: Identity is the identity of the restored volume. Its ID equals the Series of the backup, unless the backup was restored into a different volume.
                 kept:
-                    description: Kept is the snapshot of the content that was replaced, if there was any.
+                    description: Kept is the name of the snapshot that holds the replaced content. It is empty if no content was replaced.
                     type: string
                 name:
                     type: string
@@ -772,7 +779,7 @@ components:
                     description: Automatic is true if the agent rolls the release back by itself when it fails.
                     type: boolean
                 failure:
-                    description: Failure says why the release was rolled back. It is empty after a rollback on request.
+                    description: Failure says why the release was rolled back. It is empty if an operator asked for the rollback.
                     type: string
                 guarded:
                     description: Guarded lists the changed jails whose failure makes an automatic release fail.
@@ -782,7 +789,7 @@ components:
                 number:
                     type: integer
                 problems:
-                    description: Problems has a sentence for each thing that a finished rollback could not restore.
+                    description: Problems contains one sentence for each thing that a finished rollback could not restore.
                     items:
                         type: string
                     type: array
@@ -834,7 +841,7 @@ components:
             description: 'Restored is the response to RestoreVolume and ImportVolume: the volumes that got new content, and the snapshot of their old content.'
             properties:
                 kept:
-                    description: Kept is the snapshot of the content that was replaced. It is empty for a new volume.
+                    description: Kept is the name of the snapshot that holds the replaced content. It is empty for a new volume.
                     type: string
                 volumes:
                     items:
@@ -900,7 +907,7 @@ components:
             description: A SecretStatus describes a Secret without its values.
             properties:
                 error:
-                    description: Error is the reason why the values cannot be read.
+                    description: Error says why the Secret's values cannot be read. It is empty if they are readable.
                     type: string
                 keys:
                     items:
@@ -913,12 +920,12 @@ components:
                 name:
                     type: string
                 outdated:
-                    description: Outdated lists the workloads in UsedBy that run with earlier values, as after a rollback.
+                    description: Outdated lists the workloads in UsedBy that run with earlier values of the Secret, for example after a rollback.
                     items:
                         type: string
                     type: array
                 usedBy:
-                    description: UsedBy lists the objects that refer to it, such as jail/db or service/web.
+                    description: UsedBy lists the objects that refer to the Secret, such as jail/db or service/web.
                     items:
                         type: string
                     type: array
@@ -1002,10 +1009,10 @@ components:
             description: A Set holds documents that a client is about to apply together, such as those of one Compose file, so that the server can check them first. Its fields name objects by IDs such as jail/db.
             properties:
                 compare:
-                    description: Compare asks for the Comparison of each Verdict.
+                    description: Compare asks CheckSet to include a Comparison in each Verdict.
                     type: boolean
                 ingress:
-                    description: Ingress is the ID of one of the Ingresses, if there are any. They all need the image of nginx.
+                    description: Ingress is the ID of any one of the Ingresses that the client will apply, or empty if there are none. If it is set, PullSet also pulls the nginx image, which all Ingresses need.
                     type: string
                 ingresses:
                     description: Ingresses is only sent to BeginRelease.
@@ -1017,15 +1024,15 @@ components:
                         $ref: jail.schema.json
                     type: array
                 leaving:
-                    description: Leaving has the IDs of the objects that will be deleted first.
+                    description: Leaving lists the IDs of the objects that the client will delete before it applies the documents.
                     items:
                         type: string
                     type: array
                 onlyImages:
-                    description: OnlyImages is set for a PullSet whose documents will not be applied.
+                    description: OnlyImages tells PullSet that the client only wants the images, and will not apply the documents.
                     type: boolean
                 recreate:
-                    description: Recreate has the IDs of the documents that will be sent with ?recreate=true.
+                    description: Recreate lists the IDs of the documents that will be sent with ?recreate=true.
                     items:
                         type: string
                     type: array
@@ -1038,7 +1045,7 @@ components:
                         $ref: '#/components/schemas/Service'
                     type: array
                 start:
-                    description: Start is set if the Jails will be sent with ?start=true.
+                    description: Start is true if the Jails will be sent with ?start=true.
                     type: boolean
             required: []
             type: object
@@ -1052,7 +1059,7 @@ components:
                     format: date-time
                     type: string
                 name:
-                    description: Name is the time in UTC and the cause, such as 20261226-170102-manual.
+                    description: Name consists of the time in UTC and the cause, such as 20261226-170102-manual.
                     type: string
                 volumes:
                     items:
@@ -1182,12 +1189,12 @@ components:
                 - image
             type: object
         Step:
-            description: A Step is one action of the agent. Result is as in the output of keel apply.
+            description: A Step is one action that the agent took, or would take.
             properties:
                 error:
                     type: string
                 result:
-                    description: '"changed", "unchanged", "would change", "undone", "skipped", "noted", "refused" or "failed"'
+                    description: 'Result is the outcome, as in the output of keel apply: "changed", "unchanged", "would change", "undone", "skipped", "noted", "refused" or "failed".'
                     type: string
                 text:
                     type: string
@@ -1222,10 +1229,10 @@ components:
                     format: date-time
                     type: string
                 name:
-                    description: Name is the time in UTC and the cause, such as 20261226-170102-manual.
+                    description: Name consists of the time in UTC and the cause, such as 20261226-170102-manual.
                     type: string
                 pauseSeconds:
-                    description: '0: no jail was paused'
+                    description: PauseSeconds is how long the jails were paused. It is 0 if no jail was paused.
                     type: number
                 volumes:
                     items:
@@ -1246,7 +1253,7 @@ components:
                 rows:
                     type: integer
                 type:
-                    description: $TERM
+                    description: the value of $TERM
                     type: string
             required:
                 - columns
@@ -1287,20 +1294,20 @@ components:
             required: []
             type: object
         Usage:
-            description: Usage is what a jail consumes. A value that is nil is unknown.
+            description: Usage describes the resources that a jail consumes. A nil value means that the amount is unknown.
             properties:
                 cores:
-                    description: 'Cores is the recent use of the CPU: 1 is one core all the time.'
+                    description: Cores is the recent CPU usage. A value of 1 means that the jail kept one core fully busy.
                     type:
                         - number
                         - "null"
                 cpuSeconds:
-                    description: CPUSeconds is the CPU time so far. It may begin again when the jail restarts.
+                    description: CPUSeconds is the total CPU time that the jail has used. The count may restart from zero when the jail restarts.
                     type:
                         - number
                         - "null"
                 error:
-                    description: Error says why values are unknown.
+                    description: Error says why some of the values are unknown.
                     type: string
                 memoryBytes:
                     description: MemoryBytes is the working set on Linux, and the sum of the resident sets on FreeBSD.
@@ -1313,12 +1320,12 @@ components:
                     description: Node is only set by keel top in a cluster.
                     type: string
                 rootBytes:
-                    description: RootBytes is the disk space of what the jail has written to its root file system.
+                    description: RootBytes is the disk space used by the data that the jail has written to its root file system.
                     type:
                         - integer
                         - "null"
                 volumeBytes:
-                    description: VolumeBytes is the disk space of its volumes, without directories of the host.
+                    description: VolumeBytes is the disk space used by the jail's volumes, excluding directories of the host.
                     type:
                         - integer
                         - "null"
@@ -1338,37 +1345,38 @@ components:
                 - secretKeyRef
             type: object
         Verdict:
-            description: 'A Verdict is the dry-run result for one document of a [Set]: whether the server would refuse the document, and what would change.'
+            description: 'A Verdict is the dry-run result for one document of a Set: whether the server would refuse the document, and what would change.'
             properties:
                 comparison:
                     $ref: '#/components/schemas/Comparison'
                 id:
                     type: string
                 imageVolumes:
-                    description: ImageVolumes has the paths of VOLUME, if a control plane has resolved the image.
+                    description: ImageVolumes lists the paths that the image declares with VOLUME. It is only set by a control plane that has resolved the image.
                     items:
                         type: string
                     type: array
                 reason:
+                    description: Reason is the HTTP status with which the server would refuse the document.
                     type: integer
                 refusal:
-                    description: Refusal is the error with which it would be refused, or empty. Reason is the status of that response.
+                    description: Refusal is the error with which the server would refuse the document. It is empty if the server would accept the document.
                     type: string
                 unchanged:
-                    description: Unchanged is set by an agent whose record of the jail would stay as it is.
+                    description: Unchanged is true if applying the document would not change the jail's stored record. Only an agent sets this field.
                     type: boolean
                 warning:
-                    description: Warning is what an operator should know before it is stored, or empty.
+                    description: Warning is something that the operator should know before the document is stored. It may be empty.
                     type: string
             required:
                 - id
             type: object
         Volume:
-            description: A Volume is storage on the host. It outlives jails.
+            description: A Volume is the status of a volume, which is storage on the host that outlives the jails that use it.
             properties:
                 backup:
                     $ref: '#/components/schemas/Backup'
-                    description: Backup is only set if it has a backup plan.
+                    description: Backup is the state of the volume's backups. It is only set if the volume has a backup plan.
                 create:
                     type: boolean
                 group:
@@ -1386,7 +1394,7 @@ components:
                 shared:
                     type: boolean
                 size:
-                    description: 'the quota in bytes; 0: none'
+                    description: the quota in bytes, or 0 for no quota
                     type: string
                 via:
                     type: string
@@ -1398,10 +1406,10 @@ components:
             description: A VolumeIdentity says which volume some data belongs to, and how current the copy is. After a move, for example, the old and the new copy have the same ID, and the new copy has the higher Epoch.
             properties:
                 epoch:
-                    description: Epoch begins at 1, and rises whenever another copy takes over. Only the highest may be used.
+                    description: Epoch begins at 1, and increases whenever another copy takes over. Only the copy with the highest epoch may be used.
                     type: integer
                 id:
-                    description: ID is the same for all copies and backups of one volume. It is empty while it is unknown.
+                    description: ID is the same for all copies and backups of one volume. It is empty if the ID is not known yet.
                     type: string
             required: []
             type: object
@@ -1413,7 +1421,7 @@ openapi: 3.1.0
 paths:
     /applications/{name}/lock:
         post:
-            description: 'LockApplication holds the advisory lock of an application until the client closes the connection. 409: another client has it.'
+            description: LockApplication acquires the advisory lock of an application, and holds it until the client closes the connection. Status 409 means that another client holds the lock.
             parameters:
                 - in: path
                   name: name
@@ -1432,7 +1440,7 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: LockApplication holds the advisory lock of an application until the client closes the connection
+            summary: LockApplication acquires the advisory lock of an application, and holds it until the client closes the connection
     /applications/{name}/release:
         get:
             description: GetRelease returns the latest Release of an application.
@@ -1463,7 +1471,7 @@ paths:
                     description: An error
             summary: GetRelease returns the latest Release of an application
         post:
-            description: 'BeginRelease records what a Set is about to change, and the versions to return to. The response is one line of JSON with the Release, whose number is 0 if there is nothing to record. The connection then stays open. If the client closes it before CompleteRelease, an automatic release is rolled back. 409: the Set repeats a release that was rolled back, and ?retry=true is missing.'
+            description: BeginRelease records what a Set is about to change, and the versions that a rollback would restore. The response is one line of JSON with the Release, whose number is 0 if there is nothing to record. The connection then remains open. If the client closes the connection before it calls CompleteRelease, an automatic release is rolled back. Status 409 means that the Set repeats a release that was rolled back; pass ?retry=true to allow that.
             parameters:
                 - in: path
                   name: name
@@ -1498,7 +1506,7 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: BeginRelease records what a Set is about to change, and the versions to return to
+            summary: BeginRelease records what a Set is about to change, and the versions that a rollback would restore
     /applications/{name}/release/complete:
         post:
             description: CompleteRelease records that all documents of the latest release are stored. The response is the Release.
@@ -1530,7 +1538,7 @@ paths:
             summary: CompleteRelease records that all documents of the latest release are stored
     /applications/{name}/release/rollback:
         post:
-            description: 'RollBackRelease begins to roll back the latest release. The body is a Rollback, and the response is the Release. 409: the release has been rolled back already, or a previous image is missing. Nothing has changed then.'
+            description: RollBackRelease begins to roll back the latest release. The body is a Rollback, and the response is the Release. Status 409 means that the release has already been rolled back, or that the image of a previous version is missing. In both cases, nothing is changed.
             parameters:
                 - in: path
                   name: name
@@ -1591,7 +1599,7 @@ paths:
             summary: ""
     /images:
         get:
-            description: GetImages lists []Image, sorted by name. It waits for the host.
+            description: GetImages lists the images on the host. The response is an []Image, sorted by name. The agent queries the host before it responds.
             responses:
                 "200":
                     content:
@@ -1615,10 +1623,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: GetImages lists []Image, sorted by name
+            summary: GetImages lists the images on the host
     /images/{name}:
         delete:
-            description: 'DeleteImage removes an image by name or digest. 409: a jail uses it.'
+            description: DeleteImage removes an image by name or digest. Status 409 means that a jail uses the image.
             parameters:
                 - in: path
                   name: name
@@ -1639,7 +1647,7 @@ paths:
                     description: An error
             summary: DeleteImage removes an image by name or digest
         put:
-            description: ImportImage imports the archive in the body, and responds with 200 when it is unpacked.
+            description: ImportImage imports an image from the archive in the request body. The agent responds with status 200 once the archive is unpacked.
             parameters:
                 - in: path
                   name: name
@@ -1658,7 +1666,7 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: ImportImage imports the archive in the body, and responds with 200 when it is unpacked
+            summary: ImportImage imports an image from the archive in the request body
     /images/{name}/pull:
         post:
             description: PullImage pulls an image. The response is a stream of Progress, one JSON value per line.
@@ -1690,7 +1698,7 @@ paths:
             summary: PullImage pulls an image
     /images/prune:
         post:
-            description: PruneImages removes the pulled images that no jail uses, and unfinished downloads. The response is Pruned.
+            description: PruneImages removes unfinished downloads, and the pulled images that no jail uses. The response is a Pruned.
             responses:
                 "200":
                     content:
@@ -1710,10 +1718,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: PruneImages removes the pulled images that no jail uses, and unfinished downloads
+            summary: PruneImages removes unfinished downloads, and the pulled images that no jail uses
     /ingresses:
         get:
-            description: ""
+            description: GetIngresses lists all Ingresses. The response is a []clusterapi.Ingress.
             responses:
                 "200":
                     content:
@@ -1737,10 +1745,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: ""
+            summary: GetIngresses lists all Ingresses
     /ingresses/{name}:
         delete:
-            description: ""
+            description: DeleteIngress deletes an Ingress. The response is a clusterapi.Change.
             parameters:
                 - in: path
                   name: name
@@ -1766,9 +1774,9 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: ""
+            summary: DeleteIngress deletes an Ingress
         get:
-            description: ""
+            description: GetIngress returns the status of one Ingress. The response is a clusterapi.Ingress.
             parameters:
                 - in: path
                   name: name
@@ -1794,9 +1802,9 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: ""
+            summary: GetIngress returns the status of one Ingress
         put:
-            description: ""
+            description: PutIngress stores a document of kind Ingress. The response is a clusterapi.Change.
             parameters:
                 - in: path
                   name: name
@@ -1831,10 +1839,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: ""
+            summary: PutIngress stores a document of kind Ingress
     /ingresses/{name}/diff:
         post:
-            description: ""
+            description: DiffIngress compares a document with the stored Ingress, without changing anything. The response is a Comparison.
             parameters:
                 - in: path
                   name: name
@@ -1869,10 +1877,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: ""
+            summary: DiffIngress compares a document with the stored Ingress, without changing anything
     /jails:
         get:
-            description: GetJails lists []JailStatus, sorted by name.
+            description: GetJails lists all jails. The response is a []JailStatus, sorted by name.
             responses:
                 "200":
                     content:
@@ -1896,10 +1904,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: GetJails lists []JailStatus, sorted by name
+            summary: GetJails lists all jails
     /jails/{name}:
         delete:
-            description: 'DeleteJail deletes a jail and keeps its volumes. 200: it is gone. 202: the agent still works on it, and the response is a JailStatus. It comes within ResponseTimeout.'
+            description: DeleteJail deletes a jail, but keeps its volumes. Status 200 means that the jail is gone. Status 202 means that the agent is still deleting the jail, and the response is then a JailStatus. The agent responds within ResponseTimeout.
             parameters:
                 - in: path
                   name: name
@@ -1927,9 +1935,9 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: DeleteJail deletes a jail and keeps its volumes
+            summary: DeleteJail deletes a jail, but keeps its volumes
         get:
-            description: GetJail returns a JailStatus.
+            description: GetJail returns the JailStatus of one jail.
             parameters:
                 - in: path
                   name: name
@@ -1955,9 +1963,9 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: GetJail returns a JailStatus
+            summary: GetJail returns the JailStatus of one jail
         put:
-            description: 'PutJail stores a document of kind Jail, and runs the jail once. The response is Applied: 200 if the jail is as declared, 202 if it is stored and the agent still works on it (see LastError). It comes within ResponseTimeout, even if the run takes longer. Nothing is stored after 400 (invalid), 409 (a field that cannot change, or the address of another jail), 503 (the agent is busy) and 507 (does not fit the host). With ?recreate=true, immutable fields may change and the image''s tag is resolved again.'
+            description: PutJail stores a document of kind Jail, and reconciles the jail once. The response is an Applied. The status is 200 if the jail is as declared, or 202 if the document is stored but the agent is still working on the jail (see LastError). The agent responds within ResponseTimeout, even if reconciling takes longer. Nothing is stored if the status is 400 (the document is invalid), 409 (an immutable field would change, or another jail has the address), 503 (the agent is busy) or 507 (the jail does not fit on the host). With ?recreate=true, immutable fields may change, and the image's tag is resolved again.
             parameters:
                 - in: path
                   name: name
@@ -2001,10 +2009,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: PutJail stores a document of kind Jail, and runs the jail once
+            summary: PutJail stores a document of kind Jail, and reconciles the jail once
     /jails/{name}/diff:
         post:
-            description: DiffJail compares a document with the host and changes nothing. The response is a Comparison. The jail need not exist. It comes within ResponseTimeout.
+            description: DiffJail compares a document of kind Jail with the host, without changing anything. The response is a Comparison. The jail need not exist. The agent responds within ResponseTimeout.
             parameters:
                 - in: path
                   name: name
@@ -2039,10 +2047,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: DiffJail compares a document with the host and changes nothing
+            summary: DiffJail compares a document of kind Jail with the host, without changing anything
     /jails/{name}/exec:
         post:
-            description: 'ExecJail runs a command in a jail that runs or keeps crashing. The body is an Exec. After status 101 the connection has Frames. 409: the jail is stopped, or not created yet.'
+            description: ExecJail runs a command in a jail that is running or keeps crashing. The body is an Exec. After the response with status 101, the connection carries Frames. Status 409 means that the jail is stopped, or has not been created yet.
             parameters:
                 - in: path
                   name: name
@@ -2070,10 +2078,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: ExecJail runs a command in a jail that runs or keeps crashing
+            summary: ExecJail runs a command in a jail that is running or keeps crashing
     /jails/{name}/logs:
         get:
-            description: GetLogs returns the output of the jail's command as text/plain, the oldest first. With ?follow=true the response continues until the client closes the connection. With ?tail=N it starts with the last N lines. ?since= takes a duration or an RFC 3339 time, and leaves out earlier lines. With ?timestamps=true each line begins with its time. With ?failedUpdate=true it returns only the last lines of the version that failedUpdate in the status is about.
+            description: GetLogs returns the output of the jail's command as text/plain, oldest line first. With ?follow=true, the response continues until the client closes the connection. With ?tail=N, the response starts with the last N lines. ?since= takes a duration or an RFC 3339 time, and omits earlier lines. With ?timestamps=true, each line begins with its time. With ?failedUpdate=true, the response contains only the last lines of the version whose update has failed (see failedUpdate in the jail's status).
             parameters:
                 - in: path
                   name: name
@@ -2096,10 +2104,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: GetLogs returns the output of the jail's command as text/plain, the oldest first
+            summary: GetLogs returns the output of the jail's command as text/plain, oldest line first
     /jails/{name}/restart:
         post:
-            description: RestartJail stops a jail and starts it again. It responds like PutJail.
+            description: RestartJail stops a jail and starts it again. The response is the same as for PutJail.
             parameters:
                 - in: path
                   name: name
@@ -2137,7 +2145,7 @@ paths:
             summary: RestartJail stops a jail and starts it again
     /jails/{name}/signal:
         post:
-            description: SignalJail sends the signal in the query parameter signal, such as SIGHUP, to the command of a jail.
+            description: SignalJail sends a signal to the command of a jail. ?signal= names the signal, such as SIGHUP.
             parameters:
                 - in: path
                   name: name
@@ -2163,10 +2171,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: SignalJail sends the signal in the query parameter signal, such as SIGHUP, to the command of a jail
+            summary: SignalJail sends a signal to the command of a jail
     /jails/{name}/start:
         post:
-            description: StartJail starts a stopped or finished jail. It responds like PutJail.
+            description: StartJail starts a jail that was stopped, or whose command has finished. The response is the same as for PutJail.
             parameters:
                 - in: path
                   name: name
@@ -2201,10 +2209,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: StartJail starts a stopped or finished jail
+            summary: StartJail starts a jail that was stopped, or whose command has finished
     /jails/{name}/stop:
         post:
-            description: StopJail stops a jail until StartJail, even across reboots. It responds like PutJail.
+            description: StopJail stops a jail. The jail remains stopped until StartJail, even across reboots. The response is the same as for PutJail.
             parameters:
                 - in: path
                   name: name
@@ -2239,10 +2247,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: StopJail stops a jail until StartJail, even across reboots
+            summary: StopJail stops a jail
     /secrets:
         get:
-            description: GetSecrets lists []SecretStatus, sorted by name.
+            description: GetSecrets lists all Secrets. The response is a []SecretStatus, sorted by name.
             responses:
                 "200":
                     content:
@@ -2266,10 +2274,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: GetSecrets lists []SecretStatus, sorted by name
+            summary: GetSecrets lists all Secrets
     /secrets/{name}:
         delete:
-            description: 'DeleteSecret deletes a Secret. 409: a jail refers to it.'
+            description: DeleteSecret deletes a Secret. Status 409 means that a jail refers to the Secret.
             parameters:
                 - in: path
                   name: name
@@ -2290,7 +2298,7 @@ paths:
                     description: An error
             summary: DeleteSecret deletes a Secret
         get:
-            description: GetSecret returns a SecretStatus.
+            description: GetSecret returns the SecretStatus of one Secret.
             parameters:
                 - in: path
                   name: name
@@ -2316,9 +2324,9 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: GetSecret returns a SecretStatus
+            summary: GetSecret returns the SecretStatus of one Secret
         put:
-            description: 'PutSecret stores a document of kind Secret, and begins to restart the jails whose values have changed. The response is a SecretChange. 409: a jail could not use it, as when its key is missing.'
+            description: PutSecret stores a document of kind Secret, and begins to restart the jails whose values have changed. The response is a SecretChange. Status 409 means that a jail could not run with the new Secret, for example because a key that the jail refers to is missing.
             parameters:
                 - in: path
                   name: name
@@ -2356,7 +2364,7 @@ paths:
             summary: PutSecret stores a document of kind Secret, and begins to restart the jails whose values have changed
     /secrets/{name}/diff:
         post:
-            description: DiffSecret compares a document with the stored one and changes nothing. The response is a Comparison. The Secret need not exist.
+            description: DiffSecret compares a document with the stored Secret, without changing anything. The response is a Comparison. The Secret need not exist.
             parameters:
                 - in: path
                   name: name
@@ -2391,10 +2399,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: DiffSecret compares a document with the stored one and changes nothing
+            summary: DiffSecret compares a document with the stored Secret, without changing anything
     /sets/check:
         post:
-            description: CheckSet says whether the Jails and Services of a Set would be accepted in their order, once its Secrets are stored and what is leaving is gone. It changes nothing. The response is a []Verdict.
+            description: CheckSet checks whether the Jails and Services of a Set would be accepted, without changing anything. The check assumes that the Set's Secrets are stored, that the objects in Leaving are deleted, and that the documents are then applied in order. The response is a []Verdict.
             requestBody:
                 content:
                     application/json:
@@ -2427,10 +2435,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: CheckSet says whether the Jails and Services of a Set would be accepted in their order, once its Secrets are stored and what is leaving is gone
+            summary: CheckSet checks whether the Jails and Services of a Set would be accepted, without changing anything
     /sets/pull:
         post:
-            description: PullSet pulls the images of a Set that the host lacks. The response is a stream of Progress, one JSON value per line, whose last has Done or Error set. In a cluster, the nodes that would run a changed workload pull its image, and check its ports and permissions.
+            description: PullSet pulls the images of a Set that are missing on the host. The response is a stream of Progress, one JSON value per line. The last value has Done or Error set. In a cluster, each node that would run a changed workload pulls the workload's image, and checks the workload's ports and permissions.
             requestBody:
                 content:
                     application/json:
@@ -2459,10 +2467,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: PullSet pulls the images of a Set that the host lacks
+            summary: PullSet pulls the images of a Set that are missing on the host
     /shutdown:
         post:
-            description: Shutdown begins to stop all jails gracefully. They start again with the next agent.
+            description: Shutdown begins to stop all jails gracefully. The jails start again the next time that the agent starts.
             responses:
                 "200":
                     description: See the description of the endpoint
@@ -2478,7 +2486,7 @@ paths:
             summary: Shutdown begins to stop all jails gracefully
     /usage:
         get:
-            description: GetUsage lists []Usage, sorted by name. It measures for one to six seconds.
+            description: GetUsage measures the resources that each jail uses. The response is a []Usage, sorted by name. Measuring takes one to six seconds.
             responses:
                 "200":
                     content:
@@ -2502,10 +2510,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: GetUsage lists []Usage, sorted by name
+            summary: GetUsage measures the resources that each jail uses
     /volumes:
         get:
-            description: GetVolumes lists []Volume, sorted by name. It waits for the host.
+            description: GetVolumes lists all volumes. The response is a []Volume, sorted by name. The agent queries the host before it responds.
             responses:
                 "200":
                     content:
@@ -2529,10 +2537,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: GetVolumes lists []Volume, sorted by name
+            summary: GetVolumes lists all volumes
     /volumes/{name}:
         delete:
-            description: 'DeleteVolume destroys a volume with its data, and waits for the host. 409: a jail declares it.'
+            description: DeleteVolume destroys a volume and its data. The agent responds once the volume is gone. Status 409 means that a jail declares the volume.
             parameters:
                 - in: path
                   name: name
@@ -2551,9 +2559,9 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: DeleteVolume destroys a volume with its data, and waits for the host
+            summary: DeleteVolume destroys a volume and its data
         get:
-            description: GetVolume returns a Volume. It waits for the host.
+            description: GetVolume returns one Volume. The agent queries the host before it responds.
             parameters:
                 - in: path
                   name: name
@@ -2579,10 +2587,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: GetVolume returns a Volume
+            summary: GetVolume returns one Volume
     /volumes/{name}/archive:
         get:
-            description: 'ExportVolume returns a volume as a tar archive: as it is now, or in the snapshot ?snapshot=. It takes ?maxPause= too.'
+            description: ExportVolume returns the content of a volume as a tar archive. By default it exports the current content, and ?snapshot= selects a snapshot instead. ?maxPause= has the same meaning as for TakeSnapshot.
             parameters:
                 - in: path
                   name: name
@@ -2601,9 +2609,9 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: 'ExportVolume returns a volume as a tar archive: as it is now, or in the snapshot ?snapshot='
+            summary: ExportVolume returns the content of a volume as a tar archive
         put:
-            description: 'ImportVolume creates a volume from the tar archive in the body. With ?replace=true it restores an existing one from that, and without it that is 409. The response is Restored. 400: the archive is damaged or unsafe.'
+            description: ImportVolume creates a volume from the tar archive in the request body. If the volume exists, the request fails with status 409, unless ?replace=true allows the archive to replace the volume's content. The response is a Restored. Status 400 means that the archive is damaged or unsafe.
             parameters:
                 - in: path
                   name: name
@@ -2629,10 +2637,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: ImportVolume creates a volume from the tar archive in the body
+            summary: ImportVolume creates a volume from the tar archive in the request body
     /volumes/{name}/backups:
         get:
-            description: GetBackups lists the []Backup of all volumes with that name in the repository, the oldest first.
+            description: GetBackups lists the backups in a volume's repository that have the volume's name. That includes the backups of other volumes with the same name. The response is a []Backup, oldest first.
             parameters:
                 - in: path
                   name: name
@@ -2662,9 +2670,9 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: GetBackups lists the []Backup of all volumes with that name in the repository, the oldest first
+            summary: GetBackups lists the backups in a volume's repository that have the volume's name
         post:
-            description: TakeBackup backs up a volume at once, and the other volumes of its jail that declare a backup. The response is the []Backup that were made. With ?retry=true it only repeats a scheduled backup that has failed, and responds with its error or an empty list. That backup outlasts the request.
+            description: TakeBackup immediately backs up a volume, together with the other volumes of its jail that declare a backup. The response is a []Backup with the new backups. With ?retry=true, the agent only repeats a scheduled backup that has failed. The response is then the error of that backup, or an empty list on success. The repeated backup continues even if the request is cancelled.
             parameters:
                 - in: path
                   name: name
@@ -2694,10 +2702,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: TakeBackup backs up a volume at once, and the other volumes of its jail that declare a backup
+            summary: TakeBackup immediately backs up a volume, together with the other volumes of its jail that declare a backup
     /volumes/{name}/backups/find:
         post:
-            description: FindBackups is GetBackups for a volume without a backup plan on the host, or for AllVolumes.
+            description: FindBackups lists backups like GetBackups, but the volume needs no backup plan on the host. ?secret= names the Secret of the repository. To list the backups of all volumes, use the name _all (AllVolumes).
             parameters:
                 - in: path
                   name: name
@@ -2727,10 +2735,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: FindBackups is GetBackups for a volume without a backup plan on the host, or for AllVolumes
+            summary: FindBackups lists backups like GetBackups, but the volume needs no backup plan on the host
     /volumes/{name}/backups/restore:
         post:
-            description: RestoreBackup fills a volume from the backup ?backup=, or from the latest one of the volume ?from=, which is by default itself. A volume that exists or was lost keeps its identity. Any other is new, and leaves the original alone, unless ?takeOver=true. ?replace=true allows existing data to be replaced by the latest backup, or by that of another volume, and ?allowUnencrypted=true a dataset without encryption. The response is a Recovered. With a lost volume, a control plane also restores those that must be on the same node, and then starts their jails there. ?backup= may then be repeated, and each ?startEmpty= names a volume whose data is discarded. It sends the node the lowest ?epoch=.
+            description: RestoreBackup restores a volume from a backup. ?backup= is the ID of the backup. Without an ID, the latest backup of the volume ?from= is used, which defaults to the volume being restored. The response is a Recovered. A volume that exists or was lost keeps its identity. Any other volume is created as an independent copy, and the original is not affected. With ?takeOver=true, the new volume continues the original instead. ?replace=true is required to overwrite existing data with the latest backup, or with the backup of another volume. ?allowUnencrypted=true allows a restore into a dataset that is not encrypted. When a control plane restores a lost volume, it also restores the volumes that must be on the same node, and then starts their jails on that node. In this case ?backup= may be repeated, and each ?startEmpty= names a volume whose data is discarded. In its request to the node, the control plane adds ?epoch=, the lowest epoch that the restored copy may get.
             parameters:
                 - in: path
                   name: name
@@ -2756,10 +2764,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: RestoreBackup fills a volume from the backup ?backup=, or from the latest one of the volume ?from=, which is by default itself
+            summary: RestoreBackup restores a volume from a backup
     /volumes/{name}/backups/verify:
         post:
-            description: VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without a network, and waits for its readiness probe for the duration ?wait=. The response is the []Backup that were used.
+            description: VerifyBackup tests whether a jail works on the latest backups of its volumes. The agent restores the backups into a temporary copy of the jail that has no network, and waits for the readiness probe to succeed. ?wait= is the longest time to wait, such as 5m. The response is a []Backup with the backups that were tested.
             parameters:
                 - in: path
                   name: name
@@ -2789,10 +2797,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: VerifyBackup restores the latest backups of a jail's volumes into a temporary copy of the jail without a network, and waits for its readiness probe for the duration ?wait=
+            summary: VerifyBackup tests whether a jail works on the latest backups of its volumes
     /volumes/{name}/owner:
         put:
-            description: SetVolumeOwner hands a volume over to the owner in ?owner=, which is host or cluster. No jail may declare the volume meanwhile. The response is a HandedOver.
+            description: SetVolumeOwner hands a volume over to another owner. ?owner= is the new owner, either host or cluster. The request fails if a jail declares the volume. The response is a HandedOver.
             parameters:
                 - in: path
                   name: name
@@ -2818,7 +2826,7 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: SetVolumeOwner hands a volume over to the owner in ?owner=, which is host or cluster
+            summary: SetVolumeOwner hands a volume over to another owner
     /volumes/{name}/promote:
         post:
             description: ""
@@ -2850,7 +2858,7 @@ paths:
             summary: ""
     /volumes/{name}/restore:
         post:
-            description: RestoreVolume restores all volumes of the snapshot ?snapshot=, or with ?only=true only this one. Their jails are stopped meanwhile. The response is Restored.
+            description: RestoreVolume restores volumes from a snapshot. ?snapshot= names the snapshot. All volumes in the snapshot are restored, or with ?only=true just the volume in the path. The jails that use these volumes are stopped during the restore. The response is a Restored.
             parameters:
                 - in: path
                   name: name
@@ -2876,10 +2884,10 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: RestoreVolume restores all volumes of the snapshot ?snapshot=, or with ?only=true only this one
+            summary: RestoreVolume restores volumes from a snapshot
     /volumes/{name}/snapshots:
         delete:
-            description: DeleteSnapshot destroys the snapshot ?snapshot= of all its volumes. The response is that Snapshot.
+            description: DeleteSnapshot destroys a snapshot, for all volumes that the snapshot includes. ?snapshot= names the snapshot. The response is the deleted Snapshot.
             parameters:
                 - in: path
                   name: name
@@ -2905,9 +2913,9 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: DeleteSnapshot destroys the snapshot ?snapshot= of all its volumes
+            summary: DeleteSnapshot destroys a snapshot, for all volumes that the snapshot includes
         get:
-            description: GetSnapshots lists the []Snapshot that have a volume, the oldest first.
+            description: GetSnapshots lists the snapshots that include a volume. The response is a []Snapshot, oldest first.
             parameters:
                 - in: path
                   name: name
@@ -2937,9 +2945,9 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: GetSnapshots lists the []Snapshot that have a volume, the oldest first
+            summary: GetSnapshots lists the snapshots that include a volume
         post:
-            description: TakeSnapshot captures a volume, and at the same instant all other volumes of its jails. The response is Taken. ?maxPause= takes a duration, and limits the pause of the jails.
+            description: TakeSnapshot takes a snapshot of a volume. The snapshot also captures, at the same instant, all other volumes of the jails that use this volume. ?maxPause= takes a duration, and limits how long those jails may be paused. The response is a Taken.
             parameters:
                 - in: path
                   name: name
@@ -2965,6 +2973,6 @@ paths:
                             schema:
                                 $ref: '#/components/schemas/Error'
                     description: An error
-            summary: TakeSnapshot captures a volume, and at the same instant all other volumes of its jails
+            summary: TakeSnapshot takes a snapshot of a volume
 servers:
     - url: http://keel
