@@ -63,8 +63,8 @@ func startSimulatedHost(t *testing.T, images ...string) *simulatedHost {
 	})
 
 	await.Until(t, "the agent's socket", func() bool {
-		_, err := os.Stat(h.socket())
-		return err == nil
+		conn, err := net.Dial("unix", h.socket()) // the file exists before the agent listens
+		return err == nil && conn.Close() == nil
 	})
 
 	for _, image := range images {

@@ -70,6 +70,7 @@ func (f *fixture) runMember() *manager.Manager {
 		Proxy:     idleProxy{},
 		Manager:   manager,
 		Ingress: ingress.New(ingress.Options{
+			Manager:      manager,
 			Traffic:      ingress.NewTraffic(nil, nil, time.Now),
 			Jail:         new(apijail.Jail),
 			Files:        tempTree(),
