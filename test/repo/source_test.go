@@ -88,6 +88,7 @@ var exceptions = map[string]string{
 	"backends/jail/storage/filework/child.go":            "gochecknoinits",   // likewise
 	"backends/jail/cli/compose/precompile/precompile.go": "gochecknoinits",   // likewise
 	"api/kata/parse.go":                                  "gochecknoglobals", // a cache of compiled patterns
+	"backends/jail/cli/compose/load.go":                  "gochecknoglobals", // a lock for the global state of a library
 }
 
 func TestSource_hasNoInitAndNoState(t *testing.T) {
