@@ -209,8 +209,10 @@ func (s stockServer) deploy() {
 	s.internet.sh(readNote)
 	s.prints(s.asAdmin(s.step("Undo it")), "(?s)unchanged ingress.*no problems")
 
-	s.fails(s.asAdmin("sed -i.good 's/port: 80,/port: 8080,/' compose.override.yaml; keel compose up --wait --wait-timeout 10"), "ingress/")
-	s.eventually("keel status | grep 'refuses connections on port 8080'")
+	// The surge replica does not listen on the new port, so the release is rolled back before a visitor notices.
+	s.fails(s.asAdmin("sed -i.good 's/port: 80,/port: 8080,/' compose.override.yaml; keel compose up --wait --wait-timeout 10"), "notes-web")
+	s.eventually("keel status | grep 'the release was rolled back'")
+	s.internet.sh(readNote)
 	s.prints(s.asAdmin("mv compose.override.yaml.good compose.override.yaml; keel compose up --wait; keel status"), "no problems")
 }
 
