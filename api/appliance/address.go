@@ -127,7 +127,7 @@ func ParseAddress(s string) (netip.Addr, error) {
 
 	bad := func(r rune) bool { return r == '/' || r == '%' || unicode.IsSpace(r) || !unicode.IsPrint(r) }
 	if strings.ContainsFunc(a.Zone(), bad) {
-		return netip.Addr{}, fmt.Errorf("parse address: zone %q names no interface", a.Zone())
+		return netip.Addr{}, fmt.Errorf("parse address: zone %q is not a valid interface name", a.Zone())
 	}
 
 	return a, nil
@@ -141,7 +141,7 @@ func literalAddress() kind {
 
 	k.check = func(v *document.Value) string {
 		if isLocalhost(v.Text) {
-			return "write ::1 or 127.0.0.1, or both: " + v.Text + " is only one of them"
+			return "write ::1 or 127.0.0.1, or both: " + v.Text + " resolves to only one of these addresses"
 		}
 		return check(v)
 	}
@@ -175,7 +175,7 @@ func familyOf(a netip.Addr) string {
 // interfaceIn accepts an interface address of the given family, "IPv4" or "IPv6", in CIDR notation. An IPv6 address
 // must not be link-local, loopback, multicast or unspecified.
 func interfaceIn(family string) kind {
-	message := "must be an " + family + " address with a prefix length, which other hosts can reach"
+	message := "must be an " + family + " address with a prefix length, and must be reachable from other hosts"
 	k := text(prefixes(), message, func(s string) bool {
 		p, err := netip.ParsePrefix(s)
 		a := p.Addr()

@@ -70,7 +70,8 @@ func (val *validator) secrets() {
 		isLogin := name != "db_password" && slices.Contains(known, name)
 		generated := val.spec.Bool(at.Key("generate")...)
 		if isLogin && generated && !val.spec.Bool("first_login_wizard") {
-			val.conflict(at.Key("generate"), "the user could not log in: set first_login_wizard to true, or use file")
+			val.conflict(at.Key("generate"), "nobody would know the generated password: "+
+				"set first_login_wizard to true, or provide the password with the key file")
 		}
 	}
 }
@@ -126,7 +127,8 @@ func (val *validator) monitoredLinks() {
 
 		service := strings.NewReplacer(".", "_", "-", "_").Replace(name)
 		if other := services[service]; other != "" {
-			val.conflict(at, "differs from %s only in characters that Monit does not accept", other)
+			val.conflict(at, "would get the same Monit check name as %s, because . and - are replaced with _: "+
+				"monitor only one of the two interfaces", other)
 		}
 
 		services[service] = name
@@ -137,7 +139,7 @@ func (val *validator) channels() {
 	notify := document.Path{"monitor", "notify"}
 	email := val.spec.Bool(notify.Key("email")...)
 	if email && !strings.Contains(val.spec.Text("security", "alerts"), "@") {
-		val.conflict(notify.Key("email"), "security.alerts must be an address")
+		val.conflict(notify.Key("email"), "security.alerts must be an email address, to which the alerts are sent")
 		return
 	}
 
@@ -153,7 +155,8 @@ func (val *validator) appliance() {
 	advanced := val.spec.Text("installation", "mode") == "cloud_advanced"
 
 	if len(val.spec.Keys("overlays")) > 0 && !val.has("appliance") {
-		val.conflict(document.Path{"overlays"}, "appliance is required: its manifest defines the overlays")
+		val.conflict(document.Path{"overlays"}, "appliance.name is required, because the appliance's manifest "+
+			"defines the overlays")
 	}
 	if val.spec.Text("overlays", "etcd") == "enabled" && !advanced {
 		val.conflict(document.Path{"overlays", "etcd"}, "installation.mode must be cloud_advanced")

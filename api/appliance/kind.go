@@ -230,10 +230,10 @@ func either(k, other kind) kind {
 // secret accepts a secret reference: {file: PATH} or, if generate is set, {generate: true}. file validates PATH.
 func secret(file kind, generate bool) kind {
 	path := maps.Clone(file.schema)
-	path["description"] = "The file that holds the secret. Only its owner may have access to it."
+	path["description"] = "The path of the file that contains the secret. The file must be accessible only to its owner."
 
 	keys := schema{"file": path}
-	msg := "must have only the key file"
+	msg := "must contain only the key file, as in {file: PATH}"
 	if generate {
 		keys["generate"] = schema{"const": true, "description": "Generates a random value at first boot."}
 		msg = "exactly one of file, generate is required"

@@ -83,7 +83,7 @@ func patternPrefix(s string) netip.Prefix {
 // addresses in the network must begin in the same way.
 func checkMariaDBOrigin(s string) string {
 	if isPattern(s) && strings.Contains(s, "::") {
-		return "MariaDB matches the text of an address: write all groups of the pattern, without ::"
+		return "MariaDB compares addresses as text: write out all groups of the pattern, without ::"
 	}
 
 	p, err := netip.ParsePrefix(s)
@@ -99,9 +99,9 @@ func checkMariaDBOrigin(s string) string {
 
 	switch {
 	case p.Bits() == 0:
-		return "MariaDB would let every host replicate: name a network"
+		return "MariaDB would let every host replicate: specify the network of the replicas"
 	case p.Bits()%size != 0:
-		return fmt.Sprintf("MariaDB cannot match /%d: use a multiple of %d", p.Bits(), size)
+		return fmt.Sprintf("MariaDB cannot match /%d: use a prefix length that is a multiple of %d", p.Bits(), size)
 	case p.Addr().Is4():
 		return ""
 	}
@@ -130,7 +130,8 @@ func checkCommonPrefix(p netip.Prefix) string {
 
 		example[15] = 1
 		if a := netip.AddrFrom16(example); !strings.HasPrefix(a.String(), begin) {
-			return fmt.Sprintf("MariaDB cannot match this network: it writes %v, which does not begin with %s",
+			return fmt.Sprintf(
+				"MariaDB cannot match this network, because addresses are compared as text and %v does not begin with %s",
 				a, begin)
 		}
 	}

@@ -93,7 +93,8 @@ func onPair() reason {
 		if v := s.Get("appliance", "vip"); v == nil || v.IsNull() {
 			return ""
 		}
-		return "on a pair (appliance.vip) it depends on the node that has the shared address, which this version of keel does not read"
+		return "on a pair of nodes (appliance.vip), this value depends on which node holds the shared address, " +
+			"and this version of keel cannot determine that"
 	}}
 }
 

@@ -92,7 +92,7 @@ func TestField_reasons(t *testing.T) {
 		{"database: {server: {engine: redis, role: primary}}", "database.server.replication.allowed_from", ""},
 		{
 			`appliance: {name: web, vip: "fd7a:11c2:90::ffff:1"}, network: {overlay: {wireguard: {address: "fd7a:11c2:90::1/64"}}}`, "database.server.listen",
-			"on a pair (appliance.vip) it depends on the node that has the shared address, which this version of keel does not read",
+			"on a pair of nodes (appliance.vip), this value depends on which node holds the shared address, and this version of keel cannot determine that",
 		},
 		{
 			"database: {server: {engine: redis, role: primary}}", "database.server.replication.primary.port",

@@ -98,7 +98,7 @@ func (s *Spec) renameKey(v *document.Value, path document.Path, old, name string
 	warning := fmt.Sprintf("%s is deprecated, rename it to %s", path.Key(old), path.Key(name))
 	if v.Get(name) != nil {
 		v.Entries = slices.Delete(v.Entries, i, i+1)
-		warning += ", which is also there and is used"
+		warning += "; the spec contains both keys, so the deprecated key is ignored"
 	} else {
 		key := *v.Entries[i].Key
 		key.Text = name

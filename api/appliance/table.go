@@ -94,7 +94,7 @@ func table() []row {
 			renamed("updates", skipOr(matching("[Ff][Oo][Rr][Cc][Ee]", "must be force"), "must be skip or force")),
 			firstUpdate,
 		),
-		field("security.allow_lockout", boolean(), because("consent to a change: it leaves no trace")),
+		field("security.allow_lockout", boolean(), because("a permission for apply, which the machine does not record")),
 
 		field("first_login_wizard", boolean(), firstBoot),
 

@@ -127,7 +127,7 @@ func unknown(n *node, key string) string {
 	case len(n.path) == 0:
 		return "unknown top level key"
 	case near != "":
-		return "unknown key, is " + near + " meant? valid keys are " + known
+		return "unknown key, did you mean " + near + "? valid keys are " + known
 	}
 
 	return "unknown key; valid keys are " + known

@@ -56,7 +56,7 @@ func (val *validator) wireguard() {
 	}
 
 	if slices.Contains(val.spec.Keys("network", "interfaces"), val.device()) {
-		val.conflict(at.Key("interface"), "%s is an interface in network.interfaces", val.device())
+		val.conflict(at.Key("interface"), "%s is already declared in network.interfaces: choose another name", val.device())
 	}
 
 	var peers []*document.Value
@@ -89,7 +89,7 @@ func (val *validator) checkPeers(at document.Path, peers []*document.Value, outs
 
 		key := peer.Get("public_key")
 		if other, taken := peerOfKey[textOf(key)]; taken && !null(key) {
-			val.fail(path.Key("public_key"), key, "is also the key of peers[%d]", other)
+			val.fail(path.Key("public_key"), key, "is also the key of peers[%d]: each peer needs its own key", other)
 		}
 
 		peerOfKey[textOf(key)] = i
@@ -106,7 +106,8 @@ func (val *validator) checkPeers(at document.Path, peers []*document.Value, outs
 
 			route := canonical(item.Text)
 			if other, taken := peerOfRoute[route]; taken && other != i {
-				val.fail(path.Key("allowed_ips"), item, "%s is also in peers[%d]", route, other)
+				val.fail(path.Key("allowed_ips"), item, "%s is also in peers[%d]: "+
+					"a network can be routed to only one peer", route, other)
 			}
 
 			peerOfRoute[route] = i
@@ -140,7 +141,8 @@ func (val *validator) checkOverlayPrefix(path document.Path, v *document.Value, 
 
 	for _, other := range outside {
 		if p.Overlaps(other.Prefix) {
-			val.fail(path, v, "%v overlaps with %s: packets to it would take the overlay", p, other.path)
+			val.fail(path, v, "%v overlaps with %s: traffic to that destination would be sent into "+
+				"the WireGuard tunnel", p, other.path)
 			return
 		}
 	}
@@ -185,7 +187,7 @@ func (val *validator) vip(at document.Path, peers []*document.Value) {
 		example := [16]byte(append(given[:12:12], 0xff, 0xff, 0, 1))
 		val.conflict(path, "must be an address such as %v", netip.AddrFrom16(example))
 	case vip == own.Addr():
-		val.conflict(path, "is the address of this node")
+		val.conflict(path, "must differ from this node's own WireGuard address")
 	}
 
 	for i, peer := range peers {
@@ -196,7 +198,7 @@ func (val *validator) vip(at document.Path, peers []*document.Value) {
 
 		for _, item := range allowed.Items {
 			if p, err := netip.ParsePrefix(item.Text); err == nil && p.Contains(vip) {
-				val.conflict(path, "is in allowed_ips of peers[%d]", i)
+				val.conflict(path, "must not be inside the allowed_ips of peers[%d]", i)
 			}
 		}
 	}

@@ -70,7 +70,8 @@ func checkBlocks(crs []bool, n *yaml.Node) error {
 		last := min(first+strings.Count(n.Value, "\n"), len(crs))
 		if i := slices.Index(crs[first:last], true); i >= 0 {
 			return fmt.Errorf(
-				"line %d: the line of a block ends in CR, which YAML reads as LF; save the file with LF, or use contentBase64",
+				"line %d: a line of a block (| or >) ends in CR, which YAML reads as LF; save the file with LF, "+
+					"or use contentBase64",
 				first+i+1)
 		}
 	}
@@ -94,7 +95,7 @@ var (
 func explain(err error, text []byte) error {
 	message := strings.TrimPrefix(err.Error(), "yaml: ")
 	message = unknownAnchor.ReplaceAllString(message,
-		"an alias (*) names no anchor; put a value that begins with * in quotes")
+		"an alias (*) refers to an anchor (&) that is not defined; put a value that begins with * in quotes")
 	advice := ""
 
 	switch {

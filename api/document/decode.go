@@ -320,7 +320,7 @@ func (r *reader) known(key string, fields []field) string {
 
 	list := "; valid keys are " + strings.Join(read, ", ")
 	if near := Nearest(key, names); key != "" && near != "" && !r.Secret {
-		return fmt.Sprintf(", is %s meant?%s", near, list[1:])
+		return fmt.Sprintf(", did you mean %s?%s", near, list[1:])
 	}
 
 	return list

@@ -77,12 +77,12 @@ func TestDecode_problems(t *testing.T) {
 	}{
 		{"required", "on: true\n", false, "line 1: text: is missing"},
 		{"null is not given", "text:\n", false, "line 1: text: is missing"},
-		{"unknown", "text: a\ntxt: b\n", false, "line 2: txt: unknown key, is text meant? valid keys are text, on, count, port, map, list, pointer, every"},
+		{"unknown", "text: a\ntxt: b\n", false, "line 2: txt: unknown key, did you mean text? valid keys are text, on, count, port, map, list, pointer, every"},
 		{"unknown in a Secret", "text: a\nhunter2: b\n", true, "line 2: unknown key; valid keys are text, on, count, port, map, list, pointer, every"},
 		{"refused", "text: a\nstatus: {}\n", false, "line 2: status: is written by the agent"},
 		{"repeated", "text: a\ntext: b\n", false, "line 2: text: is duplicated, first in line 1"},
 		{"repeated in a Secret", "text: a\nhunter2: a\nhunter2: b\n", true, "line 2: unknown key; valid keys are text, on, count, port, map, list, pointer, every\nline 3: a key is duplicated, first in line 2"},
-		{"in flow, with a column", "text: a\npointer: {nam: x, name: z}\n", false, "line 2, column 11: pointer.nam: unknown key, is name meant? valid keys are name, tags"},
+		{"in flow, with a column", "text: a\npointer: {nam: x, name: z}\n", false, "line 2, column 11: pointer.nam: unknown key, did you mean name? valid keys are name, tags"},
 		{"JSON", `{"text":"a","list":[{"name":1}]}`, false, `line 1, column 29: list[0].name: must be a string, write name: "1"`},
 		{"a number", "text: 1.10\n", false, `line 1: text: must be a string, write text: "1.10"`},
 		{"a number in a Secret", "text: 1.10\n", true, "line 1: text: must be a string, put it in double quotes"},
@@ -99,7 +99,7 @@ func TestDecode_problems(t *testing.T) {
 		{"a key of a Secret that is a text", "text: a\nmap: {my pass phrase: 1}\n", true, "line 2, column 23: map: must be a string, put it in double quotes"},
 		{"merge", "text: a\n<<: {on: true}\n", false, "line 2: merge keys (<<) are not supported here; write the keys out"},
 		{"a scalar of its own type", "text: a\nevery: 5\n", false, "line 2: every: must be a duration"},
-		{"all at once, in order", "txt: 1\ntext: 1\non: 1\n", false, "line 1: txt: unknown key, is text meant? valid keys are text, on, count, port, map, list, pointer, every\n" +
+		{"all at once, in order", "txt: 1\ntext: 1\non: 1\n", false, "line 1: txt: unknown key, did you mean text? valid keys are text, on, count, port, map, list, pointer, every\n" +
 			`line 2: text: must be a string, write text: "1"` + "\nline 3: on: must be true or false"},
 	}
 	for _, tt := range tests {
@@ -160,9 +160,9 @@ func TestMerged(t *testing.T) {
 	tests := []struct{ name, text, want, wantErr string }{
 		{"own key wins", "base: &b {x: 1, y: 2}\na: {<<: *b, y: 3}\n", "map[a:map[x:1 y:3] base:map[x:1 y:2]]", ""},
 		{"the first of several", "b: {<<: [{x: 1}, {x: 2, z: 3}]}\n", "map[b:map[x:1 z:3]]", ""},
-		{"no mapping", "b: {<<: 1}\n", "", "line 1, column 5: b: << takes a mapping or a list of mappings"},
+		{"no mapping", "b: {<<: 1}\n", "", "line 1, column 5: b: the value of the merge key << must be a mapping or a list of mappings"},
 		{"repeated", "b: 1\nb: 2\n", "", "line 2: b: is duplicated, first in line 1"},
-		{"a tag", "b: !!set {x}\n", "", "line 1: b: has an unknown tag"},
+		{"a tag", "b: !!set {x}\n", "", "line 1: b: has an unknown tag; remove the YAML tag, which begins with !"},
 		{"a tag of a scalar", "b: !mine x\n", "", "line 1: b: is not a valid value of its tag; put a value that begins with ! in quotes"},
 		{"keys that are no strings", "1: a\ntrue: b\n", "map[1:a true:b]", ""},
 		{"scalars", "[1, 1.5, true, null, 2026-01-01, 99999999999999999999, .inf]\n", "[1 1.5 true <nil> 2026-01-01 1e+20 .inf]", ""},

@@ -16,7 +16,7 @@ func TestRead(t *testing.T) {
 		{"one", "a: x\n", "x", ""},
 		{"a stream with an empty one", "a: x\n---\n# nothing\n---\na: y\n", "x y", ""},
 		{"a mark at the start of JSON", "\ufeff{\"a\":\"\u2028\"}", "\u2028", ""},
-		{"an anchor of another document", "a: &a x\n---\na: *a\n", "", "line 3: an alias names an anchor of another document"},
+		{"an anchor of another document", "a: &a x\n---\na: *a\n", "", "line 3: an alias refers to an anchor of another document; define the anchor in this document"},
 		{"documents without a separator", "{\"a\":\"x\"}\n{\"a\":\"y\"}\n", "", "not valid YAML: line 1: did not find expected <document start>; separate documents with ---"},
 		{"a later version of YAML", "%YAML 1.2\n---\na: x\n", "", "not valid YAML: found incompatible YAML document; remove the %YAML directive"},
 		{"a mark at the start", "\ufeffa: x\n", "x", ""},
@@ -28,14 +28,14 @@ func TestRead(t *testing.T) {
 		{"half a pair", `{"a":"\ud83d"}`, "", "not valid YAML: found invalid Unicode character escape code"},
 		{"JSON in a stream (C2)", "---\n{\"a\":\"1\u0085\u2028\u2029\"}\n---\n{\"a\":\"\u0085\"}\n...\n---\na: x\n", "1\u0085\u2028\u2029 \u0085 x", ""},
 		{"NEL in a block (C3)", "a: |\n  x\u0085  y\n", "", `line 2: holds U+0085, which YAML reads as the end of a line; write "\u0085" in double quotes, or use contentBase64`},
-		{"CR LF in a block (C3)", "b: 1\r\na: |\r\n  x\r\n", "", "line 3: the line of a block ends in CR, which YAML reads as LF; save the file with LF, or use contentBase64"},
+		{"CR LF in a block (C3)", "b: 1\r\na: |\r\n  x\r\n", "", "line 3: a line of a block (| or >) ends in CR, which YAML reads as LF; save the file with LF, or use contentBase64"},
 		{"CR alone (C3)", "a: |\r  x\r", "", "line 1: contains a CR without LF, which YAML reads as LF; save the file with LF, or use contentBase64"},
 		{"CR LF outside a block", "a: x\r\nb: |-\r\n  y\r\n", "x", ""},
 		{"a tab (C13)", "b:\n\ta: x\n", "", "not valid YAML: line 2: a tab, indent with spaces"},
 		{"a tab in a block (C13)", "b:\n  a: |\n\t  x\n", "", "not valid YAML: line 3: a tab, indent with spaces"},
 		{"a tab behind spaces (C13)", "b:\n  a: x\n \tc: x\n", "", "not valid YAML: line 3: a tab, indent with spaces"},
 		{"a character that begins no value (C1)", "b: x\na: @hunter2\n", "", "not valid YAML: line 2: found character that cannot start any token; put a value that begins with @, ` or % in quotes"},
-		{"an alias of nothing (C1)", "a: *hunter2\n", "", "not valid YAML: an alias (*) names no anchor; put a value that begins with * in quotes"},
+		{"an alias of nothing (C1)", "a: *hunter2\n", "", "not valid YAML: an alias (*) refers to an anchor (&) that is not defined; put a value that begins with * in quotes"},
 		{"an alias in what it stands for", "a: &a [*a]\n", "", "line 1: an alias refers to itself"},
 		{"deep", strings.Repeat("[", 65) + strings.Repeat("]", 65), "", "line 1: lists and mappings are nested deeper than 64 levels"},
 		{"a broken end spoils all", "a: x\n---\na: [\n", "", "not valid YAML: line 3: did not find expected node content"},
@@ -46,7 +46,7 @@ func TestRead(t *testing.T) {
 		{"a List with more than items", "apiVersion: v1\nkind: List\nitems: [{a: x}]\nitems: [{a: y}]\nhunter2: x\n", "",
 			"line 4: a key is duplicated, first in line 3\nline 5: unknown key; valid keys are apiVersion, kind, items"},
 		{"a directive that a parser compares with all others (B12)", "%TAG !a! b\n%TAG !b! b\n---\na: x\n", "", "contains a %TAG directive; remove it, and the tags that need it"},
-		{"UTF-16", "\xff\xfea\x00", "", "is UTF-16, not UTF-8"},
+		{"UTF-16", "\xff\xfea\x00", "", "is UTF-16, not UTF-8; save the file as UTF-8"},
 		{"no text", "\x00\x01", "", "not valid YAML: control characters are not allowed"},
 	}
 	for _, tt := range tests {
@@ -82,13 +82,13 @@ func TestRead_bounds(t *testing.T) {
 			if strings.HasSuffix(item, ",") {
 				text = "[&a x," + text + "]"
 			}
-			within(t, text, "at most 262144 are read")
+			within(t, text, "but the limit is 262144")
 		})
 	}
 	for name, tt := range map[string]struct{ text, want string }{
 		"as many values as are read": {"[" + strings.Repeat("a,", maxMarks/2) + strings.Repeat("x", size-maxMarks) + "]", "line 1: holds more than 100000 values; split it into several documents"},
 		"tabs":                       {"a:\n" + strings.Repeat("\t\n", size/2-2), "not valid YAML: line 2: a tab, indent with spaces"},
-		"CR LF":                      {"a: |\r\n" + strings.Repeat("\n", size-10) + " b\r\n", "line 16777208: the line of a block ends in CR"},
+		"CR LF":                      {"a: |\r\n" + strings.Repeat("\n", size-10) + " b\r\n", "line 16777208: a line of a block (| or >) ends in CR"},
 	} {
 		t.Run(name, func(t *testing.T) { within(t, tt.text, tt.want) })
 	}

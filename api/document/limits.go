@@ -46,7 +46,7 @@ func checkSize(text []byte) error {
 	}
 
 	if marks > maxMarks {
-		return fmt.Errorf("holds up to %d keys and values, at most %d are read; split it into several files",
+		return fmt.Errorf("contains up to %d keys and values, but the limit is %d; split it into several files",
 			marks, maxMarks)
 	}
 
@@ -85,7 +85,7 @@ func (m *measure) size(n *yaml.Node, depth int) (int, error) {
 		if sum > maxExpanded {
 			advice := "; split it into several documents"
 			if len(m.sizes) > 0 {
-				advice = " once its aliases are replaced; write fewer aliases"
+				advice = " once its aliases are expanded; use fewer aliases"
 			}
 
 			return 0, fmt.Errorf("line %d: holds more than %d values%s", c.Line, maxExpanded, advice)
@@ -99,7 +99,8 @@ func (m *measure) alias(n *yaml.Node, depth int) (int, error) {
 	size, known := m.sizes[n.Alias]
 	switch {
 	case n.Alias.Line < m.from:
-		return 0, fmt.Errorf("line %d: an alias names an anchor of another document", n.Line)
+		return 0, fmt.Errorf(
+			"line %d: an alias refers to an anchor of another document; define the anchor in this document", n.Line)
 	case known && size == 0:
 		return 0, fmt.Errorf("line %d: an alias refers to itself", n.Line)
 	case known:

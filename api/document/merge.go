@@ -41,7 +41,7 @@ func (m *merger) value(v *Value, path Path) *Value {
 
 	standardTags := map[Kind]string{List: "!!seq", Mapping: "!!map"}
 	if v.Tag != standardTags[v.Kind] {
-		m.fail(v, WrongType, path, "has an unknown tag")
+		m.fail(v, WrongType, path, "has an unknown tag; remove the YAML tag, which begins with !")
 	}
 
 	return &made
@@ -64,7 +64,7 @@ func (m *merger) entries(v *Value, path Path) (entries []Entry) {
 
 		for _, source := range sources {
 			if source.Kind != Mapping {
-				m.fail(k, WrongType, path, "<< takes a mapping or a list of mappings")
+				m.fail(k, WrongType, path, "the value of the merge key << must be a mapping or a list of mappings")
 				continue
 			}
 

@@ -110,5 +110,6 @@ func (v networkValidator) access(at document.Path, s *Spec) {
 
 // accessSize checks that the Access of a document does not exceed maxAccessSize.
 func (v networkValidator) accessSize(at document.Path, access Access) {
-	v.require(!access.IsOversized(), at, "", "names more than 8 KiB of networks and applications")
+	v.require(!access.IsOversized(), at, "",
+		"lists more than 8 KiB of network and application names: use fewer or shorter names")
 }

@@ -39,7 +39,7 @@ func (Backup) fields() []field {
 		{
 			Key: "secret",
 			Description: "The name of a Secret with the keys " + RepositoryKey + " and " + PasswordKey +
-				", and the credentials of the storage. The jail does not get them.",
+				", and the credentials of the storage. These values are not passed to the jail.",
 			Since:  1,
 			Schema: matching(labelPattern),
 		},
@@ -51,8 +51,8 @@ func (Backup) fields() []field {
 		},
 		{
 			Key: "keep",
-			Description: "Which backups stay, as with the options of restic forget. " +
-				"Manual ones, the last verified one and the last one of a ready jail always do. Default: all.",
+			Description: "Which backups to keep, as with the options of restic forget. Keel always keeps manual " +
+				"backups, the last verified backup and the last backup of a ready jail. Default: all.",
 			Since: 1,
 		},
 		{
@@ -62,9 +62,10 @@ func (Backup) fields() []field {
 			Schema:      matching(`([0-9]+[hms])+`),
 		},
 		{
-			Key:         "dump",
-			Description: "While the jail runs, back up the output of a command instead of the files. It needs a readiness probe.",
-			Since:       1,
+			Key: "dump",
+			Description: "While the jail runs, back up the output of a command instead of the files. " +
+				"The jail needs a readiness probe.",
+			Since: 1,
 		},
 	}
 }
@@ -79,14 +80,16 @@ type Dump struct {
 func (Dump) fields() []field {
 	return []field{
 		{
-			Key:         "command",
-			Description: "Writes all data of the volume to standard output, and exits with 0 only if that is complete.",
-			Since:       1,
+			Key: "command",
+			Description: "A command that writes all data of the volume to standard output. " +
+				"It must exit with 0 only if the dump is complete.",
+			Since: 1,
 		},
 		{
-			Key:         "restore",
-			Description: "Reads that from standard input, in a jail that has become ready on a new volume.",
-			Since:       1,
+			Key: "restore",
+			Description: "A command that loads the dump from standard input. It runs once the jail has become ready " +
+				"on a new volume.",
+			Since: 1,
 		},
 	}
 }
@@ -107,11 +110,11 @@ func (Retention) fields() []field {
 	}
 
 	return []field{
-		rule("last", "The number of the newest backups."),
-		rule("hourly", "The number of hours whose last backup stays."),
-		rule("daily", "The number of days whose last backup stays."),
-		rule("weekly", "The number of weeks whose last backup stays."),
-		rule("monthly", "The number of months whose last backup stays."),
+		rule("last", "How many of the newest backups to keep."),
+		rule("hourly", "For how many hours to keep the last backup of each hour."),
+		rule("daily", "For how many days to keep the last backup of each day."),
+		rule("weekly", "For how many weeks to keep the last backup of each week."),
+		rule("monthly", "For how many months to keep the last backup of each month."),
 	}
 }
 
@@ -207,7 +210,7 @@ func (vv volumeValidator) backup(at document.Path, v Volume) {
 		return
 	}
 
-	vv.require(v.IsManaged(), at, "", "does not apply to a hostPath, unless that has managed: true")
+	vv.require(v.IsManaged(), at, "", "does not apply to a hostPath, unless the volume sets managed: true")
 	vv.check(BadName, at.Key("secret"), v.Backup.Secret, CheckName(v.Backup.Secret))
 
 	_, err := v.Backup.Interval()
@@ -219,7 +222,8 @@ func (vv volumeValidator) backup(at document.Path, v Volume) {
 	if dump := v.Backup.Dump; dump != nil {
 		vv.require(isCommand(dump.Command), at.Key("dump").Key("command"), "", "must name a program")
 		vv.require(isCommand(dump.Restore), at.Key("dump").Key("restore"), "", "must name a program")
-		vv.require(!v.ReadOnly, at.Key("dump"), "", "could not be restored into a readOnly volume")
+		vv.require(!v.ReadOnly, at.Key("dump"), "",
+			"cannot be used with a readOnly volume, because the dump could not be restored into it")
 	}
 
 	for key, count := range v.Backup.Keep.Rules {

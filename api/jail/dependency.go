@@ -33,16 +33,17 @@ func (Dependency) fields() []field {
 	return []field{
 		{
 			Key:         "name",
-			Description: "A jail of the same host. In a cluster, a Service or a Jail.",
+			Description: "The name of a jail on the same host. In a cluster, the name of a Service or a Jail.",
 			Since:       1,
 			Schema:      matching(labelPattern),
 		},
 		{
-			Key:         "condition",
-			Description: "Started, Ready, or Completed for a command that has exited with status 0 and is not restarted.",
-			Since:       1,
-			Default:     Ready,
-			Schema:      Schema{"enum": conditions()},
+			Key: "condition",
+			Description: "The state to wait for: Started, Ready or Completed. Completed means that the command has " +
+				"exited with status 0 and is not restarted.",
+			Since:   1,
+			Default: Ready,
+			Schema:  Schema{"enum": conditions()},
 		},
 	}
 }

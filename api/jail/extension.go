@@ -43,11 +43,12 @@ func (ServiceExtension) fields() []field {
 	return []field{
 		{
 			Key: "updateTrial",
-			Description: "Rolls an update back, with its data, unless it passes the service's healthcheck. " +
-				"{} selects the defaults.",
+			Description: "Rolls back an update and its data if the new version does not pass the service's " +
+				"healthcheck. {} selects the defaults.",
 		},
 		{Key: "ingress", Description: "Publishes the service over HTTPS."},
-		{Key: "binds", Description: "The bind directories that hold the service's data. Its updateTrial covers them."},
+		{Key: "binds", Description: "The bind directories that hold the service's data. If an updateTrial fails, " +
+			"Keel restores them too."},
 		{Key: "allowFrom", Description: "Other applications that may connect to the service.", Schema: namesSchema()},
 		{Key: "hostUsers", Description: "With false, the service gets a user namespace."},
 	}
@@ -87,7 +88,7 @@ type IngressExtension struct {
 func (IngressExtension) fields() []field {
 	return append(IngressSpec{}.fields(), field{
 		Key:         "port",
-		Description: "The port on which the service speaks HTTP. It need not be published.",
+		Description: "The port on which the service accepts HTTP requests. The port does not have to be published.",
 		Schema:      portSchema(),
 	})
 }

@@ -59,7 +59,7 @@ func (IngressSpec) fields() []field {
 	return []field{
 		{
 			Key:         "host",
-			Description: "A full host name, or a wildcard such as *.example.net. No other Ingress may have it.",
+			Description: "A full host name, or a wildcard such as *.example.net. No other Ingress may use the same host.",
 			Since:       1,
 			Schema:      hostSchema(),
 		},
@@ -81,8 +81,8 @@ func (IngressSpec) fields() []field {
 		},
 		{
 			Key: "node",
-			Description: "The node that serves the Ingress, even if it is cordoned. Default: the control plane " +
-				"chooses one, once.",
+			Description: "The node that serves the Ingress, even if it is cordoned. Default: " +
+				"the control plane chooses a node, and keeps that choice.",
 			Since:  1,
 			Schema: matching(labelPattern),
 		},
@@ -98,17 +98,19 @@ func (IngressSpec) fields() []field {
 			Since:       1,
 		},
 		{
-			Key:         "maxBodySize",
-			Description: "The largest request body, such as 10M. A larger one gets 413. Default: no limit.",
-			Since:       1,
-			Schema:      sizeSchema(),
+			Key: "maxBodySize",
+			Description: "The largest request body, such as 10M. A larger request is rejected with status 413. " +
+				"Default: no limit.",
+			Since:  1,
+			Schema: sizeSchema(),
 		},
 		{
-			Key:         "readTimeoutSeconds",
-			Description: "How long a backend may send nothing. The client then gets 504, or its stream ends.",
-			Since:       1,
-			Default:     DefaultReadTimeoutSeconds,
-			Schema:      integer(0, maxSeconds),
+			Key: "readTimeoutSeconds",
+			Description: "How long to wait for data from a backend. After that, the client gets status 504, " +
+				"or its stream is closed.",
+			Since:   1,
+			Default: DefaultReadTimeoutSeconds,
+			Schema:  integer(0, maxSeconds),
 		},
 		{
 			Key:         "writeTimeoutSeconds",
@@ -142,7 +144,8 @@ func (i *Ingress) CheckHostsAgainst(other *Ingress) error {
 
 	for _, host := range other.Spec.Hosts() {
 		if other.Metadata.Name != i.Metadata.Name && slices.Contains(hosts, host) {
-			return fmt.Errorf("host %s belongs to ingress %s: remove it there, or add your backend to its spec.paths",
+			return fmt.Errorf("host %s belongs to ingress %s: remove the host from that ingress, "+
+				"or add your backend to its spec.paths",
 				host, other.Metadata.Name)
 		}
 	}
@@ -194,7 +197,7 @@ func (Backend) fields() []field {
 		},
 		{
 			Key:         "port",
-			Description: "The port of the Service, or in the Jail.",
+			Description: "The port of the Service, or on a single host the port in the Jail.",
 			Since:       1,
 			Schema:      portSchema(),
 		},
@@ -322,7 +325,8 @@ func (i *Ingress) Validate() document.Problems {
 	}
 
 	if s.NodeSelector != nil {
-		v.require(len(s.NodeSelector) > 0 && s.Node == "", at("nodeSelector"), "", "must have a label, and excludes node")
+		v.require(len(s.NodeSelector) > 0 && s.Node == "", at("nodeSelector"), "",
+			"must list at least one label, and cannot be combined with node")
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(s.NodeSelector)) {
@@ -367,7 +371,8 @@ func (v ingressValidator) tls(at document.Path, t TLS, hosts []string) {
 		v.check(BadEmail, at.Key("email"), t.Email, checkEmail(t.Email))
 	case t.Email == "" && t.Certificate != "" && t.Key != "":
 		v.certificate(at, t, hosts)
-		v.require(t.KeyVersion == 0, at.Key("keyVersion"), "", "only applies with email: replace certificate and key instead")
+		v.require(t.KeyVersion == 0, at.Key("keyVersion"), "",
+			"only applies with email: to change your own key, replace certificate and key instead")
 	default:
 		v.fail(document.Invalid, at, "", "must have either email, or certificate and key")
 	}

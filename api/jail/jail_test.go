@@ -161,13 +161,13 @@ func TestParse_refuses(t *testing.T) {
 
 		{"no command", `["/usr/local/libexec/postfix/master", "-d"]`, "[]", BadCommand, "spec.command: is empty"},
 		{"command without a program", `"/usr/local/libexec/postfix/master"`, `""`, BadCommand, "spec.command[0]: must name a program"},
-		{"huge command", `"-d"`, `"` + strings.Repeat("x", maxCommand) + `"`, BadCommand, "spec.command: is longer than 64 KiB in all"},
+		{"huge command", `"-d"`, `"` + strings.Repeat("x", maxCommand) + `"`, BadCommand, "spec.command: is longer than 64 KiB in total"},
 		{"NUL in the command", `"-d"`, `"a\0b"`, BadCommand, `spec.command[1]: "a\x00b" must not contain a NUL character`},
 
 		{"no vnet", "vnet: true", "vnet: false", BadNetwork, "spec.network.vnet: must be true"},
-		{"bridge of somebody else", "keel0", "bridge0", BadNetwork, `spec.network.bridge: "bridge0" must be keel and one to four digits`},
-		{"bridge without a number", "keel0", "keel", BadNetwork, `"keel" must be keel and`},
-		{"bridge too long for an interface", "keel0", "keel12345", BadNetwork, `"keel12345" must be keel and`},
+		{"bridge of somebody else", "keel0", "bridge0", BadNetwork, `spec.network.bridge: "bridge0" must be keel followed by one to four digits`},
+		{"bridge without a number", "keel0", "keel", BadNetwork, `"keel" must be keel followed by`},
+		{"bridge too long for an interface", "keel0", "keel12345", BadNetwork, `"keel12345" must be keel followed by`},
 
 		{"address without a length", "10.0.131.20/24", "10.0.131.20", BadAddress, `spec.network.address: "10.0.131.20" must be an IPv4 address with`},
 		{"address of length 33", "10.0.131.20/24", "10.0.131.20/33", BadAddress, "must be an IPv4 address with"},
@@ -223,7 +223,7 @@ func TestParse_refuses(t *testing.T) {
 		{"mount path with a tab", "/var/spool/postfix", "/var/a\tb", BadMountPath, "without control characters"},
 		{"mount path in dev", "/var/spool/postfix", "/dev/x", BadMountPath, `"/dev/x" is below /dev, which the host provides`},
 		{"mount path that hides another", "size: 8G", "size: 8G\n    - {name: b, mountPath: /var/spool, size: 1G}", BadMountPath,
-			`spec.volumes[1].mountPath: "/var/spool" would hide spec.volumes[0], mounted at /var/spool/postfix before it`},
+			`spec.volumes[1].mountPath: "/var/spool" would hide spec.volumes[0], mounted at /var/spool/postfix before it: list the outer volume first`},
 
 		{"not YAML", "kind: Jail", "kind: [", document.Syntax, "not valid YAML: "},
 		{"two documents", "apiVersion", "a: b\n---\napiVersion", document.Syntax, "unexpected second document; move it to a separate file"},
@@ -260,9 +260,9 @@ func TestParse_allAtOnce(t *testing.T) {
 		}
 	}
 
-	want := `line 10: spec.network.bridge: "br0" must be keel and one to four digits, such as keel0
+	want := `line 10: spec.network.bridge: "br0" must be keel followed by one to four digits, such as keel0
 line 13: spec.resources.cpu: "none" is not a decimal number of cores, such as 2 or 0.5
-line 15: spec.restartpolicy: unknown key, is restartPolicy meant? valid keys are ` + strings.Join(keys, ", ") + `
+line 15: spec.restartpolicy: unknown key, did you mean restartPolicy? valid keys are ` + strings.Join(keys, ", ") + `
 line 19: spec.volumes[0].size: "8P" is not a whole number with an optional K, M, G or T, such as 512M`
 	if err == nil || err.Error() != want {
 		t.Errorf("got\n%v\nwant\n%s", err, want)

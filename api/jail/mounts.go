@@ -16,8 +16,9 @@ type ExtraMount struct {
 func (ExtraMount) fields() []field {
 	return []field{
 		{Key: "name", Description: "The name of one of the volumes.", Since: 1, Schema: matching(labelPattern)},
-		{Key: "mountPath", Description: "The further path, as for a volume.", Since: 1, Schema: mountPathSchema()},
-		{Key: "readOnly", Description: "Mounts it read-only, even if the volume is not.", Since: 1},
+		{Key: "mountPath", Description: "The additional path in the jail. The rules for a volume's mountPath apply.",
+			Since: 1, Schema: mountPathSchema()},
+		{Key: "readOnly", Description: "Makes this mount read-only, even if the volume is writable.", Since: 1},
 	}
 }
 
@@ -87,7 +88,8 @@ func (vv volumeValidator) extraMounts(list document.Path, s *Spec) {
 
 		vv.require(isDeclared, at.Key("name"), extra.Name, "is not one of the volumes")
 		vv.check(BadMountPath, at.Key("mountPath"), extra.MountPath, CheckMountPath(extra.MountPath))
-		vv.require(!slices.Contains(taken, extra.MountPath), at.Key("mountPath"), extra.MountPath, "has another mount")
+		vv.require(!slices.Contains(taken, extra.MountPath), at.Key("mountPath"), extra.MountPath,
+			"is already used by another mount")
 
 		taken = append(taken, extra.MountPath)
 	}

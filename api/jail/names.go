@@ -79,7 +79,8 @@ func (v networkValidator) aliases(at document.Path, n Network) {
 		v.check(BadName, at.Key("domain"), n.Domain, CheckName(n.Domain))
 	}
 
-	v.require(n.Domain != "" || len(n.Aliases) == 0, at.Key("aliases"), "", "needs a domain, in which they are valid")
+	v.require(n.Domain != "" || len(n.Aliases) == 0, at.Key("aliases"), "",
+		"needs a domain, because aliases are only valid within one: set network.domain")
 	v.require(len(n.Aliases) <= maxAliases, at.Key("aliases"), "", "has more than 32 names")
 
 	for i, alias := range n.Aliases {

@@ -25,16 +25,17 @@ func (Requests) fields() []field {
 	return []field{
 		{
 			Key: "cpu",
-			Description: "Cores, at most the limit. Default: the limit, or without one " +
+			Description: "The cores to reserve, at most the cpu limit. Default: the limit, or if there is no limit, " +
 				string(DefaultCPURequest) + ".",
 			Since:  1,
 			Schema: cpuSchema(),
 		},
 		{
-			Key:         "memory",
-			Description: "At most the limit. Default: the limit, or without one " + string(DefaultMemoryRequest) + ".",
-			Since:       1,
-			Schema:      sizeSchema(),
+			Key: "memory",
+			Description: "The memory to reserve, at most the memory limit. Default: the limit, " +
+				"or if there is no limit, " + string(DefaultMemoryRequest) + ".",
+			Since:  1,
+			Schema: sizeSchema(),
 		},
 	}
 }

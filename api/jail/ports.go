@@ -24,7 +24,7 @@ func (ServicePort) fields() []field {
 		},
 		{
 			Key:         "protocol",
-			Description: "TCP or UDP. UDP always takes the path through the kernel.",
+			Description: "TCP or UDP. UDP always uses the dataPath Kernel.",
 			Default:     "TCP",
 			Schema:      Schema{"enum": []string{"TCP", "UDP"}},
 		},
@@ -92,12 +92,13 @@ func reservedPorts() []int { return []int{7626, 7627} }
 func (sv serviceValidator) servicePorts(at document.Path, s *ServiceSpec) {
 	if s.Port != 0 {
 		sv.port(at.Key("port"), s.Port)
-		sv.require(len(s.Ports) == 0, at.Key("port"), "", "does not apply together with ports: move it there")
+		sv.require(len(s.Ports) == 0, at.Key("port"), "",
+			"does not apply together with ports: move this port into the ports list")
 	}
 
 	if len(s.Ports) > maxServicePorts {
 		sv.fail(BadPort, at.Key("ports"), "", fmt.Sprintf(
-			"has more than %d ports: without any, all ports of the replicas can be reached", maxServicePorts))
+			"has more than %d ports: to make all ports of the replicas reachable, declare no ports", maxServicePorts))
 
 		return
 	}

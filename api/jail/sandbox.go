@@ -27,7 +27,7 @@ func (SecurityContext) fields() []field {
 	return []field{
 		{
 			Key:         "capabilities",
-			Description: "Changes to the default capabilities. Only a process that runs as root has any.",
+			Description: "Changes to the default capabilities. Only a process that runs as root has capabilities.",
 			Since:       1,
 		},
 		{
@@ -48,7 +48,7 @@ func (SecurityContext) fields() []field {
 		},
 		{
 			Key:         "supplementalGroups",
-			Description: "Further groups of all processes, by their name in the image or by ID.",
+			Description: "Additional groups for all processes, by their name in the image or by ID.",
 			Since:       1,
 			Schema:      Schema{"type": "array", "items": matching(groupPattern)},
 		},
@@ -87,13 +87,13 @@ func (Capabilities) fields() []field {
 	return []field{
 		{
 			Key:         "add",
-			Description: "Names such as NET_ADMIN.",
+			Description: "The capabilities to add, such as NET_ADMIN.",
 			Since:       1,
 			Schema:      Schema{"type": "array", "items": Schema{"enum": KnownCapabilities()}},
 		},
 		{
 			Key:         "drop",
-			Description: "Names such as CHOWN, or ALL for all that are not added.",
+			Description: "The capabilities to drop, such as CHOWN. ALL drops every capability that is not listed in add.",
 			Since:       1,
 			Schema:      Schema{"type": "array", "items": Schema{"enum": append(KnownCapabilities(), allCapabilities)}},
 		},
@@ -152,7 +152,7 @@ func (Sysctl) fields() []field {
 	return []field{
 		{
 			Key:         "name",
-			Description: "Such as net.ipv4.ip_forward.",
+			Description: "The name of the setting, such as net.ipv4.ip_forward.",
 			Since:       1,
 			Schema:      matching(sysctlPattern),
 		},
@@ -185,13 +185,13 @@ func (Device) fields() []field {
 		},
 		{
 			Key:         "mountPath",
-			Description: "Its path in the jail, below /dev. Default: hostPath.",
+			Description: "The path of the device in the jail, below /dev. Default: hostPath.",
 			Since:       1,
 			Schema:      matching(`/dev/.+`),
 		},
 		{
 			Key:         "readOnly",
-			Description: "Forbids opening it for writing.",
+			Description: "Forbids opening the device for writing.",
 			Since:       1,
 		},
 	}
@@ -219,14 +219,15 @@ func (Tmpfs) fields() []field {
 			Schema:      anyOf(mountPathSchema(), Schema{"const": SharedMemory}),
 		},
 		{
-			Key:         "size",
-			Description: "The most that it may hold. On Linux its content also counts as the jail's memory.",
-			Since:       1,
-			Schema:      sizeSchema(),
+			Key: "size",
+			Description: "The maximum size of the tmpfs. On Linux its content also counts towards the jail's " +
+				"memory limit.",
+			Since:  1,
+			Schema: sizeSchema(),
 		},
 		{
 			Key:         "mode",
-			Description: "The octal mode of its root directory, which belongs to root.",
+			Description: "The octal mode of the top directory of the tmpfs, which is owned by root.",
 			Since:       1,
 			Default:     defaultTmpfsMode,
 			Schema:      matching(`0*[01]?[0-7]{1,3}`),
@@ -258,10 +259,11 @@ const stopSignalPattern = `SIG(HUP|INT|QUIT|ABRT|KILL|USR1|USR2|TERM|WINCH)`
 func (Lifecycle) fields() []field {
 	return []field{
 		{
-			Key:         "stopSignal",
-			Description: "Such as SIGQUIT. Default: the image's, or SIGTERM.",
-			Since:       1,
-			Schema:      matching(stopSignalPattern),
+			Key: "stopSignal",
+			Description: "The signal that stops the command, such as SIGQUIT. Default: the image's stop signal, " +
+				"or SIGTERM.",
+			Since:  1,
+			Schema: matching(stopSignalPattern),
 		},
 	}
 }
@@ -281,7 +283,7 @@ func (v sandboxValidator) sandbox(at document.Path, s *Spec) {
 	}
 
 	if s.HostNetwork {
-		const conflict = "cannot be used in the host's network: remove it"
+		const conflict = "cannot be used in the host's network: remove this field or hostNetwork"
 
 		v.require(len(s.Ports) == 0, at.Key("ports"), "", conflict)
 		v.require(len(s.SecurityContext.Sysctls) == 0, security.Key("sysctls"), "", conflict)
@@ -307,7 +309,8 @@ func (v sandboxValidator) capabilities(at document.Path, declared Capabilities) 
 
 	for i, name := range declared.Add {
 		v.require(slices.Contains(KnownCapabilities(), name), at.Key("add").Item(i), name, unknown)
-		v.require(!slices.Contains(declared.Drop, name), at.Key("add").Item(i), name, "is also dropped")
+		v.require(!slices.Contains(declared.Drop, name), at.Key("add").Item(i), name,
+			"is also dropped: list it in either add or drop")
 	}
 
 	for i, name := range declared.Drop {
@@ -321,7 +324,7 @@ func (v sandboxValidator) sysctls(list document.Path, declared []Sysctl) {
 		at := list.Item(i)
 
 		v.require(matches(sysctlPattern, sysctl.Name), at.Key("name"), sysctl.Name,
-			"must be a network setting, such as net.ipv4.ip_forward: others would change the host")
+			"must be a network setting, such as net.ipv4.ip_forward: other settings would change the host")
 
 		repeated := slices.ContainsFunc(declared[:i], func(other Sysctl) bool {
 			return other.Name == sysctl.Name

@@ -30,8 +30,8 @@ func (Secret) fields() []field {
 	return append(headFields(SecretKind),
 		field{
 			Key: "stringData",
-			Description: "Values by key. A key has letters, digits, hyphens, underscores and dots. All values " +
-				"together have at most 128 KiB.",
+			Description: "Values by key. A key consists of letters, digits, hyphens, underscores and dots. " +
+				"The total size is limited to 128 KiB.",
 			Schema: keys,
 		},
 		field{
@@ -81,7 +81,7 @@ func (s *Secret) Validate() document.Problems {
 		v.require(err == nil, document.Path{"data", key}, "", "must be base64: put plain text into stringData")
 
 		_, repeated := s.StringData[key]
-		v.require(!repeated, document.Path{"data", key}, "", "is in stringData too")
+		v.require(!repeated, document.Path{"data", key}, "", "is in stringData too: remove one of the two keys")
 	}
 
 	size := 0
@@ -144,7 +144,7 @@ func (SecretKeyRef) fields() []field {
 		},
 		{
 			Key:         "key",
-			Description: "The key in its stringData or data.",
+			Description: "The key in the Secret's stringData or data.",
 			Since:       1,
 			Schema:      matching(secretKeyPattern),
 		},

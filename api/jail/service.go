@@ -81,7 +81,7 @@ func (ServiceSpec) fields() []field {
 		},
 		{
 			Key:         "port",
-			Description: "The TCP port on which each jail listens, and the Service too.",
+			Description: "The TCP port on which the Service and each of its jails listen.",
 			Schema:      portSchema(),
 		},
 		{
@@ -91,14 +91,15 @@ func (ServiceSpec) fields() []field {
 		},
 		{
 			Key: "template",
-			Description: "The spec of each jail. It has no address: each jail gets one on its node. Without a " +
-				"readinessProbe, a jail is ready while the Service's first TCP port accepts connections.",
+			Description: "The spec of each jail. The template must not set an address, because each jail gets one " +
+				"from its node. Without a readinessProbe, a jail is ready while the Service's first TCP port accepts " +
+				"connections.",
 			Template: true,
 		},
 		{
 			Key: "updateStrategy",
-			Description: "RollingUpdate allows changes to the template and to the first TCP port. Without it, they " +
-				"cannot change.",
+			Description: "RollingUpdate allows changes to the template and to the first TCP port. " +
+				"Without RollingUpdate, Keel refuses such changes.",
 			Schema: Schema{"const": RollingUpdate},
 		},
 		{
@@ -109,8 +110,8 @@ func (ServiceSpec) fields() []field {
 		},
 		{
 			Key: "minReadySeconds",
-			Description: "How long a new replica must stay ready, without a restart, before the next one is " +
-				"replaced and before keel apply --wait succeeds. Its probes run every second meanwhile.",
+			Description: "How long a new replica must stay ready, without a restart, before the next one is replaced " +
+				"and before keel apply --wait succeeds. During that time, the replica's probes run every second.",
 			Default: DefaultMinReadySeconds,
 			Schema:  integer(0, maxSeconds),
 		},
@@ -186,7 +187,7 @@ func (s *Service) Validate() document.Problems {
 			BadName,
 			document.Path{"metadata", "name"},
 			name,
-			fmt.Sprintf("is longer than %d characters, and a replica's name has %d more",
+			fmt.Sprintf("is longer than %d characters: Keel needs %d more characters for the names of the replicas",
 				maxName-replicaName, replicaName),
 		)
 	}

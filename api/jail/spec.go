@@ -87,7 +87,7 @@ func (Spec) fields() []field {
 		},
 		{
 			Key:         "nodeSelector",
-			Description: "Only in a cluster: the labels that a node must have to get the jail.",
+			Description: "Only in a cluster: the labels that a node must have to run the jail.",
 			Since:       1,
 			Change:      InPlace,
 			Schema:      nodeSelectorSchema(),
@@ -128,7 +128,7 @@ func (Spec) fields() []field {
 		},
 		{
 			Key:         "files",
-			Description: "Files that are mounted read-only. At most 192 KiB together with env.",
+			Description: "Files that are mounted read-only. The total size of files and env is limited to 192 KiB.",
 			Since:       1,
 			Change:      Restart,
 		},
@@ -198,7 +198,7 @@ func (Spec) fields() []field {
 		},
 		{
 			Key:         "extraMounts",
-			Description: "Further paths at which the jail sees one of its volumes.",
+			Description: "Additional paths at which the jail's volumes are mounted.",
 			Since:       1,
 			Change:      Recreate,
 		},
@@ -219,8 +219,9 @@ func (Spec) fields() []field {
 		},
 		{
 			Key: "recreateOnChange",
-			Description: "Gives the jail a new root, without --recreate, whenever its spec or Secrets change, except " +
-				"for dependencies, logins, backups and trials. On a host, an apply also follows a tag that a pull has moved.",
+			Description: "Replaces the jail's root file system whenever its spec or Secrets change, without the need " +
+				"for --recreate. Changes to dependencies, registry logins, backups and trials are exempt. " +
+				"On a single host, an apply also switches to a newer image that was pulled under the same tag.",
 			Since:  1,
 			Change: InPlace,
 		},
@@ -287,11 +288,12 @@ func (Spec) fields() []field {
 			NotInTemplate: onlyOnOneHost(),
 		},
 		{
-			Key:         "projectDir",
-			Description: "Set by keel compose up: the directory of the project, whose symlinks a jail may have planted.",
-			Since:       1,
-			Change:      InPlace,
-			Schema:      absolutePath(),
+			Key: "projectDir",
+			Description: "Set by keel compose up: the directory of the project. Keel distrusts symlinks in it, " +
+				"because a jail may have created them.",
+			Since:  1,
+			Change: InPlace,
+			Schema: absolutePath(),
 		},
 		{
 			Key:         "lifecycle",
@@ -301,8 +303,9 @@ func (Spec) fields() []field {
 		},
 		{
 			Key: "hostUsers",
-			Description: "With false, a Linux jail gets a user namespace: its users, including root, are nobody on the " +
-				"host. Its files keep their IDs. Default: true, unless the agent has --user-namespaces.",
+			Description: "With false, a Linux jail gets a user namespace: its users, including root, are " +
+				"unprivileged on the host. Its files keep their IDs. Default: true, " +
+				"unless the agent runs with --user-namespaces.",
 			Since:  1,
 			Change: Restart,
 		},
@@ -333,7 +336,7 @@ func (Spec) fields() []field {
 		},
 		{
 			Key:         "tmpfs",
-			Description: "File systems in memory. They begin empty, whatever the image has there.",
+			Description: "File systems in memory. They start empty, even if the image contains files at that path.",
 			Since:       1,
 			Change:      Restart,
 		},
@@ -440,38 +443,38 @@ func (Network) fields() []field {
 			Schema:      Schema{"const": true},
 		},
 		{
-			Key:         "bridge",
-			Description: "keel and up to four digits. On Linux, jails on different bridges are isolated.",
-			Since:       1,
-			Default:     DefaultBridge,
-			Change:      Restart,
-			Observed:    true,
-			Schema:      matching(`(keel[0-9]{1,4})?`),
+			Key: "bridge",
+			Description: "The name of the bridge: keel followed by up to four digits. On Linux, " +
+				"jails on different bridges are isolated.",
+			Since:    1,
+			Default:  DefaultBridge,
+			Change:   Restart,
+			Observed: true,
+			Schema:   matching(`(keel[0-9]{1,4})?`),
 		},
 		{
 			Key: "address",
 			Description: "An IPv4 address with its prefix length. The subnet's first address is the gateway. On " +
-				"keel0 the default comes from the agent's --subnet, and stays until the jail is " +
-				"deleted.",
+				"keel0 the default is an address from the agent's --subnet, which the jail keeps until it is deleted.",
 			Since:  1,
 			Change: Recreate,
 			Schema: addressSchema(),
 			NotInTemplate: &document.Problem{
 				Code:   BadAddress,
-				Reason: "each replica gets an address of its node; remove it",
+				Reason: "each replica gets an address from its node's subnet; remove this field",
 			},
 		},
 		{
 			Key: "domain",
-			Description: "The application that the jail belongs to, unless it has the label of one. It sees the aliases " +
-				"of the jails with the same domain.",
+			Description: "The application that the jail belongs to, unless a label names the application. " +
+				"The jail can resolve the aliases of the jails with the same domain.",
 			Since:  1,
 			Change: Restart,
 			Schema: matching(labelPattern),
 		},
 		{
 			Key:         "aliases",
-			Description: "Further names of the jail, for the jails with the same domain.",
+			Description: "Additional names of the jail, which the jails with the same domain can resolve.",
 			Since:       1,
 			Change:      InPlace,
 			Schema:      hostnamesSchema(),
@@ -486,8 +489,8 @@ func (Network) fields() []field {
 		},
 		{
 			Key: "internalNetworks",
-			Description: "Those of its networks that lead nowhere else. A jail that has no others reaches " +
-				"neither its host nor other machines.",
+			Description: "The entries of networks that give no outside access. A jail that is only in internal " +
+				"networks can reach neither its host nor other machines.",
 			Since:  1,
 			Change: InPlace,
 			Schema: namesSchema(),
@@ -504,7 +507,7 @@ func (Network) fields() []field {
 
 func (v networkValidator) network(at document.Path, n Network) {
 	if n.VNET != nil && !*n.VNET {
-		v.fail(BadNetwork, at.Key("vnet"), "", "must be true: jails that share the host's network are not supported")
+		v.fail(BadNetwork, at.Key("vnet"), "", "must be true: to share the host's network, use hostNetwork (Linux only)")
 	}
 
 	v.check(BadNetwork, at.Key("bridge"), n.Bridge, checkBridge(cmp.Or(n.Bridge, DefaultBridge)))
@@ -524,17 +527,18 @@ type Resources struct {
 func (Resources) fields() []field {
 	return []field{
 		{
-			Key:         "cpu",
-			Description: "Cores, from 0.01. FreeBSD enforces it by pausing processes for seconds at a time.",
-			Since:       1,
-			Change:      InPlace,
-			Observed:    true,
-			Schema:      cpuSchema(),
+			Key: "cpu",
+			Description: "The CPU limit in cores, at least 0.01. FreeBSD enforces the limit by pausing processes for " +
+				"seconds at a time.",
+			Since:    1,
+			Change:   InPlace,
+			Observed: true,
+			Schema:   cpuSchema(),
 		},
 		{
 			Key: "memory",
-			Description: "Such as 512M, and at least 8M. Linux kills a process of a jail that needs more. " +
-				"On FreeBSD the limit is soft: the jail's memory is paged out.",
+			Description: "The memory limit, such as 512M, and at least 8M. Linux kills a process of a jail that " +
+				"needs more. On FreeBSD the limit is soft: the jail's memory is paged out.",
 			Since:    1,
 			Change:   InPlace,
 			Observed: true,
@@ -584,7 +588,8 @@ func (sv specValidator) resources(at document.Path, r Resources) {
 		sv.check(BadMemory, at.Key("memory"), string(r.Memory), err)
 	}
 
-	sv.require(r.Memory != "" || !r.HardMemoryLimit, at.Key("hardMemoryLimit"), "", "needs memory")
+	sv.require(r.Memory != "" || !r.HardMemoryLimit, at.Key("hardMemoryLimit"), "",
+		"needs memory: set a limit in resources.memory")
 
 	_, err := cmp.Or(r.EphemeralStorage, DefaultEphemeralStorage).Bytes()
 	sv.check(BadMemory, at.Key("ephemeral-storage"), string(r.EphemeralStorage), err)

@@ -34,11 +34,12 @@ func (UpdateTrial) fields() []field {
 			Schema:      integer(0, maxTrialSeconds),
 		},
 		{
-			Key:         "minReadySeconds",
-			Description: "How long its readiness probe must succeed without a failure. It runs every second.",
-			Since:       1,
-			Default:     defaultTrialMinReady,
-			Schema:      integer(0, maxTrialSeconds),
+			Key: "minReadySeconds",
+			Description: "How long the readiness probe of the new version must succeed without a failure. " +
+				"The probe runs every second.",
+			Since:   1,
+			Default: defaultTrialMinReady,
+			Schema:  integer(0, maxTrialSeconds),
 		},
 	}
 }
@@ -72,7 +73,8 @@ func (sv specValidator) updateTrial(spec document.Path, s *Spec) {
 
 	hasVolume := slices.ContainsFunc(s.Volumes, Volume.IsManaged)
 
-	sv.require(hasVolume, at, "", "needs a volume that is no hostPath, or a managed one, because it restores only those")
+	sv.require(hasVolume, at, "",
+		"needs a volume that a trial can restore: one without hostPath, or one with managed: true")
 	sv.require(s.Restart() == Always, at, "", "needs restartPolicy Always")
 
 	if !s.ReadinessProbe.HasAction() {
@@ -93,5 +95,5 @@ func (sv serviceValidator) sharedTrial(template document.Path, s *ServiceSpec) {
 	sharesVolume := (s.Replicas > 1 || s.UpdateOrder == StartFirst) && slices.ContainsFunc(s.Template.Volumes, isShared)
 
 	sv.require(s.Template.UpdateTrial == nil || !sharesVolume, template.Key("updateTrial"), "",
-		"cannot restore a shared volume, which other replicas write to meanwhile")
+		"cannot restore a shared volume, because other replicas write to it during the trial")
 }

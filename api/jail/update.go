@@ -51,7 +51,7 @@ func (Update) fields() []field {
 		{
 			Key: "autoRollback",
 			Description: "Returns to the previous version if the new one fails. If both versions have a writable " +
-				"volume, this also needs the order StartFirst.",
+				"volume, order must also be StartFirst.",
 			Since: 1,
 		},
 		{
@@ -70,8 +70,9 @@ func (Update) fields() []field {
 		},
 		{
 			Key: "httpGet",
-			Description: "A visitor's request. The new version must listen on this port, and must answer the request " +
-				"unless it has a readiness probe. An Ingress with the same host and path uses this port.",
+			Description: "An HTTP request that tests the new version as a visitor would. The new version must listen " +
+				"on this port, and must answer the request unless it has a readiness probe. " +
+				"An Ingress with the same host and path uses this port.",
 			Since: 1,
 		},
 	}
@@ -115,7 +116,7 @@ func (sv specValidator) update(at document.Path, s *Spec) {
 		return
 	}
 
-	sv.require(s.RecreateOnChange, at, "", "needs recreateOnChange, because each version gets a new root")
+	sv.require(s.RecreateOnChange, at, "", "needs recreateOnChange, because each version gets a new root file system")
 	sv.require(s.UpdateTrial == nil, at, "", "cannot be combined with updateTrial: remove one")
 
 	isKnownOrder := slices.Contains([]string{"", StartFirst, StopFirst}, update.Order)

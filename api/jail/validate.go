@@ -156,7 +156,7 @@ func (sv specValidator) arguments(at document.Path, argv []string) {
 			BadCommand,
 			at,
 			"",
-			fmt.Sprintf("is longer than %d KiB in all: put the rest into a file of the image", maxCommand>>10),
+			fmt.Sprintf("is longer than %d KiB in total: move long arguments into a file in the image", maxCommand>>10),
 		)
 	}
 }
@@ -166,7 +166,7 @@ func (sv specValidator) arguments(at document.Path, argv []string) {
 func checkBridge(bridge string) error {
 	number, ok := strings.CutPrefix(bridge, "keel")
 	if !ok || len(number) < 1 || len(number) > 4 || !only(number, digits) {
-		return fmt.Errorf("must be keel and one to four digits, such as keel0")
+		return fmt.Errorf("must be keel followed by one to four digits, such as keel0")
 	}
 
 	return nil
@@ -227,7 +227,7 @@ func CheckMountPath(p string) error {
 	case !strings.HasPrefix(p, "/"):
 		return fmt.Errorf("must be an absolute path inside the jail")
 	case p == "/":
-		return fmt.Errorf("is the jail's root: mount below it")
+		return fmt.Errorf("is the jail's root: choose a path below it, such as /data")
 	case path.Clean(p) != p:
 		return fmt.Errorf("must be a clean path, without .., ., repeated slashes or a trailing slash")
 	case strings.ContainsFunc(p, unicode.IsControl), !utf8.ValidString(p):

@@ -31,8 +31,9 @@ func (Volume) fields() []field {
 	return []field{
 		{
 			Key: "name",
-			Description: "Valid on the whole host. Jails that share a volume must declare the same size, and " +
-				"only those of one Linux application can mount another volume inside it.",
+			Description: "The name identifies the volume on the whole host. Jails that share a volume must declare " +
+				"the same size. They can only mount another volume inside it on Linux, " +
+				"and only if they belong to one application.",
 			Since:  1,
 			Schema: matching(labelPattern),
 		},
@@ -53,29 +54,30 @@ func (Volume) fields() []field {
 		},
 		{
 			Key: "hostPath",
-			Description: "Instead of size: a directory or file of the host. On Linux it includes what is mounted below it " +
-				"at the start.",
+			Description: "Instead of size: a directory or file of the host. On Linux, file systems that are mounted " +
+				"below it when the jail starts are included.",
 			Since:  1,
 			Schema: absolutePath(),
 		},
 		{
-			Key:         "via",
-			Description: "Set by keel compose up: the path with symlinks that has led it to hostPath. The agent checks them.",
-			Since:       1,
-			Change:      InPlace,
-			Schema:      absolutePath(),
+			Key: "via",
+			Description: "Set by keel compose up: the original path, whose symlinks resolve to hostPath. " +
+				"The agent checks those symlinks.",
+			Since:  1,
+			Change: InPlace,
+			Schema: absolutePath(),
 		},
 		{
 			Key: "create",
-			Description: "Creates a missing hostPath as a directory when the jail gets a new root. Later it is " +
-				"never replaced by an empty one.",
+			Description: "Creates a missing hostPath as a directory when the jail gets a new root file system. " +
+				"If the directory disappears later, Keel does not replace it with an empty one.",
 			Since:  1,
 			Change: InPlace,
 		},
 		{
 			Key: "managed",
-			Description: "Linux only: snapshots, backups, restores and update trials cover the " +
-				"directory hostPath, under this name. Deleting the volume leaves the directory.",
+			Description: "Linux only: snapshots, backups, restores and update trials include the hostPath directory, " +
+				"under the volume's name. Deleting the volume does not delete the directory.",
 			Since:  1,
 			Change: Restart,
 		},
@@ -87,7 +89,7 @@ func (Volume) fields() []field {
 		{
 			Key: "shared",
 			Description: "In a cluster: all replicas, Services and Jails that name the volume use the same one, " +
-				"and run on its node. Without it, each replica has its own.",
+				"and run on its node. Otherwise each replica has its own volume.",
 			Since:  1,
 			Change: InPlace,
 		},
@@ -173,7 +175,8 @@ func (vv volumeValidator) volumes(volumes document.Path, list []Volume) {
 		for k, earlier := range list[:i] {
 			if within(earlier.MountPath, v.MountPath) {
 				vv.fail(BadMountPath, at("mountPath"), v.MountPath,
-					fmt.Sprintf("would hide %v, mounted at %s before it", volumes.Item(k), earlier.MountPath))
+					fmt.Sprintf("would hide %v, mounted at %s before it: list the outer volume first",
+						volumes.Item(k), earlier.MountPath))
 				break
 			}
 		}

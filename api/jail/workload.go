@@ -146,7 +146,7 @@ func (File) fields() []field {
 		},
 		{
 			Key:         "valueFrom",
-			Description: "Instead of content. The file then counts as sensitive.",
+			Description: "Instead of content. The file is then treated as sensitive.",
 			Since:       1,
 		},
 	}
@@ -206,8 +206,9 @@ func (Port) fields() []field {
 		},
 		{
 			Key: "hostIP",
-			Description: "An address of the host, or 0.0.0.0 or :: for all of one family. Default: all. Only the host " +
-				"and its jails reach a port on the address of a bridge. FreeBSD has only IPv4, without loopback.",
+			Description: "An address of the host, or 0.0.0.0 or :: for all IPv4 or all IPv6 addresses. Default: all " +
+				"addresses. A port on the address of a bridge is only reachable from the host and its jails. " +
+				"FreeBSD supports only IPv4, and no loopback addresses.",
 			Since:    1,
 			Observed: true,
 		},
@@ -373,16 +374,18 @@ func (Probe) fields() []field {
 		},
 		{
 			Key: "schedule",
-			Description: "With Docker, a readiness probe waits a period before every check, also the first, and " +
-				"without an action it adjusts the image's HEALTHCHECK. Default: every second until it succeeds.",
+			Description: "With the value Docker, a readiness probe waits one period before every check, including " +
+				"the first. If such a probe has no tcpSocket, httpGet or exec, it adjusts the image's HEALTHCHECK. " +
+				"Default: the probe runs every second until it succeeds.",
 			Since:  1,
 			Schema: Schema{"enum": []string{DockerSchedule}},
 		},
 		{
-			Key:         "startPeriodSeconds",
-			Description: "With the schedule Docker: how long after the start failures do not count, until the first success.",
-			Since:       1,
-			Schema:      integer(0, maxProbeValue),
+			Key: "startPeriodSeconds",
+			Description: "With the schedule Docker: how long after the start failed checks are ignored. " +
+				"The first success ends this period.",
+			Since:  1,
+			Schema: integer(0, maxProbeValue),
 		},
 		{
 			Key:         "startIntervalSeconds",
@@ -530,17 +533,17 @@ func parameters() map[string]parameter {
 	return map[string]parameter{
 		"sysvmsg": {
 			pattern:     "new|disable",
-			description: "new gives the jail its own System V message queues, and disable none.",
+			description: "new gives the jail its own System V message queues, and disable turns them off.",
 			since:       1,
 		},
 		"sysvsem": {
 			pattern:     "new|disable",
-			description: "new gives the jail its own System V semaphores, and disable none.",
+			description: "new gives the jail its own System V semaphores, and disable turns them off.",
 			since:       1,
 		},
 		"sysvshm": {
 			pattern:     "new|disable",
-			description: "new gives the jail its own System V shared memory, and disable none.",
+			description: "new gives the jail its own System V shared memory, and disable turns it off.",
 			since:       1,
 		},
 		"allow.mlock": {

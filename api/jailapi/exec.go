@@ -70,7 +70,7 @@ func (f *Frames) Receive() (t FrameType, data []byte, err error) {
 
 	size := binary.BigEndian.Uint32(head[1:])
 	if size > maxFrame {
-		return 0, nil, fmt.Errorf("receive frame: %d bytes, at most %d are allowed", size, maxFrame)
+		return 0, nil, fmt.Errorf("receive frame: the frame has %d bytes, but at most %d are allowed", size, maxFrame)
 	}
 
 	data = make([]byte, size)

@@ -115,7 +115,7 @@ func TestFrames_damaged(t *testing.T) {
 	for text, want := range map[string]string{
 		"o\x00\x00":             "unexpected EOF",
 		"o\x00\x00\x00\x02x":    "receive frame: unexpected EOF",
-		"o\xff\xff\xff\xffxxxx": "receive frame: 4294967295 bytes, at most 32768 are allowed",
+		"o\xff\xff\xff\xffxxxx": "receive frame: the frame has 4294967295 bytes, but at most 32768 are allowed",
 	} {
 		if _, _, err := NewFrames(strings.NewReader(text), nil).Receive(); err == nil || err.Error() != want {
 			t.Errorf("%q: %v, want %s", text, err, want)

@@ -111,7 +111,7 @@ func (r *Ref) fields() []field {
 			value:   &r.Namespace,
 			maxLen:  63,
 			pattern: `^[a-z0-9]([-a-z0-9]*[a-z0-9])?$`,
-			message: "is not a valid namespace: use lower case letters, digits and '-', at most 63",
+			message: "is not a valid namespace: use lower case letters, digits and '-', at most 63 characters",
 		},
 		{
 			name:    "kind",
@@ -125,14 +125,15 @@ func (r *Ref) fields() []field {
 			value:   &r.Name,
 			maxLen:  253,
 			pattern: `^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`,
-			message: "is not a valid name: use lower case letters, digits, '-' and '.', at most 253",
+			message: "is not a valid name: use lower case letters, digits, '-' and '.', at most 253 characters",
 		},
 		{
 			name:    "key",
 			value:   &r.Key,
 			maxLen:  253,
 			pattern: `^\.?[A-Za-z0-9_-][A-Za-z0-9._-]*$`,
-			message: "is not a valid key: use letters, digits, '-', '_' and '.', at most 253, and begin with at most one '.'",
+			message: "is not a valid key: use letters, digits, '-', '_' and '.', at most 253 characters, " +
+				"and begin with at most one '.'",
 		},
 		unit("restartService", &r.RestartService),
 	}
@@ -244,7 +245,7 @@ func hashField(value *string) field {
 		value:   value,
 		maxLen:  64,
 		pattern: `^([0-9a-f]{64}|absent)$`,
-		message: "must be a SHA-256 in lower case or absent",
+		message: "must be a SHA-256 in lower case, or the word absent",
 	}
 }
 

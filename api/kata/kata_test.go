@@ -67,7 +67,7 @@ func TestParseRef_refuses(t *testing.T) {
 		{"a null", replace(`"ConfigMap"`, "null"), "kind: must be a string"},
 		{"a field twice", replace("{", `{"key":"other",`), `"key": is duplicated`},
 		{"a field a thousand times", replace("{", "{"+strings.Repeat(`"x":0,`, 1000)), `"x": is duplicated`},
-		{"a long annotation", replace("{", `{"x":"`+strings.Repeat("a", 256<<10)+`",`), "at most 16384 are read"},
+		{"a long annotation", replace("{", `{"x":"`+strings.Repeat("a", 256<<10)+`",`), "but the limit is 16384"},
 		{"a value that breaks a rule", replace("k0sworker", "-Mk0sworker"), `restartService: "-Mk0sworker.service" is not a systemd service name`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -144,7 +144,7 @@ func parse(text string, fields []field) error {
 // readObject returns the members of a JSON object. Unlike json.Unmarshal, it rejects a repeated name.
 func readObject(text string) (map[any]any, error) {
 	if len(text) > maxText {
-		return nil, fmt.Errorf("has %d bytes, at most %d are read", len(text), maxText)
+		return nil, fmt.Errorf("has %d bytes, but the limit is %d", len(text), maxText)
 	}
 	if !json.Valid([]byte(text)) {
 		return nil, errors.New("is not JSON, or has text after it")

@@ -68,7 +68,8 @@ func checkRef(ps *document.Problems, at document.Path, r DataRef) {
 
 	if len(validation.IsCIdentifier(r.As)) > 0 || len(r.As) > 63 {
 		ps.Add(at.Key("as"),
-			"%s is not a valid name in templates: use letters, digits and '_', begin with no digit, at most 63 characters",
+			"%s is not a valid name in templates: use letters, digits and '_', do not begin with a digit, "+
+				"at most 63 characters",
 			document.Quote(r.As))
 	}
 }

@@ -82,7 +82,7 @@ func readData(v *document.Value, kind string) (*Data, document.Problems) {
 
 		for key := range f.BinaryData {
 			if _, exists := f.Data[key]; exists {
-				d.problems.Add(document.Path{"binaryData", key}, "is in data too")
+				d.problems.Add(document.Path{"binaryData", key}, "is in data too: remove one of the two keys")
 			}
 		}
 
@@ -139,14 +139,14 @@ func (d *dataReader) values(name string, values map[string]string, encoded bool)
 				at = document.Path{name}
 			}
 
-			d.problems.Add(at, "is not a key: use letters, digits, '-', '_' and '.', at most 253")
+			d.problems.Add(at, "is not a valid key: use letters, digits, '-', '_' and '.', at most 253 characters")
 			continue
 		}
 
 		if encoded {
 			b, err := base64.StdEncoding.DecodeString(value) // ignores line breaks
 			if err != nil {
-				d.problems.Add(at, "must be base64, of the standard alphabet and with padding")
+				d.problems.Add(at, "must be base64, with the standard alphabet and padding")
 			}
 
 			value = string(b)

@@ -61,18 +61,18 @@ func TestParse_refusesData(t *testing.T) {
 		{"no name", "apiVersion: v1\nkind: Secret\nmetadata: {}\n", "line 3: metadata.name: is missing"},
 		{"a bad namespace", "apiVersion: v1\nkind: Secret\nmetadata: {name: a, namespace: a.b}\n",
 			"line 3, column 32: metadata.namespace: is not a valid namespace: use lower case letters, digits and '-', at most 63 characters"},
-		{"an unknown key", cm + "dta: {}\n", "line 4: dta: unknown key, is data meant? valid keys are apiVersion, kind, metadata, immutable, data, binaryData"},
+		{"an unknown key", cm + "dta: {}\n", "line 4: dta: unknown key, did you mean data? valid keys are apiVersion, kind, metadata, immutable, data, binaryData"},
 		{"stringData of a ConfigMap", cm + "stringData: {}\n", "line 4: stringData: unknown key; valid keys are apiVersion, kind, metadata, immutable, data, binaryData"},
 		{"a number", cm + "data: {port: 8080}\n", `line 4, column 14: data.port: must be a string, write port: "8080"`},
 		{"a number in a Secret is not repeated", secret + "stringData: {pin: 8080}\n", `line 4, column 19: stringData.pin: must be a string, put it in double quotes`},
-		{"no base64", secret + "data: {pin: '8080!'}\n", "line 4, column 13: data.pin: must be base64, of the standard alphabet and with padding"},
+		{"no base64", secret + "data: {pin: '8080!'}\n", "line 4, column 13: data.pin: must be base64, with the standard alphabet and padding"},
 		{"text in place of a key of a Secret (C1)", secret + "hunter2: x\nstringData: {hunter 2: x}\n", "line 4: unknown key; valid keys are apiVersion, kind, metadata, immutable, type, data, stringData\n" +
-			"line 5: stringData: is not a key: use letters, digits, '-', '_' and '.', at most 253"},
+			"line 5: stringData: is not a valid key: use letters, digits, '-', '_' and '.', at most 253 characters"},
 		{"text in place of the name of a Secret (C1)", "apiVersion: v1\nkind: Secret\nmetadata: {name: Hunter2}\n",
 			"line 3, column 18: metadata.name: is not a valid name: use lower case letters, digits, '-' and '.', at most 253 characters"},
-		{"a bad key", cm + "data: {a b: c}\n", "line 4, column 13: data.a b: is not a key: use letters, digits, '-', '_' and '.', at most 253"},
+		{"a bad key", cm + "data: {a b: c}\n", "line 4, column 13: data.a b: is not a valid key: use letters, digits, '-', '_' and '.', at most 253 characters"},
 		{"a key twice", cm + "data: {a: b, a: c}\n", "line 4, column 14: data.a: is duplicated, first in line 4"},
-		{"a key in both", cm + "data: {a: b}\nbinaryData: {a: AA==}\n", "line 5, column 17: binaryData.a: is in data too"},
+		{"a key in both", cm + "data: {a: b}\nbinaryData: {a: AA==}\n", "line 5, column 17: binaryData.a: is in data too: remove one of the two keys"},
 		{"a list", cm + "data: [a]\n", "line 4: data: must be a mapping of keys to values"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

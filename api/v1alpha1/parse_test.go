@@ -136,9 +136,9 @@ func TestParseNodeConfig_refuses(t *testing.T) {
 		{"half a document", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmeta", "not valid YAML: line 3: could not find expected ':'"},
 		{"two documents", head + "spec: {type: file}\n---\n" + head, "holds more than one document"},
 		{"unknown keys at every level", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: a, nane: b}\nspec:\n  type: file\n  parms: {}\nsepc: {}\n",
-			"line 3, column 21: metadata.nane: unknown key, is name meant? valid keys are name, labels, annotations, creationTimestamp, generation, resourceVersion, uid\n" +
-				"line 6: spec.parms: unknown key, is params meant? valid keys are resources, type, params, services, reload, interval, nodeSelector, configMaps, secrets, prune, allowLockout, suspend, mode, rollout\n" +
-				"line 7: sepc: unknown key, is spec meant? valid keys are apiVersion, kind, metadata, spec"},
+			"line 3, column 21: metadata.nane: unknown key, did you mean name? valid keys are name, labels, annotations, creationTimestamp, generation, resourceVersion, uid\n" +
+				"line 6: spec.parms: unknown key, did you mean params? valid keys are resources, type, params, services, reload, interval, nodeSelector, configMaps, secrets, prune, allowLockout, suspend, mode, rollout\n" +
+				"line 7: sepc: unknown key, did you mean spec? valid keys are apiVersion, kind, metadata, spec"},
 		{"a key twice", head + "spec:\n  type: file\n  type: package\n", "line 6: spec.type: is duplicated, first in line 5"},
 		{"a parameter twice", head + "spec:\n  type: file\n  params:\n    path: /a\n    path: /b\n", "line 8: spec.params.path: is duplicated, first in line 7"},
 		{"a merge key", head + "spec:\n  type: file\n  params:\n    <<: {path: /a}\n", "line 7: spec.params: merge keys (<<) are not supported here; write the keys out"},
@@ -163,13 +163,13 @@ func TestParseNodeConfig_refuses(t *testing.T) {
 		{"a template without quotes", head + "spec: {type: file, params: {content: {{ .Node.Name }}}}\n", "line 4, column 38: spec.params.content: must be a string, put a template in quotes"},
 		{"a value that is a tag", head + "spec: {type: file, params: {content: !hunter2 }}\n", "line 4, column 38: spec.params.content: must be a string, put the value of content in double quotes"},
 		{"a list of parameters", head + "spec: {type: file, params: [a]}\n", "line 4, column 28: spec.params: must be a mapping of keys to values"},
-		{"no type", head + "spec: {params: {}}\n", "line 4: spec.type: must name a handler"},
-		{"an empty type", head + "spec: {type: ''}\n", "line 4, column 14: spec.type: must name a handler"},
+		{"no type", head + "spec: {params: {}}\n", "line 4: spec.type: must name a handler, such as file or package"},
+		{"an empty type", head + "spec: {type: ''}\n", "line 4, column 14: spec.type: must name a handler, such as file or package"},
 		{"a short interval", head + "spec: {type: file, interval: 9.9s}\n", "line 4, column 30: spec.interval: 9.9s is too short, the minimum is 10s"},
 		{"a long interval (F8)", head + "spec: {type: file, interval: 99999h}\n", "line 4, column 30: spec.interval: 99999h0m0s is too long, the maximum is 8760h"},
 		{"an interval that no duration holds (F8)", head + "spec: {type: file, interval: 99999999999h}\n", "line 4, column 30: spec.interval: must be a duration from 10s to 8760h, like 30s, 10m or 1h30m"},
 		{"a boolean of YAML 1.1 for ensure", head + "spec: {type: file, params: {ensure: yes}}\n", "line 4, column 37: spec.params.ensure: must be a string, write ensure: present or ensure: absent"},
-		{"many services (B13)", head + "spec: {type: file, services: [" + strings.Repeat("a,", 80_000) + "]}\n", "line 4, column 30: spec.services: holds 80000, at most 64"},
+		{"many services (B13)", head + "spec: {type: file, services: [" + strings.Repeat("a,", 80_000) + "]}\n", "line 4, column 30: spec.services: has 80000 entries, but at most 64 are allowed"},
 		{"an interval without unit", head + "spec: {type: file, interval: 30}\n", "line 4, column 30: spec.interval: must be a duration from 10s to 8760h, like 30s, 10m or 1h30m"},
 		{"a suspend in quotes", head + "spec: {type: file, suspend: 'true'}\n", "line 4, column 29: spec.suspend: must be true or false"},
 		{"a name in capitals", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: ../Motd}\nspec: {type: file}\n",
@@ -209,11 +209,11 @@ func TestParseNodeConfig_refuses(t *testing.T) {
 			`line 6, column 16: spec.configMaps[0].as: is missing` + "\n" +
 				`line 6, column 53: spec.configMaps[1].namespace: "A" is not a valid namespace: use lower case letters, digits and '-', at most 63 characters` + "\n" +
 				`line 6, column 94: spec.configMaps[2].name: "b_" is not a valid name: use lower case letters, digits, '-' and '.', at most 253 characters` + "\n" +
-				`line 6, column 134: spec.configMaps[3].as: "e-f" is not a valid name in templates: use letters, digits and '_', begin with no digit, at most 63 characters` + "\n" +
-				`line 9, column 33: spec.secrets[1].as: "c" is there twice` + "\n" +
+				`line 6, column 134: spec.configMaps[3].as: "e-f" is not a valid name in templates: use letters, digits and '_', do not begin with a digit, at most 63 characters` + "\n" +
+				`line 9, column 33: spec.secrets[1].as: "c" is used twice` + "\n" +
 				`line 10, column 36: spec.secrets[2].key: unknown key; valid keys are namespace, name, as, optional` + "\n" +
 				`line 10, column 54: spec.secrets[2].optional: must be true or false`},
-		{"more references than allowed", head + "spec: {type: file, secrets: [" + manyRefs(65) + "]}\n", "line 4, column 29: spec.secrets: holds 65, at most 64"},
+		{"more references than allowed", head + "spec: {type: file, secrets: [" + manyRefs(65) + "]}\n", "line 4, column 29: spec.secrets: has 65 entries, but at most 64 are allowed"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := parseOne([]byte(tt.doc))
@@ -289,7 +289,7 @@ func TestParse_aStream(t *testing.T) {
 	if docs[0].Err != nil || docs[0].NodeConfig.Name != "motd" {
 		t.Errorf("first document: %q, %v", docs[0].NodeConfig.Name, docs[0].Err)
 	}
-	want := "line 14: spec.tpye: unknown key, is type meant? valid keys are resources, type, params, services, reload, interval, nodeSelector, configMaps, secrets, prune, allowLockout, suspend, mode, rollout\nline 14: spec.type: must name a handler"
+	want := "line 14: spec.tpye: unknown key, did you mean type? valid keys are resources, type, params, services, reload, interval, nodeSelector, configMaps, secrets, prune, allowLockout, suspend, mode, rollout\nline 14: spec.type: must name a handler, such as file or package"
 	if docs[1].NodeConfig.Name != "b" || docs[1].Err == nil || docs[1].Err.Error() != want {
 		t.Errorf("second document: %q, %v; want %s", docs[1].NodeConfig.Name, docs[1].Err, want)
 	}

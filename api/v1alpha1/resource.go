@@ -68,19 +68,20 @@ func (s *NodeConfigSpec) AllResources() iter.Seq2[document.Path, Resource] {
 func checkResources(ps *document.Problems, spec *NodeConfigSpec) {
 	list := document.Path{"spec", "resources"}
 	if spec.Resources != nil && (spec.Type != "" || spec.Params != nil) {
-		ps.Add(list, "cannot be combined with spec.type and spec.params: move those into the list")
+		ps.Add(list,
+			"cannot be combined with spec.type and spec.params: move those two fields into an entry of this list")
 	}
 	if !atMost(ps, list, len(spec.Resources), MaxResources) {
 		return
 	}
 
 	if len(spec.Resources) == 0 && spec.Type == "" {
-		ps.Add(document.Path{"spec", "type"}, "must name a handler")
+		ps.Add(document.Path{"spec", "type"}, "must name a handler, such as file or package")
 	}
 
 	for at, r := range spec.AllResources() {
 		if r.Type == "" {
-			ps.Add(at.Key("type"), "must name a handler")
+			ps.Add(at.Key("type"), "must name a handler, such as file or package")
 		}
 
 		r.Params.check(ps, at.Key("params"))

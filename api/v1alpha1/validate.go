@@ -51,7 +51,7 @@ func (nc *NodeConfig) Validate() document.Problems {
 // atMost adds a problem and returns false if count exceeds limit.
 func atMost(ps *document.Problems, at document.Path, count, limit int) bool {
 	if count > limit {
-		ps.Add(at, "holds %d, at most %d", count, limit)
+		ps.Add(at, "has %d entries, but at most %d are allowed", count, limit)
 	}
 	return count <= limit
 }
@@ -82,7 +82,7 @@ func checkRefs(ps *document.Problems, at document.Path, refs []DataRef) {
 	for i, r := range refs {
 		checkRef(ps, at.Item(i), r)
 		if seen[r.As] && r.As != "" {
-			ps.Add(at.Item(i).Key("as"), "%s is there twice", document.Quote(r.As))
+			ps.Add(at.Item(i).Key("as"), "%s is used twice", document.Quote(r.As))
 		}
 
 		seen[r.As] = true

@@ -137,7 +137,7 @@ func TestIssue_needsAllNameServers(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	f.lagging.Store(true)
-	f.expect(0, 1, "did not propagate within 300ms: name server ns2.example.com: 127.0.0.2 does not have it")
+	f.expect(0, 1, "did not propagate within 300ms: name server ns2.example.com: 127.0.0.2 does not have the record")
 }
 
 func TestIssue_distrustsTheCA(t *testing.T) {

@@ -19,9 +19,9 @@ func TestOrder_acceptsOnlyTheRequestedNames(t *testing.T) {
 
 	for names, wantErr := range map[string]string{
 		"*.example.com example.com":             "",
-		"example.com":                           "it is for",
-		"example.com example.org":               "it is for",
-		"example.com *.example.com example.org": "it is for",
+		"example.com":                           "the certificate is for",
+		"example.com example.org":               "the certificate is for",
+		"example.com *.example.com example.org": "the certificate is for",
 	} {
 		f := newFixture(t)
 		f.override(download, func(w http.ResponseWriter, r *http.Request) {

@@ -157,7 +157,7 @@ func (r resolver) checkServer(ctx context.Context, server string, record dns01.R
 		addresses, err = r.lookup(ctx, server, dns.TypeAAAA)
 	}
 	if err == nil && len(addresses) == 0 {
-		return errors.New("it has no address")
+		return errors.New("the server has no IP address")
 	}
 
 	for _, address := range addresses {
@@ -172,7 +172,7 @@ func (r resolver) checkServer(ctx context.Context, server string, record dns01.R
 		})
 
 		if !published {
-			return fmt.Errorf("%s does not have it", address)
+			return fmt.Errorf("%s does not have the record", address)
 		}
 	}
 

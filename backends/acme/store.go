@@ -162,5 +162,5 @@ func (m *Manager) accountKey(ctx context.Context, email string) (crypto.Signer, 
 		}
 	}
 
-	return nil, fmt.Errorf("%s is damaged: restore it, or remove it to create a new account", name)
+	return nil, fmt.Errorf("%s is damaged: restore the file, or remove it to create a new account", name)
 }

@@ -32,7 +32,7 @@ type convergeSettings struct {
 	StabilityWindow  time.Duration `flag:"stability-window" for:"apply|spec-apply" usage:"how long a started service must stay active"`
 	SkipNetwork      bool          `flag:"skip-network" for:"spec-apply" usage:"do not report drift in the network section"`
 	DeferCertificate bool          `flag:"defer-certificate" for:"spec-apply" usage:"do not report drift in the tls section"`
-	Only             []string      `flag:"only" for:"spec-apply" usage:"limit the command to this field and its children; a section, or a part such as users.ops; may be repeated"`
+	Only             []string      `flag:"only" for:"spec-apply" usage:"limit the command to this field and its children; name a section such as firewall, or a part such as users.ops; may be repeated"`
 	RunRootTools     bool          `flag:"run-root-tools" for:"apply|spec-apply" usage:"with --root, allow running the programs of that tree as root; for an appliance, these are useradd, usermod and systemctl"`
 }
 
@@ -84,12 +84,12 @@ func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec, source st
 type applySettings struct {
 	specSettings
 	convergeSettings
-	Conf          string        `flag:"conf" env:"KEEL_CONF" usage:"first-boot variables file to write, inside the root"`
-	System        bool          `flag:"system" usage:"run the system phase after writing the conf"`
-	SystemOnly    bool          `flag:"system-only" usage:"run only the system phase"`
+	Conf          string        `flag:"conf" env:"KEEL_CONF" usage:"file to write the first-boot variables to; the path is inside --root"`
+	System        bool          `flag:"system" usage:"write the first-boot variables, then correct the host"`
+	SystemOnly    bool          `flag:"system-only" usage:"correct the host, without writing the first-boot variables"`
 	DryRun        bool          `flag:"dry-run" usage:"show the planned changes without making them"`
 	AllowLockout  bool          `flag:"allow-lockout" usage:"make a change even if no administrator could log in afterwards"`
-	ConfirmWithin string        `flag:"confirm-within" usage:"revert the changes to this host unless keel confirm runs within this time; such as 5m; 0 never does; by default, a change to access at an SSH terminal gets 5m"`
+	ConfirmWithin string        `flag:"confirm-within" usage:"revert the changes to this host unless keel confirm runs within this time; for example 5m, or 0 to never revert; the default is 5m at an SSH terminal if the change affects users, the firewall or an enabled overlay, and 0 otherwise"`
 	LockTimeout   time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 	Output        string        `flag:"output" short:"o" alias:"format" usage:"output format" enum:"text|json"`
 }
@@ -98,18 +98,22 @@ func applyCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "spec apply",
 		Summary: "apply an instance spec to an appliance",
-		Long: `Apply an instance spec in up to two phases.
+		Long: `Apply an instance spec to an appliance. The command has two phases. By default,
+only the conf phase runs. Use --system to run both phases, or --system-only to
+run only the system phase.
 
-The conf phase writes the first-boot variables, including secrets, to --conf
-unless that file already has content. It is the only phase by default.
+The conf phase writes the first-boot variables, including secrets, to the file
+that --conf names. If that file already has content, Keel does not change it.
 
 The system phase corrects the host name, FQDN, users, locale, alerts,
-monitoring, overlays and firewall, and makes a MariaDB replica read-only. Drift
-in other fields is listed as not corrected and makes the command fail.
+monitoring, overlays and firewall, and makes a MariaDB replica read-only. If any
+other field has drifted, Keel lists it as "not corrected", and the command
+fails.
 
---dry-run prints a diff of each file, and each command. keel undo reverts
-what an apply has changed. A change that would end remote access is refused,
-unless --confirm-within or --allow-lockout is given.`,
+To preview the system phase, add --dry-run, which prints a diff of each file and
+each command that would run. To revert an apply, run keel undo. Keel refuses a
+change that would end remote access, unless you give --confirm-within or
+--allow-lockout.`,
 		Example: "  keel spec apply --system-only --dry-run\n" +
 			"  keel spec apply --system-only --only firewall --confirm-within 2m\n" +
 			"  keel spec apply --system --spec blog.yaml --root /mnt/blog",
@@ -254,7 +258,8 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 			return err
 		}
 	} else if len(planners) > 0 {
-		a.warn(a.Spec, "the host itself was not changed or checked: add --system, or run spec apply --system-only")
+		a.warn(a.Spec, "the host itself was not changed or checked: to correct the host, "+
+			"add --system or run keel spec apply --system-only")
 	}
 
 	if a.Output == "json" {

@@ -42,13 +42,14 @@ type checkSettings struct {
 func checkCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "spec check",
-		Summary: "report new drift once, and write metrics",
-		Long: `Compare the host with its spec like keel diff, send the fields that have newly
-drifted or become unknown to the channels of keel notify, and write metrics for
-node_exporter's textfile collector. keel-spec-check.timer runs this command.
+		Summary: "send an alert about new drift, and write metrics",
+		Long: `Compare the host with its instance spec, as keel diff does, and send an alert
+about the fields that have newly drifted or become unknown. The alert is sent to
+the same channels that keel notify uses. The command also writes metrics for
+node_exporter's textfile collector. keel-spec-check.timer runs it regularly.
 
-Drift is not a failure here. The exit code is 22 if no channel accepted the
-message; the next run then tries again.`,
+Drift does not make this command fail. The exit code is 22 if no channel
+accepted the alert. In that case, the next run sends the alert again.`,
 		Example: "  systemctl enable --now keel-spec-check.timer\n  keel spec check --metrics-file /var/lib/node_exporter/keel.prom",
 		Settings: func() any {
 			return &checkSettings{
@@ -198,7 +199,8 @@ func reportOnce(ctx context.Context, env plugin.Env, files *host.View, findings 
 	}
 
 	if _, err := files.Stat(notify.SettingsFile); host.IsMissing(err) {
-		warn(env, "monitor.notify", "no channel is set up, so nobody is notified")
+		warn(env, "monitor.notify", "no channel is set up, so nobody is notified: declare a channel, "+
+			"enable monitor and run keel spec apply --system-only")
 		return nil
 	}
 

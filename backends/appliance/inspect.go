@@ -26,7 +26,7 @@ import (
 
 type inspectSettings struct {
 	Root       string `flag:"root" usage:"root directory of the host"`
-	Output     string `flag:"output" short:"o" usage:"output format (yaml, json); a path with a dot or a slash is taken as --output-file"`
+	Output     string `flag:"output" short:"o" usage:"output format (yaml, json); a value with a dot or a slash is treated as --output-file"`
 	OutputFile string `flag:"output-file" usage:"create or replace this file (mode 0600) instead of printing the spec"`
 	Report     string `flag:"report" usage:"write the report to this file instead of standard error"`
 	SecretsDir string `flag:"secrets-dir" usage:"directory to use in generated secret references"`
@@ -42,9 +42,12 @@ func inspectCommand() plugin.Command {
 		Summary: "generate an instance spec from an appliance",
 		Long: `Generate an instance spec from the current state of an appliance.
 
-The report lists the source of each value and the values that could not be read.
-The exit code is 13 if a required value is missing. Secrets are never read: the
-spec references files that you create afterwards.`,
+Keel also prints a report on standard error. The report gives the source of each
+value, and lists the values that could not be read. The exit code is 13 if a
+required value is missing.
+
+Keel never reads secrets. The generated spec refers to secret files instead,
+which you create afterwards.`,
 		Example: "  keel inspect --output-file instance.yaml\n" +
 			"  keel inspect -o json\n" +
 			"  keel inspect --root /mnt/old-appliance --output-file old.yaml --report old.txt",
@@ -364,7 +367,7 @@ func (i inspection) report() []byte {
 			line = "not inferred: " + value
 		case r.Secret != "":
 			secrets++
-			line = fmt.Sprintf("%s (not extracted: put the secret there, with mode 0600)",
+			line = fmt.Sprintf("%s (not extracted: write the secret to this file, with mode 0600)",
 				path.Join(i.secrets, r.Secret))
 		case r.Value != nil:
 			inferred++

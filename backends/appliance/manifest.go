@@ -23,10 +23,10 @@ import (
 type manifestSettings struct {
 	Root     string `flag:"root" usage:"root directory of the host"`
 	Kind     string `flag:"kind" usage:"kind of manifest, if the name is ambiguous" enum:"overlay|appliance"`
-	Resolved bool   `flag:"resolved" for:"manifest-show" usage:"list what the appliance consists of, including its bases and overlays"`
-	Derived  bool   `flag:"derived" for:"manifest-show" usage:"print the Monit file and the firewall ruleset"`
+	Resolved bool   `flag:"resolved" for:"manifest-show" usage:"list the overlays, processes, ports and checks of the appliance and its bases"`
+	Derived  bool   `flag:"derived" for:"manifest-show" usage:"print the Monit file and the firewall ruleset that Keel derives from the manifests"`
 	Spec     string `flag:"spec" dash:"true" for:"manifest-show" env:"KEEL_SPEC" usage:"instance spec, or - for standard input; selects the overlays for --derived"`
-	Mode     string `flag:"mode" for:"manifest-show" usage:"use this mode's default overlays for --derived instead of a spec" enum:"simple|cloud_simple|cloud_advanced"`
+	Mode     string `flag:"mode" for:"manifest-show" usage:"with --derived, use the default overlays of this installation mode instead of a spec" enum:"simple|cloud_simple|cloud_advanced"`
 }
 
 // Host implements plugin.HostSettings.
@@ -60,8 +60,9 @@ func manifestCommands() []plugin.Command {
 		Name:    "manifest validate",
 		Args:    "[NAME|FILE]",
 		Summary: "validate appliance and overlay manifests",
-		Long: `Validate a manifest, its dependencies, and the units and hooks it refers to.
-Without an argument, all installed manifests are validated.`,
+		Long: `Validate a manifest, together with the manifests that it depends on and the
+units and hooks that it refers to. Without an argument, Keel validates all
+installed manifests.`,
 		Example:  "  keel manifest validate\n  keel manifest validate ./cache.yaml",
 		Settings: settings,
 		Run:      withCatalog((*manifestSettings).validate),
@@ -69,8 +70,12 @@ Without an argument, all installed manifests are validated.`,
 		Name:    "manifest show",
 		Args:    "[NAME|FILE]",
 		Summary: "print a manifest or the files derived from it",
-		Long: `Print a manifest, its resolved contents, or the files derived from it.
-Without an argument, the installed appliance is shown.`,
+		Long: `Print a manifest. A manifest describes what an appliance or an overlay runs.
+Without an argument, Keel shows the manifest of the installed appliance.
+
+Use --resolved to list everything that an appliance runs, including its bases
+and overlays. Use --derived to print the Monit file and the firewall ruleset
+that Keel derives from the manifests.`,
 		Example:  "  keel manifest show web --resolved\n  keel manifest show web --derived --mode cloud_advanced",
 		Settings: settings,
 		Run:      withCatalog((*manifestSettings).show),
@@ -202,7 +207,7 @@ func (s *manifestSettings) printDerived(
 		}
 
 		if insp.Spec == nil {
-			warn(env, s.Spec, "not found; using the default overlays of mode simple")
+			warn(env, s.Spec, "not found; using the default overlays of the installation mode simple")
 		} else {
 			selection, err = chain.Select(insp)
 			if err != nil {

@@ -11,9 +11,9 @@ import (
 )
 
 type monitRestartSettings struct {
-	Unit    string `flag:"unit" usage:"systemd unit; the one to restart"`
-	Address string `flag:"address" usage:"where the failed probe connects"`
-	Port    int    `flag:"port" usage:"TCP port; that of the failed probe"`
+	Unit    string `flag:"unit" usage:"systemd unit; this unit is restarted"`
+	Address string `flag:"address" usage:"address that the failed probe connects to"`
+	Port    int    `flag:"port" usage:"TCP port; the failed probe connects to this port"`
 }
 
 // Host implements plugin.HostSettings.
@@ -23,9 +23,11 @@ func monitRestartCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "monit-restart",
 		Hidden:  true,
-		Summary: "restart a service whose probe fails, unless it has only moved",
-		Long: `Restart a service whose probe fails, unless it has moved to another address or
-port since the last apply. Monit runs this command.`,
+		Summary: "restart a service whose probe fails, unless its address or port has changed",
+		Long: `Restart a service whose probe fails. Monit runs this command.
+
+If the service has moved to another address or port since the last apply, the
+probe is out of date, and Keel does not restart the service.`,
 		Example:  "  keel monit-restart --unit ssh.service --address localhost --port 22",
 		Settings: func() any { return &monitRestartSettings{} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
@@ -42,7 +44,8 @@ func (s *monitRestartSettings) run(ctx context.Context, env plugin.Env) error {
 	defer release()
 
 	if monit.ListensElsewhere(ctx, h, s.Unit, s.Address, s.Port) {
-		_, err := fmt.Fprintf(env.Out, "%s listens elsewhere, and is not restarted: run keel diff\n", s.Unit)
+		_, err := fmt.Fprintf(env.Out, "%s listens elsewhere, not on the address and port that Monit probes, "+
+			"so it was not restarted: run keel diff\n", s.Unit)
 		return err
 	}
 

@@ -22,13 +22,13 @@ import (
 )
 
 type notifySettings struct {
-	Level     string `flag:"level" usage:"severity" enum:"warn|critical|recovery"`
+	Level     string `flag:"level" usage:"severity of the alert" enum:"warn|critical|recovery"`
 	Check     string `flag:"check" usage:"the check that changed state" enum:"disk|inodes|memory|swap|cpu|load|link|throughput|service|restarts|drift"`
-	Path      string `flag:"path" usage:"mount point, for disk and inodes"`
-	Interface string `flag:"iface" usage:"network interface, for link and throughput"`
-	Direction string `flag:"direction" usage:"traffic direction, for throughput" enum:"upload|download"`
-	Name      string `flag:"name" usage:"process or probe, for service and restarts; fields, for drift"`
-	Unit      string `flag:"unit" usage:"systemd unit; for service and restarts"`
+	Path      string `flag:"path" usage:"mount point, for the checks disk and inodes"`
+	Interface string `flag:"iface" usage:"network interface, for the checks link and throughput"`
+	Direction string `flag:"direction" usage:"traffic direction, for the check throughput" enum:"upload|download"`
+	Name      string `flag:"name" usage:"name of the process or probe for the checks service and restarts, or of the fields for the check drift"`
+	Unit      string `flag:"unit" usage:"systemd unit; for the checks service and restarts"`
 	Threshold string `flag:"threshold" usage:"the limit that was crossed"`
 	File      string `flag:"settings" usage:"file with the notification channels"`
 }
@@ -43,8 +43,9 @@ func notifyCommand() plugin.Command {
 		Summary: "send a monitoring alert to the configured channels",
 		Long: `Send an alert to the channels under monitor.notify in the applied instance spec.
 
-Monit runs this command; run it by hand to test the channels. A channel that
-fails is reported as a warning. The exit code is 22 if all of them fail.`,
+Monit runs this command. You can also run it by hand to test the channels. Keel
+prints a warning for each channel that fails. The exit code is 22 if all
+channels fail.`,
 		Example:  "  keel notify --level warn --check disk --path / --threshold 80",
 		Settings: func() any { return &notifySettings{File: notify.SettingsFile} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
@@ -66,7 +67,8 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 
 	var to notify.Settings
 	if json.Unmarshal(data, &to) != nil {
-		return report.Exitf(report.ExitNotify, "%s is not valid: run keel spec apply --system-only", s.File)
+		return report.Exitf(report.ExitNotify, "%s is not valid: run keel spec apply --system-only to rewrite the file",
+			s.File)
 	}
 
 	files, err := host.OpenView(env.Root)

@@ -264,7 +264,7 @@ func (b *bootSettings) servers(values map[string]string, method4, method6 string
 
 	for _, server := range all {
 		if !written[server] {
-			b.notes = append(b.notes, "inithooks.conf cannot hold the name server "+server)
+			b.notes = append(b.notes, "inithooks.conf has no variable for the name server "+server)
 		}
 	}
 }

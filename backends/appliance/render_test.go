@@ -54,8 +54,8 @@ IP6_GW=fe80::1
 IP6_SLAAC=no
 IP6_DNS1=2001:db8::53
 IP6_DNS2=192.0.2.53
-! inithooks.conf cannot hold the name server 2001:db8::54
-! inithooks.conf cannot hold the name server 192.0.2.54`,
+! inithooks.conf has no variable for the name server 2001:db8::54
+! inithooks.conf has no variable for the name server 192.0.2.54`,
 		},
 		{
 			"two static families", "network: {interfaces: {eth0: {" + static6 + ", " + static4 + "}}, " + servers + "}", `IP_CONFIG=static

@@ -113,7 +113,8 @@ func checkPeers(spec *apispec.Spec, files *host.View, file string) error {
 	own := base64.StdEncoding.EncodeToString(private.PublicKey().Bytes())
 	for i, peer := range peers.Items {
 		if peer.Get("public_key").Text == own {
-			return fmt.Errorf("%s: is the key of peers[%d]: remove this machine from its own peers", file, i)
+			return fmt.Errorf("%s: this private key belongs to the public key of peers[%d]: "+
+				"remove this machine from its own peers", file, i)
 		}
 	}
 

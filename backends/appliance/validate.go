@@ -23,8 +23,9 @@ func validateCommand() plugin.Command {
 		Summary: "validate an instance spec and its secret files",
 		Long: `Validate an instance spec and the secret files that it references.
 
-Secret files must exist and be readable only by root or the current user.
-A missing spec is reported on standard error and exits 0.`,
+Secret files must exist, and must be readable only by root or the current user.
+If the spec does not exist, Keel says so on standard error, and the exit code
+is 0.`,
 		Example:  "  keel spec validate --spec instance.yaml --no-secret-files",
 		Settings: func() any { return &validateSettings{specSettings: defaultSpecSettings()} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {

@@ -45,7 +45,7 @@ func TestValidateCommand(t *testing.T) {
 		{
 			name: "this machine as its own peer", want: 3,
 			text: "network:\n  overlay:\n    wireguard:\n      address: fd00::1/64\n      peers:\n      - {public_key: hSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo=, allowed_ips: ['fd00::2/128']}\n",
-			errs: "SPEC: line 5: network.overlay.wireguard.private_key: /etc/wireguard/wg0.key: is the key of peers[0]: remove this machine from its own peers",
+			errs: "SPEC: line 5: network.overlay.wireguard.private_key: /etc/wireguard/wg0.key: this private key belongs to the public key of peers[0]: remove this machine from its own peers",
 		},
 		{
 			name: "bad files", want: 3,

@@ -194,7 +194,8 @@ func (a *Applier) checkSoleManager() error {
 	case a.env.ReadErr != nil:
 		return a.env.ReadErr
 	case err == nil:
-		return fmt.Errorf("an agent manages this host: purge through the agent, or remove %s if no agent will run here",
+		return fmt.Errorf("an agent manages this host: let the agent apply the NodeConfig that purges, "+
+			"or remove %s if no agent will run here",
 			claims.File)
 	case !host.IsMissing(err):
 		return fmt.Errorf("check whether an agent manages this host: %w", err)

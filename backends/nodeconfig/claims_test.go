@@ -112,16 +112,16 @@ func TestKind_oneFile(t *testing.T) {
 		content  string
 	}{
 		{"by a link", []plugin.Doc{managedFile("a", "path: /etc/x, content: a"), managedFile("b", "path: /etc/l, content: b")},
-			"", "/etc/l belongs to the older NodeConfig a (a.yaml, as /etc/x): remove it from one of them, or declare the same in both", "a"},
+			"", "/etc/l belongs to the older NodeConfig a (a.yaml, as /etc/x): remove it from one of the NodeConfigs, or declare it identically in both", "a"},
 		{"by one path", []plugin.Doc{managedFile("a", "path: /etc/x, content: a"), managedFile("b", "path: /etc/x, content: b")},
-			"/etc/x belongs to the older NodeConfig a (a.yaml): remove it from one of them, or declare the same in both",
-			"/etc/x belongs to the older NodeConfig a (a.yaml): remove it from one of them, or declare the same in both", "a"},
+			"/etc/x belongs to the older NodeConfig a (a.yaml): remove it from one of the NodeConfigs, or declare it identically in both",
+			"/etc/x belongs to the older NodeConfig a (a.yaml): remove it from one of the NodeConfigs, or declare it identically in both", "a"},
 		{"the older is invalid", []plugin.Doc{managedFile("a", `path: /etc/x, content: a, mode: "8888"`), managedFile("b", "path: /etc/x, content: b")},
-			"/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first",
-			"/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first", ""},
+			"/etc/x belongs to the older NodeConfig a (a.yaml): that NodeConfig is invalid or unreadable: correct or delete it first",
+			"/etc/x belongs to the older NodeConfig a (a.yaml): that NodeConfig is invalid or unreadable: correct or delete it first", ""},
 		{"the older has a wrong key", []plugin.Doc{managedFile("a", `path: /etc/x, content: 7`), managedFile("b", "path: /etc/x, content: b")},
-			"/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first",
-			"/etc/x belongs to the older NodeConfig a (a.yaml): that one is invalid or unreadable: correct or delete it first", ""},
+			"/etc/x belongs to the older NodeConfig a (a.yaml): that NodeConfig is invalid or unreadable: correct or delete it first",
+			"/etc/x belongs to the older NodeConfig a (a.yaml): that NodeConfig is invalid or unreadable: correct or delete it first", ""},
 		{"the older has no path", []plugin.Doc{managedFile("a", `content: a`), managedFile("b", "path: /etc/x, content: b")}, "", "", "b"},
 		{"a link and its file", []plugin.Doc{managedFile("a", "path: /etc/x, content: a"), managedFile("b", "path: /etc/l, link: replace, content: b")}, "", "", "a"},
 	} {

@@ -91,7 +91,7 @@ func TestRestart_rejects(t *testing.T) {
 
 	r.apply(t, recipe(restartHere, restartHere), "only once")
 	r.apply(t, nodeConfig("one", "resources: ["+restartHere+"]"), "nothing to restart")
-	r.apply(t, recipe(restartHere, `{type: file, params: {path: /etc/systemd/system/b.service, content: x}}`), "move it above")
+	r.apply(t, recipe(restartHere, `{type: file, params: {path: /etc/systemd/system/b.service, content: x}}`), "move the resource above")
 }
 
 func TestAssert_causesNoRestart(t *testing.T) {

@@ -454,7 +454,7 @@ func (c *Config) duplicateOf(other string) *Config {
 	bad.Last = nil
 
 	bad.Err = errors.Join(c.Err, fmt.Errorf(
-		"metadata.name: %s is the name in %s too, so none of them is applied: rename or remove one",
+		"metadata.name: %s is also the name of a NodeConfig in %s, so neither is applied: rename or remove one",
 		c.Name, other))
 
 	return &bad

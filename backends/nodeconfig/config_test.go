@@ -58,7 +58,7 @@ func TestNewConfig_validates(t *testing.T) {
 	for name, tt := range map[string]struct{ spec, want string }{
 		"sound":               {"type: setting, params: {path: /etc/a}", ""},
 		"a template":          {"type: setting, params: {path: '/etc/{{ .Node.Name }}'}", ""},
-		"no type":             {"params: {path: /etc/a}", "spec.type: must name a handler"},
+		"no type":             {"params: {path: /etc/a}", "spec.type: must name a handler, such as file or package"},
 		"an unknown type":     {"type: settin", `spec.type: unknown handler "settin": use setting or write-only`},
 		"no parameter":        {"type: setting", "params.path: must be absolute"},
 		"a bad parameter":     {"type: setting, params: {path: etc}", "params.path: must be absolute"},

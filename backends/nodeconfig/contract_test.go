@@ -70,9 +70,9 @@ func TestTargets_badDocumentsDoNotBlockOthers(t *testing.T) {
 		{"a", ""},
 		{"b.yaml", "line 1: apiVersion: is missing\nline 1: metadata: is missing\nline 1: spec: is missing"},
 		{"c", `c.yaml: line 5, column 14: spec.type: unknown handler "seting": use setting or write-only`},
-		{"d", "/etc/a belongs to the older NodeConfig a (a.yaml): remove it from one of them, or declare the same in both"},
-		{"e1.yaml", "metadata.name: e is the name in e2.yaml too, so none of them is applied: rename or remove one"},
-		{"e2.yaml", "metadata.name: e is the name in e1.yaml too, so none of them is applied: rename or remove one"},
+		{"d", "/etc/a belongs to the older NodeConfig a (a.yaml): remove it from one of the NodeConfigs, or declare it identically in both"},
+		{"e1.yaml", "metadata.name: e is also the name of a NodeConfig in e2.yaml, so neither is applied: rename or remove one"},
+		{"e2.yaml", "metadata.name: e is also the name of a NodeConfig in e1.yaml, so neither is applied: rename or remove one"},
 	}
 	for i, target := range ts {
 		res := drift.Ensure(t.Context(), target.(drift.Planner), drift.Options{})
@@ -154,10 +154,10 @@ func TestValidate_checksEachDocument(t *testing.T) {
 		nodetest.Document("f.yaml", strings.Replace(nodetest.Doc("f", "one"), "spec: {", "spec: {services: [a b], ", 1)),
 	})
 	for i, want := range []string{
-		"metadata.name: a is the name in e.yaml too, so none of them is applied: rename or remove one",
+		"metadata.name: a is also the name of a NodeConfig in e.yaml, so neither is applied: rename or remove one",
 		`line 5, column 14: spec.type: unknown handler "seting": use setting or write-only`,
 		"line 5, column 38: spec.params.path: must be absolute",
-		"metadata.name: a is the name in a.yaml too, so none of them is applied: rename or remove one",
+		"metadata.name: a is also the name of a NodeConfig in a.yaml, so neither is applied: rename or remove one",
 		`line 5, column 19: spec.services[0]: "a b" is not a valid systemd unit name: use letters, digits and @ . _ : \ -, and do not begin with -`,
 	} {
 		if got := ErrorText(errs[i]); got != want {

@@ -90,7 +90,7 @@ func (ds Dataset) Find(key string) (*v1alpha1.Data, error) {
 	case len(found) == 0:
 		return nil, nil
 	case len(found) > 1:
-		return nil, fmt.Errorf("%s is in %s and in %s: remove one", key, found[0].source, found[1].source)
+		return nil, fmt.Errorf("%s is defined in both %s and %s: remove one", key, found[0].source, found[1].source)
 	case !found[0].Valid:
 		return nil, fmt.Errorf("%s is invalid: %w", key, found[0].SourceErr())
 	}

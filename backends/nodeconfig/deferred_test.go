@@ -92,7 +92,7 @@ func TestTarget_modeOnFUSE(t *testing.T) {
 	doc := strings.NewReplacer("type: setting", "type: file", "path: /etc/one, value: new", `path: /boot/one, content: new, mode: "0600"`).Replace(settingDoc)
 	for _, restarts := range [][]string{{"daemon-reload", "restart a.service", "restart b.service"}, nil, nil} {
 		res := f.ensure(t, doc+services)
-		if res.Err == nil || !strings.Contains(res.Err.Error(), "declared 0600, observed 0700 (fuse may not store another") {
+		if res.Err == nil || !strings.Contains(res.Err.Error(), "declared 0600, observed 0700 (fuse may be unable to store another") {
 			t.Errorf("error %v, want one that names the file system", res.Err)
 		}
 		f.Restarts(t, restarts...)

@@ -157,13 +157,13 @@ func TestDryRun_refusesOnlyWhatNoEarlierStepCanResolve(t *testing.T) {
 		{"a new sshd_config", []string{resourceOf("file", "path: /etc/ssh/sshd_config, content: ''"), keys}, ""},
 		{"a missing unit", []string{anyFile, unit}, "no such unit"},
 		{"a missing unit after a user", []string{bob, unit}, "no such unit"},
-		{"a missing owner", []string{resourceOf("user", "name: rob"), bobs}, "is no user"},
+		{"a missing owner", []string{resourceOf("user", "name: rob"), bobs}, "is not a user"},
 		{"a new owner", []string{bob, bobs}, ""},
 		{"an owner from a script", []string{anyScript, bobs}, ""},
 		{"a new unit", []string{resourceOf("file", "path: /etc/systemd/system/new.service, content: '[Install]'"), unit}, ""},
 		{"a static unit", []string{resourceOf("file", "path: /etc/systemd/system/new.service, content: x"), unit}, "it is static"},
-		{"a removed group", []string{noAdm, resourceOf("user", "name: ann, groups: adm")}, "is no group"},
-		{"a removed group of a member", []string{noAdm, resourceOf("user", "name: root, groups: adm")}, "is no group"},
+		{"a removed group", []string{noAdm, resourceOf("user", "name: ann, groups: adm")}, "is not a group"},
+		{"a removed group of a member", []string{noAdm, resourceOf("user", "name: root, groups: adm")}, "is not a group"},
 		{"another new unit", []string{resourceOf("file", "path: /etc/systemd/system/b.service, content: x"), unit}, "no such unit"},
 		{"one UID twice", []string{resourceOf("user", "name: a, uid: '77'"), resourceOf("user", "name: b, uid: '77'")}, "belongs to user a"},
 		{"the same UID and GID", []string{resourceOf("group", "name: a, gid: '77'"), resourceOf("user", "name: b, uid: '77'")}, ""},
@@ -192,10 +192,10 @@ func TestDryRun_knowsTheOwnersOfNewDirectories(t *testing.T) {
 
 	for _, tt := range []dryRun{
 		{"hers", []string{ann, hers, inside}, ""},
-		{"root's in hers", []string{ann, hers, roots, inside}, "is root's"},
+		{"root's in hers", []string{ann, hers, roots, inside}, "belongs to root, but"},
 		{"after a script", []string{ann, hers, roots, anyScript, inside}, ""},
 		{"a symlink", []string{ann, hers, resourceOf("link", "path: /shop/d, target: /etc"), inside}, "is a symlink"},
-		{"in her home", []string{resourceOf("user", "name: ann, home: /shop"), roots, inside}, "is root's"},
+		{"in her home", []string{resourceOf("user", "name: ann, home: /shop"), roots, inside}, "belongs to root, but"},
 	} {
 		t.Run(tt.name, tt.check)
 	}

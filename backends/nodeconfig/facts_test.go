@@ -107,7 +107,7 @@ func TestFacts_unusableFile(t *testing.T) {
 	}{
 		{filepath.Join(dir, "none"), report.ExitUnreadable, "facts " + filepath.Join(dir, "none") + ": no such file or directory"},
 		{bad, report.ExitInvalid, "facts " + bad + ": line 1, column 10: os.id: must be a string, write id: \"1\"\n" +
-			"facts " + bad + ": line 2: nodes: unknown key, is node meant? valid keys are node, os, kernel, cluster"},
+			"facts " + bad + ": line 2: nodes: unknown key, did you mean node? valid keys are node, os, kernel, cluster"},
 	} {
 		_, err := printed(t, "text", tt.file)
 		exit := (*report.ExitError)(nil)

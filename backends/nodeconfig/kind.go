@@ -36,7 +36,7 @@ func Kind() plugin.Kind {
 type Settings struct {
 	Facts              string `flag:"facts" for:"apply|diff|validate" usage:"for NodeConfigs: file with additional facts"`
 	AllowUnknownParams bool   `flag:"allow-unknown-params" for:"apply|diff|validate" usage:"for file and package NodeConfigs: accept an unknown parameter that resembles a known one"`
-	AllowLoss          bool   `flag:"allow-loss" for:"apply" usage:"for NodeConfigs: let pruning destroy a password or run an undo script, although not all documents of the host are given"`
+	AllowLoss          bool   `flag:"allow-loss" for:"apply" usage:"for NodeConfigs: let pruning destroy a password or run an undo script, even if you did not pass all NodeConfigs of the host"`
 	NoRestart          bool   `flag:"no-restart" binding:"flag" for:"apply" usage:"for NodeConfigs: restart no services, and drop pending restarts; for building an image"`
 
 	StabilityWindow time.Duration `flag:"stability-window" for:"apply|diff" usage:"for NodeConfigs: how long a started service must stay active"`

@@ -141,7 +141,8 @@ func (d decision) kept() []string {
 	case d.restoration != nil && len(d.restoration.Kept) > 0:
 		return d.restoration.Kept
 	case d.successor.notGiven && !d.acts():
-		return []string{fmt.Sprintf("%s: NodeConfig %s declares it; if that no longer exists, run keel node prune %[2]s",
+		return []string{fmt.Sprintf("%s: NodeConfig %s declares it; if that NodeConfig no longer exists, "+
+			"run keel node prune %[2]s",
 			d.entry.Label, d.successor.name)}
 	default:
 		return nil
@@ -194,7 +195,7 @@ func (d decider) leave(e inventory.Entry, o *inventory.Object, to successor) *in
 		return o.Repeat(e.Label, to.id)
 	}
 
-	restoration.Kept = []string{e.Label + ": its undo could break a command of NodeConfig " + to.name}
+	restoration.Kept = []string{e.Label + ": its undo script could break a command of NodeConfig " + to.name}
 
 	return restoration
 }

@@ -278,8 +278,9 @@ type LossError struct {
 }
 
 func (e *LossError) Error() string {
-	return fmt.Sprintf("if %s is pruned, %s, and it may have moved to a NodeConfig that was not given (%s): "+
-		"apply that one first, or all together, or pass --allow-loss", e.Label, e.Loss, handler.Listed(e.NotGiven))
+	return fmt.Sprintf("if %s is pruned, %s, but it may only have moved to a NodeConfig that was not given (%s): "+
+		"apply that NodeConfig first, apply all of them together, "+
+		"or pass --allow-loss", e.Label, e.Loss, handler.Listed(e.NotGiven))
 }
 
 // preview returns what pruneGroup would do now.

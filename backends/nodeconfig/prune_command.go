@@ -39,11 +39,17 @@ func PruneCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "node prune",
 		Summary: "prune what a NodeConfig has put on this host",
-		Long: `Remove what a NodeConfig has created on this host, and restore what it has replaced.
-It keeps what another NodeConfig declares, and what someone has changed since,
-and never gives back access. keel diff shows what it keeps until you run it with --keep.
-It is guarded, checked and recorded like keel apply, so keel undo reverts it.
-An agent that still has the NodeConfig applies it again.`,
+		Long: `Remove what a NodeConfig has created on this host, and restore what the
+NodeConfig has replaced.
+
+Pruning keeps anything that another NodeConfig declares, or that someone has
+modified in the meantime. It never restores access or privileges that the
+NodeConfig removed. keel diff reports the kept items until you accept them by
+running this command with --keep.
+
+Pruning gets the same safety checks as keel apply and is recorded in the
+history, so keel undo can revert it. If an agent still manages the NodeConfig,
+the agent will apply it again.`,
 		Args:    "NAME",
 		Example: "  keel node prune motd --dry-run\n  keel node prune motd",
 		Settings: func() any {
@@ -141,7 +147,8 @@ func (a *Applier) namedInventory(name string) (*inventory.List, error) {
 		names = append(names, list.Name)
 	}
 
-	return nil, fmt.Errorf("NodeConfig %s has nothing on this host; these have: [%s]", name, strings.Join(names, ", "))
+	return nil, fmt.Errorf("NodeConfig %s has nothing on this host to prune; "+
+		"NodeConfigs that can be pruned: [%s]", name, strings.Join(names, ", "))
 }
 
 func (a *Applier) pruneAll(ctx context.Context, change *transaction.Transaction, list *inventory.List) error {

@@ -98,9 +98,10 @@ func checkRelations(problems *document.Problems, spec describedSpec) {
 		case named, r.Name == "": // the short form is identified by the name of its NodeConfig
 		case len(watched) > 0:
 			problems.Add(r.at.Key("name"),
-				"is required for a resource that runs on changes: a pending run is recorded under it")
+				"is required for a resource that runs on changes: Keel records a pending run under that name")
 		case slices.ContainsFunc(r.described.Objects, hasUndo):
-			problems.Add(r.at.Key("name"), "is required for a command with undo: it tells an edit from a removal")
+			problems.Add(r.at.Key("name"), "is required for a command with undo: "+
+				"Keel needs the name to tell an edited command from a removed one")
 		}
 
 		for _, name := range watched {
@@ -142,9 +143,10 @@ func checkBarriers(problems *document.Problems, spec describedSpec) {
 		case len(spec.Services)+len(spec.Reload) == 0:
 			problems.Add(r.at.Key("type"), "has nothing to restart: list the units in spec.services or spec.reload")
 		case len(spec.Resources) == 0 || seen:
-			problems.Add(r.at.Key("type"), "can stand only once, and only in spec.resources")
+			problems.Add(r.at.Key("type"), "restart may appear only once, and only in spec.resources")
 		case r.When != "" || len(r.Items) > 0:
-			problems.Add(r.at.Key("type"), "has neither when nor items: it restarts only after a change")
+			problems.Add(r.at.Key("type"), "restart cannot be combined with when or items: "+
+				"it already runs only after a change")
 		}
 
 		seen = true

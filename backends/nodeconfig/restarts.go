@@ -55,12 +55,14 @@ func DropCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "node restarts drop",
 		Summary: "discard pending restarts",
-		Long: `Drop the pending restarts of NodeConfigs, named as keel node restarts lists them.
-Nothing is restarted: a service runs with its previous configuration until
-something else restarts it. A broken record is dropped in the same way, but
-one that a newer Keel wrote is not.
+		Long: `Discard the pending restarts of the given NodeConfigs. Use the names that
+keel node restarts lists.
 
-If one of the names has no record, none is dropped.`,
+No service is restarted, so each service keeps running with its previous
+configuration until something else restarts it. You can also drop a broken
+record, but not a record that a newer version of Keel wrote.
+
+If any of the names has no record, nothing is dropped.`,
 		Args:     "NAME...",
 		Example:  "  keel node restarts drop sshd --root /mnt/debian",
 		Settings: func() any { return &dropSettings{Root: "/", LockTimeout: 5 * time.Minute} },

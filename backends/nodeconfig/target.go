@@ -91,7 +91,8 @@ func (r *Run) resolveResources(spec v1alpha1.NodeConfigSpec) (files []string, _ 
 			r.restartAt++
 			files = append(files, written...)
 		} else if slices.ContainsFunc(written, isUnitFile) {
-			return nil, report.Invalid(fmt.Errorf("%s: systemd would not read this file again: move it above the restart", at))
+			return nil, report.Invalid(fmt.Errorf("%s: systemd would not reload this unit file after the restart: "+
+				"move the resource above the one of type restart", at))
 		}
 	}
 

@@ -41,28 +41,33 @@ func (a *app) applyCommand() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE|DIR|- [flags]",
-		Short: "Reconcile a host with the given documents",
+		Short: "Change a host to match the given documents",
 
 		SuggestFor: []string{"plan", "create", "start"}, // "plan" corresponds to apply --dry-run
-		Long: `Reconcile a host with the given documents.
+		Long: `Change a host to match the given documents.
 
-Each document is reported as "changed", "unchanged" or "error". A failure does
-not stop the other documents. --dry-run prints the planned steps and text diffs
-instead. Applying the same documents again changes nothing.
+Each document is reported as "changed", "unchanged" or "error". If one document
+fails, Keel still applies the others. Applying the same documents again changes
+nothing. To see the planned steps and text diffs without making any change, use
+--dry-run.
 
-Jails, Services, Secrets and Ingresses are one set: none is stored until all have
-passed their checks, and --wait begins once all are stored.
+Keel checks all Jails, Services, Secrets and Ingresses together, and stores none
+of them until all have passed. With --wait, the waiting begins after all of them
+are stored.
 
-Each change to this host goes into keel history, and keel undo reverts it.
-One that would leave no administrator able to log in is refused. A NodeConfig
-with spec.rollout is rolled back unless it passes its health checks. At an SSH
-terminal, a change to sshd, a firewall or the network waits for keel confirm.
+Keel protects this host against a bad change in several ways:
+  - Each change is recorded in keel history, and keel undo reverts it.
+  - A change that would leave no administrator able to log in is refused.
+  - A NodeConfig with spec.rollout is rolled back if its health checks fail.
+  - If you change sshd, a firewall or the network from an SSH terminal, Keel
+    reverts the change unless you run keel confirm in time.
 
-A blocked document, for example one waiting for the package manager's lock, is
-retried until it succeeds or times out. It does not delay the others.
+If a document is blocked, for example by the package manager's lock, Keel
+retries it until it succeeds or times out. The other documents are not delayed.
 
 On SIGINT, SIGTERM or SIGHUP, Keel finishes the current step and skips the rest.
-A second signal kills it. In both cases it is safe to run apply again.`,
+A second signal ends Keel immediately. In both cases it is safe to run apply
+again.`,
 		Example: "  keel apply -f /etc/keel/nodeconfigs --dry-run\n" +
 			"  keel apply -f motd.yaml --root /mnt/debian -o json",
 		Args:                  noArgs,

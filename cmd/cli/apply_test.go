@@ -298,8 +298,8 @@ func TestApply_lockTimeout(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, out, _ := f.run("apply", "-f", file, "--root", f.dir, "--lock-timeout", "60ms")
-	want := fmt.Sprintf("error     a: the lock of root %s is held by process %d (another run), waited 60ms for it: "+
-		"retry when it is released, or wait longer with --lock-timeout\n", f.dir, os.Getpid())
+	want := fmt.Sprintf("error     a: the lock of root %s is held by process %d (another run) (waited 60ms): "+
+		"retry when the lock is released, or wait longer with --lock-timeout\n", f.dir, os.Getpid())
 	if code != 16 || out != want {
 		t.Errorf("exit %d, want 16; out %q", code, out)
 	}

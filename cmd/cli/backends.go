@@ -212,7 +212,7 @@ func addBackendFlag(cmd *cobra.Command, candidates []candidate) {
 	names := backendNames(candidates)
 	usage := "backend to use (" + strings.Join(names, ", ") + ")"
 	if !slices.Contains(names, defaultName) {
-		usage += "; " + defaultName + " is not in this version"
+		usage += "; " + defaultName + " is not available in this version"
 	}
 
 	cmd.Flags().String("backend", defaultName, usage)
@@ -273,7 +273,8 @@ func (a *app) selectBackend(candidates []candidate) (candidate, error) {
 
 	names := backendNames(candidates)
 	if name == defaultName {
-		return candidates[0], fmt.Errorf("%s of backend %s, the default, is not in this version: use --backend=%s",
+		return candidates[0], fmt.Errorf(
+			"%s is not available for the default backend %s in this version of Keel: use --backend=%s",
 			candidates[0].command.Name, name, strings.Join(names, " or --backend="))
 	}
 

@@ -32,9 +32,9 @@ func TestBackendCommands_run(t *testing.T) {
 		{name: "flags of the other are not", args: []string{"serve", "--port", "2", "--backend=sheets"}, want: 1, wantErr: "Usage: keel serve [flags]\nError: unknown flag: --port (see keel serve --help)\n"},
 		{name: "a backend that there is not", args: []string{"serve", "--backend", "stone"}, want: 1, wantErr: "Usage: keel serve [flags]\nError: unknown backend \"stone\": use notes or sheets\n"},
 		{name: "a default that is not the first", args: []string{"print"}, wantSettings: &sheetServer{}},
-		{name: "a default that is not in this binary", args: []string{"sell"}, want: 1, wantErr: "Usage: keel sell [flags]\nError: sell of backend stones, the default, is not in this version: use --backend=sheets\n"},
-		{name: "the same, and flags of another", args: []string{"sell", "--paper", "a4"}, want: 1, wantErr: "Usage: keel sell [flags]\nError: sell of backend stones, the default, is not in this version: use --backend=sheets\n"},
-		{name: "the same, and chosen", args: []string{"sell", "--backend=stones"}, want: 1, wantErr: "Usage: keel sell [flags]\nError: sell of backend stones, the default, is not in this version: use --backend=sheets\n"},
+		{name: "a default that is not in this binary", args: []string{"sell"}, want: 1, wantErr: "Usage: keel sell [flags]\nError: sell is not available for the default backend stones in this version of Keel: use --backend=sheets\n"},
+		{name: "the same, and flags of another", args: []string{"sell", "--paper", "a4"}, want: 1, wantErr: "Usage: keel sell [flags]\nError: sell is not available for the default backend stones in this version of Keel: use --backend=sheets\n"},
+		{name: "the same, and chosen", args: []string{"sell", "--backend=stones"}, want: 1, wantErr: "Usage: keel sell [flags]\nError: sell is not available for the default backend stones in this version of Keel: use --backend=sheets\n"},
 		{name: "another than the missing default", args: []string{"sell", "--backend", "sheets", "--paper", "a4"}, wantSettings: &sheetServer{Paper: "a4"}},
 		{name: "neither the missing default nor another", args: []string{"sell", "--backend=notes"}, want: 1, wantErr: "Usage: keel sell [flags]\nError: unknown backend \"notes\": use sheets\n"},
 		{name: "an exit code of its own", args: []string{"note-agent", "fail"}, want: 31, wantErr: "Error: conflict\n", wantSettings: &agentSettings{}, wantArgs: []string{"fail"}},
@@ -71,7 +71,7 @@ func TestBackendCommands_run(t *testing.T) {
 
 func TestBackendCommands_helpWithoutTheDefaultBackend(t *testing.T) {
 	code, out, errs := newFixture(t).run("sell", "--help")
-	for _, want := range []string{"Sell sheets", "--paper", "backend to use (sheets); stones is not in this version (default \"stones\")"} {
+	for _, want := range []string{"Sell sheets", "--paper", "backend to use (sheets); stones is not available in this version (default \"stones\")"} {
 		if code != 0 || errs != "" || !strings.Contains(out, want) {
 			t.Errorf("exit %d, err %q, want %q in\n%s", code, errs, want, out)
 		}

@@ -13,8 +13,8 @@ func (a *app) checkBindings(docs []document) error {
 		isIgnored := func(binding config.Binding) bool { return !slices.Contains(b.kind.BindingFlags, binding.Flag) }
 
 		if i := slices.IndexFunc(a.bindings, isIgnored); i >= 0 {
-			return usagef("%s does not apply to the %s in %s, so nothing was done: "+
-				"leave out that setting, or pass the document in a separate command",
+			return usagef("%s does not apply to the %s in %s, so nothing was done: remove that setting, "+
+				"or pass the document in a separate command",
 				a.bindings[i].Source, docs[b.indexes[0]].kind, b.docs[0].Source)
 		}
 	}

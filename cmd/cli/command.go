@@ -18,10 +18,11 @@ import (
 // command builds the command tree from the built-in and backend commands.
 func (a *app) command() *cobra.Command {
 	root := &cobra.Command{
-		Use:           "keel COMMAND",
-		Short:         "Keep hosts in their declared state",
-		Version:       buildInfo().Version,
-		Long:          "Keel keeps machines in their declared state, and rolls back a change that breaks one.",
+		Use:     "keel COMMAND",
+		Short:   "Keep hosts in their declared state",
+		Version: buildInfo().Version,
+		Long: "Keel keeps machines in their declared state. If a change breaks a machine, Keel\n" +
+			"rolls the change back.",
 		Example:       "  keel diff -f motd.yaml\n  keel apply -f motd.yaml\n  keel undo\n  keel compose up -d\n  keel status",
 		SilenceErrors: true,
 		SilenceUsage:  true,

@@ -22,9 +22,12 @@ func (a *app) deleteCommand(kinds objectKinds) *cobra.Command {
 		Example: "  keel delete jails web",
 
 		SuggestFor: []string{"destroy", "remove", "rm"},
-		Long: `Delete objects by name, or those declared in the given documents. Only the kind
-and name of a document are used. Each object is reported as "deleted" or "error".
-A single name needs no kind if only one object has it.`,
+		Long: `Delete objects by name, or delete the objects that the given documents declare.
+Keel uses only the kind and the name of each document. Each object is reported
+as "deleted" or "error".
+
+When you delete a single object, you can omit the kind, unless objects of
+several kinds have that name.`,
 		Args:                  cobra.ArbitraryArgs,
 		DisableFlagsInUseLine: true,
 	}
@@ -46,7 +49,7 @@ A single name needs no kind if only one object has it.`,
 		case len(args) == 0:
 			objects, err = d.declaredObjects(cmd.Context(), s.Files)
 		default:
-			err = usagef("-f and object names are mutually exclusive")
+			err = usagef("-f and object names are mutually exclusive: specify either documents or names")
 		}
 
 		if err != nil {
@@ -91,7 +94,7 @@ func (d deleter) namedObjects(ctx context.Context, args []string) ([]object, err
 
 	for _, kind := range d.app.catalog().allKinds() {
 		if kind.DeletedBy != "" && hasName(args[0])(kind) {
-			return nil, usagef("kind %q has its own command: use keel %s", args[0], kind.DeletedBy)
+			return nil, usagef("kind %q is deleted with a separate command: use keel %s", args[0], kind.DeletedBy)
 		}
 	}
 

@@ -29,7 +29,7 @@ func checkAll(ctx context.Context, targets []drift.Target) []drift.Result {
 type diffSettings struct {
 	documentSettings
 	hostSettings
-	Spec    string `flag:"spec" dash:"true" env:"KEEL_SPEC" usage:"instance spec, or - for standard input; compared if -f is not given"`
+	Spec    string `flag:"spec" dash:"true" env:"KEEL_SPEC" usage:"instance spec, or - for standard input; used only if -f is not given"`
 	Require bool   `flag:"require" usage:"fail if the spec does not exist"`
 	Output  string `flag:"output" short:"o" alias:"format" usage:"output format" enum:"text|json|junit"`
 	output.Selection
@@ -48,16 +48,19 @@ func (a *app) diffCommand() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "diff [-f FILE|DIR|-] [--spec FILE|-] [flags]",
-		Short: "Report drift between a host and its desired state",
-		Long: `Report drift between a host and its desired state. Nothing is modified,
-but the "unless" scripts of command resources are run.
+		Short: "Show how a host differs from its declared state",
+		Long: `Show how a host differs from its declared state. Such a difference is called
+drift. This command changes nothing itself, but it does run the "unless" scripts
+of command resources.
 
-For a NodeConfig, each resource that differs is listed with its text diff.
-For other kinds, and with --verbose, each field is "same", "drift", "unknown"
-(it could not be read), "not compared" or "not declared".
+For a NodeConfig, the output lists each resource that differs, with a text diff.
+For other kinds, and with --verbose, the output gives the status of each field:
+"same", "drift", "unknown" (the field could not be read), "not compared" or
+"not declared".
 
-Without -f, the appliance's instance spec is compared. A missing spec exits 0,
-or 2 with --require. A missing -f file always exits 2.`,
+Without -f, Keel compares the host with the appliance's instance spec. If that
+spec does not exist, the exit code is 0, or 2 with --require. If a file given
+with -f does not exist, the exit code is always 2.`,
 		Example: "  keel diff -f /etc/keel/nodeconfigs\n" +
 			"  keel diff --only network --ignore network.nameservers\n" +
 			"  keel diff --spec old.yaml --root /mnt/old-appliance --format json",
@@ -114,7 +117,8 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 	if docs == nil {
 		a.eprintf("%s: not found, nothing to do", apidoc.Printable(s.Spec))
 		if s.Spec == apispec.DefaultPath {
-			a.eprintf("Nothing was compared: -f, --spec and KEEL_SPEC are not set; --require makes this an error")
+			a.eprintf("Nothing was compared. Use -f to compare documents, " +
+				"or --spec or KEEL_SPEC to name another instance spec. Add --require to make a missing spec an error.")
 		}
 
 		return nil

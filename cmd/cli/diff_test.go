@@ -174,7 +174,7 @@ func TestDiff_specification(t *testing.T) {
 		},
 		{
 			name: "absent where nobody named it", spec: "none",
-			wantErr: "/etc/keel/instance.yaml: not found, nothing to do\nNothing was compared: -f, --spec and KEEL_SPEC are not set; --require makes this an error\n",
+			wantErr: "/etc/keel/instance.yaml: not found, nothing to do\nNothing was compared. Use -f to compare documents, or --spec or KEEL_SPEC to name another instance spec. Add --require to make a missing spec an error.\n",
 		},
 		{
 			name: "absent, and required", spec: "none", args: []string{"--spec", "DIR/spec.yaml", "--require"}, want: 2,
@@ -210,7 +210,7 @@ func TestDiff_specification(t *testing.T) {
 		},
 		{
 			name: "two documents", spec: "version: 1\n---\nversion: 1\n", args: []string{"--spec", "DIR/spec.yaml"}, want: 2,
-			wantErr: "Error: DIR/spec.yaml: holds 2 documents, want one\n",
+			wantErr: "Error: DIR/spec.yaml: contains 2 documents, but an instance spec must be a single document\n",
 		},
 		{
 			name: "invalid, and nothing is inspected", spec: "version: 1\ninvalid: bad name,bad address\n", args: []string{"--spec", "DIR/spec.yaml", "--format", "json"}, want: 3,

@@ -140,7 +140,7 @@ func (r documentReader) openDirectory(ctx context.Context, name string) ([]docum
 		return nil, err
 	}
 	if len(files) == 0 {
-		return nil, errors.New("no documents (no *.yaml, *.yml or *.json)")
+		return nil, errors.New("no documents found: the directory contains no *.yaml, *.yml or *.json files")
 	}
 
 	found := make([][]document, len(files))
@@ -184,7 +184,8 @@ func (r documentReader) readSpec(ctx context.Context, path string) ([]document, 
 		return []document{unreadable(path, err)}, nil
 	}
 	if len(docs) > 1 {
-		return []document{unreadable(path, fmt.Errorf("holds %d documents, want one", len(docs)))}, nil
+		return []document{unreadable(path, fmt.Errorf(
+			"contains %d documents, but an instance spec must be a single document", len(docs)))}, nil
 	}
 
 	// The user has named this file as a spec, so treat it as one even if kind detection has failed.
@@ -285,7 +286,8 @@ func detectKind(v *apidoc.Value) document {
 
 	if kind := v.Get("kind"); kind != nil {
 		if kind.Tag != "!!str" || kind.Text == "" {
-			return document{err: fmt.Errorf("line %d: kind: must be a name", kind.Line), code: report.ExitInvalid}
+			return document{err: fmt.Errorf(
+				"line %d: kind: must be a name, such as NodeConfig", kind.Line), code: report.ExitInvalid}
 		}
 		return document{kind: kind.Text}
 	}

@@ -68,8 +68,8 @@ func TestDocuments_split(t *testing.T) {
 		{"no kind", "name: a\n", []string{"f|3|line 1: kind is missing (Note, Order); an instance spec has no kind and starts with version: 1 (a number)"}},
 		{"version 2 without a kind", "version: 2\n", []string{"f|3|line 1: kind is missing (Note, Order); an instance spec has no kind and starts with version: 1 (a number)"}},
 		{"version as text", "version: \"1\"\n", []string{"f|3|line 1: kind is missing (Note, Order); an instance spec has no kind and starts with version: 1 (a number)"}},
-		{"a kind that is a list", "kind: [Note]\n", []string{"f|3|line 1: kind: must be a name"}},
-		{"a kind that is a number", "a: b\nkind: 1\n", []string{"f|3|line 2: kind: must be a name"}},
+		{"a kind that is a list", "kind: [Note]\n", []string{"f|3|line 1: kind: must be a name, such as NodeConfig"}},
+		{"a kind that is a number", "a: b\nkind: 1\n", []string{"f|3|line 2: kind: must be a name, such as NodeConfig"}},
 		{"a list", "- kind: Note\n", []string{"f|2|line 1: top level must be a mapping"}},
 		{"plain text", "hello\n", []string{"f|2|line 1: top level must be a mapping"}},
 		{"nothing", "", []string{"f|2|file is empty"}},
@@ -80,7 +80,7 @@ func TestDocuments_split(t *testing.T) {
 		{"what kubectl prints of none", "apiVersion: v1\nitems: []\nkind: List\n", []string{"f|2|line 2: items: is empty"}},
 		{"a broken second document spoils the first", "kind: Note\n---\nkind: [\n", []string{"f|2|not valid YAML: line 3: did not find expected node content"}},
 		{"a binary file", "\x00\x01\x02", []string{"f|2|not valid YAML: control characters are not allowed"}},
-		{"UTF-16", "\xff\xfek\x00", []string{"f|2|is UTF-16, not UTF-8"}},
+		{"UTF-16", "\xff\xfek\x00", []string{"f|2|is UTF-16, not UTF-8; save the file as UTF-8"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -144,7 +144,7 @@ func TestDocuments_directoryWithoutDocuments(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []string{"DIR|2|no documents (no *.yaml, *.yml or *.json)"}
+	want := []string{"DIR|2|no documents found: the directory contains no *.yaml, *.yml or *.json files"}
 	if diff := cmp.Diff(want, listed(docs, f.dir)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}

@@ -17,7 +17,7 @@ import (
 // exitCodesTopic returns the command `keel help exit-codes`.
 func exitCodesTopic() *cobra.Command {
 	var b strings.Builder
-	b.WriteString("Exit codes of keel; codes that are not listed are reserved:\n")
+	b.WriteString("Keel uses the following exit codes. All other codes are reserved.\n")
 
 	for _, c := range output.ExitCodes() {
 		if !c.Reserved {

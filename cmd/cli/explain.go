@@ -31,12 +31,15 @@ func (e explainer) command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain KIND[.FIELD...]|HANDLER[.PARAMETER]",
 		Short: "Explain the fields of a kind or the parameters of a handler",
-		Long: `Explain a kind of document or one of its fields, and list the fields below it.
-As in kubectl, a path does not name the items of lists and maps.
+		Long: `Explain a kind of document or one of its fields, and list the nested fields.
+As in kubectl, a path contains no list indexes or map keys. For example,
+jail.spec.volumes.name describes the name of any volume.
 
-Given a handler, explain its parameters: the keys below spec.params in a
-NodeConfig with the handler's name as spec.type. "service" is the handler;
-the kind is "Service" or "services".
+If you name a handler, Keel explains the handler's parameters. These are the
+keys under spec.params in a NodeConfig whose spec.type is that handler.
+
+The name "service" means the handler. For the kind, write "Service" or
+"services".
 
 Kinds: ` + strings.Join(e.catalog.schemaKinds(), ", ") + ".",
 		Example: "  keel explain nodeconfig.spec.rollout\n" +
@@ -90,7 +93,8 @@ func (e explainer) explain(topic string, asJSON bool) error {
 func (e explainer) unknownTopic(name string) error {
 	for _, kind := range e.catalog.allKinds() {
 		if kind.Validate == nil && hasName(name)(kind) {
-			return usagef("%s are not declared in documents: see keel get %s -o yaml", kind.Plural, kind.Plural)
+			return usagef("%s are not declared in documents, so there are no fields to explain: to view the objects, "+
+				"run keel get %s -o yaml", kind.Plural, kind.Plural)
 		}
 	}
 

@@ -131,7 +131,7 @@ func TestExplain_topics(t *testing.T) {
 
 		{"nodeconfig.spec.rolout", 1, `NodeConfig.spec has no field "rolout" (did you mean rollout?)`},
 		{"file.nonsense", 1, `handler file has no parameter "nonsense"`},
-		{"volumes", 1, "see keel get volumes"},
+		{"volumes", 1, "run keel get volumes"},
 		{"pod", 1, `unknown kind or handler "pod": use Instance, Manifest, `},
 	} {
 		code, out, errs := newFixture(t).runReal("explain", tt.topic)

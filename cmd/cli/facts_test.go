@@ -141,7 +141,7 @@ func TestApply_dryRunShowsMode(t *testing.T) {
 		t.Fatal(err)
 	}
 	doc := f.write("x.yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: x}\nspec: {type: file, params: {path: /etc/x, content: new}}\n")
-	step := `ensure /etc/x (content, mode from 0440 to 0644 (no mode is given; to keep the file's, write mode: "0440"))`
+	step := `ensure /etc/x (content, mode from 0440 to 0644 (no mode is given; to keep the current mode, write mode: "0440"))`
 	code, out, errs := f.runReal("apply", "--dry-run", "--root", filepath.Join(f.dir, "root"), "-f", doc)
 	if want := "would change x\n  " + step + "\n    content: differs\n    text not shown: not every user may read /etc/x (mode 0440)\n" +
 		"dry run: 1 to change, 0 unchanged, 0 failed\n"; code != 0 || out != want || errs != "" {

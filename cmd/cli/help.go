@@ -134,7 +134,7 @@ func describeCompletion(root *cobra.Command) {
 			shell.Example = examples[shell.Name()]
 
 			if f := shell.Flags().Lookup("no-descriptions"); f != nil {
-				f.Usage = "complete without descriptions"
+				f.Usage = "do not show descriptions next to the completions"
 			}
 		}
 	}

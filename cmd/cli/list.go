@@ -80,8 +80,9 @@ func (a *app) handlersCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "handlers",
 		Short: "List the available handlers (values for spec.type)",
-		Long: `List the handlers in this binary with their parameters. The name of a handler
-is a value for spec.type in a NodeConfig. Parameters in brackets are optional.`,
+		Long: `List the handlers in this binary with their parameters. A handler manages one
+type of resource, such as a file or a package. To use a handler, set spec.type
+of a NodeConfig to the handler's name. Parameters in brackets are optional.`,
 		Example: "  keel handlers\n" +
 			"  keel handlers -o json",
 		Args: noArgs,
@@ -127,7 +128,7 @@ func synopsis(params []parameter) string {
 func (a *app) backendsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "backends",
-		Short:   "List the available backends with their kinds",
+		Short:   "List the available backends and the kinds of documents that they manage",
 		Example: "  keel backends",
 		Args:    noArgs,
 	}

@@ -21,8 +21,8 @@ func TestRun_usage(t *testing.T) {
 	}{
 		{"no command", nil, 1, "", "Keel keeps machines"},
 		{"help", []string{"--help"}, 0, "Keel keeps machines", ""},
-		{"help of a command", []string{"help", "apply"}, 0, "Reconcile a host", ""},
-		{"help of a topic", []string{"help", "exit-codes"}, 0, "Exit codes of keel", ""},
+		{"help of a command", []string{"help", "apply"}, 0, "Change a host to match", ""},
+		{"help of a topic", []string{"help", "exit-codes"}, 0, "Keel uses the following exit codes", ""},
 		{"help of what there is not", []string{"help", "aply"}, 1, "", "Usage: keel help [COMMAND]\nError: unknown command \"aply\" (did you mean apply?)\n"},
 		{"help of what there is not below", []string{"help", "note", "aply"}, 1, "", "Usage: keel help [COMMAND]\nError: unknown command \"note aply\""},
 		{"help of two words", []string{"help", "note", "apply"}, 0, "Apply a note", ""},

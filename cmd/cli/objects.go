@@ -39,9 +39,11 @@ func (a *app) getCommand(kinds objectKinds) *cobra.Command {
 		Example: "  keel get jails\n  keel get services web -o yaml --context-file operator.json",
 
 		SuggestFor: []string{"list", "ls", "ps", "status", "describe"},
-		Long: `List the objects of a kind, or show one by name. The kind defaults to the first
-one in the usage line. If that kind has no object with the name, Keel looks among
-the other kinds of documents. Use -o yaml or -o json for the full objects.`,
+		Long: `List the objects of a kind, or show one object by name.
+
+If you omit the kind, Keel uses the first kind in the usage line. If that kind
+has no object with the given name, Keel searches the other kinds of documents.
+Use -o yaml or -o json to print the complete objects.`,
 		Args:                  cobra.MaximumNArgs(2),
 		DisableFlagsInUseLine: true,
 	}

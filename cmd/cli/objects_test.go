@@ -68,7 +68,7 @@ func TestDelete(t *testing.T) {
 		{name: "a kind without a name", args: []string{"orders"}, want: 1, after: "a b",
 			wantErr: "Usage: keel delete (-f FILE|DIR|- | orders NAME...) [flags]\nError: specify a kind and a name, or documents with -f\n"},
 		{name: "both", args: []string{"orders", "a"}, docs: "kind: Order\n", want: 1, after: "a b",
-			wantErr: "Usage: keel delete (-f FILE|DIR|- | orders NAME...) [flags]\nError: -f and object names are mutually exclusive\n"},
+			wantErr: "Usage: keel delete (-f FILE|DIR|- | orders NAME...) [flags]\nError: -f and object names are mutually exclusive: specify either documents or names\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFixture(t)
@@ -97,7 +97,7 @@ func TestDelete(t *testing.T) {
 func TestDelete_kindWithItsOwnCommand(t *testing.T) {
 	for _, kind := range []string{"volume", "Volumes"} {
 		code, _, errs := newFixture(t).runReal("delete", kind, "web-data")
-		if code != 1 || !strings.HasSuffix(errs, "has its own command: use keel volume rm\n") {
+		if code != 1 || !strings.HasSuffix(errs, "is deleted with a separate command: use keel volume rm\n") {
 			t.Errorf("exit %d: %s", code, errs)
 		}
 	}

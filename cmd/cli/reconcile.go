@@ -243,7 +243,7 @@ func (b *batchRun) announceWait(id string, blocked *drift.Wait) {
 	b.waits[id] = blocked.Reason
 
 	retryAfter := blocked.Until.Sub(b.now()).Round(time.Second)
-	text := fmt.Sprintf("%s: %s; retry after %s, give up after %s", id, blocked.Reason, retryAfter, blocked.GiveUp)
+	text := fmt.Sprintf("%s: %s; retrying in %s, giving up after %s", id, blocked.Reason, retryAfter, blocked.GiveUp)
 	b.eprintf("Waiting: %s", apidoc.Printable(text))
 }
 

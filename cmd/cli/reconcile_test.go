@@ -22,7 +22,7 @@ import (
 const waiters = "kind: Note\nname: a\nwant: one\nwait: lock\n---\nkind: Note\nname: b\nwant: two\n---\nkind: Note\nname: c\nwant: three\nwait: other\n"
 
 func TestApply_waits(t *testing.T) {
-	first := "Waiting: a: lock is there; retry after 5s, give up after 1m0s\n"
+	first := "Waiting: a: lock is there; retrying in 5s, giving up after 1m0s\n"
 	tests := []struct {
 		name    string
 		args    []string
@@ -41,7 +41,7 @@ func TestApply_waits(t *testing.T) {
 		}, 0, "changed   b\nchanged   c\nchanged   a\n", first, 15 * time.Second},
 		{"two, each until it can be", nil, []string{"lock", "other"}, func(b *fixture, _ func()) {
 			delete(b.have, map[time.Duration]string{5 * time.Second: "other", 10 * time.Second: "lock"}[b.elapsed])
-		}, 0, "changed   b\nchanged   c\nchanged   a\n", first + "Waiting: c: other is there; retry after 5s, give up after 1m0s\n", 10 * time.Second},
+		}, 0, "changed   b\nchanged   c\nchanged   a\n", first + "Waiting: c: other is there; retrying in 5s, giving up after 1m0s\n", 10 * time.Second},
 		{"until it gives up", nil, []string{"lock"}, nil, 16,
 			"changed   b\nchanged   c\nerror     a: gave up after 1m0s: lock is there\n", first, time.Minute},
 		{"until it is interrupted", nil, []string{"lock"}, func(_ *fixture, cancel func()) { cancel() }, 130,
@@ -158,7 +158,7 @@ func TestApply_managerLock(t *testing.T) {
 	if want := "changed   motd\n  ensure /etc/motd (content)\nchanged   nginx\n  ensure manager (package)\nrecorded as change 1\n"; code != 0 || out != want {
 		t.Errorf("exit %d, output %q, want %q", code, out, want)
 	}
-	if want := "Waiting: nginx: another program holds the manager's lock; retry after 1s, give up after 1m0s\n"; errs != want {
+	if want := "Waiting: nginx: another program holds the manager's lock; retrying in 1s, giving up after 1m0s\n"; errs != want {
 		t.Errorf("standard error %q, want %q", errs, want)
 	}
 	if f.elapsed != 3*time.Second {

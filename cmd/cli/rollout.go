@@ -16,11 +16,11 @@ func rolloutSummaries() map[plugin.RolloutVerb]string {
 		plugin.RolloutHistory: "List the revisions of an object",
 		plugin.RolloutUndo:    "Return to an earlier revision",
 		plugin.RolloutRestart: "Replace all replicas, a few at a time",
-		plugin.RolloutPlan:    "Show what a rollout would change on which nodes",
+		plugin.RolloutPlan:    "Show what a rollout would change, and on which nodes",
 		plugin.RolloutPause:   "Stop a rollout from updating more nodes",
 		plugin.RolloutResume:  "Continue a paused rollout",
-		plugin.RolloutRetry:   "Try the content of a failed rollout again",
-		plugin.RolloutPrune:   "Remove the orphaned files and settings of an object from the nodes",
+		plugin.RolloutRetry:   "Retry a failed rollout with the same content",
+		plugin.RolloutPrune:   "Remove files and settings that an object no longer declares from the nodes",
 	}
 }
 
@@ -134,7 +134,7 @@ func (kinds rolloutKinds) describe() string {
 
 	for _, kind := range kinds {
 		if kind.Default {
-			text += "\nA NAME alone stands for " + kind.Name + "/NAME."
+			text += "\nA NAME without a KIND means " + kind.Name + "/NAME."
 		}
 	}
 

@@ -221,15 +221,15 @@ func TestSettings_invalid(t *testing.T) {
 		},
 		{
 			name: "a negative duration in the file", file: "note-agent:\n  every: -5s\n", want: 3,
-			wantErr: "Error: FILE: note-agent: every: must not be negative, not -5s\n",
+			wantErr: "Error: FILE: note-agent: every: must not be negative, but is -5s\n",
 		},
 		{
 			name: "a negative duration in the environment", env: map[string]string{"KEEL_NOTE_AGENT_EVERY": "-5s"}, want: 3,
-			wantErr: "Error: environment variable KEEL_NOTE_AGENT_EVERY: must not be negative, not -5s\n",
+			wantErr: "Error: environment variable KEEL_NOTE_AGENT_EVERY: must not be negative, but is -5s\n",
 		},
 		{
 			name: "a negative duration as a flag", args: []string{"--every=-5s"}, want: 1,
-			wantErr: "Usage: keel note-agent [NOTE...] [flags]\nError: --every: must not be negative, not -5s\n",
+			wantErr: "Usage: keel note-agent [NOTE...] [flags]\nError: --every: must not be negative, but is -5s\n",
 		},
 		{
 			name: "nothing but a comma", env: map[string]string{"KEEL_NOTE_AGENT_TAG": ","}, want: 3,
@@ -256,8 +256,8 @@ func TestSettings_invalid(t *testing.T) {
 			name: "variables that are no settings, and an error in the file", want: 3,
 			env: map[string]string{"KEEL_NOTE_AGENT_DRI": "/x", "KEEL_NOTE_AGENT_COUNTS": "1"}, file: "note-agent:\n  dri: /x\n",
 			wantErr: "Error: FILE: section note-agent: unknown key dri (did you mean dir?)\n" +
-				"Error: environment variable KEEL_NOTE_AGENT_COUNTS: note-agent has no such setting (did you mean KEEL_NOTE_AGENT_COUNT?)\n" +
-				"Error: environment variable KEEL_NOTE_AGENT_DRI: note-agent has no such setting (did you mean KEEL_NOTE_AGENT_DIR?)\n",
+				"Error: environment variable KEEL_NOTE_AGENT_COUNTS: the command note-agent has no such setting (did you mean KEEL_NOTE_AGENT_COUNT?)\n" +
+				"Error: environment variable KEEL_NOTE_AGENT_DRI: the command note-agent has no such setting (did you mean KEEL_NOTE_AGENT_DIR?)\n",
 		},
 		{
 			name: "a variable that is no setting, and empty", env: map[string]string{"KEEL_NOTE_AGENT_DRI": ""},

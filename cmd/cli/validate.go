@@ -37,7 +37,8 @@ func (a *app) validateCommand() *cobra.Command {
 		Short: "Validate documents without accessing a host",
 		Long: `Validate documents without accessing a host.
 
-With --facts, NodeConfig templates are also rendered and the results validated.`,
+With --facts, Keel also renders the templates in NodeConfigs, and validates the
+results.`,
 		Example: "  keel validate -f /etc/keel/nodeconfigs\n" +
 			"  keel validate -f motd.yaml -f - < sshd.yaml",
 		Args:                  noArgs,

@@ -91,7 +91,7 @@ func (s Source) Load(files Files) (List, error) {
 }
 
 // ID returns the ID of an account that is given by name or by number. It looks names up only in the List, because the
-// machine that runs Keel may have different accounts. The error is worded to follow the name, as in "is no user in
+// machine that runs Keel may have different accounts. The error is worded to follow the name, as in "is not a user in
 // /etc/passwd".
 func (l List) ID(who string) (int, error) {
 	if digits.MatchString(who) {
@@ -109,7 +109,8 @@ func (l List) ID(who string) (int, error) {
 			return id, nil
 		}
 
-		problem = fmt.Errorf("has a broken line in %s, whose number %w: correct it, or give the number", l.files, err)
+		problem = fmt.Errorf("has a broken line in %s, whose number %w: correct that line, "+
+			"or use the numeric ID", l.files, err)
 	}
 
 	return 0, problem
@@ -122,7 +123,7 @@ type notFoundError struct {
 }
 
 func (e *notFoundError) Error() string {
-	return fmt.Sprintf("is no %s in %s: create it first, or give the number", e.noun, e.files)
+	return fmt.Sprintf("is not a %s in %s: create it first, or use a numeric ID", e.noun, e.files)
 }
 
 func (e *notFoundError) Is(target error) bool { return target == fs.ErrNotExist }

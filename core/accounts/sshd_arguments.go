@@ -170,7 +170,8 @@ func (c SSHDConfig) StartedWith(title string) error {
 	sameSetting := func(a, b string) bool { return a == b || strings.HasPrefix(b, a+" ") }
 
 	if running.file != c.commandLine.file || !slices.EqualFunc(running.settings, c.commandLine.settings, sameSetting) {
-		return errors.New("sshd runs with other arguments than its service has now: restart it, or restore them")
+		return errors.New("sshd is running with different arguments than its service now specifies: " +
+			"restart sshd, or restore the previous arguments")
 	}
 
 	return nil

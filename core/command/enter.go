@@ -15,4 +15,4 @@ func (e *EntryError) Error() string {
 }
 
 // privileges is the advice if PID 1's namespaces cannot be entered.
-const privileges = "give the pod hostPID and privileged, or use exec mode chroot"
+const privileges = "run the pod as privileged and with hostPID, or use exec mode chroot"

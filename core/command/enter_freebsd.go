@@ -7,7 +7,7 @@ const canEnter = false
 func enter(process string, _ func() error) error {
 	return &EntryError{
 		Into:   "the namespaces of " + process,
-		Reason: "this system has none: use exec mode chroot or direct",
+		Reason: "this system has no namespaces: use exec mode chroot or direct",
 	}
 }
 

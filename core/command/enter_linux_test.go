@@ -245,8 +245,8 @@ func TestEnter_failure(t *testing.T) {
 		t.Fatal(err)
 	}
 	for process, want := range map[string]string{
-		"/proc/none": "run true: enter the ipc namespace of /proc/none: open /proc/none/ns/ipc: no such file or directory: give the pod hostPID",
-		broken:       "run true: enter the mnt namespace of " + broken + ": setns: invalid argument: give the pod hostPID and privileged, or use exec mode chroot",
+		"/proc/none": "run true: enter the ipc namespace of /proc/none: open /proc/none/ns/ipc: no such file or directory: run the pod as privileged and with hostPID",
+		broken:       "run true: enter the mnt namespace of " + broken + ": setns: invalid argument: run the pod as privileged and with hostPID, or use exec mode chroot",
 	} {
 		out, err := command.ExecIn(process).Run(t.Context(), command.Cmd{Argv: []string{"true"}, Query: true})
 		exit, entry := new(command.ExitError), new(command.EntryError)

@@ -248,9 +248,9 @@ func (e Exec) startInRoot(child *exec.Cmd) error {
 	info, err := os.Stat(e.root)
 	switch {
 	case err != nil:
-		return refused(err.Error() + ": mount the machine's root there, or name another")
+		return refused(err.Error() + ": mount the machine's root there, or specify another directory")
 	case !info.IsDir():
-		return refused("it is not a directory: name the root of a machine")
+		return refused("it is not a directory: specify the root directory of a machine")
 	}
 
 	child.Path, err = lookPath(e.root, child.Args[0], searchPath(child.Env))

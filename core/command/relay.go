@@ -51,7 +51,7 @@ func startRelay(w io.Writer) (*relay, error) {
 		_ = output.Close()
 
 		// The error is not wrapped, so that callers do not mistake a missing shell for a missing command.
-		return nil, fmt.Errorf("start a process for its output: %s", err.Error())
+		return nil, fmt.Errorf("start the process that relays the command's output: %s", err.Error())
 	}
 
 	r := &relay{input: input, output: output, copied: make(chan struct{})}

@@ -58,7 +58,7 @@ func (p platform) at(root, mode string) (Runner, error) {
 		return nil, fmt.Errorf("exec mode %q: want one of %s", mode, strings.Join(modes, ", "))
 	}
 	if root == "" {
-		return nil, fmt.Errorf("exec mode %s: the root is empty: name the directory of the machine, or /", mode)
+		return nil, fmt.Errorf("exec mode %s: the root is empty: specify the machine's root directory, or /", mode)
 	}
 
 	path, err := filepath.Abs(root)

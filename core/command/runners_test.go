@@ -47,7 +47,7 @@ func TestAt(t *testing.T) {
 		{"chroot of /", privileged, "/", Chroot, Exec{root: "/"}, ""},
 		{"nsenter", privileged, root, Nsenter, entering, ""},
 		{"nsenter to another machine", privileged, other, Nsenter, Exec{}, "and " + other + " is not its root: use exec mode chroot"},
-		{"nsenter where PID 1 is not seen", alone, root, Nsenter, Exec{}, "give the pod hostPID and privileged"},
+		{"nsenter where PID 1 is not seen", alone, root, Nsenter, Exec{}, "run the pod as privileged and with hostPID"},
 		{"nsenter without namespaces", freebsd, root, Nsenter, Exec{}, "exec mode nsenter is not supported on this system: use exec mode chroot"},
 		{"auto without uid 0", user, root, Auto, Exec{}, "enter root " + root + ": exec mode chroot needs uid 0: run keel as root"},
 	}

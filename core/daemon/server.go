@@ -132,7 +132,7 @@ func (s *Server) Listen(ctx context.Context, setting, addr string, h http.Handle
 
 		l = newPendingListener(ctx, failure.Addr)
 	} else if err != nil {
-		return fmt.Errorf("%s %s: %w: give another address, or 0 for none", setting, addr, err)
+		return fmt.Errorf("%s %s: %w: use another address, or 0 to disable it", setting, addr, err)
 	}
 
 	s.endpoints = append(s.endpoints, endpoint{setting: setting, listener: l, handler: h, public: true})

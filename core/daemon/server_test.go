@@ -180,8 +180,8 @@ func TestMonitor_refuses(t *testing.T) {
 		{"a port too large", ":65536", ":65536", `metrics-addr and health-addr ":65536"` + write, true},
 		{"a negative port", ":-1", "", `metrics-addr ":-1"` + write, true},
 		{"a URL", "http://localhost:8080", "", `metrics-addr "http://localhost:8080"` + write, true},
-		{"taken", taken, "0", "metrics-addr " + taken + ": listen tcp " + taken + ": bind: address already in use: give another address, or 0 for none", false},
-		{"the second is taken", anyPort, taken, "health-addr " + taken + ": listen tcp " + taken + ": bind: address already in use: give another address, or 0 for none", false},
+		{"taken", taken, "0", "metrics-addr " + taken + ": listen tcp " + taken + ": bind: address already in use: use another address, or 0 to disable it", false},
+		{"the second is taken", anyPort, taken, "health-addr " + taken + ": listen tcp " + taken + ": bind: address already in use: use another address, or 0 to disable it", false},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -86,7 +86,7 @@ func (e *Executor) target(s Spec) *target {
 
 	if s.Unclaimed == nil {
 		s.Unclaimed = func(files []string) ([]string, error) {
-			return files, errors.New("the claims of other targets are unknown")
+			return files, errors.New("cannot tell which files other documents manage")
 		}
 	}
 

@@ -197,7 +197,7 @@ func TestPut_attributes(t *testing.T) {
 	if diff := cmp.Diff(want, kept); diff != "" {
 		t.Errorf("attributes (-want +got):\n%s", diff)
 	}
-	wantNoted := []string{"/f: the new content does not have the old one's security.capability, security.evm, security.ima, trusted.mark"}
+	wantNoted := []string{"/f: the new file does not have the old file's security.capability, security.evm, security.ima, trusted.mark"}
 	if diff := cmp.Diff(wantNoted, *noted); diff != "" {
 		t.Errorf("reported (-want +got):\n%s", diff)
 	}

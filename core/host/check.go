@@ -75,7 +75,7 @@ func (t *Tree) Check(ctx context.Context, name string, content io.Reader, f func
 	defer func() { _ = unix.Unlinkat(tmp.fd, name, 0) }() // needs no free descriptor, unlike empty
 
 	if err := copyTo(ctx, tmp.fd, name, content); err != nil {
-		return fmt.Errorf("copy it to %s to be checked: %w", runtimeDir, err)
+		return fmt.Errorf("copy the new content to %s for validation: %w", runtimeDir, err)
 	}
 
 	if err := f(ctx, runtimeDir+"/"+tmp.name+"/"+name); err != nil {

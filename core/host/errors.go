@@ -38,7 +38,7 @@ func pathError(verb, path string, err error) error {
 	case IsReadOnly(err):
 		advice = "remount it writable, then run again"
 	case IsBusy(err):
-		advice = "unmount or stop what uses it"
+		advice = "unmount it, or stop the process that uses it"
 	}
 
 	if advice == "" {
@@ -57,7 +57,7 @@ func (e *hintedError) Unwrap() error { return e.error }
 type mountPointError string
 
 func (e mountPointError) Error() string {
-	return fmt.Sprintf("is a mount point: unmount %s, or name what is mounted there", string(e))
+	return fmt.Sprintf("is a mount point: unmount %s, or use the path of the file that is mounted there", string(e))
 }
 
 func (mountPointError) Is(target error) bool { return target == unix.EBUSY }

@@ -125,7 +125,8 @@ type looseError struct {
 }
 
 func (e *looseError) Error() string {
-	return fmt.Sprintf("%s can replace names in %s, for example with a symlink: refused; choose a path whose directories only root can write to",
+	return fmt.Sprintf("%s can replace files in %s, for example with a symlink: refused; "+
+		"choose a path whose directories only root can write to",
 		e.who, e.dir)
 }
 

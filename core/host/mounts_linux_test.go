@@ -216,7 +216,7 @@ func TestPut_fileIsMountedElsewhere(t *testing.T) {
 		}
 		return strings.Join(notes, "; ")
 	}
-	want := fmt.Sprintf("/etc/a b: 1 mount(s) of it, such as %s of process %d, still show the previous content: restart what uses them", to, container.Process.Pid)
+	want := fmt.Sprintf("/etc/a b: 1 mount(s) of it, such as %s of process %d, still show the previous content: restart the processes that use them", to, container.Process.Pid)
 	if got := put("/etc/a b", "new"); got != want {
 		t.Errorf("reported %q, want %q", got, want)
 	}

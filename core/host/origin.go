@@ -167,7 +167,7 @@ func (e *dirEntry) checkFile(f *file, s *FileState) error {
 		}
 	}
 
-	return fmt.Errorf("it is not the one that Keel changed: %w", ErrSwapped)
+	return fmt.Errorf("it is not the same file that Keel changed: %w", ErrSwapped)
 }
 
 // checkReaders keeps the revert of an edit from leaking the lines that the edit removed from a private file. It returns
@@ -193,7 +193,7 @@ func (e *dirEntry) checkReaders(f *file, o *Origin) error {
 		return nil
 	}
 
-	return fmt.Errorf("other users can read it than could read the file that Keel edited: %w", ErrSwapped)
+	return fmt.Errorf("it is readable by users who could not read the file that Keel edited: %w", ErrSwapped)
 }
 
 // CheckRestore predicts whether UndoLog.Restore would fail with ErrSwapped for the state s. It returns that error, or

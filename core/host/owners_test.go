@@ -205,8 +205,8 @@ func TestPut_temporaryDirectoryOfAnotherUser(t *testing.T) {
 	s := newSandbox(t)
 	tree := openTree(t, s.root())
 	for _, tt := range []struct{ path, temp, want string }{
-		{"/etc/f", "/home/bob", "others may replace files in it"},
-		{"/home/alice/f", "/home/bob", "others may replace files in it"},
+		{"/etc/f", "/home/bob", "other users may replace files in it"},
+		{"/home/alice/f", "/home/bob", "other users may replace files in it"},
 		{"/home/bob/f", "/home/bob", ""},
 		{"/home/bob/f", "/data", ""},
 	} {
@@ -247,7 +247,7 @@ func TestWalk_upFromADirectoryThatMoved(t *testing.T) {
 		p.close()
 		t.Fatalf("the walk ended at %s", p.path)
 	}
-	if !strings.Contains(err.Error(), "was moved while it was walked") {
+	if !strings.Contains(err.Error(), "was moved while Keel was resolving the path") {
 		t.Error(err)
 	}
 }

@@ -49,7 +49,8 @@ func (t *Tree) Purging() *Tree {
 func (w *walk) mayUse() error {
 	for _, wr := range w.writers() {
 		if w.at.uid == 0 && wr.kind == owningUser && !w.isInstaller(wr) {
-			return fmt.Errorf("%s is root's, and %s may have renamed it: refused; give it to a user", w.path(), wr)
+			return fmt.Errorf("%s belongs to root, but %s may have renamed it: refused; "+
+				"change its owner to a user other than root", w.path(), wr)
 		}
 	}
 
@@ -106,7 +107,7 @@ func (w *walk) checkRootsDirectories(maxDepth int, isRefused func(level, writer)
 			isOutOfReach := l.info.UID == 0 && !slices.Contains(l.writers, wr) && !w.isInstaller(wr)
 
 			if l.depth <= maxDepth && isOutOfReach && isRefused(l, wr) {
-				return fmt.Errorf("%s is root's, and %s may have renamed it: refused; "+
+				return fmt.Errorf("%s belongs to root, but %s may have renamed it: refused; "+
 					"move it to a directory that only root can write to", l.path, wr)
 			}
 		}
@@ -221,7 +222,7 @@ func (w *walk) mayEnter(parent directory, child Info, name string) error {
 		return nil
 	}
 
-	return fmt.Errorf("everyone may write to %s of %s, so %s may have moved it there: refused; run chmod o-w on it",
+	return fmt.Errorf("everyone may write to %s (owned by %s), so %s may have moved it there: refused; run chmod o-w on it",
 		w.join(name), userName(child.UID), userName(parent.uid))
 }
 
@@ -242,7 +243,8 @@ func (l followedLink) check(w *walk, path string, destination Info) error {
 
 		if !wr.is(destination.UID) && !isShared {
 			return fmt.Errorf(
-				"%s is a symlink that %s made or may replace, and leads to %s of %s: refused; name that path itself",
+				"%s is a symlink that %s made or may replace, and leads to %s (owned by %s): refused; "+
+					"use that path instead of the symlink",
 				l.path, wr, path, userName(destination.UID))
 		}
 	}

@@ -168,7 +168,7 @@ func (e *dirEntry) mayChattr(f *file) error {
 		dir := directory{fd: f.fd, id: f.info.id}
 		return e.w.locked(e.name, dir.checkCreate())
 	case f.info.Links > 1:
-		return fmt.Errorf("has %d hard links, which would all change", f.info.Links)
+		return fmt.Errorf("has %d hard links, and the change would affect all of them", f.info.Links)
 	}
 
 	return e.mayFix()

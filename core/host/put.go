@@ -244,7 +244,7 @@ func (w *write) tempDir() (f directory, done func(), err error) {
 	isStranger := func(wr writer) bool { return !slices.Contains(w.entry.w.here().writers, wr) }
 	if slices.ContainsFunc(p.w.here().writers, isStranger) {
 		p.close()
-		return directory{}, nil, fmt.Errorf("temporary directory %s: others may replace files in it", name)
+		return directory{}, nil, fmt.Errorf("temporary directory %s: other users may replace files in it", name)
 	}
 
 	return p.dir, p.close, nil
@@ -418,7 +418,7 @@ func (w *write) noteLosses(ctx context.Context, t *Tree, left []string) {
 	was := w.old.info.mode & fs.ModePerm
 	usesDefaultMode := w.attr.Mode == nil && w.attr.Fresh != 0 && !w.attr.Private
 	if usesDefaultMode && was != w.attr.Fresh {
-		t.note("%s: its mode was %04o and is %04o now, because no mode is set: to keep it, write mode: %q",
+		t.note("%s: its mode was %04o and is %04o now, because no mode is set: to keep the old mode, write mode: %q",
 			w.entry.path, was, w.attr.Fresh, fmt.Sprintf("%04o", was))
 	}
 
@@ -426,14 +426,14 @@ func (w *write) noteLosses(ctx context.Context, t *Tree, left []string) {
 		left = append([]string{"set-id bits"}, left...)
 	}
 	if len(left) > 0 {
-		t.note("%s: the new content does not have the old one's %s", w.entry.path, strings.Join(left, ", "))
+		t.note("%s: the new file does not have the old file's %s", w.entry.path, strings.Join(left, ", "))
 	}
 
 	if n := w.old.info.Links - 1; n > 0 {
-		t.note("%s: the old content stays in %d other hard link(s)", w.entry.path, n)
+		t.note("%s: the old content remains in %d other hard link(s)", w.entry.path, n)
 	}
 
 	if where := t.mounted.stale(ctx, w.entry.dir, w.entry.name); where != "" {
-		t.note("%s: %s, still show the previous content: restart what uses them", w.entry.path, where)
+		t.note("%s: %s, still show the previous content: restart the processes that use them", w.entry.path, where)
 	}
 }

@@ -338,7 +338,7 @@ func TestPut_temporaryDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = tree.Put(t.Context(), "/conf.d/f", strings.NewReader("y"), Attr{Temp: "/spool"})
-	if err == nil || !strings.Contains(err.Error(), "others may replace") {
+	if err == nil || !strings.Contains(err.Error(), "other users may replace") {
 		t.Errorf("Put = %v, want an error: everybody may rename in its temporary directory", err)
 	}
 }

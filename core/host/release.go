@@ -31,7 +31,7 @@ func (v *View) Release() (map[string]Variable, error) {
 		return parseRelease(file, data), nil
 	}
 
-	return nil, fmt.Errorf("neither %s is there", strings.Join(files, " nor "))
+	return nil, fmt.Errorf("neither %s exists", strings.Join(files, " nor "))
 }
 
 // parseRelease parses the text of os-release. As in a shell, the last assignment to a name wins.

@@ -259,7 +259,7 @@ func (t *Tree) restoreMetadata(s *FileState, isNewDirectory bool) error {
 	}
 
 	if differs && !f.info.IsDir() && f.info.Links > 1 {
-		return fmt.Errorf("has %d hard links, which would all change", f.info.Links)
+		return fmt.Errorf("has %d hard links, and the change would affect all of them", f.info.Links)
 	}
 
 	if differs {

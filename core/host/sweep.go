@@ -55,7 +55,7 @@ func (t *Tree) Sweep(path string, last Link) error {
 	err := t.withParent(path, last, func(d directory) error {
 		n, err := t.sweeper.scan(d, true, false)
 		if n > 0 {
-			t.note("%s: removed %d temporary file(s) beside it that a killed run left", path, n)
+			t.note("%s: removed %d temporary file(s) that an interrupted run left next to it", path, n)
 		}
 
 		return err

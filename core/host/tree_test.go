@@ -176,7 +176,7 @@ func TestTree_Chattr(t *testing.T) {
 		{"several names", func(s *sandbox) {
 			must.NoError(s.t, os.Link(filepath.Join(s.root(), "etc/f"), filepath.Join(s.root(), "data/g")))
 		},
-			"/etc/f", Attr{Mode: mode(0o600)}, "change attributes of /etc/f: has 2 hard links, which would all change", "", ""},
+			"/etc/f", Attr{Mode: mode(0o600)}, "change attributes of /etc/f: has 2 hard links, and the change would affect all of them", "", ""},
 		{"nothing", nil, "/no", Attr{Mode: mode(0o600)}, "change attributes of /no: file does not exist", "", ""},
 	}
 	for _, tt := range tests {

@@ -161,7 +161,7 @@ func (v *View) read(path string, max int64) ([]byte, error) {
 
 	data, err := f.content(max)
 	if err == nil && int64(len(data)) > max {
-		return nil, fmt.Errorf("holds more than the %d bytes that are read", max)
+		return nil, fmt.Errorf("is larger than the limit of %d bytes", max)
 	}
 
 	return data, err
@@ -278,7 +278,7 @@ func namesIn(fd int) ([]string, error) {
 	case errors.Is(err, io.EOF):
 		err = nil
 	case len(names) > maxNames:
-		err = fmt.Errorf("has more than the %d entries that are read", maxNames)
+		err = fmt.Errorf("has more than the limit of %d entries", maxNames)
 	}
 
 	if err := errors.Join(err, dir.Close()); err != nil {

@@ -234,7 +234,7 @@ func (w *walk) enter(s step) error {
 		}
 
 		if errors.Is(err, unix.ENOENT) && s.linked {
-			return fmt.Errorf("a symlink leads to %s, which is not there: %w", w.join(s.name), err)
+			return fmt.Errorf("a symlink leads to %s, which does not exist: %w", w.join(s.name), err)
 		}
 		mayBeSymlink := errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.EMLINK)
 		if !mayBeSymlink {
@@ -362,7 +362,7 @@ func (w *walk) up() error {
 
 	info, err := fstat(fd, "..")
 	if err == nil && info.id != w.above[n-1] {
-		err = fmt.Errorf("%s was moved while it was walked: %w", w.path(), unix.EAGAIN)
+		err = fmt.Errorf("%s was moved while Keel was resolving the path: %w", w.path(), unix.EAGAIN)
 	}
 
 	if err != nil {

@@ -48,7 +48,8 @@ func (e Env) Lock(ctx context.Context, tree *host.Tree, who string) (unlock func
 
 	unlock, err = tree.Lock(waiting, who)
 	if held, ok := errors.AsType[*host.LockedError](err); ok && ctx.Err() == nil {
-		return nil, fmt.Errorf("the lock of root %s is held by %s, waited %s for it: retry when it is released, or wait longer with --lock-timeout",
+		return nil, fmt.Errorf("the lock of root %s is held by %s (waited %s): retry when the lock is released, "+
+			"or wait longer with --lock-timeout",
 			e.Root, held.By, e.LockTimeout)
 	}
 

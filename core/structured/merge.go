@@ -24,11 +24,11 @@ func CheckMerge(file string, earlier, current, merged []byte) error {
 
 	result, err := format.Parse(merged)
 	if err != nil {
-		return fmt.Errorf("without Keel's lines, %w", err)
+		return fmt.Errorf("if Keel's lines were removed, the file could not be parsed: %w", err)
 	}
 
 	if before, err := format.Parse(earlier); err == nil && result.hasKeyBeyond(before, now) {
-		return errors.New("without Keel's lines, a key that was added since would move to another table")
+		return errors.New("if Keel's lines were removed, a key that was added later would move to another table")
 	}
 
 	return nil

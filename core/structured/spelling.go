@@ -67,7 +67,8 @@ func (f Format) Check(value any) error {
 	}
 
 	if _, err := f.Set(nil, Key{"key"}, value); err != nil {
-		return fmt.Errorf("has a number that %s cannot write in this way: put it in quotes, or write it as a plain decimal",
+		return fmt.Errorf("has a number in a notation that %s does not support: put it in quotes, "+
+			"or write it as a plain decimal",
 			strings.ToUpper(string(f)))
 	}
 

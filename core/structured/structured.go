@@ -137,7 +137,8 @@ func (f Format) Remove(text []byte, key Key) ([]byte, error) {
 }
 
 // errLayout reports that a key is written in a way that Keel cannot edit safely.
-var errLayout = errors.New("the way in which it is written allows no edit that leaves all other keys as they are")
+var errLayout = errors.New("the file's layout does not allow editing this key without affecting other keys: " +
+	"reformat the file, or manage the whole file")
 
 // edit applies change to a text, keeping its line endings. It then parses the result, and returns errLayout unless the
 // content is exactly want.

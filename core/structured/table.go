@@ -167,7 +167,7 @@ func ParseValue(text string) (any, error) {
 
 	root := node.Content[0]
 	if root.LineComment+root.HeadComment+root.FootComment != "" {
-		return nil, errors.New("has a comment: put a string with # in quotes")
+		return nil, errors.New("has a comment: if the # is part of a string, put the string in quotes")
 	}
 
 	var decoded any

@@ -22,8 +22,9 @@ type Backend struct {
 
 const backendHelp = `
 
-Without --backend, the flags decide which fleet is meant. Next come KEEL_CONTEXT
-or KEEL_SOCKET, then KUBECONFIG, a jail agent on this host, and ~/.kube/config.`
+Without --backend, Keel selects the backend from the other flags that you pass.
+If they do not decide, it tries these in order: KEEL_CONTEXT or KEEL_SOCKET,
+KUBECONFIG, a jail agent on this host, and ~/.kube/config.`
 
 // Commands returns keel ui and keel status.
 func (b Backend) Commands() []plugin.Command {
@@ -31,8 +32,10 @@ func (b Backend) Commands() []plugin.Command {
 		Name:           "ui",
 		DefaultBackend: "kubernetes",
 		Summary:        "watch a fleet in the browser",
-		Long: `Serve a live, read-only overview of a fleet on 127.0.0.1, and print its URL. It
-lists the problems with a command for each, and every object has its own page.
+		Long: `Serve a live, read-only overview of a cluster or a jail host on 127.0.0.1, and
+print its URL. The overview lists each problem with a suggested command, and has
+a page for every object.
+
 The URL contains a token that is valid until the command exits.` + backendHelp,
 		Example: "  keel ui\n  keel ui --context production --port 8000\n  keel ui --context-file operator.json",
 	}
@@ -48,12 +51,13 @@ func StatusCommand() plugin.Command {
 		Summary:        "list the problems of a server or a cluster, with a command for each",
 		Long: `Print each problem with its cause, and a command that corrects it or finds out
 more. For a cluster or a jail host, these are the problems that keel ui shows.
-For one server, they are failed changes, pending confirmations, restarts and
-reboots, and the failures of an agent that reads a directory.
+For a single server, they are failed changes, pending confirmations, pending
+restarts and reboots, and the failures of a node agent with --source=dir.
 
-The exit code is 0 without a problem, 13 if all only wait for something, and 14
-for a warning or a failure. Any other means that the state is unknown.` + backendHelp + `
-Without any of these, it is this server.`,
+The exit code is 0 if there are no problems, 13 if every problem is only
+pending, and 14 if there is a warning or a failure. Any other exit code means
+that Keel could not determine the state.` + backendHelp + `
+If Keel finds none of these, it reports on this server.`,
 		Example: "  keel status\n  keel status --context production -o json\n  keel status --context-file operator.json",
 	}
 }

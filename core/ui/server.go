@@ -25,7 +25,7 @@ const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 
 type Options struct {
 	Port int `flag:"port" for:"ui" usage:"TCP port; on 127.0.0.1; defaults to a free one"`
 
-	TokenFile string `flag:"token-file" for:"ui" usage:"file with the token of the URL; with --port, links then survive a restart; defaults to a random token"`
+	TokenFile string `flag:"token-file" for:"ui" usage:"file with the token of the URL; use it with --port to keep links valid after a restart; defaults to a random token"`
 
 	Output string `flag:"output" short:"o" for:"status" usage:"output format" enum:"text|json"`
 }

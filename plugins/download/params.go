@@ -56,7 +56,7 @@ func (Handler) Params() []handler.Param {
 		{
 			Name: "group",
 			Kind: "string",
-			Help: `Their group by name or number. If omitted, that of root.`,
+			Help: `The group of the files by name or number. If omitted, root's group.`,
 		},
 		{
 			Name:    "unpack",
@@ -73,7 +73,7 @@ func (Handler) Params() []handler.Param {
 		{
 			Name: "include",
 			Kind: "list",
-			Help: `With unpack, glob patterns for the files and directories to unpack, after stripComponents. If omitted, all.`,
+			Help: `With unpack, glob patterns for the files and directories to unpack, matched after stripComponents is applied. If omitted, everything is unpacked.`,
 		},
 		{
 			Name:   "proxy",

@@ -81,7 +81,7 @@ func (d desired) observeArchive(ctx context.Context, files *host.View) any {
 	}
 
 	if dirs := d.misowned(files, members); dirs != nil {
-		return "of another owner: " + handler.Listed(dirs)
+		return "wrong owner: " + handler.Listed(dirs)
 	}
 
 	return unpacked

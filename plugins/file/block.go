@@ -33,19 +33,19 @@ func (Block) Params() []handler.Param {
 		{
 			Name: "content",
 			Kind: "text",
-			Help: `The lines between the markers. A last newline makes no difference. Required, unless the block is absent.`,
+			Help: `The lines between the markers. A trailing newline is ignored. Required unless ensure is absent.`,
 		},
 		{
 			Name:    "marker",
 			Kind:    "string",
 			Default: defaultMarker,
-			Help:    `The line before the block, with BEGIN in the place of {mark}, and after it, with END. It must be a comment in this file. Each block of a file needs its own.`,
+			Help:    `The template for the lines that enclose the block: {mark} becomes BEGIN before the block, and END after it. The marker must be a comment in the file's syntax. Each block in a file needs its own marker.`,
 		},
 		{
 			Name:    "ensure",
 			Kind:    "enum:present|absent",
 			Default: "present",
-			Help:    `Whether the block exists. With absent its markers are removed too.`,
+			Help:    `Whether the block exists. With absent, the markers are removed too.`,
 		},
 	}, partParams()...)
 }
@@ -123,7 +123,7 @@ func (b block) edit(t text) (edited text, at []int, err error) {
 	case len(at) == 0:
 		return t.insert(b.position.index(t), b.lines...), nil, nil
 	case len(at) != 2 || t[at[0]].text != begin || t[at[1]].text != end:
-		return nil, at, fmt.Errorf("the markers in %s must be one BEGIN and one END after it: correct them by hand",
+		return nil, at, fmt.Errorf("the markers in %s must be exactly one BEGIN followed by one END: correct them by hand",
 			lineNumbers(at))
 	case b.absent:
 		return t.cut(at[0], at[1]+1), at, nil

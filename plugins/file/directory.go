@@ -37,12 +37,12 @@ func (Directory) Params() []handler.Param {
 			Name:     "path",
 			Kind:     "path",
 			Required: true,
-			Help:     `The directory. A symlink to one is followed.`,
+			Help:     `The path of the directory. A symlink to a directory is followed.`,
 		},
 		{
 			Name: "mode",
 			Kind: "mode",
-			Help: `Permissions in octal, as in "0750". If omitted, a new directory gets 0755, and one that exists keeps its mode.`,
+			Help: `Permissions in octal, as in "0750". If omitted, a new directory gets 0755, and an existing directory keeps its mode.`,
 		},
 		{
 			Name: "owner",
@@ -58,13 +58,13 @@ func (Directory) Params() []handler.Param {
 			Name:    "ensure",
 			Kind:    "enum:present|absent",
 			Default: "present",
-			Help:    `Whether the directory exists. With absent only an empty one is removed.`,
+			Help:    `Whether the directory exists. With absent, the directory is removed only if it is empty.`,
 		},
 		{
 			Name:    "purge",
 			Kind:    "bool",
 			Default: "false",
-			Help:    `Whether to remove files and symlinks directly in it that no NodeConfig manages and no package owns.`,
+			Help:    `Whether to remove files and symlinks directly in the directory that no NodeConfig manages and no package owns.`,
 		},
 	}
 }
@@ -140,7 +140,7 @@ func purgeUnsafe(dir string) bool {
 }
 
 func purgeUnsafeReason(dir string) string {
-	return "is refused for " + dir + ": the system needs files there that no package owns: name a directory below it"
+	return "is refused for " + dir + ": the system needs files there that no package owns: purge a subdirectory instead"
 }
 
 // Observe returns the field "type", and the fields "mode", "owner" and "group" if they are declared. With purge, the

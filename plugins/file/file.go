@@ -77,7 +77,7 @@ func fileParams() []handler.Param {
 			Name:    "ensure",
 			Kind:    "enum:present|absent",
 			Default: "present",
-			Help:    `Whether the file exists. With absent a symlink is removed itself, not what it leads to.`,
+			Help:    `Whether the file exists. With absent, a symlink itself is removed, not its target.`,
 		},
 		{
 			Name:    "link",

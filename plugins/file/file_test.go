@@ -304,7 +304,7 @@ func TestEnsure_refusals(t *testing.T) {
 		{"a symlink, when links are refused", []entry{{path: "run/f"}, {path: "etc/f", link: "/run/f"}}, []string{"link", "refuse"}, []string{"/etc/f", "a symlink"}},
 		{"a directory on the way is a file", []entry{{path: "etc", content: "x"}}, nil, []string{"/etc/f"}},
 		{"a name too long for the directory's system", nil, []string{"path", "/" + strings.Repeat("n", 255) + "/" + strings.Repeat("é", 128)}, []string{"path"}},
-		{"an unknown owner", []entry{{path: "etc/passwd", content: etcPasswd}}, []string{"owner", "mallory"}, []string{`owner: "mallory"`, "/etc/passwd", "give the number"}},
+		{"an unknown owner", []entry{{path: "etc/passwd", content: etcPasswd}}, []string{"owner", "mallory"}, []string{`owner: "mallory"`, "/etc/passwd", "use a numeric ID"}},
 		{"an owner without a number", []entry{{path: "etc/passwd", content: etcPasswd}}, []string{"owner", "empty"}, []string{`owner: "empty"`, "/etc/passwd"}},
 		{"an unknown group", []entry{{path: "etc/group", content: "root:x:0:\n"}}, []string{"group", "wheel"}, []string{`group: "wheel"`, "/etc/group"}},
 		{"no list of users", nil, []string{"owner", "root"}, []string{`owner:`, "/etc/passwd"}},

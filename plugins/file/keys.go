@@ -118,7 +118,7 @@ func readKeys(p *params) (filePart, error) {
 
 	s := settings{format: cmp.Or(p.Format(), structured.FormatOf(want.path))}
 	if s.format == "" && want.path != "" && p.Params["format"] == "" {
-		p.Fail("format", `is required, because the extension of the file does not tell: write "toml", "yaml" or "json"`)
+		p.Fail("format", `is required, because the file's extension does not identify the format: write "toml", "yaml" or "json"`)
 	}
 
 	if len(keyLines(p.Params["set"]+"\n"+p.Params["remove"])) == 0 {
@@ -138,7 +138,7 @@ func readKeys(p *params) (filePart, error) {
 			case err != nil:
 				p.Fail(param, "entry %d: %w", i+1, err)
 			case slices.ContainsFunc(s.list, one.overlaps):
-				p.Fail(param, "entry %d: an earlier one has the same key, or one above or below it", i+1)
+				p.Fail(param, "entry %d: an earlier entry has the same key, or a parent or child of that key", i+1)
 			default:
 				s.list = append(s.list, one)
 			}

@@ -32,7 +32,7 @@ func TestEnsure_leftovers(t *testing.T) {
 			target := machine.Target(handler.Spec{ID: "f", Handler: New(), Params: params, Note: note})
 			before := contract.Snapshot(t, root)
 			r := drift.Check(t.Context(), target)
-			if f, _ := r.Before.At(drift.Path{"leftovers"}); f.Verdict != drift.Drift || f.Observed != "1 temporary file(s) of a killed run" {
+			if f, _ := r.Before.At(drift.Path{"leftovers"}); f.Verdict != drift.Drift || f.Observed != "1 temporary file(s) left by an interrupted run" {
 				t.Errorf("a check: %+v", r.Before)
 			}
 			before.Unchanged(t, root, "a look")
@@ -53,7 +53,7 @@ func TestEnsure_leftovers(t *testing.T) {
 			if _, err := os.Lstat(filepath.Join(root, "etc", name)); !os.IsNotExist(err) {
 				t.Errorf("afterwards: %v", err)
 			}
-			want := params["path"] + ": removed 1 temporary file(s) beside it that a killed run left"
+			want := params["path"] + ": removed 1 temporary file(s) that an interrupted run left next to it"
 			if what != "drifting" && strings.Join(notes, "") != want {
 				t.Errorf("reported %q, want %q", notes, want)
 			}

@@ -39,7 +39,7 @@ func (Line) Params() []handler.Param {
 		{
 			Name: "match",
 			Kind: "string",
-			Help: `A regular expression for the line to replace or remove. It must match line too. If omitted, only an equal line counts.`,
+			Help: `A regular expression for the line to replace or remove. It must also match the value of line. If omitted, only an identical line matches.`,
 		},
 		{
 			Name:    "ensure",
@@ -55,12 +55,12 @@ func (Line) Params() []handler.Param {
 		{
 			Name: "word",
 			Kind: "string",
-			Help: `Instead of line: a word, such as a kernel argument, that the line which match finds has or lacks. NAME=VALUE replaces another value.`,
+			Help: `Instead of line: a word, such as a kernel argument, to add to or remove from the line that match finds. NAME=VALUE replaces any other value of NAME.`,
 		},
 		{
 			Name: "all",
 			Kind: "bool",
-			Help: `Whether several lines may match, and are all changed. Defaults to true with replace and ensure: absent, and otherwise to false.`,
+			Help: `Whether several lines may match, in which case all of them are changed. Defaults to true with replace and ensure: absent, and otherwise to false.`,
 		},
 	}, partParams()...)
 }
@@ -128,7 +128,7 @@ func readLine(p *params) (filePart, error) {
 	case known && value == "":
 		p.Fail("line", "is empty: write the whole line")
 	case known && l.match != nil && !l.match.MatchString(value):
-		p.Fail("match", "does not match line, so that the next run would add it again: extend the expression")
+		p.Fail("match", "does not match line, so every run would add the line again: extend the expression")
 	}
 
 	p.validate(&want)
@@ -152,7 +152,7 @@ func (p *params) replacement(l line) string {
 
 	text := p.text("replace")
 	if foreignEscape.MatchString(text) {
-		p.Fail("replace", `has \t, \n or \r, which would be copied as it is: for a tab, write "\t" in YAML's double quotes`)
+		p.Fail("replace", `has \t, \n or \r, which would be copied literally: for a tab, write "\t" in YAML's double quotes`)
 	}
 
 	if l.match == nil {
@@ -225,7 +225,7 @@ func (l line) edit(t text) (edited text, at []int, err error) {
 	} else {
 		at = t.find(l.match.MatchString)
 		if len(at) > 1 && !l.all {
-			return nil, at, fmt.Errorf("%s match, and only one may: make match more exact, or set all to true",
+			return nil, at, fmt.Errorf("%s match, and only one may: make match more specific, or set all to true",
 				lineNumbers(at))
 		}
 	}

@@ -32,14 +32,14 @@ func (Link) Params() []handler.Param {
 			Name:     "target",
 			Kind:     "string",
 			Required: true,
-			Help:     `The symlink's target, which does not have to exist. A relative one starts at the symlink's directory.`,
+			Help:     `The symlink's target, which does not have to exist. A relative target is resolved from the symlink's directory.`,
 		},
 		{
 			Name:    "force",
 			Policy:  true,
 			Kind:    "bool",
 			Default: "false",
-			Help:    `Whether the symlink replaces a regular file. Another symlink is always replaced, a directory never.`,
+			Help:    `Whether the symlink replaces a regular file. An existing symlink is always replaced, and a directory is never replaced.`,
 		},
 	}
 }

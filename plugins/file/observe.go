@@ -90,7 +90,7 @@ func (o *observation) leftovers() {
 	if err != nil {
 		o.field("leftovers", nil, drift.UnknownFrom(err))
 	} else if n > 0 {
-		o.field("leftovers", nil, fmt.Sprintf("%d temporary file(s) of a killed run", n))
+		o.field("leftovers", nil, fmt.Sprintf("%d temporary file(s) left by an interrupted run", n))
 	}
 }
 
@@ -160,7 +160,7 @@ func (o *observation) other(declared any, info host.Info) {
 			note = "it is a symlink, and link is set to refuse"
 		case info.Mode().Type() != fs.ModeSymlink:
 			what += ", " + info.Kind()
-			note = "what the symlink leads to is not a regular file: write link: replace to put a file in the symlink's place"
+			note = "the symlink's target is not a regular file: write link: replace to put a file in the symlink's place"
 		default:
 			note = ""
 		}
@@ -244,7 +244,7 @@ func (o *observation) permissions(info host.Info, err error, replaced bool) {
 		attribute("mode", octal(*want.mode), func() any { return octal(info.Mode()) })
 	case replaced && info.Mode() != defaultMode:
 		o.field("mode", octal(defaultMode), octal(info.Mode()))
-		o.declared[len(o.declared)-1].Display = fmt.Sprintf("%s (no mode is given; to keep the file's, write mode: %q)",
+		o.declared[len(o.declared)-1].Display = fmt.Sprintf("%s (no mode is given; to keep the current mode, write mode: %q)",
 			octal(defaultMode), octal(info.Mode().Perm()))
 	}
 
@@ -269,7 +269,8 @@ func (o *observation) explain(info host.Info) {
 
 	if kind := info.ModelessFS(); kind != "" {
 		o.observed[last].Display = fmt.Sprintf(
-			"%v (%s may not store another: declare this one, or mount it with other options)",
+			"%v (%s may be unable to store another value: declare the current value, or mount the file system with "+
+				"other options)",
 			o.observed[last].Value, kind)
 	}
 }

@@ -43,7 +43,7 @@ func TestObserve_fields(t *testing.T) {
 		{"a directory", []entry{{path: "etc/motd/"}}, with(),
 			drift.State{field("content", hello)}, stays("a directory", noFile)},
 		{"a symlink to a directory", []entry{{path: "run/"}, {path: "etc/motd", link: "../run"}}, with(),
-			drift.State{field("content", hello)}, stays("a symlink to ../run, a directory", "what the symlink leads to is not a regular file: write link: replace to put a file in the symlink's place")},
+			drift.State{field("content", hello)}, stays("a symlink to ../run, a directory", "the symlink's target is not a regular file: write link: replace to put a file in the symlink's place")},
 		{"a directory below a linked directory", []entry{{path: "run/motd/"}, {path: "etc", link: "run"}}, with(),
 			drift.State{field("content", hello)}, stays("a directory", noFile)},
 		{"a symlink, when links are refused", []entry{{path: "etc/motd", link: "x"}}, with("link", "refuse"),
@@ -67,7 +67,7 @@ func TestObserve_fields(t *testing.T) {
 			drift.State{field("content", nil)}, stays("a directory", noFile)},
 		{"an owner who is not there", []entry{{path: "etc/motd", content: "hello\n"}, {path: "etc/passwd", content: etcPasswd}}, with("owner", "mallory"),
 			drift.State{field("content", hello), field("owner", "mallory")},
-			drift.State{field("content", hello), field("owner", drift.Unknown{Kind: drift.Absent, Reason: `owner: "mallory" is no user in /etc/passwd: create it first, or give the number`})}},
+			drift.State{field("content", hello), field("owner", drift.Unknown{Kind: drift.Absent, Reason: `owner: "mallory" is not a user in /etc/passwd: create it first, or use a numeric ID`})}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -78,7 +78,7 @@ func TestObserve_fields(t *testing.T) {
 				t.Errorf("declared (-want +got):\n%s", diff)
 			}
 			for i, field := range tt.observed { // only a missing account is not in the way
-				tt.observed[i].Conflict = field.Note != "" && !strings.Contains(field.Note, " is no ")
+				tt.observed[i].Conflict = field.Note != "" && !strings.Contains(field.Note, " is not a user in ")
 			}
 			if diff := cmp.Diff(tt.observed, observed); diff != "" {
 				t.Errorf("observed (-want +got):\n%s", diff)
@@ -164,8 +164,8 @@ func TestObserve_modeThatGoesWithTheContent(t *testing.T) {
 		want string // declared mode in the drift; empty: no drift
 		note string
 	}{
-		"0440":  {0o440, `0644 (no mode is given; to keep the file's, write mode: "0440")`, `/f: its mode was 0440 and is 0644 now, because no mode is set: to keep it, write mode: "0440"`},
-		"04755": {0o755 | fs.ModeSetuid, `0644 (no mode is given; to keep the file's, write mode: "0755")`, `/f: its mode was 0755 and is 0644 now, because no mode is set: to keep it, write mode: "0755"`},
+		"0440":  {0o440, `0644 (no mode is given; to keep the current mode, write mode: "0440")`, `/f: its mode was 0440 and is 0644 now, because no mode is set: to keep the old mode, write mode: "0440"`},
+		"04755": {0o755 | fs.ModeSetuid, `0644 (no mode is given; to keep the current mode, write mode: "0755")`, `/f: its mode was 0755 and is 0644 now, because no mode is set: to keep the old mode, write mode: "0755"`},
 		"0644":  {0o644, "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {

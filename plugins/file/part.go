@@ -114,7 +114,7 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 		return nil, fmt.Errorf("change %s: it is %s, not a regular file", p.path, info.Kind())
 	case content == nil:
 		return nil, fmt.Errorf(
-			"change %s: it is larger than %d bytes, the limit for changing a part: manage the whole file",
+			"change %s: it is larger than %d bytes, the limit for editing part of a file: manage the whole file",
 			p.path, maxText)
 	case bytes.IndexByte(content, 0) >= 0:
 		return nil, fmt.Errorf("change %s: it is binary, not text: it contains a NUL byte", p.path)

@@ -129,7 +129,7 @@ func TestPart_edits(t *testing.T) {
 		{"a block at the end", "content=x\ny\n", "a", "a\n# BEGIN Keel\nx\ny\n# END Keel", ""},
 		{"an empty block", "content=", "a\r\n", "a\r\n# BEGIN Keel\r\n# END Keel\r\n", ""},
 		{"a block that changes", "content=x", "a\n# BEGIN Keel\r\nold\n\n# END Keel\nb", "a\n# BEGIN Keel\r\nx\n# END Keel\nb", ""},
-		{"a block without an end", "content=x", "a\n# BEGIN Keel\n", "", "the markers in line 2 must be one BEGIN and one END after it"},
+		{"a block without an end", "content=x", "a\n# BEGIN Keel\n", "", "the markers in line 2 must be exactly one BEGIN followed by one END"},
 		{"a block that ends first", "content=x;ensure=absent", "# END Keel\n# BEGIN Keel\n", "", "the markers in lines 1, 2 must"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -31,7 +31,7 @@ func (Permissions) Params() []handler.Param {
 			Name:     "path",
 			Kind:     "path",
 			Required: true,
-			Help:     `A pattern with *, ? and [a-z], as in "/etc/kubernetes/pki/*.key". A name ** stands for any number of directories.`,
+			Help:     `A pattern with *, ? and [a-z], as in "/etc/kubernetes/pki/*.key". The path component ** matches any number of directories.`,
 		},
 		{
 			Name:    "type",
@@ -169,7 +169,7 @@ func summarize(failures []error) error {
 		return cmp.Or(failures...)
 	}
 
-	return fmt.Errorf("%w; %d more files fail", failures[0], len(failures)-1)
+	return fmt.Errorf("%w; %d more files failed", failures[0], len(failures)-1)
 }
 
 // survey finds the matching files whose attributes differ. It follows symlinks only in the leading directory of the

@@ -224,7 +224,8 @@ func readEarlierWords(p *params) (filePart, error) {
 func (e earlierWords) edit(t text) (edited text, at []int, err error) {
 	at = t.find(e.match.MatchString)
 	if len(e.lists) > 1 && len(e.lists) != len(at) {
-		return nil, at, &handler.KeptError{Reason: "its lines had different words, and other lines match now"}
+		return nil, at, &handler.KeptError{Reason: "the matching lines originally had different words, " +
+			"and a different number of lines match now"}
 	}
 
 	t = slices.Clone(t)

@@ -63,9 +63,10 @@ func (w word) edit(t text) (edited text, at []int, err error) {
 
 	switch {
 	case len(at) == 0 && !w.absent:
-		return nil, nil, errors.New("no line matches, so there is none to add the word to: correct match")
+		return nil, nil, errors.New("no line matches, so the word cannot be added: correct the parameter match")
 	case len(at) > 1 && !w.all:
-		return nil, at, fmt.Errorf("%s match, and only one may: make match more exact, or set all to true", lineNumbers(at))
+		return nil, at, fmt.Errorf("%s match, and only one may: make match more specific, "+
+			"or set all to true", lineNumbers(at))
 	}
 
 	t = slices.Clone(t)
@@ -108,7 +109,7 @@ func editList(line string, edit func(list string) string) (string, error) {
 
 	match := assignedList.FindStringSubmatch(value)
 	if match == nil {
-		return "", errors.New("is not one variable with a value in one pair of quotes: simplify it")
+		return "", errors.New("is not one variable with a value in one pair of quotes: simplify the line")
 	}
 
 	list := cmp.Or(match[1], match[2], match[3])

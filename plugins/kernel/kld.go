@@ -33,7 +33,8 @@ func (m freebsdModule) observe(ctx context.Context, req handler.Request) (declar
 	case m.absent:
 		return nil, nil, errors.New("ensure: FreeBSD cannot keep a module from being loaded: remove this resource")
 	case m.parameters != "":
-		return nil, nil, errors.New("parameters: FreeBSD modules have none: set their tunables with the type sysctl")
+		return nil, nil, errors.New("parameters: FreeBSD modules have no parameters: " +
+			"set their tunables with a resource of type sysctl")
 	}
 
 	boot, found := m.boot(req.Sensitive).observe(req.Files, m.spelling)

@@ -41,7 +41,7 @@ func (Kmod) Params() []handler.Param {
 			Name:    "ensure",
 			Kind:    "enum:present|absent",
 			Default: "present",
-			Help:    `Whether the module is loaded, now and at boot. With absent nothing can load it.`,
+			Help:    `Whether the module is loaded, now and at boot. With absent, the module is also blocked from being loaded.`,
 		},
 	}
 }
@@ -102,7 +102,7 @@ func readModule(values *handler.Values) (module, error) {
 		m.parameters = strings.TrimSpace(v)
 		switch {
 		case m.absent:
-			values.Fail("parameters", "a module that is not loaded has none: remove parameters, or write ensure: present")
+			values.Fail("parameters", "an absent module has no parameters: remove parameters, or write ensure: present")
 		case m.parameters == "" || strings.ContainsAny(m.parameters, "\n\r\\#\x00"):
 			values.Fail("parameters", `%s is not one line of parameters: write them as in "hashsize=65536"`, values.Show(v))
 		}
@@ -184,7 +184,8 @@ func (m module) observe(req handler.Request) (declared, observed drift.State, er
 		case blacklistFile != "" && file.field == "boot":
 			found.Value = "blacklisted"
 			found.Note = blacklistFile +
-				" blacklists it, so it is not loaded at boot: remove the line, or hide the file with an empty one of its name in /etc/modprobe.d"
+				" blacklists it, so it is not loaded at boot: remove the line, or override that file with an empty " +
+				"file of the same name in /etc/modprobe.d"
 		}
 
 		declared = append(declared, want)
@@ -528,7 +529,7 @@ func (m module) probe(ctx context.Context, c handler.Call, program string) (chan
 		return changed, failed
 	case !changed:
 		return false, fmt.Errorf(
-			"loaded: %s succeeded, and module %s did not change state: see its configuration in /etc/modprobe.d",
+			"loaded: %s succeeded, but module %s did not change state: see its configuration in /etc/modprobe.d",
 			program, m.name)
 	}
 

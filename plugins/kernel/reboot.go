@@ -26,7 +26,8 @@ func (Reboot) Name() string { return "reboot" }
 // Params lists the parameters.
 func (Reboot) Params() []handler.Param {
 	return []handler.Param{
-		{Name: "ifExists", Kind: "path", Default: defaultSentinel, Help: "The file that asks for a reboot. The boot must remove it."},
+		{Name: "ifExists", Kind: "path", Default: defaultSentinel, Help: "The file whose existence means that a " +
+			"reboot is needed. The file must disappear during the reboot."},
 		{
 			Name: "unless",
 			Kind: "string",

@@ -29,12 +29,12 @@ func (Sysctl) Params() []handler.Param {
 		{
 			Name: "key",
 			Kind: "string",
-			Help: `The setting, as in "net.ipv4.ip_forward". With a dot in a name write slashes, as in "net/ipv4/conf/eth0.100/forwarding".`,
+			Help: `The setting, as in "net.ipv4.ip_forward". If a component contains a dot, separate the components with slashes, as in "net/ipv4/conf/eth0.100/forwarding".`,
 		},
 		{
 			Name: "value",
 			Kind: "string",
-			Help: `The value as the kernel prints it. Several numbers have spaces between them.`,
+			Help: `The value as the kernel prints it. Separate several numbers with spaces.`,
 		},
 		{
 			Name: "values",
@@ -188,7 +188,7 @@ func readSysctls(v *handler.Values) (list []sysctl, err error) {
 	}
 
 	if len(list) == 0 {
-		v.Fail("values", "has no setting")
+		v.Fail("values", "must contain at least one setting")
 	}
 
 	return list, v.Err()

@@ -60,13 +60,13 @@ func (Handler) Params() []handler.Param {
 			Kind:    "bool",
 			Default: "false",
 			Policy:  true,
-			Help:    `Whether to mount on a directory that is not empty, whose files then cannot be reached.`,
+			Help:    `Whether to allow mounting on a directory that is not empty. The mount hides the files in that directory.`,
 		},
 		{
 			Name:    "ensure",
 			Kind:    "enum:present|absent",
 			Default: "present",
-			Help:    `Whether it is mounted, now and at boot. With absent the directory stays.`,
+			Help:    `Whether the file system is mounted, now and at boot. With absent, the mount point directory is not removed.`,
 		},
 	}
 }
@@ -126,7 +126,7 @@ func readMount(v *handler.Values) (mount, error) {
 	m.options = cmp.Or(field("options", "nodev,nosuid", optionsForm), "defaults")
 
 	if m.fstype == "swap" {
-		v.Fail("fstype", "swap is not mounted: use the swap handler")
+		v.Fail("fstype", "swap cannot be mounted: use the swap handler")
 	}
 
 	if m.has("noauto", "remount", "move", "x-systemd.automount") {
@@ -191,7 +191,7 @@ func (m mount) observe(ctx context.Context, req handler.Request) (o observation,
 		if err != nil {
 			live.Value = drift.UnknownFrom(err)
 		} else if mountsOrUnmounts && m.holdsState(req.Files) {
-			live.Note = "that would hide " + fstabPath +
+			live.Note = "this change would hide " + fstabPath +
 				" or Keel's own state while they are in use: edit fstab with the line handler, and reboot"
 		} else if mountsOrUnmounts {
 			live.Note = m.hiddenContent(req.Files)
@@ -264,7 +264,7 @@ func (m mount) hiddenContent(files *host.View) string {
 
 		return err.Error()
 	default:
-		return "that would hide " + handler.Listed(names) + " in " + m.path +
+		return "the mount would hide " + handler.Listed(names) + " in " + m.path +
 			": move them to the new file system first, or set hideContent to true"
 	}
 }

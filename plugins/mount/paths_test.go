@@ -49,7 +49,7 @@ func TestEnsure_refusesPathsThatOthersCanRedirect(t *testing.T) {
 		root := withSharedDirectory(t, 0o777, tt.files...)
 
 		changed, err := tt.handler.Ensure(t.Context(), contract.Call(t, root, fake(t, root), tt.params))
-		if changed || !strings.Contains(fmt.Sprint(err), "any user can replace names in /shop") {
+		if changed || !strings.Contains(fmt.Sprint(err), "any user can replace files in /shop") {
 			t.Errorf("%s: got %t, %v", tt.name, changed, err)
 		}
 	}

@@ -38,7 +38,7 @@ func (Swap) Params() []handler.Param {
 			Name:    "ensure",
 			Kind:    "enum:present|absent",
 			Default: "present",
-			Help:    `Whether it is in use, now and at boot. With absent the file stays.`,
+			Help:    `Whether the swap space is in use, now and at boot. With absent, the swap file is not deleted.`,
 		},
 	}
 }

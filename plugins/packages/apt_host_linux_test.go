@@ -169,7 +169,7 @@ func aptMirror(h *installed) {
 // An administrator can forbid a package with a negative priority.
 func aptPreferences(h *installed) {
 	h.sh("printf 'Package: keel-pinned\\nPin: version *\\nPin-Priority: -1\\n' >/etc/apt/preferences.d/keel; publish keel-pinned 1; rm -f " + listsFile)
-	h.want(h.ensure("name=keel-pinned"), false, "the preferences of this machine allow no version of package keel-pinned: change them, or set the parameter version to one of 1-1")
+	h.want(h.ensure("name=keel-pinned"), false, "the preferences of this machine allow no version of package keel-pinned: change the package manager's preferences, or set the parameter version to one of 1-1")
 	h.want(h.ensure("name=keel-pinned version=1-1"), true, "")
 }
 

@@ -95,7 +95,7 @@ func (j *job) run(ctx context.Context) error {
 	}
 
 	if left := j.selection(action, wrong).names(); err == nil && left != nil {
-		err = fmt.Errorf("%s package %s: the package manager reports no error, but it has no effect",
+		err = fmt.Errorf("%s package %s: the package manager reports no error, but the command had no effect",
 			action, handler.Listed(left))
 	}
 
@@ -305,7 +305,8 @@ func (p pin) missing(o Offer) error {
 	switch {
 	case len(o.Versions) > 0 && p.version == "":
 		return fmt.Errorf(
-			"name: the preferences of this machine allow no version of package %s: change them, or set the parameter version to one of %s",
+			"name: the preferences of this machine allow no version of package %s: "+
+				"change the package manager's preferences, or set the parameter version to one of %s",
 			name, handler.Listed(o.Versions))
 	case len(o.Versions) > 0:
 		return fmt.Errorf("version: the package index has no version %s of package %s: use one of %s",

@@ -80,10 +80,10 @@ func TestHandler_findsTheManager(t *testing.T) {
 	for _, tt := range []struct{ name, release, manager, wantErr string }{
 		{"by the exact ID", "ID=fakeos\n", "", ""},
 		{"by its name, on any system", "ID=void\n", "fake", ""},
-		{"never by what a system is like", "ID=mint\nID_LIKE=\"debian fakeos\"\n", "", `unknown ID in os-release "mint": use debian, fakeos, raspbian or ubuntu; or name it with the parameter manager`},
+		{"never by what a system is like", "ID=mint\nID_LIKE=\"debian fakeos\"\n", "", `unknown ID in os-release "mint": use debian, fakeos, raspbian or ubuntu; or name the package manager with the parameter manager`},
 		{"an ID that cannot be read", "ID='fakeos\n", "", "line 1 of /etc/os-release: the closing quote is missing"},
 		{"a system without one", "ID=flatcar\n", "", `this host has no package manager that Keel knows, and its ID in os-release is "flatcar"`},
-		{"no os-release", "", "", "neither /etc/os-release nor /usr/lib/os-release is there"},
+		{"no os-release", "", "", "neither /etc/os-release nor /usr/lib/os-release exists"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := t.TempDir()

@@ -221,7 +221,9 @@ func do(ctx context.Context, c handler.Call, argv ...string) error {
 // to suggest. The operator needs it if further packages depend on the conflicting package, which then cannot be removed
 // first.
 func conflictsWith(change Change, others []string, command ...string) error {
-	return fmt.Errorf("package %s conflicts with %s, and Keel does not remove undeclared packages: declare that ensure: absent, list them all in names to change their versions together, or replace it by hand with `%s`",
+	return fmt.Errorf("package %s conflicts with %s, and Keel does not remove undeclared packages: declare the "+
+		"conflicting packages with ensure: absent, list them all in names to change their versions together, "+
+		"or replace it by hand with `%s`",
 		handler.Listed(change.names()), handler.Listed(others), strings.Join(command, " "))
 }
 

@@ -70,7 +70,8 @@ func (h Handler) Unowned(ctx context.Context, req handler.Request, files []strin
 	case changing != "":
 		return nil, fmt.Errorf("packages are changing, so %s may belong to one: wait for %s", unowned[0], changing)
 	case state.Interrupted != "":
-		return nil, fmt.Errorf("%s, so %s may belong to it: complete that first", state.Interrupted, unowned[0])
+		return nil, fmt.Errorf("%s, so %s may belong to a package: "+
+			"complete the interrupted installation first", state.Interrupted, unowned[0])
 	}
 
 	return unowned, nil

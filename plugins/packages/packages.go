@@ -48,23 +48,23 @@ func (Handler) Params() []handler.Param {
 		{
 			Name: "names",
 			Kind: "list",
-			Help: `Instead of name: packages to change in one transaction, as in "kubelet kubeadm cri-tools=1.33.*". version applies to those without their own.`,
+			Help: `Instead of name: packages to change in one transaction, as in "kubelet kubeadm cri-tools=1.33.*". The parameter version applies to the packages that are listed without a version.`,
 		},
 		{
 			Name: "version",
 			Kind: "string",
-			Help: `The version as the package manager writes it, with its release. "*" stands for any text, as in "5.2.*". A newer one is downgraded. If omitted, any version will do.`,
+			Help: `The version as the package manager writes it, with its release. "*" stands for any text, as in "5.2.*". If a newer version is installed, the package is downgraded. If omitted, any version is accepted.`,
 		},
 		{
 			Name:    "ensure",
 			Kind:    "enum:present|absent|latest",
 			Default: "present",
-			Help:    `Whether the package is installed. With latest it is also upgraded, and lists older than an hour are refreshed.`,
+			Help:    `Whether the package is installed. With latest, the package is also upgraded, and package lists older than an hour are refreshed.`,
 		},
 		{
 			Name: "hold",
 			Kind: "bool",
-			Help: `Whether the package is held back from upgrades by others. If omitted, a package that is held stays so and is never changed.`,
+			Help: `Whether the package is held, so that other programs do not upgrade it. If omitted, Keel keeps an existing hold and never changes a held package.`,
 		},
 		{
 			Name:   "manager",
@@ -145,7 +145,7 @@ func (h Handler) client(ctx context.Context, req handler.Request) (c client, err
 
 	c.Manager, err = h.manager(req, c.want.manager)
 	if err != nil && c.want.manager == "" && !errors.Is(err, errNoManager) {
-		return c, fmt.Errorf("%w; or name it with the parameter manager", err)
+		return c, fmt.Errorf("%w; or name the package manager with the parameter manager", err)
 	}
 
 	return c, err

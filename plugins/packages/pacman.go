@@ -280,7 +280,7 @@ func (p pacman) sync(ctx context.Context, c handler.Call, names, declared []stri
 	for line := range strings.Lines(waiting) {
 		name, _, _ := strings.Cut(line, " ")
 		if !slices.Contains(declared, name) && !strings.HasSuffix(line, " [ignored]\n") {
-			return fmt.Errorf("package %s waits for an upgrade, and others with it: %w", name, errPartialUpgrade)
+			return fmt.Errorf("package %s has a pending upgrade, and other packages may too: %w", name, errPartialUpgrade)
 		}
 	}
 

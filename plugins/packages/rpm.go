@@ -86,7 +86,8 @@ func native(list, manager string) string {
 }
 
 func corruptDatabase(manager string) error {
-	return fmt.Errorf("the database of %s does not even list %s: restore it from a backup", manager, manager)
+	return fmt.Errorf("the database of %s is damaged and does not even list %s: "+
+		"restore the database from a backup", manager, manager)
 }
 
 // rpmRemove removes packages with rpm, because dnf and zypper would also remove the packages that depend on them.

@@ -86,7 +86,7 @@ func removedWhileHeld(h *installed) {
 
 func pacmanPartialUpgrade(h *installed) {
 	h.sh("publish keel-new 1 groups keel-group\npublish keel-tool 2\n" + synced)
-	h.want(h.ensure("name=keel-new"), false, "package keel-tool waits for an upgrade, and others with it: "+errPartialUpgrade.Error())
+	h.want(h.ensure("name=keel-new"), false, "package keel-tool has a pending upgrade, and other packages may too: "+errPartialUpgrade.Error())
 	h.want(h.ensure("name=keel-group"), false, "keel-group is a virtual package: use one of keel-new")
 	h.want(h.ensure("name=keel-tool version=2-1"), true, "")
 	h.want(h.ensure("name=keel-new"), true, "")
@@ -103,7 +103,7 @@ func rpmReplaces(h *installed) {
 	h.sh("publish keel-new 1 provides 'keel-tool\nObsoletes: keel-tool'\npublish keel-user 1 depends keel-tool\nrm " + listsFile)
 	h.want(h.ensure("name=keel-user"), true, "")
 	refused := fmt.Sprint(h.ensure("name=keel-new").Err)
-	_, byHand, ok := strings.Cut(refused, "conflicts with keel-tool, and Keel does not remove undeclared packages: declare that ensure: absent, list them all in names to change their versions together, or replace it by hand with `")
+	_, byHand, ok := strings.Cut(refused, "conflicts with keel-tool, and Keel does not remove undeclared packages: declare the conflicting packages with ensure: absent, list them all in names to change their versions together, or replace it by hand with `")
 	byHand, _, _ = strings.Cut(byHand, "`")
 	if !ok {
 		h.Fatalf("got %s", refused)

@@ -77,7 +77,7 @@ func settings(t *testing.T, h *machine.Host) {
 			unit: "web", settings: "active=true", changed: true, is: "enabled active"},
 		{unit: "web", settings: "active=false", changed: true, is: "enabled inactive"},
 		{unit: "web", settings: "enabled=false masked=true", changed: true, is: "masked inactive"},
-		{unit: "web", settings: "enabled=true active=true", wantErr: "it is masked, and Keel unmasks a unit only where that is declared", is: "masked inactive"},
+		{unit: "web", settings: "enabled=true active=true", wantErr: "it is masked, and Keel unmasks a unit only if you declare that", is: "masked inactive"},
 		{unit: "web", settings: "enabled=true active=true masked=false", changed: true, is: "enabled active"},
 		{before: "systemctl disable web; systemctl enable --runtime web", unit: "web", settings: "enabled=true", changed: true, is: "enabled active"},
 		{unit: "web", settings: "enabled=false", changed: true, is: "disabled active"},

@@ -49,12 +49,12 @@ func (Handler) Params() []handler.Param {
 		{
 			Name: enabled,
 			Kind: "bool",
-			Help: `Whether it starts at boot. Not managed if omitted.`,
+			Help: `Whether the unit starts at boot. Not managed if omitted.`,
 		},
 		{
 			Name: active,
 			Kind: "bool",
-			Help: `Whether it runs now. Not managed if omitted.`,
+			Help: `Whether the unit is running. Not managed if omitted.`,
 		},
 		{
 			Name: masked,

@@ -139,7 +139,7 @@ func enabledAs(state string) drift.Field {
 	case "indirect":
 		return drift.Field{
 			Value: false,
-			Note:  "it is indirect: name the unit or the instance that its [Install] section stands for",
+			Note:  "it is indirect: name the unit or the instance that its [Install] section refers to",
 		}
 	case "", "generated", "transient":
 		return drift.Field{
@@ -173,7 +173,7 @@ func noteObstacles(files *host.View, want desired, found fields) error {
 				continue // a masked unit can still run, and be stopped
 			}
 
-			note(setting, `it is masked, and Keel unmasks a unit only where that is declared: write masked: "false"`)
+			note(setting, `it is masked, and Keel unmasks a unit only if you declare that: write masked: "false"`)
 		}
 	}
 
@@ -183,7 +183,7 @@ func noteObstacles(files *host.View, want desired, found fields) error {
 	case host.IsMissing(err):
 		_, err := files.Lstat(path.Join(transient, want.unit))
 		if host.IsMissing(err) && found[masked].Value == true {
-			note(masked, "its package masks it: a unit file "+own+" takes the place of the package's")
+			note(masked, "its package masks it: to override the mask, create the unit file "+own)
 		} else if err != nil && !host.IsMissing(err) {
 			return err
 		}
@@ -193,7 +193,8 @@ func noteObstacles(files *host.View, want desired, found fields) error {
 		note(masked, own+" is in the way of the symlink that masks it: remove that file first")
 	case want.wants(enabled, false) && info.Mode().Type() == fs.ModeSymlink && found[masked].Value == false:
 		note(enabled,
-			own+" is a symlink to its unit file, which systemctl disable removes too: put the file itself there")
+			own+" is a symlink to its unit file, which systemctl disable removes too: "+
+				"replace the symlink with the unit file itself")
 	}
 
 	return nil

@@ -48,12 +48,12 @@ func (Assert) Params() []handler.Param {
 		{
 			Name: "match",
 			Kind: "string",
-			Help: `A regular expression with one group, which is the value. The different values of several lines are joined with spaces, and without a match the value is "".`,
+			Help: `A regular expression with one group, which is the value. If several lines match, their distinct values are joined with spaces. If no line matches, the value is "".`,
 		},
 		{
 			Name: "key",
 			Kind: "string",
-			Help: `Instead of match: the key of the value in the output. It and equals are written as for the handler keys.`,
+			Help: `Instead of match: the key of the value in the output. Write key and equals in the syntax of the keys handler.`,
 		},
 		{
 			Name: "format",
@@ -136,7 +136,7 @@ func (a *assertion) readKey(v *handler.Values) {
 	case hasKey && v.Params["match"] != "":
 		v.Fail("key", "cannot be combined with match")
 	case hasKey != (v.Params["format"] != ""):
-		v.Fail("format", "goes with key: set both or neither")
+		v.Fail("format", "must be used together with key: set both or neither")
 	}
 
 	a.format = v.Format()

@@ -71,12 +71,12 @@ func (Handler) Params() []handler.Param {
 			Policy:  true,
 			Kind:    "duration",
 			Default: "5m",
-			Help:    `How long the command may run, up to 50m. It also limits unless, which never gets more than 1m.`,
+			Help:    `How long the command may run, up to 50m. The limit also applies to the unless script, which never runs longer than 1m.`,
 		},
 		{
 			Name: "undo",
 			Kind: "string",
-			Help: `A script that reverts the command, whose resource then needs a name. A rollback and pruning run it once all files are restored. Without it, pruning runs nothing, and a rollback only repeats a command that has onChange and no creates.`,
+			Help: `A script that reverts the command. A resource with undo needs a name. A rollback and pruning run the script after all files are restored. Without undo, pruning runs nothing, and a rollback only repeats a command that has onChange and no creates.`,
 		},
 	}
 }

@@ -39,7 +39,7 @@ func checkScripts(v *handler.Values, keys ...string) {
 		}
 
 		if v.Raw && quoteCall.MatchString(v.Params[key]) {
-			v.Fail(key, "the shell would run a $(…) in the double quotes of quote: use shellQuote")
+			v.Fail(key, "the function quote writes double quotes, in which the shell would still run $(…): use shellQuote")
 		}
 	}
 }

@@ -156,7 +156,7 @@ func (o *observation) checkSameNameGroup(want desired, groups accounts.List) (re
 		return ""
 	}
 
-	return "the system has a group " + want.name + ": declare the primary group of the user"
+	return "the system has a group " + want.name + " already: set group to choose the user's primary group"
 }
 
 // homeIncomplete reports whether a user's home looks as a killed useradd would leave it: an empty directory that
@@ -321,7 +321,7 @@ func (o *observation) paths(want desired, files *host.View) {
 	if want.home != "" {
 		note := ""
 		if o.entry != nil {
-			note = "the home of an existing user is not moved: run usermod -m -d, or declare it as it is"
+			note = "the home of an existing user is not moved: run usermod -m -d, or declare the current home"
 		} else {
 			_, err := files.Lstat(want.home)
 			o.found = !host.IsMissing(err)

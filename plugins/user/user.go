@@ -49,13 +49,13 @@ func (Handler) Params() []handler.Param {
 		{
 			Name: "groups",
 			Kind: "list",
-			Help: `Comma-separated supplementary groups, as in "sudo,adm". Others are removed, and "" means none. If omitted, they are not managed.`,
+			Help: `Comma-separated supplementary groups, as in "sudo,adm". The user is removed from all other groups, and "" means none. If omitted, they are not managed.`,
 		},
 		{
 			Name:    "append",
 			Kind:    "bool",
 			Default: "false",
-			Help:    `Whether the user stays in supplementary groups that groups does not list.`,
+			Help:    `Whether to keep the user in supplementary groups that the parameter groups does not list.`,
 		},
 		{
 			Name:    "system",
@@ -81,13 +81,13 @@ func (Handler) Params() []handler.Param {
 		{
 			Name: "authorizedKeys",
 			Kind: "text",
-			Help: `The SSH keys that can log in as the user, one per line, as in authorized_keys. Others are removed, and "" means none. If omitted, they are not managed.`,
+			Help: `The SSH keys that can log in as the user, one per line, as in authorized_keys. All other keys are removed, and "" means none. If omitted, they are not managed.`,
 		},
 		{
 			Name:    "ensure",
 			Kind:    "enum:present|absent",
 			Default: "present",
-			Help:    `Whether the user exists. With absent the home directory stays.`,
+			Help:    `Whether the user exists. With absent, the home directory is not deleted.`,
 		},
 	}
 }
@@ -373,7 +373,7 @@ func (d desired) run(ctx context.Context, c handler.Call, argv []string, isNew b
 	exit, exited := errors.AsType[*command.ExitError](failed)
 	if isNew && exited && exit.Code == noHome {
 		if err := transaction(context.WithoutCancel(ctx), c, "userdel", "--", d.name); err != nil {
-			return fmt.Errorf("%w; remove the user without a home: %w", failed, err)
+			return fmt.Errorf("%w; removing the incomplete user also failed: %w", failed, err)
 		}
 	}
 

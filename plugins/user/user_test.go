@@ -225,9 +225,9 @@ func TestEnsure_refuses(t *testing.T) {
 		{"a uid that is taken", with("eve", "uid", "1000"), "uid: that UID belongs to user bob"},
 		{"another uid", with("bob", "uid", "1001"), "uid: the UID of an existing user is not changed, because files would keep the old one: declare the current UID"},
 		{"another home", with("bob", "home", "/srv/bob"), "home: the home of an existing user is not moved"},
-		{"an unknown group", with("eve", "groups", "wheel"), "groups: wheel is no group in /etc/group"},
-		{"a group of the system with its name", with("adm"), "user: the system has a group adm: declare the primary group"},
-		{"an unknown primary group", with("eve", "group", "wheel"), "group: wheel is no group in /etc/group"},
+		{"an unknown group", with("eve", "groups", "wheel"), "groups: wheel is not a group in /etc/group"},
+		{"a group of the system with its name", with("adm"), "user: the system has a group adm already: set group"},
+		{"an unknown primary group", with("eve", "group", "wheel"), "group: wheel is not a group in /etc/group"},
 		{"a shell that is not installed", with("eve", "shell", "/bin/zsh"), "install the shell first"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

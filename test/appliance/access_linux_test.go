@@ -77,7 +77,7 @@ func TestAccess_confirmation(t *testing.T) {
 	h.declare("users: {admin: {groups: [sudo]}}")
 	inOldLogin("sudo "+apply, true, "reverted in 5m0s")
 	inOldLogin("sudo keel confirm", true, "opened before the change")
-	inOldLogin("sudo systemd-run --pipe --wait keel confirm", false, "neither a console nor a login")
+	inOldLogin("sudo systemd-run --pipe --wait keel confirm", false, "not directly on a console or in an SSH login")
 	h.expect(apply, 16, "not confirmed yet")
 
 	if out, err := h.observer.Run(t.Context(), "admin", "sudo keel confirm"); err != nil {
@@ -170,9 +170,9 @@ func TestAccess_keysThatDiffCannotEvaluate(t *testing.T) {
 	h.converge()
 	h.must(h.administer("ops"))
 
-	h.expect(`echo "SSHD_OPTS='-o AuthorizedKeysFile=/etc/keys/%u'" >/etc/default/ssh; keel diff`, 13, "other arguments")
+	h.expect(`echo "SSHD_OPTS='-o AuthorizedKeysFile=/etc/keys/%u'" >/etc/default/ssh; keel diff`, 13, "different arguments")
 	h.expect("systemctl restart ssh; keel diff", 14, "users.ops.authorized_keys: drift")
-	h.expect(": >/etc/default/ssh; keel diff", 13, "other arguments")
+	h.expect(": >/etc/default/ssh; keel diff", 13, "different arguments")
 
 	h.expect(`printf 'AuthorizedKeysCommand /bin/true\nAuthorizedKeysCommandUser nobody\n' >/etc/ssh/sshd_config.d/command.conf
 		systemctl restart ssh; echo `+otherKey+" >>/home/ops/.ssh/authorized_keys", 0)

@@ -295,7 +295,7 @@ func TestUndo_protectsLaterChanges(t *testing.T) {
 
 	h.expect("echo '198.51.100.9 backup' >>/etc/hosts; echo Europe/Rome >/etc/timezone; useradd dana; touch ~ops/notes", 0)
 	h.expect("keel undo", 16,
-		"restore /etc/hosts: the lines that have changed since stay", "leave /home/ops", "kept /etc/timezone")
+		"restore /etc/hosts: lines that were edited later are kept", "leave /home/ops", "kept /etc/timezone")
 	h.expect("hostname -f; getent hosts backup; id dana; ! id ops; pwck -qr || test $? = 2", 0, "acme.corp.example")
 	h.expect("keel undo --force; keel undo", 0, "restore /etc/timezone", "nothing to undo")
 

@@ -29,8 +29,8 @@ func TestDryRun_agreesWithTheRealRun(t *testing.T) {
 	}{
 		"several owners":           {resources(user, shop, directory("/d, owner: www-data"), inside), ""},
 		"a new owner":              {resources(user, "type: directory, params: {path: /srv, owner: deploy}"), ""},
-		"an owner that comes late": {resources(shop, user), "is no user"},
-		"root's directory":         {resources(user, shop, directory("/d, owner: root"), inside), "is root's"},
+		"an owner that comes late": {resources(shop, user), "is not a user"},
+		"root's directory":         {resources(user, shop, directory("/d, owner: root"), inside), "belongs to root, but"},
 		"open to everyone":         {resources(user, shop, directory("/d, owner: www-data, mode: '0777'"), inside), "everyone may write"},
 		"a symlink to root's":      {resources(user, shop, link("/etc"), inside), "is a symlink"},
 		"a symlink to her own":     {resources(user, shop, directory("/v1"), link("v1"), inside), ""},
@@ -48,7 +48,7 @@ func TestDryRun_agreesWithTheRealRun(t *testing.T) {
 			for _, flag := range []string{" --dry-run", ""} {
 				if tt.refusal != "" {
 					h.expect(line+flag, 16, tt.refusal)
-				} else if out := h.expect(line+flag, 0); strings.Contains(out, "is no ") {
+				} else if out := h.expect(line+flag, 0); strings.Contains(out, "is not a user") || strings.Contains(out, "is not a group") {
 					t.Error(out)
 				}
 			}
@@ -128,7 +128,7 @@ func TestPrune_ofAccounts(t *testing.T) {
 	h.declare("b", "{type: user, params: {name: ann, groups: web}}")
 
 	for _, flag := range []string{" --dry-run", ""} {
-		h.expect("apply -f "+documents+flag, 16, "prune user bk", "web is no group")
+		h.expect("apply -f "+documents+flag, 16, "prune user bk", "web is not a group")
 	}
 }
 

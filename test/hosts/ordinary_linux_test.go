@@ -128,9 +128,9 @@ func TestConfirm_isTheDefaultForAccessAtATerminal(t *testing.T) {
 	}
 
 	h.atTerminal(admin, "apply -f "+h.declare("x", "{reload: [ssh], "+file(allowUsers, "MaxAuthTries 5\n")+"}"), "reverted in 5m0s")
-	h.atTerminal(admin, "confirm", "the changes stay")
+	h.atTerminal(admin, "confirm", "the changes will not be reverted")
 	h.atTerminal(admin, "undo", "reverted in 5m0s")
-	h.atTerminal(admin, "confirm", "the changes stay")
+	h.atTerminal(admin, "confirm", "the changes will not be reverted")
 	h.expect("status", 0)
 }
 
@@ -144,7 +144,7 @@ func TestPrune_byTheUserThatItRemoves(t *testing.T) {
 		hosttest.Key(1), file("/etc/sudoers.d/ops", "ops ALL=(ALL) NOPASSWD: ALL\n"), file(allowUsers, "AllowUsers ops\n"))), 0)
 
 	h.atTerminal(ops, "node prune x", "only locked", "reverted in 5m0s")
-	h.atTerminal(login{user: "admin"}, "confirm", "the changes stay")
+	h.atTerminal(login{user: "admin"}, "confirm", "the changes will not be reverted")
 
 	if h.admits(ops) {
 		t.Error("ops still logs in")

@@ -30,7 +30,7 @@ chgrp adm /var/log && chmod 775 /var/log`)
 
 	h.expect(apply("uploads", "{type: directory, params: {path: /srv/shop/uploads, owner: root, mode: '0700'}}"), 0)
 	h.must("runuser -u mallory -- sh -ec 'cd /srv/shop; mv uploads old; mv private uploads'")
-	h.expect("undo --force", 16, "it is not the one that Keel changed")
+	h.expect("undo --force", 16, "it is not the same file that Keel changed")
 	h.must("! runuser -u mallory -- ls /srv/shop/uploads")
 
 	// After a reboot, the right directory still has its identity.

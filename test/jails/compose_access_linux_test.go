@@ -76,7 +76,7 @@ func testLeavingTheIsolation(p project) {
 	p.edit("web: {SITE, network_mode: host, pid: host, privileged: true, depends_on: [other], volumes: ['/:/host:ro,rslave']}",
 		"other: {SITE}")
 	p.refuses("diff", `gets access to / \(read-only\) \(this includes the agent's socket`)
-	p.compose("up --wait", strings.Repeat(".*leaves the isolation", 3))
+	p.compose("up --wait", strings.Repeat(".*disables the isolation", 3))
 
 	p.prints("curl -fsS 127.0.0.1", "latest")
 	p.compose("exec web sh -ec 'cat /proc/1/comm; mount -t tmpfs any /tmp; umount /tmp; ls -d /host/run/systemd'", "^systemd\n/host/run/systemd$")
@@ -129,7 +129,7 @@ func testRestrictedRoot(p project) {
 	for keys, want := range map[string]string{
 		"volumes: ['/mnt:/mnt']":        "--allow-host-path",
 		"cap_add: [SYS_ADMIN]":          "--allow-capability",
-		"pid: host":                     "pid leaves the isolation",
+		"pid: host":                     "pid disables the isolation",
 		"env_file: /usr/lib/os-release": "--allow-file",
 	} {
 		p.edit("web: {SITE, " + keys + "}")

@@ -130,7 +130,7 @@ func testMovedPorts(p project) {
 	deploy("'82:80'", "'81:80'", "b")
 
 	p.edit("a: {SITE}")
-	p.compose("up -d --scale a=3", "orphans belong to no service of the file: jail/ports-b")
+	p.compose("up -d --scale a=3", "orphans belong to no service of the Compose file: jail/ports-b")
 	p.compose("up -d", "(?s)deleted +jail/ports-a-2.*unchanged jail/ports-a$")
 }
 

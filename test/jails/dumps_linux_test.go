@@ -131,7 +131,7 @@ func testBadDumps(node host, repository *restServer) {
 	declare("seq 3000000", "head -1 >/data/rows")
 	backup := strings.Fields(node.sh("keel volume backup data"))[2]
 	node.prints(repository.variables("keel")+"restic -q dump "+backup+" /dump | tail -1", "^3000000$")
-	node.fails("keel volume verify data", "has ended before the dump")
+	node.fails("keel volume verify data", "exited before the end of the dump")
 	node.prints("curl -s 127.0.0.1:7623/metrics", `verify_failing\{volume="data"\} 1`)
 
 	declare("seq 3000000", "cat >/data/rows; exit 4")

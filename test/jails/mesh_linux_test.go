@@ -197,7 +197,7 @@ func (m mesh) newKey() {
 
 	join := "keel cluster join 192.0.2.2 --token " + m.sh(token)
 	m.nodes[1].sh(join)
-	m.nodes[1].fails(join+" --node-id other", "is the node node-2 already")
+	m.nodes[1].fails(join+" --node-id other", "has already joined as the node node-2")
 
 	m.sh(asOperator + "keel cluster revoke node-2")
 	m.nodes[1].fails(join, "revoked")

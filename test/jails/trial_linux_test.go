@@ -107,7 +107,7 @@ func TestUpdateTrial(t *testing.T) {
 	node.fails("keel apply -f next.yaml --timeout 1s", "")
 	node.eventually("keel exec postgres -- sh -c 'test -e $PGDATA/damaged && pg_isready'")
 	node.sh(sigkillAgent + "; systemctl restart keel-jail-agent")
-	node.eventually("keel get jails postgres | grep 'has not passed within 15s'")
+	node.eventually("keel get jails postgres | grep 'did not become ready within 15s'")
 	intact("15.8")
 
 	t.Log("a good version, whose probe connects over the network")

@@ -157,7 +157,7 @@ func (w watchedCluster) watchBackup() {
 	w.fails(asOperator+"keel apply -f secret.yaml; "+w.applying(db)+" --wait", "backup/db-0-data.*restic")
 	w.eventually(asOperator + "keel volume snapshot db-0-data") // it is busy during the first attempt of a backup
 
-	w.shows("#problems", "Backup overdue db-0-data It has no backup. .*restic")
+	w.shows("#problems", "Backup overdue db-0-data The volume has no backup. .*restic")
 	w.browser.Screenshot(w.TB, "overdue")
 
 	w.browser.Follow(w.TB, "volume/db-0-data")
@@ -172,7 +172,7 @@ func (w watchedCluster) watchOutage() {
 
 	w.network.Cut(w.TB, w.nodes[1].Host)
 	w.network.Cut(w.TB, w.nodes[2].Host)
-	w.shows("#problems", "Nothing moves .* Node down node-2 .* Node down node-3 .* Service may be down db")
+	w.shows("#problems", "Failover suspended .* Node down node-2 .* Node down node-3 .* Service may be down db")
 	w.browser.Screenshot(w.TB, "partition")
 
 	w.obey("declare-lost node-3", "node-3")

@@ -71,7 +71,7 @@ func (w watchedCluster) testWaves(t *testing.T) {
 
 	b.Await(t, "#problems", "Rollout paused containerd")
 	b.Follow(t, "nodeconfig/containerd")
-	b.Await(t, "#nodes", "node-3 Waiting .*paused is true. It would: .*"+containerdConfig)
+	b.Await(t, "#nodes", "node-3 Waiting .*paused is true. Planned steps: .*"+containerdConfig)
 	b.Screenshot(t, "paused")
 
 	w.obey(t, "rollout resume")
@@ -96,7 +96,7 @@ func (w watchedCluster) testHalt(t *testing.T) {
 	b.Follow(t, "nodeconfig/containerd")
 	b.Await(t, "#waves tbody", "^1 Failed node-. .* 1 failed Rest Not started 2 unchanged$")
 	b.Await(t, "#revisions tbody", "2 nodes node-. .* 3 nodes 0 nodes$")
-	b.Await(t, "#nodes tbody", "^node-. RolledBack .* node-. Waiting .* the rollout has halted. It would: ")
+	b.Await(t, "#nodes tbody", "^node-. RolledBack .* node-. Waiting .* the rollout has halted. Planned steps: ")
 	b.Await(t, "#events", "RolloutHalted")
 	b.Screenshot(t, "nodeconfig")
 

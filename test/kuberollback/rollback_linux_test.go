@@ -176,7 +176,7 @@ func TestNothingChangesUnlessArmed(t *testing.T) {
 	for options, cause := range map[string]string{"noexec": "without noexec", "size=1m": "no space left"} {
 		n.sh("systemctl stop agent; rm -f /etc/keel/nodeconfigs/*; mkdir -p /var/lib/keel; mount -t tmpfs -o mode=755," + options + " none /var/lib/keel; systemctl start agent")
 		n.apply(version("new"), quick)
-		n.expectStatus("Failed: nothing was changed, because the rollback could not be armed: .*" + cause)
+		n.expectStatus("Failed: nothing was changed, because the rollback watchdog could not be set up: .*" + cause)
 		n.expectRunning("original")
 	}
 	n.apply(version("new"), "{disruption: Drain}")
@@ -197,7 +197,7 @@ func TestDiskFillsDuringTheUpdate(t *testing.T) {
 		`bash -c 'for file; do exec {fd}<"$file"; done; setsid -f sleep infinity' bash "$@" >/dev/null 2>&1`)
 
 	n.sh("! cat /dev/zero >/var/lib/keel/filler; systemctl kill --signal=KILL app")
-	const want = "Failed: rollback incomplete .its result could not be stored"
+	const want = "Failed: rollback incomplete .the watchdog's result could not be stored"
 	n.expectStatus(want)
 	n.sh("systemctl restart agent")
 	n.apply(version("new"), quick)

@@ -121,11 +121,11 @@ func (f *fleet) testKeyboard(t *testing.T, b *browser.Browser) {
 	b.Await(t, "h1", "^Node web-2 Ready$")
 	f.sh(t, "kubectl uncordon db-1")
 
-	b.Await(t, "#configuration", "registry-ca Waiting .* no controller gives it a slot. It would: .*/etc/registry.crt")
+	b.Await(t, "#configuration", "registry-ca Waiting .* no controller is running to give the node a slot. Planned steps: .*/etc/registry.crt")
 	b.Await(t, "#events", "motd Changed web-2: ")
 
 	b.Follow(t, "nodeconfig/registry-ca")
-	b.Await(t, "#waves tbody", "^1 To come 1 waiting 2 To come 2 waiting$")
+	b.Await(t, "#waves tbody", "^1 Upcoming 1 waiting 2 Upcoming 2 waiting$")
 
 	b.Press(t, "/web-4")
 	b.Await(t, "#nodes tbody", "^web-4 Waiting [^-]*-[^-]*-[^-]*$")
@@ -189,7 +189,7 @@ func (f *fleet) testStableURLs(t *testing.T, b *browser.Browser) {
 	b.Await(t, "#nodes tbody", "^db-1 Drifted .* Audit mode: content")
 
 	f.sh(t, "unset KUBECONFIG; "+b.Command(t, "Enforce"))
-	b.Await(t, "#nodes tbody", "db-1 Waiting .* no controller gives it a slot")
+	b.Await(t, "#nodes tbody", "db-1 Waiting .* no controller is running to give the node a slot")
 
 	f.sh(t, "kubectl delete nodeconfig later")
 	b.Await(t, "main", "There is no such NodeConfig")

@@ -7,7 +7,7 @@ import (
 )
 
 // errConninfo deliberately does not quote the connection string, which may contain a password.
-var errConninfo = errors.New("not a connection string of libpq")
+var errConninfo = errors.New("not a valid libpq connection string")
 
 // ParseConninfo returns the host and the port of a libpq connection string, which is either a list of "key=value" pairs
 // or a postgresql:// URI. A value that is not set is returned as "". If the string names several hosts, the results are

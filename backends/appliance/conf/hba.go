@@ -50,7 +50,7 @@ func ParseHBA(text string) ([]HBARule, error) {
 		logical = ""
 
 		if !ok {
-			return nil, syntaxError(start, "a quote without an end")
+			return nil, syntaxError(start, "missing closing quote")
 		}
 
 		if len(fields) == 0 {
@@ -67,7 +67,7 @@ func ParseHBA(text string) ([]HBARule, error) {
 	}
 
 	if logical != "" {
-		return nil, syntaxError(start, "a backslash at the end of the file")
+		return nil, syntaxError(start, "the file ends with a backslash")
 	}
 
 	return rules, nil
@@ -151,14 +151,14 @@ func (r *hbaRecord) address() (address, problem string) {
 	quoted := len(*r) > 0 && (*r)[0][0].Quoted
 	address = r.word()
 	if address == "" {
-		return "", "no address"
+		return "", "missing address"
 	}
 
 	if ip, err := netip.ParseAddr(address); err == nil {
 		mask := r.word()
 		prefix, ok := Prefix(address, mask)
 		if !ok || !strings.ContainsAny(mask, ".:") || prefix.Addr().Is4() != ip.Is4() {
-			return address, "an address without a netmask"
+			return address, "the address has no valid netmask"
 		}
 
 		return prefix.String(), ""
@@ -170,7 +170,7 @@ func (r *hbaRecord) address() (address, problem string) {
 
 	switch {
 	case strings.Contains(address, "/"):
-		return address, "a host name with a prefix length, or an invalid prefix"
+		return address, "invalid network prefix, or a host name with a prefix length"
 	case quoted && slices.Contains([]string{"all", "samehost", "samenet"}, address):
 		return `"` + address + `"`, "" // keep the quotes: this is a host name, not the keyword
 	}
@@ -185,17 +185,17 @@ func hbaRule(fields hbaRecord) (rule HBARule, problem string) {
 	case Include, IncludeIfExists, IncludeDir:
 		rule.Path = fields.word()
 		if rule.Path == "" || len(fields) > 0 {
-			return rule, "an include without a single path"
+			return rule, "an include directive needs exactly one path"
 		}
 
 		return rule, ""
 	case "local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc": // parsed below
 	default:
-		return rule, "not a connection type"
+		return rule, "unknown connection type"
 	}
 
 	if len(fields) < 2 {
-		return rule, "no database or no user"
+		return rule, "missing database or user"
 	}
 
 	rule.Databases = fields[0]
@@ -211,12 +211,12 @@ func hbaRule(fields hbaRecord) (rule HBARule, problem string) {
 
 	rule.Method = fields.word()
 	if !supportsMethod(rule.Type, rule.Method) {
-		return rule, "not an authentication method"
+		return rule, "invalid authentication method"
 	}
 
 	for _, option := range fields {
 		if !strings.Contains(option[0].Text, "=") {
-			return rule, "an option without ="
+			return rule, "an option is not of the form NAME=VALUE"
 		}
 	}
 

@@ -113,7 +113,7 @@ func keyfileFamily(source, section string, values map[string]string) Interface {
 	network.setGateway(&i)
 
 	if (method == "static") != i.Address.IsValid() {
-		i.problem("has a method that does not fit its addresses")
+		i.problem("must have a static address if the method is manual, and none otherwise")
 	}
 
 	i.Method = method

@@ -33,7 +33,8 @@ func readNames(stanzas []Stanza) names {
 
 			switch {
 			case isPattern && renamed:
-				problem := fmt.Sprintf("%s: which interfaces %q stands for is known only to the kernel", s.Source, name)
+				problem := fmt.Sprintf("%s: cannot tell which interfaces match %q, "+
+					"because only the kernel knows their names", s.Source, name)
 				n.problems = append(n.problems, Interface{Source: s.Source, Problem: problem})
 				logical[to] = true
 			case isPattern:
@@ -144,7 +145,8 @@ func (n *names) dropMapped(stanzas []Stanza) {
 			}
 
 			done[name] = true
-			problem := fmt.Sprintf("%s: a mapping script chooses the stanza of %s, and was not run", s.Source, name)
+			problem := fmt.Sprintf(
+				"%s: a mapping script chooses the stanza of %s, and keel does not run such scripts", s.Source, name)
 			n.problems = append(n.problems, Interface{Name: name, Source: s.Source, Problem: problem})
 		}
 

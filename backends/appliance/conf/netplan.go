@@ -59,7 +59,7 @@ func (n *Netplan) Add(source, text string) error {
 	delete(file, "network")
 
 	if len(file) > 0 {
-		return errors.New(`has settings outside "network:", which netplan refuses too: indent them below it, or remove them`)
+		return errors.New(`has settings outside "network:", which netplan rejects: indent them below "network:", or remove them`)
 	}
 
 	if n.merged == nil {

@@ -83,12 +83,12 @@ func TestParseConninfo(t *testing.T) {
 		{"postgres://[2001:db8::1]:5433,192.0.2.1/", "2001:db8::1,192.0.2.1 5433,"},
 		{"postgresql://%2Frun%2Fpg/x?port=1&password=" + secret, "/run/pg 1"},
 		{"postgresql:///x?host=db&hostaddr=192.0.2.1", "192.0.2.1 "},
-		{"password='" + secret, "not a connection string of libpq"},
-		{"host=a " + secret[:8], "not a connection string of libpq"},
-		{"a b=" + secret, "not a connection string of libpq"},
-		{"=" + secret, "not a connection string of libpq"},
-		{"postgresql://[::1/" + secret, "not a connection string of libpq"},
-		{"postgresql://%zz/" + secret, "not a connection string of libpq"},
+		{"password='" + secret, "not a valid libpq connection string"},
+		{"host=a " + secret[:8], "not a valid libpq connection string"},
+		{"a b=" + secret, "not a valid libpq connection string"},
+		{"=" + secret, "not a valid libpq connection string"},
+		{"postgresql://[::1/" + secret, "not a valid libpq connection string"},
+		{"postgresql://%zz/" + secret, "not a valid libpq connection string"},
 	} {
 		host, port, err := ParseConninfo(tt.text)
 		got := host + " " + port
@@ -135,19 +135,19 @@ host all all 2001:db8::1 ffff:ffff:: trust
 8 hostssl "a"b",c all "samenet" ldap
 9 host all all 2001:db8::/32 trust
 `},
-		{"a name with a prefix", "host   all        all       host.example.org/32    trust\n", "line 1: a host name with a prefix length, or an invalid prefix"},
-		{"a comma after a blank", "host a , b all all md5\n", "line 1: not an authentication method"},
-		{"a method of other connections", "host all all all peer\n", "line 1: not an authentication method"},
-		{"a length as netmask", "host all all 192.0.2.1 24 md5\n", "line 1: an address without a netmask"},
-		{"no netmask", "\nhost all all 192.0.2.1 trust\n", "line 2: an address without a netmask"},
-		{"a quote without an end", "host all all all ldap \"" + secret, "line 1: a quote without an end"},
-		{"an unknown type", secret, "line 1: not a connection type"},
-		{"an unknown method", "local all all " + secret, "line 1: not an authentication method"},
-		{"an option without a name", "local all all pam " + secret[:8], "line 1: an option without ="},
-		{"too short", "local all", "line 1: no database or no user"},
-		{"no address", "host all all", "line 1: no address"},
-		{"an include without a path", "include", "line 1: an include without a single path"},
-		{"a backslash at the end", "local all all peer\\", "line 1: a backslash at the end of the file"},
+		{"a name with a prefix", "host   all        all       host.example.org/32    trust\n", "line 1: invalid network prefix, or a host name with a prefix length"},
+		{"a comma after a blank", "host a , b all all md5\n", "line 1: invalid authentication method"},
+		{"a method of other connections", "host all all all peer\n", "line 1: invalid authentication method"},
+		{"a length as netmask", "host all all 192.0.2.1 24 md5\n", "line 1: the address has no valid netmask"},
+		{"no netmask", "\nhost all all 192.0.2.1 trust\n", "line 2: the address has no valid netmask"},
+		{"a quote without an end", "host all all all ldap \"" + secret, "line 1: missing closing quote"},
+		{"an unknown type", secret, "line 1: unknown connection type"},
+		{"an unknown method", "local all all " + secret, "line 1: invalid authentication method"},
+		{"an option without a name", "local all all pam " + secret[:8], "line 1: an option is not of the form NAME=VALUE"},
+		{"too short", "local all", "line 1: missing database or user"},
+		{"no address", "host all all", "line 1: missing address"},
+		{"an include without a path", "include", "line 1: an include directive needs exactly one path"},
+		{"a backslash at the end", "local all all peer\\", "line 1: the file ends with a backslash"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			rules, err := ParseHBA(tt.text)

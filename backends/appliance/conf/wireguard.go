@@ -40,7 +40,7 @@ func ParseWireGuard(text string) (w WireGuard, err error) {
 
 	for s := range sections(stripped(text, withoutComment)) {
 		if ok := w.apply(s); !ok {
-			return WireGuard{}, syntaxError(s.line, "not a valid setting of wg-quick")
+			return WireGuard{}, syntaxError(s.line, "not a valid wg-quick setting")
 		}
 	}
 

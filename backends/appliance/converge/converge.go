@@ -153,7 +153,8 @@ func Select(spec *apispec.Spec, names []string) (only []drift.Path, err error) {
 		case !spec.Has(path...) && !isImplied:
 			return nil, fmt.Errorf("--only: the spec does not declare %s", name)
 		case len(path) > 1 && !isPart:
-			return nil, fmt.Errorf("--only: %s cannot be applied on its own: name its section", name)
+			return nil, fmt.Errorf(
+				"--only: %s cannot be applied on its own: specify the section that contains this field", name)
 		}
 
 		only = append(only, path, append(drift.Path{"derived"}, path...))
@@ -213,7 +214,7 @@ func (ReportOnly) Plan(_ context.Context, r drift.Report) (steps []drift.Step, e
 			continue
 		}
 
-		advice := cmp.Or(f.Note, "apply does not change this; fix the host or the spec")
+		advice := cmp.Or(f.Note, "apply does not change this field; correct the host by hand, or update the spec")
 		steps = append(steps, drift.Step{
 			Text:   f.Path.String(),
 			Writes: []drift.Path{f.Path},

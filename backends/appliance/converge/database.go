@@ -50,7 +50,8 @@ func planReadOnly(ctx context.Context, p *plan) error {
 	case !replica && p.exists(readOnlyDropIn) && !p.foreign(readOnlyDropIn, readOnlyMarker):
 		p.remove(ctx, readOnlyDropIn)
 	case !replica && persistent:
-		return errors.New("the server would reject writes after a restart: remove read_only from its files in /etc/mysql")
+		return errors.New(
+			"the server would reject writes after a restart: remove read_only from the option files in /etc/mysql")
 	}
 
 	return nil
@@ -61,7 +62,7 @@ func planReplica(ctx context.Context, p *plan) {
 
 	text := readOnlyMarker + " because this server is a replica\n[mysqld]\nread_only = ON\n"
 	if written := p.write(ctx, readOnlyDropIn, text, "0644"); !written && !p.drifted() {
-		p.fail(errors.New("another file overrides " + readOnlyDropIn + ": remove read_only from it"))
+		p.fail(errors.New("another file overrides " + readOnlyDropIn + ": remove read_only from the other option file"))
 	}
 
 	if p.drifted() {

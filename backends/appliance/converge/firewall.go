@@ -35,7 +35,7 @@ func planFirewall(ctx context.Context, p *plan) error {
 	file := params{"path": firewall.File, "content": ruleset.Script(), "mode": "0600"}
 	if p.host.Live {
 		if !p.exists("/usr/sbin/nft") {
-			return errors.New("nft is not installed: apt-get install nftables")
+			return errors.New("nft is not installed: run apt-get install nftables")
 		}
 
 		file["validate"] = "nft -c -f %s"
@@ -81,7 +81,7 @@ func planFirewallUnits(ctx context.Context, p *plan) {
 	p.claim(firewall.DropInFile, firewall.UnitHeader)
 
 	if override, _ := firewall.UnitOverride(p.host); override != "" {
-		p.fail(fmt.Errorf("%s overrides the unit that loads the ruleset: remove it", override))
+		p.fail(fmt.Errorf("%s overrides the unit that loads the ruleset: remove that file", override))
 	}
 
 	p.write(ctx, firewall.UnitFile, firewall.Unit, "0644")

@@ -147,7 +147,7 @@ func TestPlan_refusesALockoutUnlessAllowed(t *testing.T) {
 	}{
 		{"users: {ops: {groups: []}}", "users.ops.groups", nil, nil, "last administrator"},
 		{"users: {ops: {shell: /bin/false}}", "users.ops.shell", files{"bin/false": ""}, nil, "last administrator"},
-		{renamed, "instance.hostname", files{"etc/sudoers": "ops core=NOPASSWD: ALL\n"}, nil, "sudoers names the host"},
+		{renamed, "instance.hostname", files{"etc/sudoers": "ops core=NOPASSWD: ALL\n"}, nil, "the sudoers rules refer to the old host name"},
 		{renamed, "instance.hostname", nil, nil, ""},
 		{withFirewall, "derived.firewall", files{sshdConfig: "Port 2222"}, nil, "close SSH port 2222"},
 		{withFirewall, "derived.firewall", files{"usr/sbin/nft": ""}, openVPN, "close the tunnel"},

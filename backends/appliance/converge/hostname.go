@@ -112,7 +112,7 @@ func planRename(ctx context.Context, p *plan, old, name string) error {
 func checkSudoAfterRename(p *plan, name string) {
 	machine, err := readAccess(p.host)
 	if err != nil {
-		p.warn("cannot tell whether sudo depends on the old name: " + err.Error())
+		p.warn("cannot tell whether the sudo rules depend on the old host name: " + err.Error())
 		return
 	}
 
@@ -120,7 +120,8 @@ func checkSudoAfterRename(p *plan, name string) {
 	renamed.Name = name
 
 	if err := machine.CheckTransition(renamed); err != nil {
-		p.checkAccess(fmt.Errorf("sudoers names the host %s, so %w: add %s there", machine.Name, err, name))
+		p.checkAccess(fmt.Errorf(
+			"the sudoers rules refer to the old host name %s, so %w: add %s to those rules", machine.Name, err, name))
 	}
 }
 
@@ -141,7 +142,7 @@ func planFQDN(ctx context.Context, p *plan) error {
 
 	switch {
 	case short == "" || short == "localhost":
-		return errors.New("the host has no name of its own: declare instance.hostname")
+		return errors.New("the host name is unset or localhost: declare instance.hostname")
 	case !strings.Contains(fqdn, "."):
 		return fmt.Errorf("%s has no domain: declare a name such as %[1]s.example.org", fqdn)
 	}

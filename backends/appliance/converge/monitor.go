@@ -169,7 +169,7 @@ func (p *plan) awaitingMonit(step drift.Step) drift.Step {
 func planChecks(ctx context.Context, p *plan, settings monit.Settings) error {
 	switch {
 	case p.host.Live && !p.exists(monit.ControlFile):
-		return errors.New("monit is not installed: apt-get install monit")
+		return errors.New("monit is not installed: run apt-get install monit")
 	case p.host.Live && !p.exists(settings.Keel):
 		return errors.New("alerts need the keel binary in /usr/bin or /usr/local/bin: install it there")
 	case !settings.Includes(monit.ChecksFile):

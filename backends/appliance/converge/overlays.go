@@ -82,7 +82,7 @@ func planOverlay(ctx context.Context, p *plan, overlay *manifest.Manifest) error
 
 		if enable && strings.HasPrefix(u.FileState, "masked") {
 			return fmt.Errorf(
-				"%s is masked, and apply never unmasks: run systemctl unmask %[1]s, or disable the overlay",
+				"%s is masked, and apply never unmasks a unit: run systemctl unmask %[1]s, or disable the overlay",
 				u.Name)
 		}
 

@@ -430,7 +430,8 @@ func (p *plan) checkOwner(name, text string) {
 	}
 
 	if match := ownerComment.FindStringSubmatch(text); match != nil {
-		p.warn(fmt.Sprintf("%s is managed by %s, which may revert this change: make it there too",
+		p.warn(fmt.Sprintf(
+			"%s is managed by %s, which may revert this change: make the same change in that tool's configuration",
 			name, match[1]+match[2]))
 	}
 }
@@ -459,7 +460,7 @@ func (p *plan) claim(name, marker string) {
 }
 
 func errForeign(name string) error {
-	return fmt.Errorf("%s was not written by keel: move it away and apply again", name)
+	return fmt.Errorf("%s was not written by keel, so apply does not replace it: move the file away and apply again", name)
 }
 
 // action returns a step that calls do, and reports a change whenever do succeeds.

@@ -57,7 +57,7 @@ func TestTargets_onlyWhatIsSelected(t *testing.T) {
 func TestPlanFQDN_takesNoNameOfAnotherHost(t *testing.T) {
 	for want, changes := range map[string]files{
 		"":                            {"etc/hostname": "blog\n", "etc/hosts": "127.0.1.1 blog\n"},
-		"no name of its own":          {"etc/hostname": "localhost\n"},
+		"unset or localhost":          {"etc/hostname": "localhost\n"},
 		"not an address of this host": {"etc/hostname": "blog\n", "etc/hosts": "203.0.113.9 blog.example.org\n"},
 	} {
 		o := options(t, "instance: {fqdn: blog.example.org}", changes, nil)
@@ -176,7 +176,7 @@ func TestPlan_writesNoWithheldOption(t *testing.T) {
 	spec := "security: {allow_lockout: true}\nusers: {ops: {authorized_keys: ['" + apispec.WithholdKey(line) + "']}}"
 	o := options(t, spec, nil, nil)
 
-	expectError(t, "the key", refusal(t, o, "users.ops.authorized_keys", false), "an option is withheld")
+	expectError(t, "the key", refusal(t, o, "users.ops.authorized_keys", false), "the host no longer has the real value")
 }
 
 func TestPlan_locksOutIfTheSpecMeansIt(t *testing.T) {

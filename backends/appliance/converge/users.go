@@ -215,7 +215,8 @@ func (u userPlan) checkNotInDirectory(ctx context.Context) error {
 
 	found, err := u.host.Succeeds(ctx, notFound, "getent", "passwd", "--", u.name)
 	if found {
-		return fmt.Errorf("%s is not a local account: manage it in the directory, and remove it from the spec", u.name)
+		return fmt.Errorf("%s is not a local account: manage the user in your directory service, such as LDAP, "+
+			"and remove the user from the spec", u.name)
 	}
 
 	return err
@@ -319,7 +320,8 @@ func findWithheld(want accounts.Key, text string) (accounts.Key, error) {
 		}
 	}
 
-	return want, errors.New("an option is withheld, and the host no longer has it: write its value into the spec")
+	return want, errors.New("an SSH key in the spec has a \"(withheld …)\" option, " +
+		"and the host no longer has the real value: write the real value into the spec")
 }
 
 // orderKeys returns the text of an authorized_keys file with its keys in the same order as in want. Comments directly

@@ -53,7 +53,7 @@ func Unresolved(insp observe.Inspector, cause error) drift.Target {
 		host: insp,
 		compare: func(context.Context, observe.Inspector, *manifest.Selection) comparison {
 			return comparison{
-				declared: "those of appliance " + insp.Spec.Text("appliance", "name"),
+				declared: "the overlays of appliance " + insp.Spec.Text("appliance", "name"),
 				observed: *observe.Unknownf(drift.Malformed, "%s", report.OneLine(cause)),
 			}
 		},
@@ -189,7 +189,7 @@ func firewallFile(_ context.Context, insp observe.Inspector, s *manifest.Selecti
 // edited the rules with nft.
 func firewallLoaded(_ context.Context, insp observe.Inspector, s *manifest.Selection) (c comparison) {
 	if !insp.Live {
-		return comparison{declared: drift.Skip{Reason: "the kernel's table is read only on the live system"}}
+		return comparison{declared: drift.Skip{Reason: "the kernel's table can only be read on the live system"}}
 	}
 
 	var want firewall.Ruleset

@@ -170,7 +170,7 @@ func (ov *overlays) Observe(ctx context.Context) (declared, observed drift.State
 
 		state := drift.Field{Path: path, Value: overlayState(ctx, h, o)}
 		if !h.Spec.Has(path...) {
-			state.Hint = "not declared: the manifest's default"
+			state.Hint = "not declared, so the manifest's default applies"
 		}
 		if h.Spec.Has(path...) || state.Value != want {
 			declared = append(declared, drift.Field{Path: path, Value: want})

@@ -145,6 +145,7 @@ func (r Ruleset) checkWireGuardFiles(ctx context.Context, insp observe.Inspector
 
 func errTunnel(listener string) error {
 	return fmt.Errorf(
-		"the ruleset would close the tunnel on %s: declare it in network.overlay.wireguard, or with expose: public in a manifest",
+		"the ruleset would close the tunnel on %s: declare the port in network.overlay.wireguard, "+
+			"or with expose: public in a manifest",
 		listener)
 }

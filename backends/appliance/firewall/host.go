@@ -213,7 +213,8 @@ func CheckSSH(ctx context.Context, insp observe.Inspector, open []int) error {
 		loopback := strings.HasPrefix(address, "127.") || strings.HasPrefix(address, "[::1]")
 		if port, _ := strconv.Atoi(m[1]); !loopback && !slices.Contains(open, port) {
 			return fmt.Errorf(
-				"the ruleset would close SSH port %d: declare it with expose: public in a manifest, or move sshd to an open port",
+				"the ruleset would close SSH port %d: declare the port with expose: public in a manifest, "+
+					"or move sshd to an open port",
 				port)
 		}
 	}

@@ -40,8 +40,8 @@ func CheckProtocols(insp observe.Inspector) error {
 			_, protocol, _ := strings.Cut(conf.FirstWord(columns), ":")
 
 			if name := names[protocol]; name != "" {
-				return fmt.Errorf("the ruleset would drop %s, which a program of this host receives (see ss -awp): "+
-					"stop that program, or leave firewall.enabled off", name)
+				return fmt.Errorf("the ruleset would drop %s, which a program on this host uses: "+
+					"find the program with ss -awp, then stop that program, or leave firewall.enabled off", name)
 			}
 		}
 	}

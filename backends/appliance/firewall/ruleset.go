@@ -109,7 +109,8 @@ func Render(spec *apispec.Spec, s *manifest.Selection, bridges []string) (r Rule
 			device := cmp.Or(spec.Text(wireguard.Key("interface")...), "wg0")
 			allow(device, protocol, ports...)
 		} else if len(ports) > 0 {
-			warnings = append(warnings, fmt.Sprintf("mesh ports %s/%s stay closed: they need network.overlay.wireguard",
+			warnings = append(warnings, fmt.Sprintf(
+				"mesh ports %s/%s stay closed, because the spec does not declare network.overlay.wireguard",
 				portSet(ports), protocol))
 		}
 	}

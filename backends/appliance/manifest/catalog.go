@@ -236,7 +236,8 @@ func (c *Chain) checkRequires() error {
 		for _, mode := range Modes() {
 			state := c.Defaults[o.Name].In(mode)
 			if state == Ask && o.Screen == "" {
-				errs = append(errs, fmt.Errorf("overlays.%s.%s: ask requires an overlay with a screen", o.Name, mode))
+				errs = append(errs, fmt.Errorf(
+					"overlays.%s.%s: ask requires an overlay whose manifest sets screen", o.Name, mode))
 			}
 
 			for _, name := range o.Requires {

@@ -31,7 +31,7 @@ func TestCatalog(t *testing.T) {
 		{web, "base: core", "base: none", 3, "must be none for core"},
 		{web, "", "requires: [cache]\n", 3, "only valid in an overlay"},
 		{web, "simple: disabled", "simple: off", 3, "overlays.cache.simple"},
-		{web, "simple: disabled", "simple: ask", 3, "with a screen"},
+		{web, "simple: disabled", "simple: ask", 3, "whose manifest sets screen"},
 		{web, "  cache:", "  wireguard:", 3, "one of its bases"},
 		{web, "port: 443", "port: 22", 3, "port 22/tcp is declared by core and again by web"},
 		{web, "port: 443", "port: 70000", 3, "processes[0].listen[1].port: must be from"},

@@ -141,7 +141,7 @@ func (c *Chain) checkSecrets(v *validator, insp observe.Inspector) {
 
 		switch secret.Generate {
 		case "never":
-			v.require(!insp.Spec.Has(at.Key("generate")...), at, "cannot be generated: use file")
+			v.require(!insp.Spec.Has(at.Key("generate")...), at, "cannot be generated: use {file: PATH}")
 		case "required":
 			v.require(!insp.Spec.Has(at.Key("file")...), at, "must be generated: use generate: true")
 		}

@@ -74,7 +74,7 @@ func (v *validator) decode(at document.Path, value *document.Value, into any) {
 }
 
 func (v *validator) validate() {
-	v.require(v.Version == 1, key("manifest_version"), "must be 1: this version of keel reads no other format")
+	v.require(v.Version == 1, key("manifest_version"), "must be 1: this version of keel supports no other manifest format")
 	v.oneOf(key("kind"), v.Kind, "overlay appliance")
 	v.match(key("name"), v.Name, manifestName)
 	v.require(v.Name+".yaml" == path.Base(v.Source), key("name"), "must equal the file name without .yaml")
@@ -290,7 +290,8 @@ func (v *validator) check(at document.Path, c Check) {
 	v.match(at.Key("name"), c.Name, itemName)
 	v.oneOf(at.Key("type"), c.Type, "http tcp protocol command")
 	v.oneOf(at.Key("on_failure"), c.OnFailure, "restart alert")
-	v.require(c.OnFailure != "restart" || c.Process != "", at.Key("on_failure"), "restart requires process")
+	v.require(c.OnFailure != "restart" || c.Process != "", at.Key("on_failure"), "restart requires the key process, "+
+		"which names the process to restart")
 	v.require(c.EveryCycles == nil || *c.EveryCycles > 0, at.Key("every_cycles"), "must be greater than 0")
 
 	if c.Type == "command" {

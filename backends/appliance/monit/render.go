@@ -47,7 +47,8 @@ func (w *writer) sustained(check string, minutes float64, test, level, args stri
 	cycles := w.Cycles(int(minutes))
 	if cycles > manifest.MaxCycles {
 		w.errs = append(w.errs, fmt.Errorf(
-			"monitor.checks.%s.for_minutes needs %d cycles of %d s, but Monit allows %d: lower it, or raise \"set daemon\" in %s",
+			"monitor.checks.%s.for_minutes needs %d cycles of %d s, but Monit allows %d: lower for_minutes, "+
+				"or raise \"set daemon\" in %s",
 			check, cycles, w.Cycle, manifest.MaxCycles, ControlFile))
 	}
 
@@ -342,7 +343,8 @@ func Mounts(mountinfo string) (mounts, warnings []string) {
 		case devices[device] || !isDisk || isBindMount:
 			continue
 		case !plainPath.MatchString(point):
-			warnings = append(warnings, point+" is not monitored: its name has characters that Monit cannot pass on")
+			warnings = append(warnings, point+" is not monitored: the path contains characters that Monit cannot "+
+				"pass to the alert command")
 			continue
 		default:
 			mounts = append(mounts, point)

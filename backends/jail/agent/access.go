@@ -104,7 +104,8 @@ func (a access) checkJail(e jailapi.Endpoint, name string) error {
 		return jailapi.Forbidden.Errorf("jail %s does not belong to the cluster, so only root on its node can use it: "+
 			"run the command there with --context-file=", document.Printable(name))
 	case a.caller == jailapi.HostOwner && isClusters && e.Pattern == jailapi.DeleteJail:
-		return jailapi.Conflict.Errorf("jail %s belongs to the cluster: delete it with --context-file", name)
+		return jailapi.Conflict.Errorf("jail %s belongs to the cluster: delete it through the control plane, "+
+			"with --context-file", name)
 	default:
 		return nil
 	}

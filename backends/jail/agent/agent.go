@@ -213,7 +213,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 	if node == "" {
 		node, err = hostID("/")
 		if err != nil {
-			return fmt.Errorf("find the UUID of this host: %w: name it with --node-id", err)
+			return fmt.Errorf("find the UUID of this host: %w: give the host a name with --node-id", err)
 		}
 	}
 
@@ -452,7 +452,8 @@ func (a *agent) begin() {
 	var unknown error
 	for _, s := range a.manager.Status() {
 		if s.Phase == jailapi.Unknown {
-			unknown = fmt.Errorf("jail %s is unknown: %s", s.Name, cmp.Or(s.LastError, "the agent has just started"))
+			unknown = fmt.Errorf("the state of jail %s is unknown: %s",
+				s.Name, cmp.Or(s.LastError, "the agent has just started"))
 			break
 		}
 	}
@@ -465,7 +466,7 @@ func (a *agent) begin() {
 func openState(ctx context.Context, path string) (dir string, state *host.Tree, unlock func(), err error) {
 	dir, err = filepath.Abs(path)
 	if err != nil || path == "" {
-		return "", nil, nil, &report.ExitError{Code: report.ExitInvalid, Err: errors.New("name a directory")}
+		return "", nil, nil, &report.ExitError{Code: report.ExitInvalid, Err: errors.New("specify a directory")}
 	}
 
 	if err := makeDir(dir + "/run"); err != nil {
@@ -482,7 +483,7 @@ func openState(ctx context.Context, path string) (dir string, state *host.Tree, 
 
 	unlock, err = state.LockDirectory(once)
 	if held := (*host.LockedError)(nil); errors.As(err, &held) {
-		err = fmt.Errorf("%s: another agent uses it: stop that, or name another directory", dir)
+		err = fmt.Errorf("%s: another agent uses this directory: stop that agent, or specify another directory", dir)
 	}
 
 	if err != nil {

@@ -120,8 +120,8 @@ func TestOpen_refuses(t *testing.T) {
 	dir := filepath.Dir(h.settings.StateDir)
 	h.start()
 	elsewhere := func(c *settings) { c.StateDir = filepath.Join(dir, "other") }
-	h.fails(func(*settings) {}, "state-dir: "+h.settings.StateDir+": another agent uses it")
-	h.fails(elsewhere, "agent.sock: another agent is listening on it: stop it, or name another path")
+	h.fails(func(*settings) {}, "state-dir: "+h.settings.StateDir+": another agent uses this directory")
+	h.fails(elsewhere, "agent.sock: another agent is listening on it: stop that agent, or specify another path")
 	h.must(os.WriteFile(dir+"/run/file", nil, 0o600))
 	h.must(os.Mkdir(dir+"/shared", 0o755))
 	h.must(os.Chmod(dir+"/shared", 0o755)) // whatever the umask is
@@ -129,11 +129,11 @@ func TestOpen_refuses(t *testing.T) {
 		change func(*settings)
 		want   string
 	}{
-		{func(c *settings) { c.Socket = dir + "/run/file" }, "run/file: is not a socket: remove it"},
+		{func(c *settings) { c.Socket = dir + "/run/file" }, "run/file: the existing file is not a socket: remove the file"},
 		{func(c *settings) { c.Socket = dir + "/shared/agent.sock" }, "other users can enter " + dir + "/shared"},
-		{func(c *settings) { c.Socket = "/" + strings.Repeat("x", maxSocket) }, "name a path of at most 103 characters"},
+		{func(c *settings) { c.Socket = "/" + strings.Repeat("x", maxSocket) }, "specify a path of at most 103 characters"},
 		{func(c *settings) { c.StateDir = dir + "/run/file" }, "is a regular file"},
-		{func(c *settings) { c.StateDir = "" }, "state-dir: name a directory"},
+		{func(c *settings) { c.StateDir = "" }, "state-dir: specify a directory"},
 		{func(c *settings) { c.Driver = "docker" }, `unknown jail driver "docker": use freebsd, linux or memory`},
 		{func(c *settings) { c.MetricsAddr = "x" }, `metrics-addr "x": invalid address`},
 	} {
@@ -381,7 +381,7 @@ func TestRemoveStaleSocket_leavesWhatMayBeInUse(t *testing.T) {
 	t.Cleanup(func() { h.must(other.Close()) })
 	h.must(os.Symlink(path, path+"-link"))
 
-	for name, want := range map[string]string{path: "may be there", path + "-link": "is not a socket"} {
+	for name, want := range map[string]string{path: "may be listening on it", path + "-link": "is not a socket"} {
 		if err := removeStaleSocket(t.Context(), name); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}

@@ -150,7 +150,7 @@ func (a *api) local(handlers map[string]handler) http.Handler {
 	}
 	for _, pattern := range reserved {
 		mux.Handle(pattern, refusal(jailapi.NotImplemented,
-			"this version of keel does not replicate volumes, and has its backups below /volumes"))
+			"this version of keel does not replicate volumes, and its endpoints for backups are below /volumes"))
 	}
 
 	return withClientLogin(withinRelease(a.manager.Releases, mux))

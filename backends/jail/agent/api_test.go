@@ -133,7 +133,7 @@ func TestAPI_badInput(t *testing.T) {
 		{jailapi.PutJail, "web", strings.Replace(doc("web", 5), "image:", "imgae:", 1), 400, "imgae"},
 		{jailapi.PutJail, "db", doc("web", 5), 400, "metadata.name: is web, but the request is for jail \"db\""},
 		{jailapi.PutJail, "web", strings.Repeat("#", maxBody+1), 413, "the document is larger than 256 KiB"},
-		{jailapi.PutJail, "db", doc("db", 5), 409, "10.0.60.5 is that of jail web"},
+		{jailapi.PutJail, "db", doc("db", 5), 409, "10.0.60.5 is already used by jail web"},
 		{jailapi.PutJail, "web", doc("web", 6), 409, "spec.network.address: cannot change"},
 		{jailapi.DiffJail, "web", doc("db", 5), 400, "metadata.name"},
 		{jailapi.DiffJail, "web", doc("web", 6), 200, "conflict: 'spec.network.address: cannot change"},

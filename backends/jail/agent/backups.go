@@ -75,7 +75,7 @@ func backupSecret(w http.ResponseWriter, r *http.Request) (volume.BackupSecret, 
 	// Do not return the decoder's error, because it could quote a secret value.
 	err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxValues)).Decode(&secret.Values)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return secret, jailapi.Invalid.Errorf("the body is not the content of a Secret")
+		return secret, jailapi.Invalid.Errorf("the request body is not the content of a Secret")
 	}
 
 	return secret, nil
@@ -118,7 +118,7 @@ func newBackupMetrics(statuses func() map[string]jailapi.BackupStatus) *backupMe
 		last: perVolume("keel_volume_backup_timestamp_seconds",
 			"When the data of the last backup was captured, or 0."),
 		due:     perVolume("keel_volume_backup_due_timestamp_seconds", "When the next backup is due."),
-		failing: perVolume("keel_volume_backup_failing", "1 if the last attempt had an error."),
+		failing: perVolume("keel_volume_backup_failing", "1 if the last attempt to back up the volume had an error."),
 
 		verified:      perVolume("keel_volume_verify_timestamp_seconds", "When a backup was last verified, or 0."),
 		verifyDue:     perVolume("keel_volume_verify_due_timestamp_seconds", "When the next verification is due, if any is."),

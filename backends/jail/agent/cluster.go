@@ -26,11 +26,11 @@ import (
 )
 
 type clusterSettings struct {
-	Join           []string `flag:"join" usage:"HOST:PORT of each control plane; remembered after joining"`
-	Token          string   `flag:"token" usage:"single-use token from keel cluster token"`
-	Advertise      string   `flag:"advertise-addr" usage:"HOST:PORT at which the cluster reaches this process; HOST is an IP address; default: the one facing the control plane, port 7621"`
-	CapacityCPU    string   `flag:"capacity-cpu" usage:"cores that a cluster may allocate; default: all"`
-	CapacityMemory string   `flag:"capacity-memory" usage:"memory that a cluster may allocate; default: all"`
+	Join           []string `flag:"join" usage:"HOST:PORT of each control plane of the cluster to join; the agent remembers these addresses after joining"`
+	Token          string   `flag:"token" usage:"single-use token for joining a cluster, as printed by keel cluster token"`
+	Advertise      string   `flag:"advertise-addr" usage:"HOST:PORT at which the cluster reaches this process; HOST is an IP address; default: the address from which this host reaches the control plane, with port 7621"`
+	CapacityCPU    string   `flag:"capacity-cpu" usage:"number of CPU cores that the cluster may allocate to jails on this node; default: all"`
+	CapacityMemory string   `flag:"capacity-memory" usage:"amount of memory that the cluster may allocate to jails on this node; default: all"`
 }
 
 const (
@@ -73,7 +73,8 @@ func NodeAddress(advertise string, servers []string) (address netip.AddrPort, er
 
 	for server := range strings.SplitSeq(strings.Join(servers, ","), ",") {
 		if _, _, err := net.SplitHostPort(server); err != nil && server != "" {
-			return address, fmt.Errorf("%s lacks the control plane's port, as in %s", server, net.JoinHostPort(server, "7620"))
+			return address, fmt.Errorf("%s lacks the control plane's port: add the port, as in %s",
+				server, net.JoinHostPort(server, "7620"))
 		}
 
 		var conn net.Conn
@@ -140,7 +141,7 @@ func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (
 
 	if saved.Name != name {
 		return nil, report.Invalid(fmt.Errorf(
-			"%s belongs to node %s, not %s: set --node-id, or remove the file if it was copied",
+			"%s belongs to node %s, not %s: set --node-id, or remove the file if it was copied from another host",
 			path, saved.Name, name))
 	}
 
@@ -205,7 +206,8 @@ func (s clusterSettings) awaitNewAddress(ctx context.Context, own netip.Addr) er
 		}
 
 		if next, err := NodeAddress(s.Advertise, s.Join); err == nil && next.Addr() != own {
-			return fmt.Errorf("the node's address has changed from %s to %s: the agent must start again, as its service does",
+			return fmt.Errorf("the node's address has changed from %s to %s: "+
+				"the agent exits and must be started again, which its system service does automatically",
 				own, next.Addr())
 		}
 	}

@@ -28,8 +28,8 @@ import (
 
 // stateSettings holds the settings that locate the agent's state.
 type stateSettings struct {
-	StateDir string `flag:"state-dir" usage:"directory for the state of the daemon; holds records and logs, and on Linux images, roots and volumes"`
-	Pool     string `flag:"pool" usage:"on FreeBSD: ZFS pool or dataset that contains the dataset keel"`
+	StateDir string `flag:"state-dir" usage:"directory for the state of the daemon; holds the records and logs of jails, and on Linux also images, root file systems and volumes"`
+	Pool     string `flag:"pool" usage:"on FreeBSD: ZFS pool or dataset that contains the dataset named keel, where the agent stores its data"`
 }
 
 // DefaultStateDir is the default of the setting state-dir.
@@ -45,35 +45,35 @@ type settings struct {
 	stateSettings
 	clusterSettings
 	ingressSettings
-	Driver      string `flag:"driver" usage:"freebsd, linux, or memory for a simulation; default: this system's"`
+	Driver      string `flag:"driver" usage:"how to run jails: freebsd, linux, or memory to simulate a host; default: the driver for this operating system"`
 	Socket      string `flag:"socket" env:"KEEL_SOCKET" usage:"socket of the jail agent; keel apply and other commands connect to it"`
-	NodeID      string `flag:"node-id" usage:"name of this host, unique on its networks; default: its UUID"`
+	NodeID      string `flag:"node-id" usage:"name of this host, which must be unique among the hosts on its networks; default: the host's UUID"`
 	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics; 0 disables it"`
 	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
 
 	MaxConnections int `flag:"max-connections" usage:"connection limit of each TCP address"`
 
 	Subnet   string        `flag:"subnet" usage:"IPv4 subnet for jails that declare no address"`
-	MinReady time.Duration `flag:"min-ready" usage:"how long a command without a readiness probe must run to be ready"`
+	MinReady time.Duration `flag:"min-ready" usage:"how long the command of a jail without a readiness probe must run before the jail is considered ready"`
 
 	LowDiskSpace string `flag:"low-disk-space" usage:"free space, such as 50G, below which the disk is reported as almost full; default: a tenth of the disk, at most 20G"`
 
-	KeepSnapshots int           `flag:"keep-snapshots" usage:"how many snapshots a volume keeps from before updates, and from failed ones"`
-	BackupPause   time.Duration `flag:"backup-max-pause" usage:"on Linux: how long a jail may be paused for the snapshot of a backup"`
-	BackupPaths   []string      `flag:"allow-backup-path" usage:"directory of the host that may be a restic repository, with everything below it"`
+	KeepSnapshots int           `flag:"keep-snapshots" usage:"number of snapshots to keep for each volume; applies separately to snapshots taken before updates and after failed updates"`
+	BackupPause   time.Duration `flag:"backup-max-pause" usage:"on Linux: how long a jail may be paused while the snapshot for a backup is taken"`
+	BackupPaths   []string      `flag:"allow-backup-path" usage:"host directory in or below which backups may use a local restic repository"`
 
-	Restrict     string   `flag:"restrict" enum:"cluster|all|none" usage:"whose jails get only the paths, devices, capabilities and sysctls that are allowed"`
-	HostPaths    []string `flag:"allow-host-path" usage:"file or directory of the host that jails may mount, with everything below it"`
-	Devices      []string `flag:"allow-device" usage:"device or directory of devices that jails may use, such as /dev/net/tun"`
-	Capabilities []string `flag:"allow-capability" usage:"capability that jails may add, such as NET_ADMIN"`
-	Sysctls      []string `flag:"allow-sysctl" usage:"network sysctl that jails may set, such as net.ipv4.ip_forward or net.*"`
-	Metadata     []string `flag:"allow-metadata" usage:"application, or jail or Service outside any, that may reach the cloud's metadata service"`
+	Restrict     string   `flag:"restrict" enum:"cluster|all|none" usage:"which jails are limited to the paths, devices, capabilities and sysctls that the --allow flags list: the cluster's jails, all jails, or none"`
+	HostPaths    []string `flag:"allow-host-path" usage:"host file or directory that restricted jails may mount, including everything below it"`
+	Devices      []string `flag:"allow-device" usage:"device or directory of devices that restricted jails may use, such as /dev/net/tun"`
+	Capabilities []string `flag:"allow-capability" usage:"capability that restricted jails may add, such as NET_ADMIN"`
+	Sysctls      []string `flag:"allow-sysctl" usage:"network sysctl that restricted jails may set, such as net.ipv4.ip_forward or net.*"`
+	Metadata     []string `flag:"allow-metadata" usage:"name of an application that may reach the cloud's metadata service, or of a jail or Service that belongs to no application"`
 
-	UserNamespaces bool `flag:"user-namespaces" usage:"on Linux: make hostUsers: false the default of all jails"`
+	UserNamespaces bool `flag:"user-namespaces" usage:"on Linux: run jails in user namespaces by default, as with hostUsers: false"`
 
 	RegistryCA         string        `flag:"registry-ca" usage:"PEM file with additional CA certificates for registries"`
 	InsecureRegistries []string      `flag:"insecure-registry" usage:"HOST:PORT of a registry that may use plain HTTP"`
-	RegistryTimeout    time.Duration `flag:"registry-timeout" usage:"abort a pull that receives nothing for this long"`
+	RegistryTimeout    time.Duration `flag:"registry-timeout" usage:"abort an image pull that receives no data for this long"`
 	MaxImageSize       string        `flag:"max-image-size" usage:"maximum size of an unpacked image"`
 
 	hook drift.Hook // for tests
@@ -86,9 +86,13 @@ func Commands(providers *plugin.Registry[dns01.Factory]) []plugin.Command {
 		Name:    "jail-agent",
 		Summary: "manage the jails of this host",
 		Long: `Run the jail agent, which creates, restarts and deletes the jails of this host.
+Commands such as keel apply connect to the agent through its socket.
 
-Jails keep running when the agent stops, and the next agent adopts them. The
-memory driver simulates a host and needs no privileges.`,
+Jails keep running when the agent stops. When the agent starts again, it
+continues to manage them.
+
+The agent must run as root. To try Keel without root, use --driver memory,
+which simulates a host and runs no real jails.`,
 		Example: "  keel jail-agent --pool tank\n" +
 			"  keel jail-agent --driver memory --state-dir state --socket run/agent.sock",
 		Settings: func() any {
@@ -113,7 +117,7 @@ func enterCommand() plugin.Command {
 		Hidden:  true,
 		Args:    "FILE",
 		Summary: "start a process in a FreeBSD jail",
-		Long:    "The agent runs this to start a process in a FreeBSD jail. Use keel exec instead.",
+		Long:    "The agent runs this command internally to start a process in a FreeBSD jail. Use keel exec instead.",
 		Example: "  keel jail-agent enter /var/db/keel/freebsd/jails/keel-web/command.json",
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {
 			if len(env.Args) != 1 {
@@ -167,7 +171,8 @@ func (s settings) lowDiskSpace() (int64, error) {
 	}
 
 	if size < storage.MinFreeSpace {
-		return 0, fmt.Errorf("low-disk-space must be at least %dM, because pulls and snapshots are refused below that",
+		return 0, fmt.Errorf("low-disk-space must be at least %dM, because pulls and snapshots are refused when less "+
+			"space is free",
 			storage.MinFreeSpace>>20)
 	}
 

@@ -18,8 +18,8 @@ func consoleCommand() plugin.Command {
 		Name:     "jail-agent console",
 		Hidden:   true,
 		Args:     "-- COMMAND [ARG...]",
-		Summary:  "run a command whose input never ends",
-		Long:     "The agent runs this for a jail with stdin or tty. Use keel exec instead.",
+		Summary:  "run a command and keep its standard input open",
+		Long:     "The agent runs this command internally for a jail that sets stdin or tty. Use keel exec instead.",
 		Example:  "  keel jail-agent console --pty -- runc run main",
 		Settings: func() any { return &consoleSettings{} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {

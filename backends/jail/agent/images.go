@@ -50,7 +50,8 @@ func imageName(r *http.Request) (ref string, err error) {
 func (h imageHandlers) pull(w http.ResponseWriter, r *http.Request) error {
 	ref, err := imageName(r)
 	if apijail.IsBaseImage(ref) {
-		err = jailapi.Invalid.Errorf("names below base/ are local: use keel image import")
+		err = jailapi.Invalid.Errorf("images whose names begin with base/ are local and cannot be pulled: " +
+			"use keel image import")
 	}
 
 	var img *image.Image
@@ -94,7 +95,7 @@ func (h imageHandlers) importArchive(w http.ResponseWriter, r *http.Request) err
 func (h imageHandlers) resolve(ctx context.Context, r request) (int, any, error) {
 	var logins apijail.Logins
 	if len(r.body) > 0 && json.Unmarshal(r.body, &logins) != nil {
-		return 0, nil, jailapi.Invalid.Errorf("the body is not a list of registry logins")
+		return 0, nil, jailapi.Invalid.Errorf("the request body is not a list of registry logins")
 	}
 
 	img, err := h.images.Resolve(image.WithLogins(ctx, logins), r.name, true)

@@ -21,16 +21,16 @@ import (
 )
 
 type ingressSettings struct {
-	IngressImage  string `flag:"ingress-image" usage:"image of the nginx jail; default: docker.io/library/nginx:1.28, on FreeBSD base/keel-ingress"`
-	IngressCPU    string `flag:"ingress-cpu" usage:"cores of the nginx jail"`
-	IngressMemory string `flag:"ingress-memory" usage:"memory of the nginx jail"`
+	IngressImage  string `flag:"ingress-image" usage:"image of the nginx jail that serves Ingresses; default: docker.io/library/nginx:1.28, on FreeBSD base/keel-ingress"`
+	IngressCPU    string `flag:"ingress-cpu" usage:"CPU limit, in cores, of the nginx jail that serves Ingresses"`
+	IngressMemory string `flag:"ingress-memory" usage:"memory limit of the nginx jail that serves Ingresses"`
 
-	ACMEDirectory      string        `flag:"acme-directory" usage:"URL of the certificate authority; using it accepts its terms"`
-	ACMECA             string        `flag:"acme-ca" usage:"PEM file with the CA certificates for acme-directory; default: the system's"`
-	DNSProvider        string        `flag:"dns-provider" usage:"use DNS-01 in place of HTTP-01: acme-dns, cloudflare, exec, ovh or rfc2136"`
-	DNSCredentials     string        `flag:"dns-credentials" usage:"file with mode 0600 and the provider's NAME=VALUE settings"`
-	DNSResolvers       []string      `flag:"dns-resolver" usage:"HOST[:PORT] of a resolver for finding DNS zones; default: the host's"`
-	PropagationTimeout time.Duration `flag:"dns-propagation-timeout" usage:"how long to wait for a TXT record on all authoritative servers"`
+	ACMEDirectory      string        `flag:"acme-directory" usage:"ACME directory URL of the certificate authority; by using the authority, you accept its terms of service"`
+	ACMECA             string        `flag:"acme-ca" usage:"PEM file with the CA certificates to trust when connecting to --acme-directory; default: the system's CA certificates"`
+	DNSProvider        string        `flag:"dns-provider" usage:"get certificates with DNS-01 instead of HTTP-01 challenges, through this DNS provider: acme-dns, cloudflare, exec, ovh or rfc2136"`
+	DNSCredentials     string        `flag:"dns-credentials" usage:"file with the DNS provider's settings as NAME=VALUE lines; must have mode 0600"`
+	DNSResolvers       []string      `flag:"dns-resolver" usage:"HOST[:PORT] of a resolver for finding DNS zones; default: the host's resolvers"`
+	PropagationTimeout time.Duration `flag:"dns-propagation-timeout" usage:"how long to wait until all authoritative name servers have the TXT record of a DNS-01 challenge"`
 
 	providers *plugin.Registry[dns01.Factory]
 }

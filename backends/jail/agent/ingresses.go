@@ -31,7 +31,8 @@ func (h ingressHandlers) read(r request) (*apijail.Ingress, error) {
 	// A cluster node accepts no new Ingresses, but the user may still change those from before it joined.
 	if h.inCluster {
 		if _, err := h.stored.Get(r.name, clusterapi.IngressReport{}); err != nil {
-			return nil, jailapi.Invalid.Errorf("this host is in a cluster, which has its Ingresses: use --context-file")
+			return nil, jailapi.Invalid.Errorf("this host is in a cluster, so new Ingresses must be applied to the " +
+				"cluster: use --context-file")
 		}
 	}
 
@@ -48,7 +49,8 @@ func (h ingressHandlers) read(r request) (*apijail.Ingress, error) {
 		return nil, jailapi.Invalid.Errorf("metadata.name: is %s, but the request is for ingress %s",
 			doc.Metadata.Name, document.Quote(r.name))
 	case doc.Spec.Node != "", doc.Spec.NodeSelector != nil:
-		return nil, jailapi.Invalid.Errorf("spec.node only applies to a cluster, as does nodeSelector: remove it, or use --context-file")
+		return nil, jailapi.Invalid.Errorf("spec.node and spec.nodeSelector only apply to a cluster: remove them, " +
+			"or use --context-file")
 	}
 
 	if err := doc.Spec.TLS.CheckValidity(h.now()); err != nil {

@@ -37,10 +37,10 @@ func readJail(name string, body []byte) (*apijail.Jail, error) {
 		j, err = apijail.Read(v)
 	}
 	if err == nil && j.Metadata.Labels[clusterapi.ClusterLabel] != "" {
-		err = errors.New("metadata.labels: only a control plane sets " + clusterapi.ClusterLabel)
+		err = errors.New("metadata.labels: only a control plane may set " + clusterapi.ClusterLabel)
 	}
 	if err == nil && j.Metadata.Labels[apijail.SurgeLabel] != "" {
-		err = errors.New("metadata.labels: only the agent sets " + apijail.SurgeLabel)
+		err = errors.New("metadata.labels: only the agent may set " + apijail.SurgeLabel)
 	}
 	if err == nil && j.Metadata.Name != name {
 		err = fmt.Errorf("metadata.name: is %s, but the request is for jail %s", j.Metadata.Name, document.Quote(name))
@@ -59,7 +59,7 @@ func (h jailHandlers) put(ctx context.Context, r request) (int, any, error) {
 	}
 
 	if _, err := r.grace.Duration(); err != nil {
-		return 0, nil, jailapi.Invalid.Errorf("the time to stop %v", err)
+		return 0, nil, jailapi.Invalid.Errorf("the grace period for stopping %v", err)
 	}
 
 	res, err := h.manager.ApplyWith(ctx, j, manager.ApplyOptions{

@@ -108,9 +108,10 @@ func newUsageMetrics(ctx context.Context, manager *manager.Manager) *usageMetric
 
 			return manager.Usage.Latest(ctx)
 		},
-		cpu:     perJail("keel_jail_cpu_seconds_total", "CPU time of a jail's processes."),
-		memory:  perJail("keel_jail_memory_bytes", "Memory that a jail's processes use."),
-		root:    perJail("keel_jail_root_bytes", "Disk space of what a jail has written outside its volumes."),
+		cpu:    perJail("keel_jail_cpu_seconds_total", "CPU time of a jail's processes."),
+		memory: perJail("keel_jail_memory_bytes", "Memory that a jail's processes use."),
+		root: perJail("keel_jail_root_bytes", "Disk space used by the files that a jail has written outside "+
+			"its volumes."),
 		volumes: perJail("keel_jail_volume_bytes", "Disk space of a jail's volumes."),
 	}
 }
@@ -146,8 +147,9 @@ func (m *usageMetrics) Collect(out chan<- prometheus.Metric) {
 // and volumes. It reports nothing if the measurement fails.
 func newDiskMetrics(ctx context.Context, measure func(context.Context) (jailapi.Disk, error)) prometheus.Collector {
 	size := prometheus.NewDesc("keel_disk_size_bytes", "Size of the disk for images, jails and volumes.", nil, nil)
-	free := prometheus.NewDesc("keel_disk_free_bytes", "Free space on that disk.", nil, nil)
-	low := prometheus.NewDesc("keel_disk_low_bytes", "Free space below which that disk is almost full.", nil, nil)
+	free := prometheus.NewDesc("keel_disk_free_bytes", "Free space on the disk for images, jails and volumes.", nil, nil)
+	low := prometheus.NewDesc("keel_disk_low_bytes", "Free space below which the disk for images, "+
+		"jails and volumes is reported as almost full.", nil, nil)
 
 	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
 		ctx, cancel := context.WithTimeout(ctx, usageTimeout)

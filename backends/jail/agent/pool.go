@@ -68,7 +68,7 @@ func (a *agent) refuseUntil(ctx context.Context, socket string, interval time.Du
 	defer listener.Close() //nolint:errcheck // the server may have closed it
 
 	refuse := func(http.ResponseWriter, *http.Request) error {
-		return jailapi.Conflict.Errorf("all jails wait for the pool: %s", reason.Load())
+		return jailapi.Conflict.Errorf("no jail can be managed until the ZFS pool is available: %s", reason.Load())
 	}
 
 	server := http.Server{Handler: handler(refuse), ReadHeaderTimeout: jailapi.ResponseTimeout}

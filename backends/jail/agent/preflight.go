@@ -33,14 +33,15 @@ func preflightCommand() plugin.Command {
 		Name:    "jail-agent preflight",
 		Summary: "check whether this host can run jails",
 		Long: `Check whether this host can run jails, and print a remedy for each missing
-package or setting. It does not read the agent's settings, so repeat those that
-you have changed.
+package or setting. This command does not read the agent's settings. If you have
+changed --pool, --state-dir or --subnet for the agent, pass these values here.
 
-On Linux, this starts a throw-away jail and sends test packets through the
-host's firewall. It downloads nothing, sends nothing to other machines, and
-leaves running jails alone. It needs root.
+On Linux, the check needs root. It starts a temporary jail and sends test
+packets through the host's firewall. It downloads nothing, sends nothing to
+other machines, and does not affect running jails.
 
-The exit code is 14 if something is missing, and 13 if a result is unknown.`,
+The exit code is 14 if something is missing, and 13 if the result of a check
+could not be determined.`,
 		Example:  "  keel jail-agent preflight\n  keel jail-agent preflight --pool tank -o json",
 		Settings: func() any { return &preflightSettings{defaultState(), defaultSubnet, "text"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
@@ -80,8 +81,8 @@ func testJailCommand() plugin.Command {
 		Name:    "jail-agent test-jail",
 		Hidden:  true,
 		Args:    "DIR",
-		Summary: "start a throw-away jail, and print why that fails",
-		Long:    "keel jail-agent preflight runs this in namespaces of its own.",
+		Summary: "start a throw-away jail, and print the reason if it fails",
+		Long:    "keel jail-agent preflight runs this command internally, in separate namespaces.",
 		Example: "  keel jail-agent test-jail /var/db/keel/.keel-preflight",
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {
 			if len(env.Args) != 1 {

@@ -53,7 +53,7 @@ func TestAPI_refusesWithoutQuotingSecrets(t *testing.T) {
 		{jailapi.PullImage, "base/x", "", 400, "are local"},
 		{jailapi.GetLogs, "x/../../etc", "", 404, "no jail"},
 		{jailapi.ExecJail, "none", "command: [sh]", 404, "no jail"},
-		{jailapi.ExecJail, "web", "command: []", 400, "name a command"},
+		{jailapi.ExecJail, "web", "command: []", 400, "specify the command to run"},
 		{jailapi.ExecJail, "web", "command: [sh]", 400, "Upgrade"},
 	} {
 		status, response := b.request(tt.pattern, tt.name, tt.body)
@@ -120,7 +120,7 @@ func TestSettings_refuseUnsafeValues(t *testing.T) {
 
 func TestResolveImage_quotesNoLogin(t *testing.T) {
 	_, _, err := imageHandlers{}.resolve(t.Context(), request{body: []byte("hunter2")})
-	if fmt.Sprint(err) != "the body is not a list of registry logins" {
+	if fmt.Sprint(err) != "the request body is not a list of registry logins" {
 		t.Errorf("got %v", err)
 	}
 }
@@ -203,7 +203,7 @@ func TestAPI_takesNoFalseForConsent(t *testing.T) {
 func TestPrepare_quotesNoLogin(t *testing.T) {
 	r := httptest.NewRequest(http.MethodPost, "/", strings.NewReader("hunter2"))
 
-	if err := new(setHandlers).prepare(httptest.NewRecorder(), r); fmt.Sprint(err) != "the body is not the preparation of a jail" {
+	if err := new(setHandlers).prepare(httptest.NewRecorder(), r); fmt.Sprint(err) != "the request body is not a valid request to prepare a jail" {
 		t.Errorf("got %v", err)
 	}
 }

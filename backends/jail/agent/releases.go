@@ -74,7 +74,7 @@ func (h applicationHandlers) completeRelease(ctx context.Context, r request) (in
 func (h applicationHandlers) rollBack(ctx context.Context, r request) (int, any, error) {
 	var wanted jailapi.Rollback
 	if err := yaml.Unmarshal(r.body, &wanted); err != nil {
-		return 0, nil, jailapi.Invalid.Errorf("the body is not a rollback: %v", err)
+		return 0, nil, jailapi.Invalid.Errorf("the request body is not a valid rollback request: %v", err)
 	}
 
 	release, err := h.releases.RollBack(ctx, r.name, wanted.Failure)

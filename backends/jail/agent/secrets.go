@@ -19,7 +19,7 @@ type secretHandlers struct {
 func readSecret(r request) (*apijail.Secret, error) {
 	value, err := document.ReadOne(r.body)
 	if err != nil || value == nil { // do not return err, which could quote secret values
-		return nil, jailapi.Invalid.Errorf("the body is not a document in YAML or JSON")
+		return nil, jailapi.Invalid.Errorf("the request body is not a document in YAML or JSON")
 	}
 
 	doc, err := apijail.ReadSecret(value)

@@ -131,7 +131,7 @@ func (h sessionHandlers) signal(w http.ResponseWriter, r *http.Request) error {
 
 	switch {
 	case signal == 0:
-		return jailapi.Invalid.Errorf("%s is no signal: name one such as SIGHUP", document.Quote(text))
+		return jailapi.Invalid.Errorf("%s is not a signal: use a signal name such as SIGHUP", document.Quote(text))
 	case h.drv.Signal == nil:
 		return jailapi.NotImplemented.Errorf("a simulated jail has no process to signal")
 	case !now.Running:
@@ -202,7 +202,7 @@ func (h sessionHandlers) readExec(w http.ResponseWriter, r *http.Request) (*jail
 	case err != nil:
 		return nil, jailapi.Invalid.Errorf("%v", err)
 	case len(request.Command) == 0 && !isOnStandby, len(request.Command) > 0 && request.Command[0] == "":
-		return nil, jailapi.Invalid.Errorf("command: name a command")
+		return nil, jailapi.Invalid.Errorf("command: specify the command to run")
 	case r.Header.Get("Upgrade") != jailapi.Protocol:
 		return nil, jailapi.Invalid.Errorf("the request lacks the header Upgrade: %s", jailapi.Protocol)
 	case !now.Running && !h.isCrashing(now):

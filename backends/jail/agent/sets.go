@@ -54,7 +54,8 @@ func (h setHandlers) check(w http.ResponseWriter, r *http.Request) error {
 
 	// A check that ran out of time has skipped its queries of the host, so its verdicts cannot be trusted.
 	if err := r.Context().Err(); err != nil {
-		return jailapi.Unavailable.Errorf("the documents could not be checked in time: try again, or apply fewer")
+		return jailapi.Unavailable.Errorf("the documents could not be checked in time: try again, " +
+			"or apply fewer documents at once")
 	}
 
 	return send(w, r, http.StatusOK, verdicts)
@@ -106,7 +107,7 @@ func (h setHandlers) prepare(w http.ResponseWriter, r *http.Request) error {
 
 	var wanted clusterapi.Preparation
 	if json.Unmarshal(body, &wanted) != nil { // do not return the error, which could quote a registry login
-		return jailapi.Invalid.Errorf("the body is not the preparation of a jail")
+		return jailapi.Invalid.Errorf("the request body is not a valid request to prepare a jail")
 	}
 
 	if err := h.manager.CheckPreparation(r.Context(), r.PathValue("name"), wanted.Spec); err != nil {

@@ -36,7 +36,7 @@ func listenAt(ctx context.Context, name string, log *slog.Logger) (net.Listener,
 	if err != nil || name == "" || len(path) > maxSocket {
 		return nil, &report.ExitError{
 			Code: report.ExitInvalid,
-			Err:  fmt.Errorf("name a path of at most %d characters", maxSocket),
+			Err:  fmt.Errorf("specify a path of at most %d characters", maxSocket),
 		}
 	}
 
@@ -51,7 +51,8 @@ func listenAt(ctx context.Context, name string, log *slog.Logger) (net.Listener,
 	}
 
 	if info.Mode().Perm()&0o077 != 0 {
-		return nil, fmt.Errorf("other users can enter %s: name a socket in a directory with mode 0700, or in a new one",
+		return nil, fmt.Errorf("other users can enter %s: put the socket in a directory with mode 0700, "+
+			"or in a directory that does not exist yet",
 			dir)
 	}
 
@@ -94,16 +95,16 @@ func removeStaleSocket(ctx context.Context, path string) error {
 	case err != nil:
 		return err
 	case info.Mode().Type() != fs.ModeSocket:
-		return errors.New("is not a socket: remove it, or name another path")
+		return errors.New("the existing file is not a socket: remove the file, or specify another path")
 	}
 
 	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "unix", path)
 	switch {
 	case err == nil:
 		_ = conn.Close()
-		return errors.New("another agent is listening on it: stop it, or name another path")
+		return errors.New("another agent is listening on it: stop that agent, or specify another path")
 	case !strings.Contains(err.Error(), "connection refused"):
-		return fmt.Errorf("another agent may be there: %w: stop it, or name another path", err)
+		return fmt.Errorf("another agent may be listening on it: %w: stop that agent, or specify another path", err)
 	}
 
 	return os.Remove(path) //nolint:forbidigo // a socket, not a file

@@ -19,15 +19,15 @@ type adminSettings struct {
 	Client
 	Role  string        `flag:"role" for:"cluster-token" enum:"node|operator|viewer" usage:"role that the token grants"`
 	TTL   time.Duration `flag:"ttl" for:"cluster-token" usage:"how long the token is valid, at most 168h"`
-	Join  []string      `flag:"join" for:"cluster-login" usage:"HOST:PORT of each control plane"`
-	Token string        `flag:"token" for:"cluster-login" usage:"single-use token from keel cluster token"`
+	Join  []string      `flag:"join" for:"cluster-login" usage:"HOST:PORT of each control plane of the cluster to join"`
+	Token string        `flag:"token" for:"cluster-login" usage:"single-use token for joining a cluster, as printed by keel cluster token"`
 	Yes   bool          `flag:"yes" for:"cluster-remove-node" usage:"confirm the loss of data; the node's jails are discarded"`
 
-	ForNode          string `flag:"node" for:"cluster-token" usage:"one node of the cluster; only it can use the token, to get a new key and keep its volumes"`
-	DiscardVolumes   bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"discard the node's volumes; its stateful replicas start elsewhere with empty ones"`
-	AllowImageChange bool   `flag:"allow-image-change" for:"cluster-approve" usage:"let jails start the stored image on data that another image has written"`
-	MoveVolumes      bool   `flag:"move-volumes" for:"cluster-drain" usage:"also move volumes with their jails, which are stopped for a moment"`
-	DiscardSnapshots bool   `flag:"discard-snapshots" for:"cluster-drain" usage:"allow a move to delete manual snapshots, and those from before restores"`
+	ForNode          string `flag:"node" for:"cluster-token" usage:"one node of the cluster; only this node can use the token, to get a new key while keeping its volumes"`
+	DiscardVolumes   bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"discard the node's volumes; its stateful replicas start on other nodes with empty volumes"`
+	AllowImageChange bool   `flag:"allow-image-change" for:"cluster-approve" usage:"approve even if a jail with volumes would switch to a different image than it runs now"`
+	MoveVolumes      bool   `flag:"move-volumes" for:"cluster-drain" usage:"also move the jails that have volumes, with their data; each jail is stopped briefly"`
+	DiscardSnapshots bool   `flag:"discard-snapshots" for:"cluster-drain" usage:"allow a move to delete manual snapshots, and the snapshots taken before restores"`
 }
 
 type adminFunc func(context.Context, plugin.Env, *adminSettings) error
@@ -41,7 +41,7 @@ func adminCommands() []plugin.Command {
 	commands := []plugin.Command{{
 		Name:    "cluster cordon",
 		Args:    "NODE...",
-		Summary: "keep new jails off nodes",
+		Summary: "stop placing new jails on nodes",
 		Example: "  keel cluster cordon node-1",
 		Run:     changeEach("node", jailapi.CordonNode).run,
 	}, {
@@ -53,25 +53,33 @@ func adminCommands() []plugin.Command {
 	}, {
 		Name:    "cluster drain",
 		Args:    "NODE...",
-		Summary: "cordon nodes and move their stateless jails",
+		Summary: "cordon nodes and move their stateless jails to other nodes",
 		Example: "  keel cluster drain node-1\n  keel cluster drain node-1 --move-volumes --timeout 1h",
 		Run:     adminFunc(drain).run,
 	}, {
 		Name:    "cluster label",
 		Args:    "NODE KEY=VALUE|KEY-...",
 		Summary: "set or remove labels of a node",
-		Long: `Set labels of a node, or remove them with KEY-. A jail with a nodeSelector is only
-placed on a node that has its labels. Jails that are already there stay.`,
+		Long: `Set labels of a node with KEY=VALUE, or remove them with KEY-.
+
+A jail with a nodeSelector is only placed on a node that has all the labels in
+the selector. Changing a label does not move the jails that are already on the
+node.`,
 		Example: "  keel cluster label node-1 disk=ssd\n  keel cluster label node-1 disk-",
 		Run:     adminFunc(label).run,
 	}, {
 		Name:    "cluster approve",
 		Args:    "NODE...",
-		Summary: "approve nodes after a restore, which deletes the jails that the backup lacks",
-		Long: `After a control plane is restored from a backup, nodes that have seen later changes
-are AwaitingApproval and keep their jails. Once approved, a node runs only what
-is stored, and deletes the jails under LEAVING in keel get nodes -o wide. So apply
-your documents again first. Volumes stay.`,
+		Summary: "approve nodes after a restore; deletes the jails that are not in the backup",
+		Long: `Let nodes follow a control plane that was restored from a backup.
+
+After a restore, a node that has seen changes newer than the backup has the
+status AwaitingApproval, and leaves its jails unchanged. Once you approve the
+node, it runs only what the control plane has stored, and deletes its other
+jails. Volumes are not deleted.
+
+Before you approve a node, apply your current documents again. The column
+LEAVING of keel get nodes -o wide lists the jails that would be deleted.`,
 		Example: "  keel cluster approve node-1",
 		Run:     adminFunc(approveNodes).run,
 	}, {
@@ -83,18 +91,19 @@ your documents again first. Volumes stay.`,
 	}, {
 		Name:    "cluster declare-lost",
 		Args:    "NODE...",
-		Summary: "fence dead nodes, so that their volumes can be recovered",
-		Long: `Make all other nodes drop their routes to dead nodes, and to the replicas there.
-Their volumes can then be recovered elsewhere with keel volume restore.
+		Summary: "declare dead nodes lost, so that their volumes can be recovered",
+		Long: `Declare that dead nodes are gone for good. All other nodes remove their routes
+to these nodes and to the replicas on them. You can then recover the volumes of
+a lost node on another node, with keel volume restore.
 
-If such a node returns, it stops the jails that run elsewhere by then, and keeps
-their volumes. It then gets its route back.`,
+If a lost node returns, it stops the jails that now run on other nodes, but
+keeps their volumes. The other nodes then restore their routes to it.`,
 		Example: "  keel cluster declare-lost node-1",
 		Run:     changeEach("node", jailapi.DeclareLost).run,
 	}, {
 		Name:    "cluster remove-node",
 		Args:    "NODE...",
-		Summary: "forget dead nodes with their jails",
+		Summary: "remove dead nodes and their jails from the cluster",
 		Example: "  keel cluster remove-node node-1 --yes",
 		Run:     adminFunc(removeNodes).run,
 	}, {
@@ -112,10 +121,12 @@ their volumes. It then gets its route back.`,
 		Name:    "cluster export",
 		Args:    "FILE",
 		Summary: "save the control plane's state to a file, including its secrets",
-		Long: `Save the control plane's state to a file that only you can read. It contains the
-key of the certificate authority and all sensitive values. Secrets are encrypted,
-and need the control plane's --secret-key-file, which it does not contain. Nor
-does it contain the file systems of jails or the data in volumes.`,
+		Long: `Save the control plane's state to a file that only you can read. Keep the file
+safe: it contains the key of the certificate authority and all sensitive values.
+
+Secrets are saved encrypted. To restore them, you also need the control plane's
+--secret-key-file, which is not part of the export. The file systems of jails
+and the data in volumes are not part of the export either.`,
 		Example: "  keel cluster export cluster.backup",
 		Run:     adminFunc(exportStore).run,
 	}}
@@ -215,7 +226,7 @@ func (c *Client) awaitDrain(ctx context.Context, env plugin.Env, name string) er
 		case done && len(left) > 0:
 			err = fmt.Errorf("the node is cordoned, but these jails cannot move: %s", strings.Join(left, ", "))
 		case done && len(node.Ingresses) > 0:
-			err = fmt.Errorf("the node is cordoned, but these ingresses stay on it: %s",
+			err = fmt.Errorf("the node is cordoned, but still serves these ingresses: %s",
 				strings.Join(node.Ingresses, ", "))
 		case node.Status == clusterapi.Dead || node.Status == clusterapi.AwaitingApproval:
 			err = fmt.Errorf("the node is %s: the drain continues when it is Alive", node.Status)
@@ -232,7 +243,7 @@ func (c *Client) awaitDrain(ctx context.Context, env plugin.Env, name string) er
 
 func removeNodes(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	if !s.Yes {
-		return usage("the node's standalone jails would be forgotten: confirm with --yes")
+		return usage("removing a node also removes its standalone jails from the cluster: confirm with --yes")
 	}
 
 	if s.DiscardVolumes {
@@ -295,7 +306,7 @@ func login(ctx context.Context, env plugin.Env, s *adminSettings) error {
 
 func exportStore(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	if len(env.Args) != 1 {
-		return usage("specify one file")
+		return usage("specify one file to write: keel cluster export FILE")
 	}
 
 	client, err := s.connect(ctx)

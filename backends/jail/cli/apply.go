@@ -143,7 +143,7 @@ func (c *Client) stoppedError(first, now *jailapi.JailStatus) error {
 
 	switch {
 	case onRequest && c.Wait:
-		return fmt.Errorf("the jail was stopped and cannot become ready; the spec is stored: run keel start %s",
+		return fmt.Errorf("the spec is stored, but the jail was stopped and cannot become ready: run keel start %s",
 			now.Name)
 	case onRequest:
 		return nil
@@ -190,7 +190,8 @@ func remove(ctx context.Context, env plugin.Env, name string) error {
 		})
 	}
 
-	return fmt.Errorf("is not deleted yet: %s: the agent continues; wait with --wait, or see keel get jails %s",
+	return fmt.Errorf("is not deleted yet: %s: the agent continues in the background; "+
+		"wait with --wait, or see keel get jails %s",
 		state(&now), name)
 }
 
@@ -230,9 +231,10 @@ func (c *Client) await(
 		next, err := fetch[jailapi.JailStatus](ctx, c.poller(), jailapi.GetJail, name, nil)
 		switch {
 		case errors.Is(ctx.Err(), context.Canceled):
-			return fmt.Errorf("interrupted while waiting: %s: the %s continues", progress.last, c.server())
+			return fmt.Errorf("interrupted while waiting: %s: the %s continues in the background",
+				progress.last, c.server())
 		case ctx.Err() != nil:
-			return fmt.Errorf("not done after %s: %s: the %s continues; see keel get jails %s",
+			return fmt.Errorf("not done after %s: %s: the %s continues in the background; see keel get jails %s",
 				c.Timeout, progress.last, c.server(), name)
 		case exitCode(err) == report.ExitUnreachable:
 			progress.print(err.Error())

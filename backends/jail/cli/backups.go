@@ -16,15 +16,16 @@ import (
 
 type verifySettings struct {
 	Client
-	ProbeTimeout time.Duration `flag:"probe-timeout" usage:"how long the copy of the jail has to become ready"`
+	ProbeTimeout time.Duration `flag:"probe-timeout" usage:"how long to wait for the temporary copy of the jail to become ready"`
 }
 
 func backupCommands() []plugin.Command {
 	return append([]plugin.Command{{
-		Name:     "volume backup",
-		Args:     "NAME",
-		Summary:  "back up a volume now",
-		Long:     "Back up a volume, together with the other volumes of its jail. No retention\nremoves these backups.",
+		Name:    "volume backup",
+		Args:    "NAME",
+		Summary: "back up a volume now",
+		Long: `Back up a volume now, together with the other volumes of its jail. The retention
+policy never removes a backup that was made with this command.`,
 		Example:  "  keel volume backup postgres-data",
 		Settings: kindSettings,
 		Complete: completeVolumes,
@@ -35,10 +36,14 @@ func backupCommands() []plugin.Command {
 		Name:    "volume backups",
 		Args:    "[NAME]",
 		Summary: "list the backups of a volume, or the volumes in a repository",
-		Long: `List the backups in the volume's repository. OWN is false for those of another
-volume with the same name, and if this host does not have the volume.
+		Long: `List the backups of the volume NAME in its repository.
 
-Without NAME, list the volumes in the repository of --secret or --from-env.`,
+The column OWN is true if a backup belongs to this volume. It is false if the
+backup belongs to a different volume with the same name, or if this host does
+not have the volume.
+
+Without NAME, list the volumes that have backups in a repository. Select the
+repository with --secret or --from-env.`,
 		Example:  "  keel volume backups postgres-data\n  keel volume backups --secret backups",
 		Settings: func() any { return &repositorySettings{Client: defaultClient()} },
 		Complete: completeVolumes,
@@ -46,10 +51,12 @@ Without NAME, list the volumes in the repository of --secret or --from-env.`,
 	}, {
 		Name:    "volume verify",
 		Args:    "NAME",
-		Summary: "check that a jail works on its latest backup",
-		Long: `Restore the latest backups of a jail's volumes into a temporary copy of the jail,
-which has no network, and require its readiness probe to pass. The jail itself
-is not affected.`,
+		Summary: "check that a jail works with the data from its latest backup",
+		Long: `Check that the latest backup of a volume is usable.
+
+Keel restores the latest backups of the jail's volumes into a temporary copy of
+the jail, which has no network. The check succeeds if the readiness probe passes
+in that copy. The original jail is not affected.`,
 		Example:  "  keel volume verify postgres-data",
 		Settings: func() any { return &verifySettings{Client: defaultClient(), ProbeTimeout: 5 * time.Minute} },
 		Complete: completeVolumes,
@@ -67,7 +74,7 @@ func (c *Client) requestBackups(
 	ctx context.Context, env plugin.Env, pattern string, query url.Values,
 ) ([]jailapi.Backup, error) {
 	if len(env.Args) != 1 {
-		return nil, usage("name one volume, as keel volume list prints them")
+		return nil, usage("name one volume; keel volume list shows the names")
 	}
 
 	return copyData[[]jailapi.Backup](ctx, c, pattern, env.Args[0], query, nil)
@@ -96,7 +103,7 @@ func listBackups(ctx context.Context, env plugin.Env, settings any) error {
 	}
 
 	if len(env.Args) > 1 {
-		return usage("name one volume, as keel volume list prints them")
+		return usage("name one volume; keel volume list shows the names")
 	}
 
 	pattern := jailapi.GetBackups

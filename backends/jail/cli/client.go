@@ -38,9 +38,9 @@ import (
 type Client struct {
 	Socket   string        `flag:"socket" binding:"flag" env:"KEEL_SOCKET" for:"ui|status|apply|diff|get|delete|delete-volume|logs|exec|top|stop|start|restart|image-*|volume-*|compose-*|jail-agent-shutdown" usage:"for jails: socket of the jail agent"`
 	Wait     bool          `flag:"wait" for:"apply|delete|start|restart" usage:"for jails: wait until the jail is ready or deleted"`
-	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow a new image, address or volume list; replaces the root, keeps volume data; resolves the tag of a Service again"`
-	Timeout  time.Duration `flag:"timeout" for:"apply|delete|stop|start|restart|volume-move|volume-restore|cluster-drain|jail-agent-shutdown|rollout-status" usage:"for jails: how long to wait; 0 means no limit; each replica of an update starts it anew"`
-	Context  string        `flag:"context-file" binding:"flag" env:"KEEL_CONTEXT" unless:"socket" for:"ui|status|apply|diff|get|delete|delete-volume|logs|exec|top|restart|volume-*|compose-*|cluster-*|rollout-*" usage:"for jails: address and credentials of a jail cluster"`
+	Recreate bool          `flag:"recreate" for:"apply" usage:"for jails: allow changing the image, address or volume list; replaces the root file system and keeps the data in volumes; for a Service, resolves the image tag again"`
+	Timeout  time.Duration `flag:"timeout" for:"apply|delete|stop|start|restart|volume-move|volume-restore|cluster-drain|jail-agent-shutdown|rollout-status" usage:"for jails: how long to wait; 0 means no limit; during an update, the time restarts with each updated replica"`
+	Context  string        `flag:"context-file" binding:"flag" env:"KEEL_CONTEXT" unless:"socket" for:"ui|status|apply|diff|get|delete|delete-volume|logs|exec|top|restart|volume-*|compose-*|cluster-*|rollout-*" usage:"for jails: file with the address and credentials of a jail cluster"`
 	Node     string        `flag:"node" binding:"setting" for:"apply|diff|get|delete|delete-volume|logs|exec|top|restart|volume-*" usage:"for jails: one node of the cluster"`
 
 	cluster  *connection

@@ -28,7 +28,7 @@ import (
 const contextHint = "set --context-file or KEEL_CONTEXT to a context file, " +
 	"such as /var/db/keel-controlplane/operator.json"
 
-var errNoContext = errors.New("this needs the control plane of a jail cluster: " + contextHint +
+var errNoContext = errors.New("this command needs the control plane of a jail cluster: " + contextHint +
 	"; for a Kubernetes cluster, use kubectl")
 
 // connect returns the client for the control plane that --context-file names. The first call also renews the user's
@@ -134,9 +134,9 @@ func (c *Client) poll(
 	case err == nil || ctx.Err() == nil:
 		return err
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return fmt.Errorf("not done after %s: %s: the %s continues", c.Timeout, progress.last, c.server())
+		return fmt.Errorf("not done after %s: %s: the %s continues in the background", c.Timeout, progress.last, c.server())
 	default:
-		return fmt.Errorf("%w: %s: the %s continues", context.Cause(ctx), progress.last, c.server())
+		return fmt.Errorf("%w: %s: the %s continues in the background", context.Cause(ctx), progress.last, c.server())
 	}
 }
 

@@ -50,7 +50,11 @@ func logsCommand() plugin.Command {
 		Name:    "logs",
 		Args:    "NAME",
 		Summary: "print the output of a jail's command",
-		Long:    "Print the output of a jail's command. On a terminal, control characters are escaped;\nin a pipe or a file, the output is unchanged.\n\nFor service/NAME, each line starts with the name of its replica.",
+		Long: `Print the output of a jail's command. On a terminal, control characters are
+escaped. In a pipe or a file, the output is unchanged.
+
+In a cluster, use service/NAME to print the output of all replicas of a Service.
+Each line then starts with the name of its replica.`,
 		Example: "  keel logs web\n  keel logs -f web\n  keel logs --since 10m --timestamps web\n  keel logs service/web",
 		Settings: func() any {
 			return &logsSettings{Client: defaultClient(), Tail: -1}
@@ -62,7 +66,7 @@ func logsCommand() plugin.Command {
 			s, _ := settings.(*logsSettings)
 
 			if len(env.Args) != 1 {
-				return usage("name one jail, as keel get jails lists them")
+				return usage("name one jail; keel get jails shows the names")
 			}
 
 			var err error

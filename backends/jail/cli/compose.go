@@ -31,13 +31,13 @@ func ComposeFlags() map[string]string {
 // of keel compose have them.
 type ProjectSettings struct {
 	Client
-	Files       []string `flag:"file" usage:"Compose file, or -f before the subcommand; later ones override earlier ones"`
-	Name        string   `flag:"project-name" usage:"name of the application, or -p before the subcommand; default: that in the file, or of its directory"`
-	Directory   string   `flag:"project-directory" usage:"directory that paths are relative to; default: that of the first file"`
-	EnvFiles    []string `flag:"env-file" usage:"file with variables; default: .env"`
+	Files       []string `flag:"file" usage:"Compose file, also as -f before the subcommand; later files override earlier files"`
+	Name        string   `flag:"project-name" usage:"name of the application, also as -p before the subcommand; default: the name in the Compose file, or the name of its directory"`
+	Directory   string   `flag:"project-directory" usage:"directory that paths are relative to; default: the directory of the first Compose file"`
+	EnvFiles    []string `flag:"env-file" usage:"file with variables for the Compose file; default: .env"`
 	Profiles    []string `flag:"profile" usage:"also use the services with this profile"`
 	AllowFiles  []string `flag:"allow-file" env:"KEEL_ALLOW_FILE" usage:"file or directory outside the project that secrets, configs and variables may come from"`
-	Grace       int      `flag:"timeout" short:"t" for:"compose-up|compose-down|compose-stop|compose-restart" usage:"seconds before a service is killed; -1 means its stop_grace_period"`
+	Grace       int      `flag:"timeout" short:"t" for:"compose-up|compose-down|compose-stop|compose-restart" usage:"seconds to wait for a service to stop before killing it; -1 means its stop_grace_period"`
 	WaitTimeout int      `flag:"wait-timeout" for:"compose-up|compose-down|compose-rollback|compose-run|compose-start|compose-stop|compose-restart" usage:"seconds to wait for the services; 0 means no limit"`
 
 	NoColor bool `flag:"no-color" for:"compose-up|compose-logs" usage:"print no colours"`
@@ -167,7 +167,8 @@ func (s *ProjectSettings) find(ctx context.Context, env plugin.Env, services []s
 	// A jail may have damaged the project's files. That must not prevent the operator from stopping the jail, so the
 	// error explains how to proceed without the files.
 	if errors.As(err, new(compose.Finding)) {
-		return nil, report.Invalid(fmt.Errorf("%w; to go on without the files, name the application with -p and omit -f", err))
+		return nil, report.Invalid(fmt.Errorf("%w; to continue without reading the files, "+
+			"name the application with -p and omit -f", err))
 	}
 
 	return p, err
@@ -179,7 +180,7 @@ func (s *ProjectSettings) named(env plugin.Env, name string) *project {
 	switch {
 	case s.Grace < 0:
 	case s.Context != "":
-		warn(env, "--timeout is ignored in a cluster: each service gets its stop_grace_period")
+		warn(env, "--timeout is ignored in a cluster: the stop_grace_period of each service applies instead")
 	default:
 		s.grace = fmt.Sprintf("%ds", s.Grace)
 		s.query = "?" + jailapi.Grace + "=" + s.grace
@@ -295,7 +296,7 @@ func (p *project) replicas(ctx context.Context, service string, number int) ([]j
 
 func (p *project) warnOfOrphans(orphans application.Objects) {
 	if len(orphans) > 0 && !p.isSet("COMPOSE_IGNORE_ORPHANS") {
-		warn(p.env, "these orphans belong to no service of the file: "+strings.Join(orphans.IDs(), ", ")+
+		warn(p.env, "these orphans belong to no service of the Compose file: "+strings.Join(orphans.IDs(), ", ")+
 			": remove them with --remove-orphans")
 	}
 }

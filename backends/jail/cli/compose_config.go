@@ -15,9 +15,12 @@ func composeInfoCommands() []plugin.Command {
 		composeCommand(plugin.Command{
 			Name:    "config",
 			Args:    "[SERVICE...]",
-			Summary: "print the Compose file with its overrides and variables",
-			Long: `Print the Compose file with its overrides and variables. As with Docker, that
-includes passwords. To see what Keel makes of it, use keel compose convert.`,
+			Summary: "print the Compose file with its overrides and variables applied",
+			Long: `Print the Compose file after merging its override files and substituting its
+variables. As with Docker, the output includes passwords.
+
+To see the Keel documents that the file is converted to, use keel compose
+convert.`,
 			Example: "  keel compose config --quiet\n  keel compose config --images",
 		}, configSettings{ProjectSettings: projectSettings(), Format: "yaml"}, (*configSettings).run),
 
@@ -32,7 +35,7 @@ includes passwords. To see what Keel makes of it, use keel compose convert.`,
 type configSettings struct {
 	ProjectSettings
 	Format   string `flag:"format" enum:"yaml|json" usage:"output format"`
-	Quiet    bool   `flag:"quiet" short:"q" usage:"only check the file"`
+	Quiet    bool   `flag:"quiet" short:"q" usage:"only check the file, and print nothing if it is valid"`
 	Services bool   `flag:"services" usage:"print only the names of the services"`
 	Volumes  bool   `flag:"volumes" usage:"print only the names of the volumes"`
 	Images   bool   `flag:"images" usage:"print only the images"`
@@ -67,7 +70,7 @@ func (s *configSettings) run(ctx context.Context, env plugin.Env) error {
 
 type versionSettings struct {
 	ProjectSettings
-	Short bool `flag:"short" usage:"print only the number"`
+	Short bool `flag:"short" usage:"print only the version number"`
 }
 
 func (s *versionSettings) run(_ context.Context, env plugin.Env) error {

@@ -20,17 +20,19 @@ func composeCopyCommand() plugin.Command {
 		Name:    "cp",
 		Args:    "SOURCE DESTINATION",
 		Summary: "copy files from or to a running service",
-		Long: `Copy a file or a directory, as docker compose cp does. One of the two paths has
-the form SERVICE:PATH. Like kubectl cp, this needs tar in the image. Symlinks
-are not copied from a service, because they could lead to files of the host.`,
+		Long: `Copy a file or a directory between this machine and a running service, as docker
+compose cp does. Write one of the two paths as SERVICE:PATH.
+
+The image of the service must contain sh and tar. Symlinks are not copied out of
+a service, because they could point to files of the host.`,
 		Example: "  keel compose cp db:/tmp/dump.sql .\n  keel compose cp ./theme web:/var/www/",
 	}, copySettings{ProjectSettings: projectSettings()}, (*copySettings).run)
 }
 
 type copySettings struct {
 	ProjectSettings
-	Index   int  `flag:"index" usage:"number of the replica, from 1; default: one as the source, and all as the destination"`
-	Archive bool `flag:"archive" short:"a" usage:"keep the owners of what is copied to a service"`
+	Index   int  `flag:"index" usage:"number of the replica, starting at 1; default: copy from one replica, or to all replicas"`
+	Archive bool `flag:"archive" short:"a" usage:"keep the owners of the files that are copied to a service"`
 }
 
 // splitCopyPath splits an argument of the form SERVICE:PATH. For a local path, service is empty.

@@ -32,24 +32,28 @@ func composeLifecycleCommands() []plugin.Command {
 			Name:    "down",
 			Args:    "[SERVICE...]",
 			Summary: "delete the services, dependants first",
-			Long: `Delete the services, dependants first, with their Secrets and Ingresses.
-Data stays with the Secrets of its backups, unless you pass --volumes. External
-volumes, bind directories and the repositories of backups always stay.`,
+			Long: `Delete the services, with their Secrets and Ingresses. Each service is deleted
+before the services that it depends on.
+
+Volumes are kept, and so are the Secrets that their backups need, unless you
+pass --volumes. External volumes, bind-mounted directories and backup
+repositories are never deleted.`,
 			Example: "  keel compose down\n  keel compose -p shop down",
 		}, downSettings{ProjectSettings: projectSettings()}, (*downSettings).run),
 
 		control("stop", "stop the services, dependants first", (*project).stopServices),
-		control("start", "start the services as they were deployed, with their dependencies", (*project).startServices),
-		control("restart", "restart the services as they were deployed", (*project).restartServices),
+		control("start", "start the deployed services and their dependencies, without updating them",
+			(*project).startServices),
+		control("restart", "restart the deployed services, without updating them", (*project).restartServices),
 	}
 }
 
 type downSettings struct {
 	ProjectSettings
 	Volumes       bool   `flag:"volumes" short:"v" usage:"also destroy the volumes of the services, with their data and snapshots"`
-	Images        string `flag:"rmi" enum:"all|local" usage:"with all, also remove the images that no other jail uses; local means built ones, and Keel builds none"`
-	HandOver      bool   `flag:"hand-over" usage:"on a node: give the volumes of the services to the cluster, which can then run the application"`
-	RemoveOrphans bool   `flag:"remove-orphans" usage:"also delete the services that the file no longer has"`
+	Images        string `flag:"rmi" enum:"all|local" usage:"all also removes the images that no other jail uses; local removes nothing, because Keel builds no images"`
+	HandOver      bool   `flag:"hand-over" usage:"on a node: make the cluster the owner of the services' volumes, so that the cluster can run the application"`
+	RemoveOrphans bool   `flag:"remove-orphans" usage:"also delete the services that are no longer in the Compose file"`
 }
 
 func (s *downSettings) run(ctx context.Context, env plugin.Env) error {
@@ -186,7 +190,7 @@ func (p *project) handOverVolumes(ctx context.Context, members application.Objec
 
 func (p *project) deleteImages(ctx context.Context, members application.Objects) {
 	if p.isCluster() {
-		warn(p.env, "--rmi is ignored in a cluster: each node removes its unused images by itself")
+		warn(p.env, "--rmi is ignored in a cluster: each node removes its unused images automatically")
 		return
 	}
 
@@ -310,9 +314,9 @@ func (p *project) deleteVolumes(ctx context.Context, members application.Objects
 		switch {
 		case !isImplicit && !compose.OwnsVolume(p.file, services, p.isCluster(), volume.Name):
 		case len(users) > 0:
-			warn(p.env, "volume "+volume.Name+" stays, because it is in use by "+strings.Join(users, ", "))
+			warn(p.env, "volume "+volume.Name+" was not deleted, because it is in use by "+strings.Join(users, ", "))
 		case !isImplicit && !p.hasHad(members, volume.Name):
-			warn(p.env, fmt.Sprintf("volume %s stays, because it may be another project's: "+
+			warn(p.env, fmt.Sprintf("volume %s was not deleted, because it may belong to another project: "+
 				"to destroy it, run keel volume rm %[1]s --yes", volume.Name))
 		default:
 			_, err := p.call(ctx, jailapi.DeleteVolume, volume.Name, nil)
@@ -436,7 +440,8 @@ func (p *project) startWorkload(ctx context.Context, s *Client, o application.Ob
 	case len(o.Jails) > 0:
 		return drift.Result{Target: o.ID()}
 	case p.file == nil:
-		return drift.Result{Target: o.ID(), Err: errors.New("only the Compose file has its replicas: name it with -f")}
+		return drift.Result{Target: o.ID(), Err: errors.New("cannot start the service without the Compose file, " +
+			"which sets the number of replicas: name the file with -f")}
 	default:
 		service := p.file.Services[o.Component()]
 
@@ -515,7 +520,7 @@ func (c Client) restartOneByOne(ctx context.Context, env plugin.Env, o applicati
 	c.Wait = c.Wait || o.Kind == apijail.ServiceKind
 
 	if len(o.Jails) == 0 {
-		result.Err = conflict("it has no replica: run keel compose start")
+		result.Err = conflict("the service has no replica to restart: run keel compose start")
 	}
 
 	for _, jail := range o.Jails {

@@ -25,8 +25,8 @@ func composeStatusCommands() []plugin.Command {
 			Summary: "list the jails of the application",
 			Long: `List the jails of the application.
 
-As in Docker, --format also takes a Go template. Its fields are Name, Service,
-Project, Image, State, Status, Health, ExitCode and Ports.`,
+As in Docker, --format also accepts a Go template. The template can use the
+fields Name, Service, Project, Image, State, Status, Health, ExitCode and Ports.`,
 			Example: "  keel compose ps --all\n  keel compose ps --format '{{.Name}} {{.Health}}'",
 		}, psSettings{ProjectSettings: projectSettings(), Format: "table"}, (*psSettings).run),
 
@@ -47,7 +47,7 @@ Project, Image, State, Status, Health, ExitCode and Ports.`,
 
 // ListSettings are the flags that keel compose ps and keel compose ls share.
 type ListSettings struct {
-	All   bool `flag:"all" short:"a" usage:"include what is stopped"`
+	All   bool `flag:"all" short:"a" usage:"also list stopped jails or applications"`
 	Quiet bool `flag:"quiet" short:"q" usage:"print only the names"`
 }
 
@@ -182,7 +182,7 @@ func (c *Client) listApplications(ctx context.Context, shows func(application.Su
 type composeLogsSettings struct {
 	ProjectSettings
 	Follow     bool   `flag:"follow" short:"f" usage:"stream new output until interrupted"`
-	Tail       string `flag:"tail" short:"n" usage:"number of recent lines to print of each jail, or all"`
+	Tail       string `flag:"tail" short:"n" usage:"number of recent lines to print for each jail, or all"`
 	Since      string `flag:"since" usage:"print only lines from this time on: a duration such as 10m, or an RFC 3339 time"`
 	Timestamps bool   `flag:"timestamps" short:"t" usage:"begin each line with its time, in UTC"`
 	NoPrefix   bool   `flag:"no-log-prefix" usage:"do not begin each line with the name of its jail"`

@@ -99,7 +99,7 @@ func columnHeadings() container {
 // tab, and the prefix "table" adds headings and aligns the columns.
 func printContainers(out io.Writer, format string, jails []jailapi.JailStatus) error {
 	if !strings.Contains(format, "{{") {
-		return usage(fmt.Sprintf("--format %q is neither table, json nor a template such as '{{.Name}}'", format))
+		return usage(fmt.Sprintf("--format %q is not valid: use table, json or a template such as '{{.Name}}'", format))
 	}
 
 	text, isTable := strings.CutPrefix(format, "table ")

@@ -24,7 +24,7 @@ func TestComposePs_takesDockersTemplates(t *testing.T) {
 		`{{.Status}}`:                             "exited\nrunning (healthy)\n",
 		`{{.Typo}}`:                               "can't evaluate field Typo",
 		`{{.Name`:                                 "unclosed action",
-		`yaml`:                                    "neither table, json nor a template",
+		`yaml`:                                    "use table, json or a template",
 	} {
 		out, err := runLine(t.Context(), "compose ps --all --project-name=shop --format="+format+" --socket="+socket)
 

@@ -24,7 +24,7 @@ func composeRemovalCommands() []plugin.Command {
 		composeCommand(plugin.Command{
 			Name:    "rm",
 			Args:    "[SERVICE...]",
-			Summary: "delete the services that are stopped; their volumes stay",
+			Summary: "delete the stopped services, and keep their volumes",
 			Example: "  keel compose rm --force --stop worker",
 		}, removeSettings{ProjectSettings: projectSettings()}, (*removeSettings).run),
 	}
@@ -58,7 +58,7 @@ func (s *killSettings) signal(ctx context.Context, p *project, members applicati
 
 	running := slices.DeleteFunc(p.selected(members, p.env.Args).Jails(), func(j jailapi.JailStatus) bool { return !j.Running })
 	if len(running) == 0 {
-		return conflict("no jail is running that could get the signal: see keel compose ps --all")
+		return conflict("cannot send the signal, because no jail is running: see keel compose ps --all")
 	}
 
 	for _, jail := range running {
@@ -71,9 +71,9 @@ func (s *killSettings) signal(ctx context.Context, p *project, members applicati
 
 type removeSettings struct {
 	ProjectSettings
-	Force   bool `flag:"force" short:"f" usage:"confirm that the files in their roots are deleted"`
-	Stop    bool `flag:"stop" short:"s" usage:"also delete the services that run"`
-	Volumes bool `flag:"volumes" short:"v" usage:"also destroy their anonymous volumes"`
+	Force   bool `flag:"force" short:"f" usage:"confirm the deletion; files that the services wrote outside their volumes are lost"`
+	Stop    bool `flag:"stop" short:"s" usage:"also stop and delete the running services"`
+	Volumes bool `flag:"volumes" short:"v" usage:"also destroy the anonymous volumes of the services"`
 }
 
 func (s *removeSettings) run(ctx context.Context, env plugin.Env) error {

@@ -43,8 +43,10 @@ func composeSessionCommands() []plugin.Command {
 			FlagsFirst: true,
 			Summary:    "run a command once, in a new jail of a service",
 			Long: `Run a command once, in a new jail with the image, variables and volumes of a
-service. Its dependencies are started first. The exit code is that of the
-command, and standard output has nothing but its output.`,
+service. The dependencies of the service are started first.
+
+Keel exits with the exit code of the command. Standard output contains only the
+output of the command; Keel's own messages go to standard error.`,
 			Example: "  keel compose run --rm migrate\n  keel compose run --rm --entrypoint sh web",
 		}, runSettings{ProjectSettings: projectSettings(), SessionSettings: session, Pull: "policy"}, (*runSettings).run),
 	}
@@ -52,11 +54,11 @@ command, and standard output has nothing but its output.`,
 
 // SessionSettings are the flags that keel compose exec and keel compose run share.
 type SessionSettings struct {
-	Env         []string `flag:"env" short:"e" usage:"NAME=VALUE of a variable, or the NAME of one in this environment"`
-	User        string   `flag:"user" short:"u" usage:"USER[:GROUP] of the jail, by name or ID"`
+	Env         []string `flag:"env" short:"e" usage:"variable to set, as NAME=VALUE, or as NAME to take the value from your environment"`
+	User        string   `flag:"user" short:"u" usage:"USER[:GROUP] to run the command as, by name or ID"`
 	Workdir     string   `flag:"workdir" short:"w" usage:"working directory of the command"`
-	Interactive bool     `flag:"interactive" short:"i" usage:"pass standard input on"`
-	TTY         bool     `flag:"tty" short:"t" usage:"give the command a terminal, if standard input and output are one"`
+	Interactive bool     `flag:"interactive" short:"i" usage:"pass standard input to the command"`
+	TTY         bool     `flag:"tty" short:"t" usage:"give the command a terminal, if standard input and output are terminals"`
 	NoTTY       bool     `flag:"no-tty" alias:"no-TTY" short:"T" usage:"give the command no terminal"`
 }
 
@@ -91,7 +93,7 @@ func commandOf(args []string) []string {
 type composeExecSettings struct {
 	ProjectSettings
 	SessionSettings
-	Index int `flag:"index" usage:"number of the replica, from 1; default: one that runs"`
+	Index int `flag:"index" usage:"number of the replica, starting at 1; default: a running replica"`
 }
 
 func (s *composeExecSettings) run(ctx context.Context, env plugin.Env) error {
@@ -126,10 +128,10 @@ type runSettings struct {
 	Detach       bool     `flag:"detach" short:"d" usage:"print the name of the jail, and leave the command running"`
 	NoDeps       bool     `flag:"no-deps" usage:"do not start the dependencies of the service"`
 	Entrypoint   string   `flag:"entrypoint" usage:"program to run instead of the service's entrypoint"`
-	Volumes      []string `flag:"volume" short:"v" usage:"SOURCE:PATH[:ro] of a volume of the file, or of a directory, to mount too"`
+	Volumes      []string `flag:"volume" short:"v" usage:"additional mount, as SOURCE:PATH[:ro]; SOURCE is a volume of the Compose file or a directory"`
 	Publish      []string `flag:"publish" short:"p" usage:"[ADDRESS:]HOSTPORT:PORT to publish"`
 	QuietPull    bool     `flag:"quiet-pull" usage:"do not print the progress of pulls"`
-	Pull         string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image, as for up"`
+	Pull         string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image; policy follows each service's pull_policy"`
 	ServicePorts bool     `flag:"service-ports" short:"P" usage:"publish the ports of the service"`
 }
 
@@ -138,7 +140,8 @@ func (s *runSettings) run(ctx context.Context, env plugin.Env) error {
 	case len(env.Args) == 0:
 		return usage("name the service: keel compose run SERVICE [COMMAND]")
 	case s.Detach && s.Remove:
-		return usage("--rm needs this command to wait: leave it out, and clean up with keel compose up --remove-orphans")
+		return usage("--rm cannot be used with --detach: leave out --rm, " +
+			"and delete the finished jail later with keel compose up --remove-orphans")
 	}
 
 	service := env.Args[0]

@@ -32,44 +32,49 @@ func composeUpCommands() []plugin.Command {
 			Name:    "up",
 			Args:    "[SERVICE...]",
 			Summary: "create, update and start the services of a Compose file",
-			Long: `Create, update and start the services of a Compose file. Nothing changes until
-all images are there and all services have passed their checks.
+			Long: `Create, update and start the services of a Compose file. Keel first pulls the
+missing images and checks all services, and changes nothing if that fails.
 
-A changed service gets a new root and keeps its volumes. One that has exited
-runs again. A tag moves only with a pull.
+A changed service gets a new root file system, and keeps its volumes. A service
+that has exited is started again. To get a newer image for the same tag, use
+--pull always, or run keel compose pull first.
 
-If the application has an Ingress, its sites are updated first, without a pause.
-If any changed service then fails, the whole release is rolled back.
+If the application has an Ingress, the services behind the Ingress are updated
+first, without downtime. On a single host, if any changed service then fails,
+the whole release is rolled back.
 
-Without --detach, this prints the output of the services until they have exited,
-and stops them when it is interrupted.`,
+Without --detach, this command prints the output of the services until they have
+exited. Interrupting the command then stops the services.`,
 			Example: "  keel compose up -d\n  keel compose -f compose.yaml -f prod.yaml up --wait --remove-orphans",
 		}, upSettings{ProjectSettings: projectSettings(), Pull: "policy"}, (*upSettings).up),
 
 		composeCommand(plugin.Command{
 			Name:    "diff",
 			Args:    "[SERVICE...]",
-			Summary: "show what up would do",
-			Long: `Show what keel compose up would do, and how the host differs from the file.
-Nothing is changed or pulled. The exit code is 14 if there is a difference.`,
+			Summary: "show what keel compose up would change",
+			Long: `Show what keel compose up would do, and how the deployed application differs
+from the Compose file. This command changes nothing and pulls no images. The
+exit code is 14 if there is a difference.`,
 			Example: "  keel compose diff\n  keel compose diff --pull always",
 		}, upSettings{ProjectSettings: projectSettings(), Pull: "policy"}, (*upSettings).diff),
 
 		composeCommand(plugin.Command{
 			Name:    "pull",
 			Args:    "[SERVICE...]",
-			Summary: "pull the images of the services, for the next up",
+			Summary: "pull the images of the services, for the next keel compose up",
 			Example: "  keel compose pull && keel compose up -d",
 		}, pullSettings{ProjectSettings: projectSettings()}, (*pullSettings).run),
 
 		composeCommand(plugin.Command{
 			Name:    "convert",
-			Summary: "print the Keel documents that up would send",
-			Long: `Print the Keel documents that keel compose up would send. Passwords are in
-Secrets, which are left out unless you ask for them.
+			Summary: "print the Keel documents that a Compose file is converted to",
+			Long: `Convert the Compose file, and print the Keel documents that keel compose up
+would apply. Passwords are placed in Secrets, which are only printed with
+--show-secrets.
 
-A key that Keel cannot honour is an error, and nothing is printed. If leaving
-it out is harmless, it is a warning on standard error.`,
+If the file uses a key that Keel does not support, the command fails and prints
+no documents. If such a key can safely be ignored, the command only prints a
+warning on standard error.`,
 			Example: "  keel compose convert\n  keel compose convert --cluster",
 		}, convertSettings{ProjectSettings: projectSettings()}, (*convertSettings).run),
 	}
@@ -79,18 +84,18 @@ type upSettings struct {
 	ProjectSettings
 	Detach        bool     `flag:"detach" short:"d" for:"compose-up" usage:"return once the services have started"`
 	Healthy       bool     `flag:"wait" for:"compose-up" usage:"return once the services are ready; implies --detach"`
-	NoBuild       bool     `flag:"no-build" for:"compose-up" usage:"do not warn that the key build is left out"`
+	NoBuild       bool     `flag:"no-build" for:"compose-up" usage:"do not warn that Keel ignores the build key of a service"`
 	QuietPull     bool     `flag:"quiet-pull" for:"compose-up" usage:"do not print the progress of pulls"`
 	AbortOnExit   bool     `flag:"abort-on-container-exit" for:"compose-up" usage:"stop all services when one has exited, and return its exit status"`
 	ExitCodeFrom  string   `flag:"exit-code-from" for:"compose-up" usage:"stop all services when this one has exited, and return its exit status"`
-	RemoveOrphans bool     `flag:"remove-orphans" usage:"delete the services that the file no longer has; their volumes stay"`
-	ForceRecreate bool     `flag:"force-recreate" usage:"give the services new roots even if they are unchanged"`
-	NoRecreate    bool     `flag:"no-recreate" usage:"leave the deployed services as they are, and only start them"`
-	NoStart       bool     `flag:"no-start" for:"compose-up" usage:"leave the new and the changed services stopped"`
-	Retry         bool     `flag:"retry" for:"compose-up" usage:"repeat a release that was rolled back"`
-	NoDeps        bool     `flag:"no-deps" usage:"leave the dependencies of the named services alone"`
+	RemoveOrphans bool     `flag:"remove-orphans" usage:"delete the services that are no longer in the Compose file; their volumes are kept"`
+	ForceRecreate bool     `flag:"force-recreate" usage:"replace the root file systems of the services, even if the services are unchanged"`
+	NoRecreate    bool     `flag:"no-recreate" usage:"do not update the services that are already deployed; only start them"`
+	NoStart       bool     `flag:"no-start" for:"compose-up" usage:"create and update the services, but do not start the new or changed ones"`
+	Retry         bool     `flag:"retry" for:"compose-up" usage:"deploy a release again although it was rolled back before"`
+	NoDeps        bool     `flag:"no-deps" usage:"do not update or start the dependencies of the named services"`
 	Pull          string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image; policy follows each service's pull_policy"`
-	Scale         []string `flag:"scale" usage:"SERVICE=NUMBER of replicas, instead of that in the file"`
+	Scale         []string `flag:"scale" usage:"number of replicas, as SERVICE=NUMBER; overrides the Compose file"`
 
 	keepsReplicas bool // never scale a service down; set by keel compose run
 }
@@ -156,7 +161,8 @@ func (s *upSettings) checkFlags() error {
 	case s.NoStart && s.Healthy:
 		return usage("--no-start cannot be used with --wait")
 	case s.NoStart && s.Context != "":
-		return usage("--no-start only works on one host, because a cluster runs what it stores: use keel compose pull")
+		return usage("--no-start only works on one host, because a cluster starts every service that is applied: " +
+			"to only download the images, use keel compose pull")
 	default:
 		return nil
 	}
@@ -321,7 +327,8 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 		switch {
 		case !s.ForceRecreate, !isNamed, !existing.Has(o):
 		case p.isCluster() && o.Kind == apijail.Kind:
-			warn(p.env, "in a cluster, an unchanged job keeps its root: run keel compose down "+o.Component()+" first")
+			warn(p.env, "in a cluster, --force-recreate does not replace the root file system of an unchanged job: "+
+				"run keel compose down "+o.Component()+" first")
 		default:
 			d.newRoots = append(d.newRoots, o.ID())
 		}
@@ -588,7 +595,7 @@ func (s *pullSettings) pullInCluster(ctx context.Context, env plugin.Env) error 
 
 type convertSettings struct {
 	ProjectSettings
-	Cluster bool `flag:"cluster" usage:"print the documents for a jail cluster, as with --context-file"`
+	Cluster bool `flag:"cluster" usage:"print the documents for a jail cluster instead of a single host; implied by --context-file"`
 	Secrets bool `flag:"show-secrets" usage:"also print the Secrets, with their values"`
 }
 

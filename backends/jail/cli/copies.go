@@ -15,8 +15,8 @@ import (
 
 type promoteSettings struct {
 	Client
-	Empty bool `flag:"empty" usage:"start with an empty volume, in place of one that is missing or has only backups"`
-	Yes   bool `flag:"yes" usage:"confirm the loss of data; the jails lack what only other copies and backups have"`
+	Empty bool `flag:"empty" usage:"start with an empty volume, if the volume is missing or exists only as backups"`
+	Yes   bool `flag:"yes" usage:"confirm the loss of data; the jails do not get any data that exists only in other copies or in backups"`
 }
 
 func copyCommands() []plugin.Command {
@@ -24,9 +24,11 @@ func copyCommands() []plugin.Command {
 		Name:    "volume copies",
 		Args:    "NAME",
 		Summary: "list the copies of a volume",
-		Long: `List what each node has under the name of a volume. A move or a recovery raises
-the epoch, and jails only start on the copy with the highest. SINCE is when a
-copy got its epoch.`,
+		Long: `List the copies of a volume that exist on the nodes.
+
+Each copy has an epoch, a number that increases with every move or recovery of
+the volume. Jails only start on the copy with the highest epoch, which is called
+the primary. The column SINCE shows when a copy got its epoch.`,
 		Example:  "  keel volume copies db-0-data",
 		Settings: kindSettings,
 		Complete: completeVolumes,
@@ -34,10 +36,13 @@ copy got its epoch.`,
 	}, {
 		Name:    "volume promote",
 		Args:    "NAME",
-		Summary: "make one copy of a volume the primary, as after a split brain",
-		Long: `Let the jails of a volume use the copy on this host, or in a cluster the one on
---node, even if other copies conflict with it. It gets the highest epoch. No other
-copy and no backup is deleted.`,
+		Summary: "choose the copy of a volume that jails use, when copies conflict",
+		Long: `Make one copy of a volume the primary, which is the copy that jails use. This
+resolves a conflict between copies, for example after a split brain.
+
+On a single host, the command promotes the copy on this host. In a cluster, it
+promotes the copy on the node that --node names. The promoted copy gets the
+highest epoch. No other copy and no backup is deleted.`,
 		Example:  "  keel volume promote db-0-data --node node-2 --yes\n  keel volume promote postgres-data --empty --yes",
 		Settings: func() any { return &promoteSettings{Client: defaultClient()} },
 		Complete: completeVolumes,
@@ -49,7 +54,7 @@ func listCopies(ctx context.Context, env plugin.Env, settings any) error {
 	s := settings.(*Client)
 
 	if len(env.Args) != 1 {
-		return usage("name one volume, as keel volume list prints them")
+		return usage("name one volume; keel volume list shows the names")
 	}
 
 	volume, err := fetch[jailapi.Volume](ctx, s, jailapi.GetVolume, env.Args[0], nil)
@@ -112,9 +117,10 @@ func promoteVolume(ctx context.Context, env plugin.Env, settings any) error {
 
 	switch {
 	case len(env.Args) != 1:
-		return usage("name one volume, as keel volume list prints them")
+		return usage("name one volume; keel volume list shows the names")
 	case s.Empty && s.Node != "":
-		return usage("an empty volume begins on the node of its jails: leave out --node")
+		return usage("--empty cannot be used with --node, because the empty volume is created on the node of " +
+			"its jails: leave out --node")
 	case !s.Yes:
 		return usage(fmt.Sprintf("%s would lack any data that is only in its other copies or its backups: confirm with --yes", env.Args[0]))
 	}
@@ -126,7 +132,7 @@ func promoteVolume(ctx context.Context, env plugin.Env, settings any) error {
 	switch {
 	case err != nil:
 	case s.Empty:
-		_, err = fmt.Fprintf(env.Out, "%s starts empty; its backups stay\n", env.Args[0])
+		_, err = fmt.Fprintf(env.Out, "%s starts empty; its backups are kept\n", env.Args[0])
 	default:
 		_, err = fmt.Fprintf(env.Out, "this copy of %s is now the primary, at epoch %d\n", env.Args[0], chosen.Epoch)
 	}

@@ -83,7 +83,8 @@ func applyAll(ctx context.Context, env plugin.Env, docs []plugin.Doc, results *r
 
 	switch {
 	case hasStrayNode:
-		d.refuse(d.allRefused(usage("--node only applies to a Jail, because a cluster stores a Secret for all nodes: leave it out")))
+		d.refuse(d.allRefused(usage("--node only applies to a Jail, because a cluster stores a Secret for all nodes: " +
+			"leave out --node")))
 	case !isComplete && !results.DryRun:
 		d.refuse(nil)
 	case len(objects) > 1, len(d.server.login) > 0: // the login ends with this command, so the pull must happen now
@@ -144,7 +145,7 @@ func (d *deployment) warnOfDroppedBackups(ctx context.Context) {
 		}
 
 		if err != nil {
-			warn(d.env, "whether this drops a backup is unknown: "+report.OneLine(err))
+			warn(d.env, "cannot check whether this change ends the backups of a volume: "+report.OneLine(err))
 		}
 	}
 }
@@ -422,7 +423,7 @@ func (d *deployment) await(ctx context.Context, o application.Object, stored sto
 		if condition != "" && cannotBeMet {
 			d.blocked = append(d.blocked, o)
 
-			return fmt.Errorf("its dependency %s has failed: a new version starts once that works", failed.ID())
+			return fmt.Errorf("its dependency %s has failed: the new version starts once the dependency works", failed.ID())
 		}
 	}
 

@@ -107,7 +107,7 @@ func (w backupWatch) report(ctx context.Context) {
 
 	volumes, err := w.await(ctx)
 	if err != nil {
-		warn(d.env, "whether the backups work is unknown: "+report.OneLine(err))
+		warn(d.env, "cannot check whether the backups work: "+report.OneLine(err))
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, backupWatchTimeout)
@@ -119,10 +119,12 @@ func (w backupWatch) report(ctx context.Context) {
 
 		switch {
 		case v.Backup.Untried:
-			_, _ = fmt.Fprintf(d.env.Err, "The backup of volume %s has not ended yet. keel status will report a failure.\n", v.Name)
+			_, _ = fmt.Fprintf(d.env.Err, "The backup of volume %s has not finished yet. "+
+				"If it fails, keel status will report the failure.\n", v.Name)
 		case v.Backup.Error == "":
 		case mayBeDrill:
-			warn(d.env, "the copy "+v.Name+" has no backups of its own, as expected with a read-only repository: "+v.Backup.Error)
+			warn(d.env, "the copy "+v.Name+" has no backups of its own, which is expected if the "+
+				"repository is read-only: "+v.Backup.Error)
 		case slices.ContainsFunc(w.before, hasSameError):
 			w.retry(ctx, v)
 		default:
@@ -140,7 +142,8 @@ func (w backupWatch) retry(ctx context.Context, v jailapi.Volume) {
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
-		warn(d.env, "the backup of volume "+v.Name+" has not ended yet, and the last one has failed: "+v.Backup.Error)
+		warn(d.env, "the backup of volume "+v.Name+" has not finished yet, "+
+			"and the previous attempt failed: "+v.Backup.Error)
 	default:
 		w.reportFailure(v, report.OneLine(err))
 	}
@@ -151,7 +154,8 @@ func (w backupWatch) retry(ctx context.Context, v jailapi.Volume) {
 // release as failed.
 func (w backupWatch) reportFailure(v jailapi.Volume, cause string) {
 	if v.Backup.HasWorked {
-		warn(w.deployment.env, "the backup of volume "+v.Name+" fails, with settings that have worked before: "+cause)
+		warn(w.deployment.env, "the backup of volume "+v.Name+" failed, although the same "+
+			"settings have worked before: "+cause)
 		return
 	}
 

@@ -133,7 +133,7 @@ func (d *deployment) check(ctx context.Context) verdicts {
 		return d.allRefused(err)
 	}
 
-	all := d.allRefused(errors.New("the server has not checked it: run the same version of keel as the server"))
+	all := d.allRefused(errors.New("the server did not check this document: run the same version of keel as the server"))
 
 	for _, answer := range answers {
 		v := verdict{comparison: answer.Comparison, imageVolumes: answer.ImageVolumes, unchanged: answer.Unchanged}
@@ -210,7 +210,7 @@ func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 	}
 
 	would("delete it; no volume is deleted", d.plan.Remove)
-	would("stop it first, because another service gets its data or its port", d.plan.Stop)
+	would("stop it first, because another service takes over its data or its port", d.plan.Stop)
 
 	for _, o := range d.plan.Store {
 		v := verdicts[o.ID()]
@@ -233,7 +233,7 @@ func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 
 		text := describeDifferences(fields)
 		if finished.Has(o) {
-			text += "  it has finished, and up runs it again\n"
+			text += "  it has finished, and keel compose up runs it again\n"
 		}
 
 		d.results.AddText(result, text)

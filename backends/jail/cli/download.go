@@ -105,7 +105,7 @@ func (d download) localName(entry string) (string, error) {
 	name := path.Join("/", entry)
 
 	if slices.Contains(strings.Split(entry, "/"), "..") || !rootfs.Within(name, source) {
-		return "", fmt.Errorf("the jail has sent %s, which was not asked for", document.Quote(entry))
+		return "", fmt.Errorf("the jail sent %s, which is outside the requested path", document.Quote(entry))
 	}
 
 	return path.Join(d.to.rest, strings.TrimPrefix(name, source)), nil

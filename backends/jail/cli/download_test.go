@@ -40,7 +40,7 @@ func packEntries(t *testing.T, entries string) *bytes.Buffer {
 
 func TestDownload(t *testing.T) {
 	const (
-		notAsked = "was not asked for"
+		notAsked = "is outside the requested path"
 		planted  = "may have planted"
 	)
 

@@ -21,7 +21,7 @@ import (
 type execSettings struct {
 	Client
 	Terminal bool   `flag:"tty" short:"t" usage:"give the command a terminal, for a shell or an editor"`
-	User     string `flag:"user" short:"u" usage:"USER[:GROUP] of the jail, by name or ID; default: that of its command"`
+	User     string `flag:"user" short:"u" usage:"USER[:GROUP] to run the command as, by name or ID; default: the user of the jail's own command"`
 }
 
 func execCommand() plugin.Command {
@@ -29,16 +29,22 @@ func execCommand() plugin.Command {
 		Name:    "exec",
 		Args:    "NAME -- COMMAND [ARGUMENT...]",
 		Summary: "run a command in a jail",
-		Long: `Run a command in a jail. It gets standard input, and the exit code is that of
-the command. If Keel itself fails, standard error says so. The exit code is then
-30 (no such jail), 31 (it does not run) or 32 (no agent).
+		Long: `Run a command in a jail. The command receives Keel's standard input, and Keel
+exits with the command's exit code.
 
-If the jail's own command keeps crashing, this one runs beside it, with the same
-files, volumes and network, and outlasts its restarts.
+If Keel cannot run the command, it prints the reason on standard error. The exit
+code is then 30 if the jail does not exist, 31 if the jail is not running, or 32
+if the agent is unreachable.
 
-In a cluster, service/NAME stands for one of its ready replicas.
+You can also use keel exec while the jail's own command keeps crashing. Your
+command then runs with the same files, volumes and network, and keeps running
+when the jail's command restarts.
 
-In a script that reads its own input, add </dev/null.`,
+In a cluster, use service/NAME to run the command in one of the ready replicas
+of a Service.
+
+If a script reads its own standard input, add </dev/null so that keel exec does
+not consume that input.`,
 		Example: "  keel exec web -- /usr/bin/top -b\n  keel exec -t --user root web -- /bin/sh",
 		Settings: func() any {
 			return &execSettings{Client: defaultClient()}

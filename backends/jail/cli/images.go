@@ -30,9 +30,12 @@ func imageCommands() []plugin.Command {
 		Args:     "NAME FILE|-",
 		Summary:  "import a saved image or a root file system",
 		Settings: kindSettings,
-		Long: `Import a tar archive, which may be compressed. With a NAME below base/ it must
-contain a root file system. With any other NAME it must be an OCI or Docker
-archive, as from podman save or docker save. FILE can be - for standard input.`,
+		Long: `Import an image from a tar archive, which may be compressed. Use - as FILE to
+read standard input.
+
+If NAME starts with base/, the archive must contain a root file system. For any
+other NAME, it must be an OCI or Docker archive, such as podman save or docker
+save writes.`,
 		Example: "  keel image import base/15.0-RELEASE base.txz\n  keel image import localhost/app:1 app.tar",
 		Run:     importImage,
 	}, {
@@ -58,11 +61,12 @@ archive, as from podman save or docker save. FILE can be - for standard input.`,
 		Name:     "image prune",
 		Summary:  "remove unused images and unfinished downloads",
 		Settings: func() any { return &pruneSettings{Client: defaultClient()} },
-		Long: `Remove the pulled images that no jail uses, their cached layers, and what
-interrupted pulls have downloaded. An imported image stays while it has a name,
-because it could not be pulled again.
+		Long: `Remove the pulled images that no jail uses, their cached layers, and the partial
+downloads of interrupted pulls. An imported image is kept as long as it has a
+name, because Keel could not pull it again.
 
-Without this command, each service keeps only its last three images.`,
+Keel also removes old images automatically, but keeps the last three images of
+each service or jail.`,
 		Example: "  keel image prune",
 		Run:     pruneImages,
 	}}
@@ -70,8 +74,8 @@ Without this command, each service keeps only its last three images.`,
 
 type pruneSettings struct {
 	Client
-	Force bool `flag:"force" short:"f" usage:"for scripts that were written for Docker: Keel never asks"`
-	All   bool `flag:"all" short:"a" usage:"for scripts that were written for Docker: Keel always includes tagged images"`
+	Force bool `flag:"force" short:"f" usage:"has no effect, because Keel never asks for confirmation; accepted for compatibility with Docker"`
+	All   bool `flag:"all" short:"a" usage:"has no effect, because Keel always includes tagged images; accepted for compatibility with Docker"`
 }
 
 func pruneImages(ctx context.Context, env plugin.Env, s any) error {

@@ -129,7 +129,7 @@ func parse[T any](docs []plugin.Doc, read func(*document.Value) (*T, error)) (al
 
 		name := doc.Value.Get("metadata").Get("name").Text
 		if source, again := first[name]; again {
-			errs[i] = report.Invalid(fmt.Errorf("metadata.name: %s %s is in %s already",
+			errs[i] = report.Invalid(fmt.Errorf("metadata.name: %s %s is already declared in %s",
 				strings.ToLower(doc.Value.Get("kind").Text), name, source))
 			continue
 		}

@@ -63,7 +63,7 @@ func TestKinds_validate(t *testing.T) {
 			}{
 				{0, ""},
 				{3, `metadata.name: "Bad" may only contain`},
-				{3, "metadata.name: " + strings.ToLower(kind.Name) + " " + name + " is in good.yaml already"},
+				{3, "metadata.name: " + strings.ToLower(kind.Name) + " " + name + " is already declared in good.yaml"},
 				{2, "is duplicated, first in line 1"},
 				{0, ""},
 			}

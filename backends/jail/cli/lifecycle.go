@@ -37,14 +37,17 @@ func lifecycleCommands() []plugin.Command {
 	return []plugin.Command{
 		control("stop", jailapi.StopJail, "stop jails gracefully and keep them stopped"),
 		control("start", jailapi.StartJail, "start stopped or finished jails"),
-		control("restart", jailapi.RestartJail, "restart jails gracefully, on the same node and image"),
+		control("restart", jailapi.RestartJail, "restart jails gracefully, on the same node and with the same image"),
 		{
 			Name:     "jail-agent shutdown",
 			Summary:  "stop all jails before the host shuts down",
 			Settings: kindSettings,
 			Run:      shutdown,
-			Long:     "Stop all jails gracefully and wait for them. They start again with the next agent.\nThe shipped service files run this when the host shuts down.",
-			Example:  "  keel jail-agent shutdown",
+			Long: `Stop all jails gracefully, and wait until they have stopped. The jails start
+again the next time that the agent starts.
+
+The service files that come with Keel run this command when the host shuts down.`,
+			Example: "  keel jail-agent shutdown",
 		},
 	}
 }

@@ -137,7 +137,8 @@ func openListed(dir *os.Root, base string, listed fs.FileInfo) (*os.File, error)
 	if opened, err := file.Stat(); err != nil || !os.SameFile(opened, listed) {
 		_ = file.Close() // read-only
 
-		return nil, fmt.Errorf("%s was replaced while it was copied: try again", document.Quote(path.Join(dir.Name(), base)))
+		return nil, fmt.Errorf("%s was replaced while it was being copied: try again",
+			document.Quote(path.Join(dir.Name(), base)))
 	}
 
 	return file, nil

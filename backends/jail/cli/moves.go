@@ -16,8 +16,8 @@ import (
 
 type moveSettings struct {
 	Client
-	Cancel           bool `flag:"cancel" usage:"abort the move of the volume, unless the other node has taken over"`
-	DiscardSnapshots bool `flag:"discard-snapshots" usage:"allow a move to delete manual snapshots, and those from before restores"`
+	Cancel           bool `flag:"cancel" usage:"abort the move of the volume, unless the new node has already taken over"`
+	DiscardSnapshots bool `flag:"discard-snapshots" usage:"allow a move to delete manual snapshots, and the snapshots taken before restores"`
 }
 
 func moveCommands() []plugin.Command {
@@ -26,12 +26,15 @@ func moveCommands() []plugin.Command {
 		Args:    "NAME [NODE]",
 		Summary: "move a volume and its jails to another node",
 		Long: `Move a volume to another node of the cluster, together with its jails and their
-other volumes. It is copied while the jails run. They are then stopped, the rest
-is copied, and they start on the other node. The old copy is deleted once they
-are ready. Without NODE, the control plane chooses one.
+other volumes. Without NODE, the control plane chooses the new node.
 
-If the move fails before the other node has taken over, the jails run where they
-were. It continues if this command is interrupted.`,
+Keel copies the data while the jails keep running. It then stops the jails,
+copies the remaining changes, and starts the jails on the new node. The old copy
+is deleted once the jails are ready.
+
+If the move fails before the new node has taken over, the jails run on the old
+node again. Interrupting this command does not stop the move. To abort the move,
+use --cancel.`,
 		Example:  "  keel volume move db-0-data node-2 --timeout 1h\n  keel volume move db-0-data --cancel",
 		Settings: func() any { return &moveSettings{Client: defaultClient()} },
 		Complete: completeVolumes,
@@ -150,7 +153,7 @@ func describeMove(move clusterapi.Move) string {
 	case clusterapi.MoveCopying:
 		return fmt.Sprintf("copying to %s, %d MiB so far", move.To, move.Bytes>>20)
 	case clusterapi.MoveStopping:
-		return "stopping its jails, and copying the rest"
+		return "stopping its jails, and copying the remaining changes"
 	case clusterapi.MoveSwitching, clusterapi.MoveStarting:
 		return fmt.Sprintf("starting its jails on %s, while %s keeps the old copy", move.To, move.From)
 	case clusterapi.MoveCleaning:

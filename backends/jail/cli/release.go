@@ -23,12 +23,16 @@ func composeRollbackCommand() plugin.Command {
 	return composeCommand(plugin.Command{
 		Name:    "rollback",
 		Summary: "return the application to its previous release",
-		Long: `Return the services and Ingresses that the last keel compose up has changed to
-their previous versions, with the previous images and passwords. The agent has
-stored those, so this needs no registry, and with -p it reads no file.
+		Long: `Undo the last keel compose up that changed the application. The services and
+Ingresses that it changed return to their previous versions, with the previous
+images and passwords.
 
-No job runs again, and no data is restored. A service with a writable volume
-keeps its new version. This command only works on a single host.`,
+The agent has stored the previous versions, so a rollback needs no registry. If
+you name the application with -p, it needs no Compose file either.
+
+A rollback does not run jobs again, and does not restore data. A service with a
+writable volume keeps its new version, because that version may have changed the
+data. This command only works on a single host.`,
 		Example: "  keel compose rollback\n  keel compose -p shop rollback",
 	}, rollbackSettings{ProjectSettings: projectSettings()}, (*rollbackSettings).run)
 }
@@ -40,7 +44,7 @@ type rollbackSettings struct {
 func (s *rollbackSettings) run(ctx context.Context, env plugin.Env) error {
 	switch {
 	case len(env.Args) > 0:
-		return usage("a release is rolled back as a whole: name no service")
+		return usage("a release is rolled back as a whole: run the command without service names")
 	case s.Context != "":
 		return usage("a cluster rolls back one service at a time: run keel rollout undo service/NAME")
 	}
@@ -100,7 +104,8 @@ func (c *Client) awaitRollback(ctx context.Context, env plugin.Env, name string)
 		return release.State == jailapi.ReleaseRolledBack, err
 	})
 	if err != nil {
-		return release, fmt.Errorf("the rollback has not finished (%w), and the agent continues it: see keel compose ps", err)
+		return release, fmt.Errorf("the rollback has not finished (%w), and the agent continues it in the "+
+			"background: see keel compose ps", err)
 	}
 
 	return release, nil

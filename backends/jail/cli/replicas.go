@@ -132,7 +132,8 @@ func (s *logsSettings) copyAll(
 	ctx context.Context, to io.Writer, jails []jailapi.JailStatus, prefix func(jail string) string,
 ) error {
 	if s.Follow && len(jails) > maxFollowed {
-		return usage(fmt.Sprintf("these are more than %d jails: follow fewer", maxFollowed))
+		return usage(fmt.Sprintf("cannot follow the logs of more than %d jails: "+
+			"select fewer jails, or leave out --follow", maxFollowed))
 	}
 
 	lines := &linePrinter{out: escapedOnTerminal(to)}

@@ -25,8 +25,8 @@ import (
 
 type repositorySettings struct {
 	Client
-	Secret  string `flag:"secret" usage:"Secret of the repository, if the volume has no backup plan here"`
-	FromEnv bool   `flag:"from-env" usage:"take the repository from RESTIC_REPOSITORY, RESTIC_PASSWORD and the variables of its storage"`
+	Secret  string `flag:"secret" usage:"Secret that describes the repository; needed if no backup is declared for the volume on this host or cluster"`
+	FromEnv bool   `flag:"from-env" usage:"read the repository settings from the environment: RESTIC_REPOSITORY, RESTIC_PASSWORD and the variables for the storage provider"`
 }
 
 func (s *repositorySettings) namesRepository() bool { return s.Secret != "" || s.FromEnv }
@@ -69,7 +69,7 @@ func (s *repositorySettings) findSecret(ctx context.Context, owner string, mayDe
 	}
 
 	if len(candidates) > 1 {
-		return usage("there are several repositories: give --secret one of " + strings.Join(candidates, ", "))
+		return usage("there are several repositories: set --secret to one of " + strings.Join(candidates, ", "))
 	}
 
 	s.Secret = cmp.Or(append(candidates, s.Secret)...)

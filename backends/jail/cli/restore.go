@@ -20,33 +20,36 @@ import (
 
 type restoreSettings struct {
 	repositorySettings
-	From             string   `flag:"from" usage:"volume or application whose backup or snapshot is restored, if that is not NAME"`
-	Application      bool     `flag:"application" usage:"NAME is an application: restore all its volumes that have backups"`
-	TakeOver         bool     `flag:"take-over" usage:"declare that the original is gone for good, and continue its backups"`
-	Replace          bool     `flag:"replace" usage:"replace the content of an existing volume, and keep that as a snapshot"`
-	SkipOthers       bool     `flag:"skip-others" usage:"leave the other volumes of the snapshot as they are"`
-	StartEmpty       []string `flag:"start-empty" usage:"in a cluster: lost volume whose data is discarded, because it has no backup"`
+	From             string   `flag:"from" usage:"volume or application whose backup or snapshot is restored; default: NAME"`
+	Application      bool     `flag:"application" usage:"treat NAME as an application, and restore all of its volumes that have backups"`
+	TakeOver         bool     `flag:"take-over" usage:"declare that the original volume is gone for good, so that the restored volume continues its backups"`
+	Replace          bool     `flag:"replace" usage:"replace the content of an existing volume; the previous content is kept as a snapshot"`
+	SkipOthers       bool     `flag:"skip-others" usage:"restore only NAME, and not the other volumes in the snapshot"`
+	StartEmpty       []string `flag:"start-empty" usage:"in a cluster: name of a lost volume without a backup, which starts empty; its data is discarded"`
 	AllowUnencrypted bool     `flag:"allow-unencrypted" usage:"restore the backup of an encrypted dataset into one without encryption"`
-	Yes              bool     `flag:"yes" usage:"confirm the loss of data; NAME lacks what was written after the backup or snapshot"`
+	Yes              bool     `flag:"yes" usage:"confirm the loss of data; the restored volume does not contain what was written after the backup or snapshot"`
 }
 
 func restoreCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "volume restore",
 		Args:    "NAME [SNAPSHOT|BACKUP...]",
-		Summary: "restore a snapshot or a backup, under any name",
-		Long: `Fill the volume NAME from a snapshot, from the backup with an ID, or from the
-latest backup. The repository is only read.
+		Summary: "restore a snapshot or a backup into the same or another volume",
+		Long: `Restore the volume NAME from a snapshot, or from the backup with the given ID.
+If you name neither, the latest backup is restored. A restore does not change
+the repository.
 
-If NAME exists, its jails are stopped meanwhile, and its content becomes a
-snapshot. Unless you name one of its own snapshots or backups, add --replace. The
-command then waits until those jails are ready.
+If NAME exists, Keel stops its jails during the restore, keeps the previous
+content as a snapshot, and waits until the jails are ready again. You must add
+--replace, unless you name one of the volume's own snapshots or backups.
 
-If this host or cluster has lost NAME, it continues from the backup. In a cluster,
-first declare its node lost. The other volumes of its jails come along.
+If this host or cluster has lost the volume NAME, Keel recovers the volume from
+the backup, together with the other volumes of its jails. In a cluster, first
+run keel cluster declare-lost for the volume's node.
 
-Otherwise NAME is a new volume with backups of its own, and nothing happens to the
-original. If that is gone for good, add --take-over.`,
+In all other cases, NAME becomes a new, independent volume with its own backups,
+and the original volume is not affected. If the original is gone for good, add
+--take-over, so that the new volume continues the original's backups.`,
 		Example: `  keel volume restore shop-data 20261226-170102-manual --yes
   keel volume restore shop-data 4bba301e --yes
   keel volume restore staging --application --from shop
@@ -78,15 +81,18 @@ func restoreVolume(ctx context.Context, env plugin.Env, settings any) error {
 
 	switch {
 	case s.TakeOver && s.From != "":
-		return usage("a volume can only take over under its own name: leave out --from or --take-over")
+		return usage("--take-over only works if the volume is restored under its own name: leave out --from or --take-over")
 	case len(ids) == 1 && !backupID.MatchString(ids[0]):
 		return s.restoreSnapshot(ctx, env, name, ids[0])
 	case s.Application && len(s.StartEmpty) > 0:
-		return usage("--start-empty is for one volume: use keel volume promote --empty for the others")
+		return usage("--start-empty cannot be used with --application: " +
+			"use keel volume promote --empty for each volume that has no backup")
 	case s.Context == "" && !s.Application && (len(ids) > 1 || len(s.StartEmpty) > 0):
-		return usage("on a host, restore one volume at a time, from one backup")
+		return usage("several backup IDs and --start-empty only work in a cluster: " +
+			"on a single host, restore one volume at a time, from one backup")
 	case !s.isConfirmed():
-		return usage(name + " would lack what was written after the backup, and its jails stop meanwhile: confirm with --yes")
+		return usage(name + " would lack what was written after the backup, " +
+			"and its jails would be stopped during the restore: confirm with --yes")
 	}
 
 	original := cmp.Or(s.From, name)
@@ -128,7 +134,8 @@ func (s *restoreSettings) isUnknown(ctx context.Context, volume string) bool {
 
 func (s *restoreSettings) restoreSnapshot(ctx context.Context, env plugin.Env, name, snapshot string) error {
 	if s.Application || s.TakeOver || s.namesRepository() || len(s.StartEmpty) > 0 {
-		return usage(fmt.Sprintf("%q is not the ID of a backup, which these flags need: see keel volume backups", snapshot))
+		return usage(fmt.Sprintf("%q is not the ID of a backup, but --application, --take-over, --secret, "+
+			"--from-env and --start-empty only work with backups: see keel volume backups", snapshot))
 	}
 
 	if !s.isConfirmed() {
@@ -141,7 +148,8 @@ func (s *restoreSettings) restoreSnapshot(ctx context.Context, env plugin.Env, n
 			volumes = []string{name}
 		}
 
-		return usage(fmt.Sprintf("this would replace the content of %s, and stop the jails meanwhile: confirm with --yes",
+		return usage(fmt.Sprintf("this would replace the content of %s, and stop the jails during the restore: "+
+			"confirm with --yes",
 			strings.Join(volumes, ", ")))
 	}
 
@@ -173,7 +181,7 @@ func (s *restoreSettings) awaitUsers(ctx context.Context, env plugin.Env, volume
 
 		// NotFound is not an error here, because a control plane only knows the volumes that its jails have used.
 		if err != nil && exitCode(err) != report.ExitNotFound {
-			return fmt.Errorf("%s is restored, but whether its jails work is unknown: %w", name, err)
+			return fmt.Errorf("%s is restored, but Keel cannot check whether its jails work: %w", name, err)
 		}
 
 		// Poll the node directly, because the control plane may still report the jails' status from before the restore.
@@ -263,7 +271,7 @@ func (s *restoreSettings) restoreBackup(ctx context.Context, env plugin.Env, nam
 func (s *restoreSettings) awaitRecovered(ctx context.Context, env plugin.Env, recovered jailapi.Recovered) error {
 	for _, jail := range recovered.Jails {
 		if err := s.awaitRecoveredJail(ctx, env, jail, recovered.Node); err != nil {
-			return fmt.Errorf("the data is on %s, but jail %s is not ready: %w", recovered.Node, jail, err)
+			return fmt.Errorf("the data is restored on %s, but jail %s is not ready: %w", recovered.Node, jail, err)
 		}
 
 		_, _ = fmt.Fprintf(env.Out, "jail %s is ready on %s\n", jail, recovered.Node)
@@ -286,7 +294,7 @@ func printRecovered(out io.Writer, recovered jailapi.Recovered) {
 		}
 
 		if volume.Deferred && len(recovered.Jails) == 0 {
-			text += "; it is loaded when its jail starts"
+			text += "; the data is loaded when its jail starts"
 		}
 
 		if volume.Kept != "" {

@@ -93,7 +93,8 @@ func (a applicationRestore) choose(ctx context.Context, ids []string) ([]jailapi
 	}
 
 	if len(wanted) == 0 {
-		return nil, fmt.Errorf("the repository has no volume of application %q: keel volume backups lists what it has", a.from)
+		return nil, fmt.Errorf("the repository has no volume of application %q: "+
+			"keel volume backups lists the volumes in the repository", a.from)
 	}
 
 	return backup.Select(wanted, byVolume, ids)
@@ -117,7 +118,7 @@ func (a applicationRestore) plan(ctx context.Context, backups []jailapi.Backup) 
 		case !exists, a.settings.Replace, !a.isAvailable(ctx, volume):
 			planned[name] = chosen
 		case (isSame || isCopy) && volume.Problem == "":
-			_, _ = fmt.Fprintf(a.env.Out, "%s is there already, and stays as it is without --replace\n", name)
+			_, _ = fmt.Fprintf(a.env.Out, "%s already exists and was not restored; to overwrite it, add --replace\n", name)
 		default:
 			return nil, &report.ExitError{Code: report.ExitConflict, Err: backup.NameInUse(name, chosen)}
 		}
@@ -142,7 +143,7 @@ func (a applicationRestore) destinationOf(b jailapi.Backup) (string, error) {
 	}
 
 	if !follows || b.Directory {
-		return "", usage(fmt.Sprintf("the name of volume %q does not follow from that of its application: "+
+		return "", usage(fmt.Sprintf("cannot derive a name in the new application for volume %q: "+
 			"restore each volume with keel volume restore NEW --from OLD", b.Volume))
 	}
 

@@ -16,7 +16,7 @@ import (
 
 type undoSettings struct {
 	Client
-	ToRevision int `flag:"to-revision" usage:"the revision to return to; default: the last good one"`
+	ToRevision int `flag:"to-revision" usage:"the revision to return to; default: the last revision that worked"`
 }
 
 // RolloutKinds returns the kinds that keel rollout addresses in a jail cluster.
@@ -26,7 +26,8 @@ func RolloutKinds() []plugin.RolloutKind {
 		Aliases: []string{"services"},
 		Actions: map[plugin.RolloutVerb]plugin.RolloutAction{
 			plugin.RolloutStatus: {
-				Long:     "For a Service, this waits until the update is complete, and fails if it has failed.",
+				Long: `For a Service, this command waits until the update is complete. It fails if the
+update has failed.`,
 				Example:  "  keel rollout status service/web",
 				Settings: kindSettings,
 				Run:      rolloutStatus,
@@ -37,13 +38,14 @@ func RolloutKinds() []plugin.RolloutKind {
 				Run:      rolloutHistory,
 			},
 			plugin.RolloutUndo: {
-				Long:     "A Service gets the template and the image digest of that revision.",
+				Long:     `A Service returns to the template and the image digest of the chosen revision.`,
 				Example:  "  keel rollout undo service/web",
 				Settings: func() any { return &undoSettings{Client: defaultClient()} },
 				Run:      rolloutUndo,
 			},
 			plugin.RolloutRestart: {
-				Long:     "The tag of a Service's image is resolved again, and its replicas spread over\nthe nodes.",
+				Long: `For a Service, Keel resolves the image tag again, replaces all replicas, and
+spreads them over the nodes.`,
 				Example:  "  keel rollout restart service/web",
 				Settings: kindSettings,
 				Run:      rolloutRestart,

@@ -20,7 +20,7 @@ func TestApplySecret_waitsForTheTrialOfItsUser(t *testing.T) {
 
 	doc := read(t, "db.yaml", "{apiVersion: keel/v1, kind: Secret, metadata: {name: db}, stringData: {a: b}}")
 
-	const outdated = "jail/web: it still has the earlier values: see keel get jails web, and apply the Secret again"
+	const outdated = "jail/web: the jail still uses the earlier values of the Secret: see keel get jails web, and apply the Secret again"
 
 	for name, tt := range map[string]struct {
 		before   string // the failed update in the first status

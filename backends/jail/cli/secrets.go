@@ -166,7 +166,8 @@ func (c *Client) checkDelivered(ctx context.Context, secretName, jail string) er
 	}
 
 	if slices.Contains(status.Outdated, id(jail)) {
-		return fmt.Errorf("it still has the earlier values: see keel get jails %s, and apply the Secret again", jail)
+		return fmt.Errorf("the jail still uses the earlier values of the Secret: "+
+			"see keel get jails %s, and apply the Secret again", jail)
 	}
 
 	return nil

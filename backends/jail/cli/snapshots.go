@@ -21,7 +21,7 @@ import (
 
 type snapshotSettings struct {
 	Client
-	MaxPause time.Duration `flag:"max-pause" usage:"on Linux: how long jails may be paused, after which they resume and the command fails"`
+	MaxPause time.Duration `flag:"max-pause" usage:"on Linux: how long the jails may be paused; after that time, they resume and the command fails"`
 }
 
 type exportSettings struct {
@@ -31,7 +31,7 @@ type exportSettings struct {
 
 type importSettings struct {
 	Client
-	Replace bool `flag:"replace" usage:"replace the content of an existing volume, and keep that as a snapshot"`
+	Replace bool `flag:"replace" usage:"replace the content of an existing volume; the previous content is kept as a snapshot"`
 }
 
 func defaultSnapshotSettings() snapshotSettings {
@@ -51,10 +51,12 @@ func snapshotCommands() []plugin.Command {
 		Name:    "volume snapshot",
 		Args:    "NAME",
 		Summary: "take a snapshot of a volume",
-		Long: `Capture a volume, and at the same instant all other volumes of its jails.
+		Long: `Take a snapshot of a volume. The snapshot also includes all other volumes of the
+jails that use this volume, at the same instant.
 
-FreeBSD takes a ZFS snapshot. Linux copies the files while the jails run, with
-reflinks if the file system has them, and pauses the jails for the remainder.`,
+On FreeBSD, this is a ZFS snapshot. On Linux, Keel copies the files while the
+jails run, and then pauses the jails to copy the remaining changes. The copy
+uses reflinks if the file system supports them.`,
 		Example:  "  keel volume snapshot postgres-data",
 		Settings: func() any { return new(defaultSnapshotSettings()) },
 		Complete: completeVolumes,
@@ -71,8 +73,11 @@ reflinks if the file system has them, and pauses the jails for the remainder.`,
 		Name:    "volume export",
 		Args:    "NAME FILE|-",
 		Summary: "write a volume to a tar archive",
-		Long: `Write a volume to a tar archive, as it is at one instant or in a snapshot. FILE
-appears only when it is complete. It can be - for standard output.`,
+		Long: `Write a volume to a tar archive. The archive holds the content of the volume at
+one instant. With --snapshot, it holds the content of that snapshot instead.
+
+FILE is only created once the archive is complete. Use - as FILE to write to
+standard output.`,
 		Example:  "  keel volume export postgres-data data.tar\n  keel volume export postgres-data - | zstd >data.tar.zst",
 		Settings: func() any { return &exportSettings{snapshotSettings: defaultSnapshotSettings()} },
 		Complete: completeVolumes,
@@ -80,10 +85,13 @@ appears only when it is complete. It can be - for standard output.`,
 	}, {
 		Name:    "volume import",
 		Args:    "NAME FILE|-",
-		Summary: "fill a volume from a tar archive",
-		Long: `Create a volume from a tar archive, which may be compressed. Nothing changes
-unless the whole archive is valid. FILE can be - for standard input. In a
-cluster, a new volume needs --node.`,
+		Summary: "create or replace a volume from a tar archive",
+		Long: `Create a volume from a tar archive, which may be compressed. To overwrite an
+existing volume, add --replace. Nothing is changed unless the whole archive is
+valid.
+
+Use - as FILE to read standard input. In a cluster, choose the node for a new
+volume with --node.`,
 		Example:  "  keel volume import postgres-copy data.tar\n  keel volume import postgres-data data.tar --replace",
 		Settings: func() any { return &importSettings{Client: defaultClient()} },
 		Complete: completeVolumes,
@@ -139,7 +147,7 @@ func takeSnapshot(ctx context.Context, env plugin.Env, settings any) error {
 	s := settings.(*snapshotSettings)
 
 	if len(env.Args) != 1 {
-		return usage("name one volume, as keel volume list prints them")
+		return usage("name one volume; keel volume list shows the names")
 	}
 
 	query := url.Values{"maxPause": {s.MaxPause.String()}}
@@ -161,7 +169,7 @@ func takeSnapshot(ctx context.Context, env plugin.Env, settings any) error {
 
 func listSnapshots(ctx context.Context, env plugin.Env, s any) error {
 	if len(env.Args) != 1 {
-		return usage("name one volume, as keel volume list prints them")
+		return usage("name one volume; keel volume list shows the names")
 	}
 
 	snapshots, err := fetch[[]jailapi.Snapshot](ctx, s.(*Client), jailapi.GetSnapshots, env.Args[0], nil)
@@ -247,7 +255,7 @@ func exportVolume(ctx context.Context, env plugin.Env, settings any) error {
 
 	file := env.Args[1]
 	if file == "-" && report.IsTerminal(env.Out) {
-		return usage("an archive is not for a terminal: redirect the output, or name a file")
+		return usage("cannot write an archive to a terminal: redirect the output, or name a file")
 	}
 
 	var to localPath

@@ -18,7 +18,7 @@ import (
 
 type topSettings struct {
 	Client
-	SortBy string `flag:"sort-by" enum:"name|cpu|memory|disk" usage:"order of the jails"`
+	SortBy string `flag:"sort-by" enum:"name|cpu|memory|disk" usage:"column to sort the jails by"`
 	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
 }
 
@@ -26,11 +26,13 @@ func topCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "top",
 		Summary: "show the CPU, memory and disk that each jail uses",
-		Long: `Show the CPU, memory and disk that each jail uses. This takes a second, over
-which the CPU is averaged; 1.00 is one core. ROOT is what the jail has written
-outside its volumes. A value that could not be measured is shown as "-".
+		Long: `Show the CPU, memory and disk space that each jail uses.
 
-In a cluster, every node is asked, or the one that --node names.`,
+CPU is the average over one second, and 1.00 means one full core. ROOT is the
+amount of data that the jail has written outside its volumes. A value that could
+not be measured is shown as "-".
+
+In a cluster, this command asks every node, unless you select one with --node.`,
 		Example: "  keel top\n  keel top --sort-by memory",
 		Settings: func() any {
 			return &topSettings{Client: defaultClient(), SortBy: "name", Output: "text"}

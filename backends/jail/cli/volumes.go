@@ -29,10 +29,13 @@ func volumeCommands() []plugin.Command {
 		Name:    "volume rm",
 		Args:    "NAME",
 		Summary: "destroy a volume and its data",
-		Long: `Destroy a volume of jails with its data and its snapshots. Deleting a jail keeps
-its volumes, so that the next jail of that name has them.
+		Long: `Destroy a volume, with its data and its snapshots.
 
-With --snapshot, destroy only that snapshot, for all volumes that it has.`,
+Deleting a jail does not delete its volumes, so that a new jail with the same
+name finds the data again. Use this command when you no longer need the data.
+
+With --snapshot, destroy only that snapshot. If the snapshot includes several
+volumes, it is destroyed for all of them.`,
 		Example: "  keel volume rm web-data --yes\n  keel volume rm web-data --snapshot 20261226-170102-manual --yes",
 		Settings: func() any {
 			return &removeVolumeSettings{Client: defaultClient()}
@@ -45,13 +48,16 @@ With --snapshot, destroy only that snapshot, for all volumes that it has.`,
 		Name:    "volume set-owner",
 		Args:    "host|cluster NAME...",
 		Summary: "hand volumes over from a host to its cluster, or back",
-		Long: `Hand volumes over from a host to its cluster, or back. Run this command as root on
-the node that has the volumes, after you have deleted their jails.
+		Long: `Hand volumes over from a host to its cluster, or back. First delete the jails
+that use the volumes. Then run this command as root on the node that stores the
+volumes.
 
-A volume belongs to whoever created it: root on the host, or the cluster. A jail can
-mount only the volumes of its own owner, and the cluster's operators cannot read or
-change the volumes of the host. Scheduled backups of a volume end with the change,
-and resume when a jail of the new owner declares them.`,
+A volume belongs to whoever created it: either root on the host, or the cluster.
+A jail can only mount volumes that have the same owner as the jail. The
+cluster's operators cannot read or change the volumes of the host.
+
+Changing the owner ends the scheduled backups of a volume. The backups resume
+when a jail of the new owner declares them.`,
 		Example:  "  keel volume set-owner cluster shop-data shop-uploads --context-file=",
 		Settings: func() any { return new(defaultClient()) },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
@@ -73,7 +79,7 @@ and resume when a jail of the new owner declares them.`,
 
 func removeVolume(ctx context.Context, env plugin.Env, s *removeVolumeSettings) error {
 	if len(env.Args) != 1 {
-		return usage("name one volume, as keel volume list prints them")
+		return usage("name one volume; keel volume list shows the names")
 	}
 
 	if s.Snapshot != "" {
@@ -121,7 +127,8 @@ func setVolumeOwners(ctx context.Context, env plugin.Env, c *Client) error {
 // checkMayHandOver fails if the client would send its requests to a control plane.
 func (c *Client) checkMayHandOver() error {
 	if c.Context != "" {
-		return usage("only root on a node can hand its volumes over: run the command there with --context-file=")
+		return usage("only root on a node can hand its volumes over: " +
+			"run the command on that node, with an empty --context-file=")
 	}
 
 	return nil

@@ -98,7 +98,8 @@ func (s *server) authorize(r *request, endpoint jailapi.Endpoint) error {
 			return jailapi.Unavailable.Errorf("%v", err)
 		}
 
-		return jailapi.Unavailable.Errorf("lost access to the store, which may lack a quorum or disk space")
+		return jailapi.Unavailable.Errorf(
+			"the control plane lost access to the store, which may lack a quorum or disk space")
 	}
 
 	if endpoint.Allows(jailapi.Anonymous) {

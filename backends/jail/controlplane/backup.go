@@ -168,9 +168,10 @@ func (s *server) collectBackupMetrics(out chan<- prometheus.Metric) {
 	status := t.backups.Status()
 	number := map[bool]int64{true: 1}
 
-	gauge("keel_cluster_backup_failing", "Whether the last attempt of a backup has failed.", number[status.Err != nil])
-	gauge("keel_cluster_backup_pending", "Whether the last backup lacks a change.", number[status.Version.Revision < t.durable.Load()])
-	gauge("keel_cluster_backup_timestamp_seconds", "When this leader has made its last backup.", max(0, status.Saved.Unix()))
+	gauge("keel_cluster_backup_failing", "Whether the last backup attempt failed.", number[status.Err != nil])
+	gauge("keel_cluster_backup_pending", "Whether the cluster has changed since the last backup.",
+		number[status.Version.Revision < t.durable.Load()])
+	gauge("keel_cluster_backup_timestamp_seconds", "When this leader made its last backup.", max(0, status.Saved.Unix()))
 }
 
 func readArchive(path string) (backup.Archive, error) {
@@ -212,7 +213,8 @@ func importStore(ctx context.Context, env plugin.Env, set storeSettings) error {
 
 	isSecret := func(key string) bool { return strings.HasPrefix(key, state.SecretPrefix) }
 	if slices.ContainsFunc(state.SortedKeys(archive.Records), isSecret) {
-		_, _ = fmt.Fprintln(env.Out, "Its Secrets are encrypted. Put their key back first: see --secret-key-file.")
+		_, _ = fmt.Fprintln(env.Out, "The imported Secrets are encrypted. Before you start the control plane, "+
+			"restore their key file: see --secret-key-file.")
 	}
 
 	return nil

@@ -45,7 +45,7 @@ const (
 )
 
 type storeSettings struct {
-	StateDir      string   `flag:"state-dir" usage:"directory for the state of the daemon; holds the embedded store and the operator context"`
+	StateDir      string   `flag:"state-dir" usage:"directory for the control plane's state; holds the embedded store and the operator context"`
 	Store         string   `flag:"store" enum:"bolt|etcd" usage:"where to keep the cluster's state"`
 	EtcdEndpoints []string `flag:"etcd-endpoints" usage:"client URLs of the etcd members"`
 	EtcdPrefix    string   `flag:"etcd-prefix" usage:"key prefix in etcd"`
@@ -60,18 +60,18 @@ type importSettings struct {
 
 type settings struct {
 	storeSettings
-	Addr              string        `flag:"addr" usage:"address of the cluster API"`
-	Advertise         []string      `flag:"advertise-addr" usage:"HOST:PORT at which the cluster reaches this process; list every control plane; default: this one"`
+	Addr              string        `flag:"addr" usage:"address on which the cluster API listens"`
+	Advertise         []string      `flag:"advertise-addr" usage:"HOST:PORT at which the cluster reaches this process; users reach the control plane there too; with several control planes, list them all; default: this one's address"`
 	ClusterCIDR       string        `flag:"cluster-cidr" usage:"IPv4 range from which each node gets a /24"`
 	ServiceCIDR       string        `flag:"service-cidr" usage:"IPv4 range for the virtual IPs of services"`
-	Network           string        `flag:"network" usage:"how jail traffic gets to other nodes: routed, or wireguard for an encrypted mesh; default: as before, at first routed"`
+	Network           string        `flag:"network" usage:"how jail traffic reaches other nodes: routed, or wireguard for an encrypted mesh; default: the cluster's current mode, or routed for a new cluster"`
 	HeartbeatInterval time.Duration `flag:"heartbeat-interval" usage:"time between the heartbeats of a node"`
-	NodeTimeout       time.Duration `flag:"node-timeout" usage:"time without a heartbeat after which a node is dead"`
-	OutageTimeout     time.Duration `flag:"outage-timeout" usage:"how long jails stay on dead nodes if more than a third of the nodes are unreachable"`
-	SecretKeyFile     string        `flag:"secret-key-file" usage:"file with the key that encrypts Secrets; default: secret.key in state-dir, created unless the store is etcd"`
+	NodeTimeout       time.Duration `flag:"node-timeout" usage:"time without a heartbeat after which a node is marked Dead"`
+	OutageTimeout     time.Duration `flag:"outage-timeout" usage:"how long to wait before moving jails off dead nodes if more than a third of the nodes are unreachable"`
+	SecretKeyFile     string        `flag:"secret-key-file" usage:"file with the key that encrypts Secrets; default: secret.key in --state-dir, which is created automatically unless the store is etcd"`
 	BackupCredentials string        `flag:"backup-credentials" usage:"file with mode 0600 and the NAME=VALUE settings of the control plane's restic repository"`
-	BackupInterval    time.Duration `flag:"backup-interval" usage:"time between backups while the cluster changes; otherwise it gets one a day"`
-	MaxConnections    int           `flag:"max-connections" usage:"connection limit of each TCP address; each node needs one"`
+	BackupInterval    time.Duration `flag:"backup-interval" usage:"time between backups while the cluster's state is changing; an unchanged cluster is backed up once a day"`
+	MaxConnections    int           `flag:"max-connections" usage:"maximum number of connections to each TCP address; each node needs one connection"`
 	MetricsAddr       string        `flag:"metrics-addr" usage:"address for /metrics; 0 disables it"`
 	HealthAddr        string        `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
 }
@@ -97,11 +97,16 @@ func Commands() []plugin.Command {
 	return []plugin.Command{{
 		Name:    "controlplane",
 		Summary: "run the cluster control plane",
-		Long: `Schedule jails and services across hosts.
+		Long: `Run the control plane of a jail cluster. The control plane stores the documents
+that you apply, and assigns jails and services to the cluster's nodes.
 
-The first start creates a certificate authority and an operator context, and
-prints the command with which a host joins. It includes a token only on a
-terminal. For the Kubernetes controller, see
+On its first start, the control plane creates a certificate authority and an
+operator context: the file operator.json in --state-dir, which holds your
+credentials for managing the cluster. It also prints the command that joins a
+host to the cluster. That command includes a join token only if the output is a
+terminal. Otherwise, create a token with keel cluster token.
+
+For the Kubernetes controller, see
 keel controlplane --backend kubernetes --help.`,
 		Example:  "  keel controlplane --advertise-addr 192.0.2.10:7620",
 		Settings: func() any { return new(defaultSettings()) },
@@ -109,10 +114,14 @@ keel controlplane --backend kubernetes --help.`,
 			return run(ctx, env, *s.(*settings))
 		},
 	}, {
-		Name:     "cluster import",
-		Args:     "FILE",
-		Summary:  "load a file from keel cluster export into an empty store",
-		Long:     "Load a file from keel cluster export into an empty store. Without flags, this is the\nstore that the settings file or the environment selects for keel controlplane.",
+		Name:    "cluster import",
+		Args:    "FILE",
+		Summary: "load a file from keel cluster export into an empty store",
+		Long: `Load a file from keel cluster export into an empty store of a control plane.
+
+By default, the command writes to the store that keel controlplane would use,
+according to the settings file and the environment. To import into another
+store, use --state-dir, or --store etcd with the --etcd flags.`,
 		Example:  "  keel cluster import cluster.backup --state-dir /var/db/keel-restored",
 		Settings: func() any { return &importSettings{defaultSettings().storeSettings} },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
@@ -148,7 +157,7 @@ func (s settings) config() (cluster.Config, error) {
 
 	if s.HeartbeatInterval < 10*time.Millisecond || s.NodeTimeout < 3*s.HeartbeatInterval {
 		return cluster.Config{}, errors.New(
-			"heartbeat-interval must be at least 10ms, and node-timeout at least three times that")
+			"heartbeat-interval must be at least 10ms, and node-timeout at least three times heartbeat-interval")
 	}
 
 	if s.BackupInterval < time.Second {

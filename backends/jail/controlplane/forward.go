@@ -356,8 +356,8 @@ func (f forwarder) inspect(
 	lastErr := jailapi.UpstreamFailed.Errorf("no node is alive to resolve image %s: see keel get nodes", ref)
 	if len(logins) > 0 {
 		body = []byte(compact(logins))
-		lastErr = jailapi.UpstreamFailed.Errorf("no node may get the login to resolve image %s: "+
-			"one must be alive and uncordoned, and match the nodeSelector", ref)
+		lastErr = jailapi.UpstreamFailed.Errorf("no node may receive the registry login to resolve image %s: "+
+			"a node must be alive and uncordoned, and match the nodeSelector", ref)
 	}
 
 	for _, name := range candidates {

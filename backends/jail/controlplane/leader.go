@@ -177,7 +177,7 @@ func (s *server) resignIfIsolated(t *term) error {
 			return nil
 		}
 
-		const reason = "it does not hear from many nodes, and lets another control plane try"
+		const reason = "many nodes send no heartbeats to this control plane, so it lets another control plane lead"
 
 		s.resigned = s.env.Now()
 		c.Events().Record("cluster", clusterapi.LeaderResigned, reason)
@@ -230,8 +230,8 @@ func (s *server) bootstrap(t *term) error {
 
 	// Do not print a token when running as a service, because the output goes to a log that other users may read.
 	if !report.IsTerminal(s.env.Out) {
-		_, _ = fmt.Fprintf(s.env.Out, "To add a host, get a token from keel cluster token, and run there:\n"+
-			"  %s --token TOKEN\n", join)
+		_, _ = fmt.Fprintf(s.env.Out,
+			"To add a host, get a token from keel cluster token, and run this on the host:\n  %s --token TOKEN\n", join)
 
 		return nil
 	}
@@ -241,7 +241,7 @@ func (s *server) bootstrap(t *term) error {
 		return err
 	}
 
-	_, _ = fmt.Fprintf(s.env.Out, "To add one host within an hour:\n  %s --token %s\n", join, token)
+	_, _ = fmt.Fprintf(s.env.Out, "To add one host, run this on the host within an hour:\n  %s --token %s\n", join, token)
 
 	return nil
 }

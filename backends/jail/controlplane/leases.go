@@ -42,7 +42,7 @@ func (l *leases) acquire(repository, node string, now time.Time) (clusterapi.Lea
 
 	if !isHeld && l.countOf(node) >= maxLeasesPerNode {
 		return clusterapi.Lease{}, jailapi.NoCapacity.Errorf(
-			"node %s is creating %d other repositories", node, maxLeasesPerNode)
+			"node %s is already creating %d other repositories: try again later", node, maxLeasesPerNode)
 	}
 
 	if l.held == nil {

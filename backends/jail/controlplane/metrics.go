@@ -17,7 +17,8 @@ func (s *server) registry() *prometheus.Registry {
 	leader := prometheus.NewDesc("keel_cluster_leader", "Whether this control plane leads.", nil, nil)
 	nodes := prometheus.NewDesc("keel_cluster_nodes", "Nodes by status.", []string{"status"}, nil)
 	jails := prometheus.NewDesc("keel_cluster_jails", "Jails by readiness.", []string{"ready"}, nil)
-	frozen := prometheus.NewDesc("keel_cluster_moves_suspended", "Whether many nodes are unreachable.", nil, nil)
+	frozen := prometheus.NewDesc("keel_cluster_moves_suspended",
+		"Whether moves of jails are suspended because many nodes are unreachable.", nil, nil)
 	failed := prometheus.NewDesc("keel_cluster_services_failed", "Services whose last update has failed.", nil, nil)
 	degraded := prometheus.NewDesc("keel_cluster_services_degraded", "Services with too few ready replicas.", nil, nil)
 	paths := prometheus.NewDesc("keel_cluster_paths_broken", "Paths between live nodes that lose jail traffic.", nil, nil)

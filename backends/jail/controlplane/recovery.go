@@ -99,7 +99,8 @@ func (f forwarder) restoreBackup(r *request) (any, error) {
 	case node == "":
 		return f.recoverVolume(r, wanted, ids)
 	case len(ids) > 1 || len(wanted.StartEmpty) > 0:
-		return nil, jailapi.Invalid.Errorf("volume %s is not lost: give one backup, and leave out --start-empty", r.name)
+		return nil, jailapi.Invalid.Errorf("volume %s is not lost: specify only one backup, and leave out --start-empty",
+			r.name)
 	}
 
 	result, err := askAboutVolume[jailapi.Recovered](f, r, node, jailapi.RestoreBackup, source, wanted.Query(ids...))

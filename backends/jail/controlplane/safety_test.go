@@ -110,7 +110,7 @@ func TestSafety_badInput(t *testing.T) {
 		return err
 	}
 	for want, err := range map[string]error{
-		"move it away first":      joinErr,
+		"move the file away":      joinErr,
 		"must use https":          open("http://192.0.2.1:2379"),
 		"must not mix":            open("http://127.0.0.1:1", "https://127.0.0.1:2"),
 		"restore was interrupted": f.lead(t.Context(), map[string][]byte{state.RestoringKey: state.Encode(struct{}{})}, nil),

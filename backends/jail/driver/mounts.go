@@ -37,13 +37,15 @@ func CheckMount(list []storage.Mount, source, root, target string) (there bool, 
 	for _, one := range list {
 		switch {
 		case strings.HasPrefix(one.Target, target+"/"):
-			return false, fmt.Errorf("%s is mounted in it, at %s: %w", one.Source, one.Target, ErrExists)
+			return false, fmt.Errorf("%s is already mounted below the target, at %s: %w",
+				one.Source, one.Target, ErrExists)
 		case one.Source == Tmpfs: // every tmpfs is a separate file system, so it is never shared
 		case strings.HasPrefix(target, one.Target+"/") && strings.HasPrefix(one.Target, root+"/"):
 			for _, other := range list {
 				if other.Source == one.Source && other.Target != one.Target {
 					return false, fmt.Errorf(
-						"it lies in a shared volume, and %s is mounted at %s too: mount it elsewhere",
+						"the target is inside a shared volume, and %s is mounted at %s too: "+
+							"choose a mountPath outside that volume",
 						other.Source, other.Target)
 				}
 			}

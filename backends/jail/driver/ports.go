@@ -133,8 +133,8 @@ func CheckSourcePorts(published []apijail.Port) error {
 
 	for _, protocol := range []string{"tcp", "udp"} {
 		if first, last := SourcePorts(published, protocol); int(last)-int(first) < minimum-1 {
-			return ErrExists.Withf("spec.ports: the outgoing connections of jails need %d adjacent %s ports above 32767 "+
-				"that none publishes: choose lower host ports", minimum, protocol)
+			return ErrExists.Withf("spec.ports: the outgoing connections of jails need %d adjacent %s ports above "+
+				"32767 that no jail publishes: choose lower host ports", minimum, protocol)
 		}
 	}
 

@@ -49,8 +49,9 @@ func checkSubnet(subnet netip.Prefix) (remedy string, err error) {
 		for _, address := range addresses {
 			prefix, err := netip.ParsePrefix(address.String())
 			if err == nil && prefix.Overlaps(subnet) && !strings.HasPrefix(iface.Name, "keel") {
-				return fmt.Sprintf("%s overlaps %s of interface %s: set an unused subnet in the section jail-agent of "+
-					"/etc/keel/keel.yaml, and check it with --subnet", subnet, prefix, iface.Name), nil
+				return fmt.Sprintf("%s overlaps %s of interface %s: set an unused subnet in the section jail-agent "+
+					"of /etc/keel/keel.yaml, and pass the same subnet to this check with --subnet",
+					subnet, prefix, iface.Name), nil
 			}
 		}
 	}

@@ -11,8 +11,8 @@ import (
 const SnapshotRemedies = "declare a backup.dump, or put --state-dir on XFS or btrfs"
 
 // SnapshotWarning is the message that an operator sees on a host with Driver.CopiesForSnapshots.
-const SnapshotWarning = "this file system, like ext4, cannot take snapshots, so a backup of files needs room for a copy, " +
-	"and pauses its jail to copy those that change: " + SnapshotRemedies
+const SnapshotWarning = "this file system, like ext4, cannot take snapshots, so a backup of files needs disk space " +
+	"for a copy, and pauses the jail while it copies the files that have changed: " + SnapshotRemedies
 
 // ErrPauseExceeded means that a snapshot could not be finished within the time for which its jails may be paused.
 var ErrPauseExceeded = jailapi.NewError(jailapi.Conflict, "the pause was too long")

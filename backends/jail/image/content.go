@@ -161,7 +161,7 @@ func (c *content) layers() (all []layer, err error) {
 
 func checkLayerCount(count int) error {
 	if count > driver.MaxLayers {
-		return fmt.Errorf("the image has %d layers: build it with at most %d", count, driver.MaxLayers)
+		return fmt.Errorf("the image has %d layers: rebuild it with at most %d layers", count, driver.MaxLayers)
 	}
 
 	return nil

@@ -38,7 +38,7 @@ func (s *Store) importRoot(ctx context.Context, ref string, r io.Reader) error {
 		return err
 	}
 	if exists {
-		return fmt.Errorf("%w: choose another name, or remove it with keel image rm", driver.ErrExists)
+		return fmt.Errorf("%w: choose another name, or remove the existing image with keel image rm", driver.ErrExists)
 	}
 
 	space, err := s.newBudget(ctx, 0)
@@ -68,7 +68,8 @@ func checkRoot(dir string) error {
 
 	return withSavedImage(dir, func(saved savedImage) error {
 		if saved.isLayout() || saved.dockerImages() != nil {
-			return errors.New("the archive is a saved image: import it under a reference such as localhost/app:1")
+			return errors.New("the archive is a saved image, not a root file system: " +
+				"import it under a reference such as localhost/app:1")
 		}
 
 		return nil

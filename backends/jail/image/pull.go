@@ -119,7 +119,7 @@ func (s *Store) fetch(ctx context.Context, text string) (*content, *Image, error
 	}
 
 	if isDenied(err) {
-		err = fmt.Errorf("%w: if the name is right, run docker login %s, or put a login into ~/.docker/config.json",
+		err = fmt.Errorf("%w: if the image name is correct, run docker login %s, or put a login into ~/.docker/config.json",
 			err, ref.Context().RegistryStr())
 	}
 
@@ -448,7 +448,7 @@ func (s *Store) takeSlot() (release func()) {
 
 func (s *Store) download(ctx context.Context, img *Image, p *pull) error {
 	if img.Repository == "" {
-		return errors.New("the imported image is gone: import it again")
+		return errors.New("the imported image no longer exists: import it again")
 	}
 
 	receiving, cancel := context.WithCancelCause(ctx)

@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-var errNotSaved = errors.New("the archive is not a saved image, as from podman save or docker save: " +
+var errNotSaved = errors.New("the archive is not a saved image, such as podman save or docker save creates: " +
 	"if it is a root file system, import it under a name such as base/app")
 
 // A savedImage is an unpacked archive from docker save or podman save. It is either an OCI image layout, or in Docker's

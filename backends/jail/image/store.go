@@ -113,7 +113,8 @@ func Open(o Options) (*Store, error) {
 
 	err = indexFormat().LoadFile(o.Dir+indexFile, &stored)
 	if statefile.IsCorrupt(err) {
-		return nil, fmt.Errorf("%w: remove the file to forget the image names; jails are not affected", err)
+		return nil, fmt.Errorf("%w: remove the file to continue without the stored image names; jails are not affected",
+			err)
 	}
 	if err != nil && !statefile.IsMissing(err) {
 		return nil, err
@@ -354,7 +355,7 @@ func expandDigest(list []Entry, ref string) (string, error) {
 			continue
 		}
 		if full != "" && full != e.Digest {
-			return "", fmt.Errorf("digest %s is ambiguous: take the full one from keel get images -o yaml", ref)
+			return "", fmt.Errorf("digest %s is ambiguous: use the full digest from keel get images -o yaml", ref)
 		}
 
 		full = e.Digest

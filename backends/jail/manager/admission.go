@@ -149,7 +149,8 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	case old.Trial.isUnderWay() && unchanged:
 		return accept(old)
 	case old.Trial.isUnderWay():
-		return driver.ErrBusy.Withf("apply jail %s: it is %s: apply it again afterwards", name, old.Trial.activity())
+		return driver.ErrBusy.Withf("apply jail %s: the agent is %s: apply the jail again afterwards",
+			name, old.Trial.activity())
 	}
 
 	// A new request clears the last failure. New values of Secrets alone do not, unless the failure was caused by
@@ -294,7 +295,8 @@ func checkChangeable(current entry, j *apijail.Jail) error {
 	case old.standsInFor() != j.Metadata.Labels[apijail.SurgeLabel]:
 		return driver.ErrExists.Withf("the name %s is needed for both a jail and a surge replica: rename the jail", name)
 	case old.Phase == Deleting:
-		return driver.ErrBusy.Withf("apply jail %s: it is being deleted, apply it again when it is gone", name)
+		return driver.ErrBusy.Withf("apply jail %s: the jail is being deleted: "+
+			"apply it again when the deletion has finished", name)
 	}
 
 	return nil
@@ -329,7 +331,7 @@ func (a *admission) checkUpdate(
 		return false, immutable
 	}
 
-	return false, driver.ErrBusy.Withf("the jail's image changed during this request: apply it again")
+	return false, driver.ErrBusy.Withf("the jail's image changed during this request: apply the jail again")
 }
 
 // merge returns the record to store. For a new jail, that is wanted. For an existing jail, it is the old record, with

@@ -127,7 +127,7 @@ func checkLinks(mine, its driver.Link, name, other string) error {
 
 	case its.Address.Addr() == mine.Address.Addr():
 		return driver.ErrExists.Withf(
-			"spec.network.address: %s is that of jail %s already: choose another address", mine.Address.Addr(), other)
+			"spec.network.address: %s is already used by jail %s: choose another address", mine.Address.Addr(), other)
 
 	case its.Gateway.Addr() == mine.Address.Addr():
 		return driver.ErrExists.Withf(
@@ -135,11 +135,13 @@ func checkLinks(mine, its driver.Link, name, other string) error {
 
 	case its.Address.Addr() == mine.Gateway.Addr():
 		return driver.ErrExists.Withf(
-			"spec.network.address: its gateway %s is jail %s: choose another network", mine.Gateway.Addr(), other)
+			"spec.network.address: the gateway %s is the address of jail %s: choose another network",
+			mine.Gateway.Addr(), other)
 
 	case its.Bridge != mine.Bridge && its.Address.Overlaps(mine.Address):
 		return driver.ErrExists.Withf(
-			"spec.network.address: its subnet overlaps that of jail %s on %s: choose another subnet", other, its.Bridge)
+			"spec.network.address: the subnet overlaps the subnet of jail %s on %s: choose another subnet",
+			other, its.Bridge)
 	}
 
 	return nil
@@ -186,7 +188,8 @@ func (a *admission) checkSharedVolumes(j, other *apijail.Jail) error {
 
 		if !mayNest && (hasVolumeInside(j, mine) || hasVolumeInside(other, its)) {
 			return driver.ErrExists.Withf(
-				"spec.volumes: jail %s shares volume %s, so no other volume may be mounted in it: mount that elsewhere",
+				"spec.volumes: jail %s shares volume %s, so no other volume may be mounted inside it: "+
+					"choose another mountPath for the inner volume",
 				other.Metadata.Name, its.Name)
 		}
 	}

@@ -21,7 +21,7 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 
 	if len(spec.Parameters) > 0 && a.options.Driver.OS == "linux" {
 		return jailapi.Invalid.Errorf(
-			"spec.parameters only apply to FreeBSD: remove them, or the annotations in a Compose file; " +
+			"spec.parameters only apply to FreeBSD: remove them, or in a Compose file remove the annotations; " +
 				"a Linux jail has its own System V IPC")
 	}
 
@@ -41,7 +41,8 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 
 	for _, v := range spec.Mounts() {
 		if a.options.Driver.OS == "linux" && rootfs.CoveredBy(v.MountPath, []string{"/proc", "/sys"}) {
-			return jailapi.Invalid.Errorf("spec.volumes: a jail has its own %s: mount it elsewhere, such as at /host%[1]s", v.MountPath)
+			return jailapi.Invalid.Errorf("spec.volumes: a jail has its own %s: mount the volume elsewhere, "+
+				"such as at /host%[1]s", v.MountPath)
 		}
 	}
 
@@ -162,6 +163,6 @@ func (a *admission) checkSpace(ctx context.Context, l *listing, j *apijail.Jail)
 	}
 
 	return driver.ErrNoSpace.Withf(
-		"spec.volumes: new volumes need %.1fG, and pool %s has %.1fG free: declare smaller ones, or free space",
+		"spec.volumes: new volumes need %.1fG, and pool %s has %.1fG free: declare smaller volumes, or free some space",
 		requested/(1<<30), a.options.Pool, float64(free)/(1<<30))
 }

@@ -168,7 +168,7 @@ func (c jailCopy) AwaitReady(ctx context.Context, timeout time.Duration) error {
 		return unready == nil, err
 	})
 	if errors.Is(err, wait.ErrTimeout) {
-		return fmt.Errorf("its readiness probe still fails after %s: %w", timeout, unready)
+		return fmt.Errorf("the readiness probe still fails after %s: %w", timeout, unready)
 	}
 
 	return err

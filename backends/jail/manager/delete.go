@@ -90,7 +90,7 @@ func (p teardownPlan) removeRecord(ctx context.Context) error {
 	for _, f := range drift.Compare(left.declared, left.observed) {
 		switch f.Verdict {
 		case drift.Unreadable:
-			return fmt.Errorf("whether %s is gone is unknown: %s", f.Path, f.Reason)
+			return fmt.Errorf("cannot determine whether %s was removed: %s", f.Path, f.Reason)
 		case drift.Drift:
 			return fmt.Errorf("%s is still there: %s", f.Path, drift.Text(f.Observed))
 		}

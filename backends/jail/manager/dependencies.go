@@ -72,7 +72,7 @@ func (r *registry) obstacleOf(record Record, now time.Time) obstacle {
 		}
 
 		return obstacle{
-			reason: fmt.Sprintf("waiting for jail %s to be %s, which is %s",
+			reason: fmt.Sprintf("waiting for jail %s to be %s; it is now %s",
 				dependency.Name, strings.ToLower(string(dependency.Awaits())), phase),
 			transient: onItsWay && status.LastError == "",
 		}
@@ -143,7 +143,8 @@ func (a *admission) checkCycle(wanted Record) error {
 		return nil
 	}
 
-	return jailapi.Invalid.Errorf("spec.dependsOn: the jails would wait for each other: %s: remove one of these",
+	return jailapi.Invalid.Errorf("spec.dependsOn: the jails would wait for each other: %s: "+
+		"remove one of these dependencies",
 		strings.Join(cycle, " -> "))
 }
 

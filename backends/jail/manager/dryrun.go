@@ -169,8 +169,9 @@ func (r *DryRun) checkTrialPorts(j *apijail.Jail) error {
 			hasPort := func(version Record) bool { return slices.ContainsFunc(version.Spec.Spec.Ports, port.Conflicts) }
 
 			if slices.ContainsFunc(actual.record.withPrevious(), hasPort) {
-				return driver.ErrExists.Withf("spec.ports: jail %s needs host port %d/%s again if its updateTrial fails: "+
-					"first move it to a free port, in an update of its own", other.Metadata.Name, port.HostPort, port.Network())
+				return driver.ErrExists.Withf("spec.ports: jail %s needs host port %d/%s again if its updateTrial "+
+					"fails: first move that jail to a free port in a separate update",
+					other.Metadata.Name, port.HostPort, port.Network())
 			}
 		}
 	}

@@ -83,5 +83,5 @@ func TestUserNamespace_isNotPretended(t *testing.T) {
 	f.up("web", func(s *apijail.Spec) { s.HostUsers = new(false) })
 	f.pass(time.Minute)
 
-	f.equal("warning", f.status().Warning, "it has no user namespace until keel restart web")
+	f.equal("warning", f.status().Warning, "the jail runs without a user namespace until you run keel restart web")
 }

@@ -207,7 +207,8 @@ func listTimeout(err error, requested ...error) error {
 		return err
 	}
 
-	return fmt.Errorf("the host did not list its %s in time: run the same command there, and see dmesg: %w",
+	return fmt.Errorf("the host did not list its %s in time: run the following command on the host to see whether it "+
+		"hangs, and check dmesg: %w",
 		parts[at], requested[at])
 }
 

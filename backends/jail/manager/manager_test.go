@@ -36,9 +36,9 @@ func TestApply_refuses(t *testing.T) {
 	}{
 		{"what is invalid", spec("web", func(s *apijail.Spec) { s.Image = "X" }), `spec.image: "X" must be an image reference`, nil},
 		{"what cannot change", spec("web", func(s *apijail.Spec) { s.Image = "base/x" }), "spec.image: cannot change", nil},
-		{"an address twice", spec("db", at("10.0.60.5/16")), "spec.network.address: 10.0.60.5 is that of jail web already: choose another address", driver.ErrExists},
+		{"an address twice", spec("db", at("10.0.60.5/16")), "spec.network.address: 10.0.60.5 is already used by jail web: choose another address", driver.ErrExists},
 		{"the gateway of another jail", spec("db", at("10.0.60.1/16")), "spec.network.address: 10.0.60.1 is the gateway of jail job-1d4ae010f045: choose another address", driver.ErrExists},
-		{"a gateway that another jail has", spec("db", at("10.0.70.5/25")), "spec.network.address: its gateway 10.0.70.1 is jail wide: choose another network", driver.ErrExists},
+		{"a gateway that another jail has", spec("db", at("10.0.70.5/25")), "spec.network.address: the gateway 10.0.70.1 is the address of jail wide: choose another network", driver.ErrExists},
 		{"a volume of two sizes", spec("db", func(s *apijail.Spec) {
 			s.Network.Address = "10.0.60.9/24"
 			s.Volumes = []apijail.Volume{{Name: "web-data", MountPath: "/x", Size: "9G"}}
@@ -46,13 +46,13 @@ func TestApply_refuses(t *testing.T) {
 		{"a shared volume with another in it", spec("db", func(s *apijail.Spec) {
 			s.Network.Address = "10.0.60.9/24"
 			s.Volumes = []apijail.Volume{{Name: "web-data", MountPath: "/x", Size: "8G"}, {Name: "db-data", MountPath: "/x/y", Size: "8G"}}
-		}), "spec.volumes: jail web shares volume web-data, so no other volume may be mounted in it: mount that elsewhere", driver.ErrExists},
+		}), "spec.volumes: jail web shares volume web-data, so no other volume may be mounted inside it: choose another mountPath for the inner volume", driver.ErrExists},
 		{"to share a volume with another in it", spec("db", func(s *apijail.Spec) {
 			s.Network.Address = "10.0.60.9/24"
 			s.Volumes = []apijail.Volume{{Name: "wide-data", MountPath: "/x", Size: "8G"}}
-		}), "spec.volumes: jail wide shares volume wide-data, so no other volume may be mounted in it: mount that elsewhere", driver.ErrExists},
+		}), "spec.volumes: jail wide shares volume wide-data, so no other volume may be mounted inside it: choose another mountPath for the inner volume", driver.ErrExists},
 		{"a name whose interface another jail has", spec("job-8447ff971525", at("10.0.60.50/24")), "the interfaces of jails job-1d4ae010f045 and job-8447ff971525 would have the same name: choose another name", driver.ErrExists},
-		{"what is being deleted", spec("old", at("10.0.60.8/24")), "apply jail old: it is being deleted", driver.ErrBusy},
+		{"what is being deleted", spec("old", at("10.0.60.8/24")), "apply jail old: the jail is being deleted", driver.ErrBusy},
 	}
 	f := newFixture(t)
 	f.up("web", nil)
@@ -113,7 +113,7 @@ func TestManager_hangingHost(t *testing.T) {
 		}
 		contextAware(func(ctx context.Context) {
 			_, err := k.Compare(ctx, spec("web", nil), false)
-			if err == nil || !strings.Contains(err.Error(), "the host did not list its jails in time: run the same command there") {
+			if err == nil || !strings.Contains(err.Error(), "the host did not list its jails in time: run the following command on the host") {
 				t.Errorf("compare: %v", err)
 			}
 		})

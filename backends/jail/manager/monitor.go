@@ -68,9 +68,9 @@ func (m *monitor) overdue(elapsed, deadline, minReady time.Duration) string {
 		return ""
 	}
 
-	failure := cmp.Or(m.failure.Load(), new("its probe does not return"))
+	failure := cmp.Or(m.failure.Load(), new("the probe has not returned a result"))
 
-	return fmt.Sprintf("it has not passed within %s: %s", deadline, *failure)
+	return fmt.Sprintf("the new version did not become ready within %s: %s", deadline, *failure)
 }
 
 func (m *monitor) run(ctx context.Context, p *prober, w *watch) {

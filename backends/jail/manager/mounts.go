@@ -104,8 +104,9 @@ func (m rootMounts) CheckDirectories(ctx context.Context, volumes []string) erro
 		}
 
 		if len(m.Places(table, v)) == 0 {
-			return jailapi.Conflict.Errorf("%s was replaced on the host, and jail %s still uses the earlier directory: "+
-				"move that back, or use the new one with keel restart %[2]s", v.HostPath, m.Jail.Metadata.Name)
+			return jailapi.Conflict.Errorf("%s was replaced on the host, and jail %s still uses the earlier "+
+				"directory: move the earlier directory back, or switch to the new directory with keel restart %[2]s",
+				v.HostPath, m.Jail.Metadata.Name)
 		}
 	}
 

@@ -31,12 +31,13 @@ func (m *Manager) CheckDeparture(ctx context.Context, move volume.Move) error {
 		// The other node would simply start the assigned version, without a trial, whatever the jail's state here.
 		switch {
 		case record.Phase == Stopped:
-			return fmt.Errorf("jail %s is stopped, and would start on the other node: run keel start %[1]s first",
+			return fmt.Errorf("jail %s is stopped, but the move would start it on the other node: "+
+				"run keel start %[1]s first",
 				record.name())
 		case record.Trial != nil || record.Next != nil:
 			return fmt.Errorf("jail %s is being updated: try again afterwards", record.name())
 		case record.FailedUpdate != "":
-			return fmt.Errorf("jail %s has rolled an update back: apply a version that works first", record.name())
+			return fmt.Errorf("jail %s has rolled an update back: first apply a version that works", record.name())
 		}
 
 		if err := m.options.checkRootHasNoData(ctx, record); err != nil {

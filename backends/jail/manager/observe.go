@@ -303,7 +303,7 @@ func linkState(link driver.Link) *property[string] {
 func (o observer) conflict(want driver.Link) error {
 	other := o.host.addresses[want.Address.Addr()]
 	if other != "" && other != want.Jail {
-		return fmt.Errorf("%v has the address %s, and Keel does not manage that jail: remove one of the two",
+		return fmt.Errorf("%v has the address %s, and Keel does not manage that jail: remove one of the two jails",
 			other, want.Address)
 	}
 

@@ -37,7 +37,7 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	var err error
 	switch {
 	case root.exists() && root.value() != t.rootPath():
-		const foreign = "%s is a jail that Keel did not create, its root is %v: remove it, or choose another name"
+		const foreign = "%s is a jail that Keel did not create (its root is %v): remove that jail, or choose another name"
 		p.refuse("manage "+p.host, fmt.Sprintf(foreign, p.host, root.value()))
 
 	case t.tearsDown() && !revertsForDeletion(t.rec):
@@ -147,9 +147,9 @@ func (p *plan) converge(ctx context.Context) error {
 	case t.rec.Trial.is(Preparing):
 		return trialPlan{p}.prepare()
 	case !exists:
-		return p.withBackoff("is created again", p.provisioning().create)
+		return p.withBackoff("will be created again", p.provisioning().create)
 	case p.seen.command.running.drifts():
-		return p.withBackoff("is started again", p.provisioning().restart)
+		return p.withBackoff("will be started again", p.provisioning().restart)
 	default:
 		p.provisioning().repair()
 	}
@@ -183,7 +183,7 @@ func (p *plan) otherImage() {
 			Text:   "make " + p.host + " from " + p.spec.Image,
 			Writes: writes(fieldImage),
 			Note: fmt.Sprintf(
-				"its root file system is a clone of %v: delete the jail and apply it again (its volumes stay)",
+				"the jail's root file system is a clone of %v: delete the jail and apply it again (its volumes are kept)",
 				p.seen.image.value()),
 		})
 	}

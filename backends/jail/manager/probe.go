@@ -168,9 +168,10 @@ func (w *watch) readinessError(err error) error {
 	case err == nil:
 		return nil
 	case w.record.workload().ReadinessProbe() == nil:
-		return fmt.Errorf("it has no health check, and a visitor's request failed: %w", err)
+		return fmt.Errorf("the jail has no health check, and a visitor's request failed: %w", err)
 	case !w.record.Spec.Spec.ReadinessProbe.HasAction():
-		return fmt.Errorf("readiness probe failed: %w (the image's HEALTHCHECK: see spec.imageHealthcheck)", err)
+		return fmt.Errorf("readiness probe failed: %w (the probe is the image's HEALTHCHECK: see spec.imageHealthcheck)",
+			err)
 	default:
 		return fmt.Errorf("readiness probe failed: %w", err)
 	}

@@ -370,14 +370,16 @@ func (p *provisionPlan) repair() {
 			p.steps = append(p.steps, drift.Step{
 				Text:   fmt.Sprintf("mount %s at %s", v.HostPath, v.MountPath),
 				Writes: writes(at...),
-				Note:   fmt.Sprintf("it was replaced on the host: %s sees that after a restart", p.host),
+				Note: fmt.Sprintf("the path was replaced on the host: %s will see the new content after a restart",
+					p.host),
 			})
 		case v.mounted.drifts():
 			p.steps = append(p.steps, drift.Step{
 				Text:   fmt.Sprintf("mount %s at %s", v.Name, v.MountPath),
 				Writes: writes(at...),
 				Refuse: fmt.Sprintf(
-					"%s runs without it, and what it has written there since would be hidden: save that, then stop its command",
+					"%s is running without this volume, and mounting it would hide what the jail has written to that "+
+						"path: save those files, then stop the jail's command",
 					p.host),
 			})
 		case v.quota.drifts():

@@ -84,7 +84,7 @@ func TestProvision_failedStepLeavesNothingButVolumes(t *testing.T) {
 
 			f.machine.Fail(tt.op, tt.object, nil)
 			f.pass(500 * time.Millisecond)
-			f.fails("web", "web is created again after a backoff, the last attempt failed: ")
+			f.fails("web", "web will be created again after a backoff, the last attempt failed: ")
 			f.pass(500 * time.Millisecond)
 			f.ok("web")
 			f.running("web", true)
@@ -111,7 +111,7 @@ func TestProvision_leavesForeignObjectsAlone(t *testing.T) {
 		before := b.contents()
 		b.do(b.manager.Record(t.Context(), spec("web", nil)))
 		b.pass(0)
-		b.fails("web", "keel-web is a jail that Keel did not create, its root is /tank/other")
+		b.fails("web", "keel-web is a jail that Keel did not create (its root is /tank/other)")
 		b.do(b.manager.RecordDelete(t.Context(), "web"))
 		b.pass(time.Second)
 		b.fails("web", "keel-web is a jail that Keel did not create")
@@ -388,7 +388,7 @@ func TestProvision_rootOfAnotherImage(t *testing.T) {
 	b.do(b.machine.Driver().Datasets.Clone(t.Context(), "tank/keel/base/old", "tank/keel/jails/web", 0))
 	b.up("web", nil)
 	b.equal("note", b.result("web").Steps[0].Step.Note,
-		"its root file system is a clone of base/old: delete the jail and apply it again (its volumes stay)")
+		"the jail's root file system is a clone of base/old: delete the jail and apply it again (its volumes are kept)")
 	b.pass(5 * time.Second)
 	b.ok("web")
 	f, _ := b.result("web").Last().At(drift.Path{"image"})

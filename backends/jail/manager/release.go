@@ -315,7 +315,7 @@ func (s *Store) loadReleases() (releases map[string]release, unreadable map[stri
 
 		switch {
 		case statefile.IsCorrupt(err): // the error could quote a secret
-			unreadable[name] = errors.New("its file is damaged")
+			unreadable[name] = errors.New("the release file is damaged")
 		case err != nil:
 			unreadable[name] = err
 		default:

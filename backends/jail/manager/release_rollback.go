@@ -225,7 +225,8 @@ func (r rollback) restoreIngresses(ctx context.Context) error {
 	for _, doc := range r.release.Ingresses {
 		for _, route := range doc.Spec.Routes() {
 			if _, exists := r.manager.registry.get(route.Backend.Service); !exists {
-				return fmt.Errorf("they stay as they are, because their previous backend %s no longer exists", route.Backend.Service)
+				return fmt.Errorf("they were not rolled back, because their previous backend %s no longer exists",
+					route.Backend.Service)
 			}
 		}
 	}

@@ -111,7 +111,7 @@ func (r *Releases) Begin(ctx context.Context, application string, set *jailapi.S
 		return none, nil
 	case last.isRepeatedBy(next) && !retry:
 		return none, jailapi.Conflict.Errorf("this would repeat release %d, which was rolled back (%s): "+
-			"deploy another version, or try this one again with keel compose up --retry",
+			"deploy another version, or try this version again with keel compose up --retry",
 			last.Number, cmp.Or(last.Failure, "on request"))
 	case planner.isHalfStored(last):
 		next = next.completing(last)
@@ -276,8 +276,9 @@ func (r *Releases) RollBack(ctx context.Context, application, failure string) (n
 	case last.State.IsUndone() && failure != "":
 		return last.status(), nil
 	case last.State.IsUndone():
-		return none, jailapi.Conflict.Errorf("release %d of %s has been rolled back already, and Keel keeps no earlier one: "+
-			"deploy the version that you want with keel compose up", last.Number, application)
+		return none, jailapi.Conflict.Errorf("release %d of %s has been rolled back already, "+
+			"and Keel keeps no earlier release: deploy the version that you want with keel compose up",
+			last.Number, application)
 	}
 
 	next := last.rollingBack(document.Printable(failure))

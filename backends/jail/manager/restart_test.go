@@ -77,7 +77,7 @@ func TestRestart_changedSymlink(t *testing.T) {
 	f.equal("steps of the next pass", f.took("web"), []string(nil))
 	to = "/srv/b"
 	f.pass(5 * time.Second)
-	f.fails("web", "keel-web runs without it")
+	f.fails("web", "keel-web is running without this volume")
 	f.do(f.machine.MarkExited(t.Context(), "keel-web", 1))
 	f.pass(5 * time.Second)
 	f.ok("web")
@@ -204,7 +204,7 @@ func TestRestart_backoffResetsOnlyAfterUptime(t *testing.T) {
 	f.ok("web")
 	crash()
 	f.pass(63 * time.Second)
-	f.fails("web", "web is started again after a backoff")
+	f.fails("web", "web will be started again after a backoff")
 	f.pass(time.Second) // 128 s
 	f.ok("web")
 	for range 14 { // running for 65 s
@@ -255,7 +255,7 @@ func TestRepair_doesNotMountUnderARunningCommand(t *testing.T) {
 	f.up("web", nil)
 	f.do(f.machine.Driver().Mounts.Unmount(t.Context(), "/tank/keel/jails/web/var/db"))
 	f.pass(5 * time.Second)
-	f.fails("web", "keel-web runs without it")
+	f.fails("web", "keel-web is running without this volume")
 	f.equal("mounted", f.has("mount /tank/keel/volumes/web-data on /tank/keel/jails/web/var/db"), false)
 	f.do(f.machine.MarkExited(t.Context(), "keel-web", 0))
 	f.pass(5 * time.Second)

@@ -205,7 +205,7 @@ func (t *target) startFailure() string {
 	case hasEnded && !getsAnotherStart:
 		return h.lastExit.String()
 	case t.rec.isMonitored() && t.rec.Phase == Creating && t.lastErr != nil && !h.Alive:
-		return "it could not start: " + report.OneLine(t.lastErr)
+		return "the new version could not start: " + report.OneLine(t.lastErr)
 	default:
 		return ""
 	}

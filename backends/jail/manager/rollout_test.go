@@ -77,7 +77,7 @@ func TestAutoRollback(t *testing.T) {
 		{"a crash while it is monitored", release("/exit 3 after 8s"), 12, "status 3"},
 		{"crashes after it has passed", release("/exit 3 after 40s"), 95, "status 3"},
 		{"unhealthy", release("/new", unhealthy), 95, "readiness probe failed"},
-		{"never ready", release("/new", unhealthy, unscheduled), 135, "has not passed within 2m"},
+		{"never ready", release("/new", unhealthy, unscheduled), 135, "did not become ready within 2m"},
 		{"not alive", release("/new", dead), 40, "liveness probe failed"},
 	}
 

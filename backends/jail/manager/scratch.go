@@ -71,9 +71,10 @@ type scratchRunner struct {
 func (r scratchRunner) CheckProbe(jail string, probe *apijail.Probe) error {
 	switch {
 	case probe == nil:
-		return jailapi.Invalid.Errorf("jail %s has no readinessProbe, which would show that a backup works", jail)
+		return jailapi.Invalid.Errorf("jail %s has no readinessProbe, which Keel needs to check that a backup works: "+
+			"add one to the jail", jail)
 	case (probe.Exec == nil || probe.WithImageHealthcheck) && r.Driver.Quarantine.Dialer(driver.Link{}) == nil:
-		return jailapi.Invalid.Errorf("jail %s needs an exec readinessProbe to try a backup on %s", jail, r.Driver.OS)
+		return jailapi.Invalid.Errorf("jail %s needs an exec readinessProbe to test a backup on %s", jail, r.Driver.OS)
 	}
 
 	return nil

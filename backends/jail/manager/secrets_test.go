@@ -68,7 +68,7 @@ func TestSecret_thatIsDamagedRestartsNothing(t *testing.T) {
 	b.settle()
 
 	b.equal("process", b.manager.Status()[0].PID, pid)
-	b.equal("error", b.manager.Secrets.List()[0].Error, "the file of secret db is damaged: apply it again")
+	b.equal("error", b.manager.Secrets.List()[0].Error, "the file of secret db is damaged: apply the Secret again")
 }
 
 func TestSecret_staysWhileItIsUsed(t *testing.T) {

@@ -95,7 +95,7 @@ func (e *entry) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi
 		status.Progressing = true
 	case !status.Ready:
 	case age > maxObservationAge:
-		status.Message = fmt.Sprintf("its command has not been observed for %s", age.Round(time.Second))
+		status.Message = fmt.Sprintf("the jail's command has not been observed for %s", age.Round(time.Second))
 		status.Stale = !e.watch.failsReadiness()
 	case e.record.workload().ReadinessProbe() != nil:
 		var probed bool
@@ -197,7 +197,7 @@ func (t *target) status() jailapi.JailStatus {
 	}
 
 	if s.Ready && t.history.HostUsers && t.sandboxOf(t.rec).UserNamespace {
-		s.Warning = report.JoinMessages(s.Warning, "it has no user namespace until keel restart "+t.name())
+		s.Warning = report.JoinMessages(s.Warning, "the jail runs without a user namespace until you run keel restart "+t.name())
 	}
 
 	isPublic := func(port apijail.Port) bool { return !port.OnLoopback() }
@@ -286,7 +286,7 @@ func (t *target) activity() (message string, progressing bool) {
 	case t.run.evicted:
 		return "a volume is being restored or read", true
 	case t.rec.Phase == Stopped:
-		return "stopped until keel start", false
+		return "stopped until you run keel start", false
 	case t.rec.Phase == Failed:
 		return t.rec.Reason, false
 	case t.rec.Phase == Restarting:

@@ -54,7 +54,7 @@ func TestStatus_lifecycle(t *testing.T) {
 	f.pass(time.Second) // within the backoff
 	ended := f.now
 	phase(jailapi.BackOff)
-	f.fails("web", "web is started again after a backoff, command exited with status 3")
+	f.fails("web", "web will be started again after a backoff, command exited with status 3")
 	f.pass(time.Second)
 	phase(jailapi.Running)
 	f.equal("restarts", f.status().Restarts, 1)

@@ -55,7 +55,8 @@ type storedCapability struct {
 }
 
 // ErrUnreadable is wrapped by the error for a jail whose record cannot be read.
-var ErrUnreadable = jailapi.NewError(jailapi.Conflict, "fix it, or move it away and Keel no longer manages the jail")
+var ErrUnreadable = jailapi.NewError(jailapi.Conflict, "repair the file, or move it away so that Keel no longer "+
+	"manages the jail")
 
 // Load returns all readable records by name, and the error for each record that cannot be read. Records decide which
 // jails Keel deletes, so the caller must assume nothing about a jail whose record is unreadable. Load ignores other

@@ -96,7 +96,7 @@ func TestStore_unreadable(t *testing.T) {
 			f.running("a", false)
 			f.running("b", true)
 			status := f.manager.Status()[0]
-			if status.Name != "a" || status.Phase != jailapi.Unknown || !strings.Contains(status.LastError, tt.want) || !strings.HasSuffix(status.LastError, "fix it, or move it away and Keel no longer manages the jail") {
+			if status.Name != "a" || status.Phase != jailapi.Unknown || !strings.Contains(status.LastError, tt.want) || !strings.HasSuffix(status.LastError, "repair the file, or move it away so that Keel no longer manages the jail") {
 				t.Errorf("status: %+v, want %s", status, tt.want)
 			}
 			f.equal("record", f.read("a.jail.json"), broken)

@@ -64,7 +64,8 @@ func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, recei
 		return nil
 	}
 
-	const remedy = "declare a new volume at that path, which gets the data, or a tmpfs to discard it"
+	const remedy = "declare a new volume at that path, and Keel moves the data into it; " +
+		"or declare a tmpfs there to discard the data"
 
 	handled := apijail.VolumePaths(receivers)
 	for _, tmpfs := range next.Spec.Spec.Tmpfs {
@@ -140,7 +141,8 @@ func (r Record) volumeWarning() string {
 		return ""
 	}
 
-	return fmt.Sprintf("each update deletes the data in %s, a VOLUME of the image: declare a volume there, or a tmpfs",
+	return fmt.Sprintf("each update deletes the data in %s, a VOLUME of the image: "+
+		"declare a volume there to keep the data, or a tmpfs if the data is temporary",
 		strings.Join(dirs, ", "))
 }
 

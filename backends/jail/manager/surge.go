@@ -117,9 +117,10 @@ func (a *admission) checkRoomForSurge(ctx context.Context, name string) error {
 	needed := usage[driver.JailName(name)].Memory
 
 	if isKnown := availableErr == nil && usageErr == nil; isKnown && needed > available {
-		return driver.ErrNoSpace.Withf("the new version of jail %s cannot start beside the old one, which uses %d MiB, "+
-			"because the host has only %d MiB of memory available: free some memory, or accept a pause by setting the "+
-			"order in spec.update to stop first", name, needed>>20, available>>20)
+		return driver.ErrNoSpace.Withf("the new version of jail %s cannot start beside the old one, which uses %d "+
+			"MiB, because the host has only %d MiB of memory available: free some memory, or accept a pause by "+
+			"setting spec.update.order to StopFirst (in a Compose file, order: stop-first)",
+			name, needed>>20, available>>20)
 	}
 
 	return nil
@@ -345,7 +346,7 @@ func (c *surgeController) create(ctx context.Context, record Record) error {
 		return err
 	}
 
-	return c.reject(ctx, record, "its surge replica could not be created: "+report.OneLine(err), "")
+	return c.reject(ctx, record, "the surge replica could not be created: "+report.OneLine(err), "")
 }
 
 // letReplace allows a jail's worker to replace the jail.

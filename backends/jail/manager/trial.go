@@ -196,7 +196,7 @@ func afterRestore(r Record, message string) Record {
 
 	if r.Phase.wantsRunning() {
 		r = r.in(Failed)
-		r.Reason = "there is no earlier version to return to: apply one that works"
+		r.Reason = "there is no earlier version to return to: apply a version that works"
 	}
 
 	r.FailedUpdate = message
@@ -267,7 +267,7 @@ func (a *admission) checkTrial(old, wanted Record) error {
 	isTrial := old.Spec != nil && wanted.asksForTrial(old)
 	if isTrial && !slices.EqualFunc(old.Spec.Spec.Volumes, spec.Volumes, sameMount) {
 		return jailapi.Invalid.Errorf("spec.updateTrial: a change of the volumes cannot be rolled back: " +
-			"make it in an update of its own, without updateTrial")
+			"change the volumes in a separate update, without updateTrial")
 	}
 
 	return nil

@@ -136,9 +136,9 @@ func (p trialPlan) failure() string {
 	case p.seen.command.exited:
 		return t.history.lastExit.String()
 	case t.rec.Phase == Started && !p.seen.root.exists():
-		return "the trial was interrupted, as by a reboot"
+		return "the trial was interrupted, for example by a reboot"
 	case t.rec.Phase == Creating && t.lastErr != nil && !t.history.Alive:
-		return "it could not start: " + report.OneLine(t.lastErr)
+		return "the new version could not start: " + report.OneLine(t.lastErr)
 	case t.hasPassed():
 		return ""
 	}
@@ -232,7 +232,7 @@ func (p trialPlan) revert() error {
 		remains = "was discarded for lack of space"
 	}
 
-	p.returnToPrevious(fmt.Sprintf("the update was rolled back with its data, because %s; what it wrote %s",
+	p.returnToPrevious(fmt.Sprintf("the update was rolled back with its data, because %s; what the new version wrote %s",
 		trial.Failure, remains))
 
 	return nil

@@ -224,7 +224,7 @@ var trialCases = []trialCase{
 	{"good in a new root", goodVersion.inNewRoot(), goodVersion, ""},
 	{"exits", exitingVersion, oldVersion, "exited with status 1"},
 	{"exits in a new root", exitingVersion.inNewRoot(), oldVersion, "exited with status 1"},
-	{"never ready", unreadyVersion, oldVersion, "has not passed within 1m0s: readiness probe failed"},
+	{"never ready", unreadyVersion, oldVersion, "did not become ready within 1m0s: readiness probe failed"},
 }
 
 func TestTrial(t *testing.T) {

@@ -80,7 +80,8 @@ func (a *Admission) Admit(ctx context.Context, use Use) error {
 	}
 
 	if !use.IsSet() {
-		return ErrPreparing.Withf("volume %s gets backup %s when a jail starts that declares its backup", use.Volume, current.Unloaded)
+		return ErrPreparing.Withf("volume %s will be restored from backup %s once a jail starts that declares a "+
+			"backup for this volume", use.Volume, current.Unloaded)
 	}
 
 	activity := fmt.Sprintf("restoring backup %s of volume %s", current.Unloaded, use.Volume)
@@ -107,7 +108,7 @@ func (a *Admission) ask(declared DeclaredBackup, flags string) error {
 		return err
 	}
 
-	return fmt.Errorf("%w, or start without them with keel volume promote %s%s", err, declared.Volume, flags)
+	return fmt.Errorf("%w, or start without the backups with keel volume promote %s%s", err, declared.Volume, flags)
 }
 
 // AdmitNew returns nil if a missing volume may be created empty, and otherwise the reason why not.
@@ -158,8 +159,9 @@ func (a *Admission) metadataForNew(use Use) (metadata.Volume, error) {
 
 // errMissing returns the error for a missing volume that had data. The message lists the remedies.
 func errMissing(volume string) error {
-	return jailapi.Conflict.Errorf("volume %s had data, and is missing: mount its disk or import its pool; "+
-		"or go back to its last backup with keel volume restore %[1]s; or discard its data with keel volume promote %[1]s --empty",
+	return jailapi.Conflict.Errorf("volume %s had data, and is missing: mount its disk or import its pool; or "+
+		"restore its last backup with keel volume restore %[1]s; "+
+		"or discard its data with keel volume promote %[1]s --empty",
 		volume)
 }
 
@@ -214,7 +216,8 @@ func (a *Admission) PromoteEmpty(ctx context.Context, volume string) error {
 	case exists:
 		return driver.ErrExists.Withf("volume %s exists: leave out --empty, or destroy its data with keel volume rm", volume)
 	case len(usersOf(a.store.Jails.List(), volume)) == 0:
-		return driver.ErrNotFound.Withf("no jail waits for volume %s: apply one first", document.Quote(volume))
+		return driver.ErrNotFound.Withf("no jail is waiting for volume %s: first apply a jail that declares the volume",
+			document.Quote(volume))
 	}
 
 	a.backups.backgroundJobs.chosen.Store(volume, true)

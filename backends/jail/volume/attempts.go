@@ -30,7 +30,7 @@ var errRetention = errors.New("the backup is complete, but older ones were not r
 
 // errPostponed is wrapped by the error of a backup that could not start, because another operation, such as a move,
 // holds the volume.
-var errPostponed = errors.New("the backup has to wait")
+var errPostponed = errors.New("the backup was postponed")
 
 // reported returns the error to show to the user. If other work has only postponed the attempt, reported returns nil
 // until the pause between retries has grown to maxBackupRetry.

@@ -74,7 +74,7 @@ func (b *backupScheduler) status(plan backupPlan) jailapi.BackupStatus {
 	}
 
 	if other := plan.meta.OtherWriter; other.Epoch != 0 {
-		status.OtherWriter = fmt.Sprintf("%q backed up another copy at %s, with epoch %d; this one has epoch %d",
+		status.OtherWriter = fmt.Sprintf("%q backed up another copy at %s, with epoch %d; this copy has epoch %d",
 			other.Host, other.BackedUp.Format(time.RFC3339), other.Epoch, plan.meta.Epoch)
 	}
 

@@ -162,7 +162,7 @@ func (r *backupRun) prepare(ctx context.Context, u *upload, datasets map[string]
 	}
 
 	if dataset.Unknown != "" {
-		return driver.ErrBusy.Withf("volume %s is unknown: %s", u.Volume, dataset.Unknown)
+		return driver.ErrBusy.Withf("the state of volume %s is unknown: %s", u.Volume, dataset.Unknown)
 	}
 
 	u.HostPath = dataset.HostPath
@@ -339,8 +339,8 @@ func (r *backupRun) transfer(ctx context.Context, u *upload, store func() (id st
 
 	// The repository had backups of this volume, so it may only be unmounted. Creating a new one would hide that.
 	if u.meta.History.Repository == u.repository.fingerprint {
-		return fmt.Errorf("this host does not find the repository with the earlier backups of volume %s: "+
-			"make it reachable, or run restic init here to go on without them: %w", u.Volume, err)
+		return fmt.Errorf("this host cannot find the repository with the earlier backups of volume %s: make the "+
+			"repository reachable, or run restic init on this host to continue without those backups: %w", u.Volume, err)
 	}
 
 	if err := r.store.createRepository(ctx, u.repository); err != nil {

@@ -181,7 +181,7 @@ func (s backupSource) find(id string) (restic.Backup, error) {
 	}
 
 	return restic.Backup{}, driver.ErrNotFound.Withf("the repository of secret %s has no backup %q: "+
-		"see keel volume backups, or name another with --secret", s.declared.Secret, id)
+		"see keel volume backups, or name another Secret with --secret", s.declared.Secret, id)
 }
 
 // extract restores a backup into a directory, using at most budget bytes of disk space.
@@ -256,7 +256,8 @@ func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error 
 	}
 
 	if err != nil {
-		return fmt.Errorf("volume %s is new here, and may have backups: %w: repair that", declared.Volume, err)
+		return fmt.Errorf("volume %s is new here, and may have backups, but the repository cannot be checked: %w: "+
+			"fix this error", declared.Volume, err)
 	}
 
 	if len(source.backups) == 0 {
@@ -265,7 +266,7 @@ func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error 
 
 	last := source.backups[len(source.backups)-1]
 
-	return jailapi.Conflict.Errorf("volume %s is new here, but has backups up to %s, from %.64q: get a copy with "+
+	return jailapi.Conflict.Errorf("volume %s is new here, but has backups up to %s, from %.64q: restore a copy with "+
 		"keel volume restore %[1]s --yes, and add --take-over if the original is gone for good",
 		declared.Volume, last.Created.Format(time.RFC3339), last.Host)
 }
@@ -280,7 +281,8 @@ func (b *Backups) checkNotMoved(ctx context.Context, declared DeclaredBackup) er
 
 	source, err := b.source(ctx, declared, jailapi.AllVolumes)
 	if err != nil {
-		return fmt.Errorf("volume %s is new here, and may have backups: %w: repair that", declared.Volume, err)
+		return fmt.Errorf("volume %s is new here, and may have backups, but the repository cannot be checked: %w: "+
+			"fix this error", declared.Volume, err)
 	}
 
 	for _, other := range slices.Backward(source.backups) {
@@ -290,8 +292,8 @@ func (b *Backups) checkNotMoved(ctx context.Context, declared DeclaredBackup) er
 		isNamesake := pathHash.ReplaceAllString(other.Volume, "") == pathHash.ReplaceAllString(declared.Volume, "")
 
 		if other.Directory && isOfService && isNamesake && len(usersOf(b.store.Jails.List(), other.Volume)) == 0 {
-			return jailapi.Conflict.Errorf("%s is empty, but a directory of that name at another path has backups up to %s, from %.64q: "+
-				"get a copy with keel volume restore %s --from %s",
+			return jailapi.Conflict.Errorf("%s is empty, but a directory of that name at another path has backups up "+
+				"to %s, from %.64q: restore a copy with keel volume restore %s --from %s",
 				declared.HostPath, other.Created.Format(time.RFC3339), other.Host, declared.Volume, other.Volume)
 		}
 	}

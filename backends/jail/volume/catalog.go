@@ -115,7 +115,8 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 	case errors.Is(err, driver.ErrNotFound):
 		return noVolume(name)
 	case errors.Is(err, driver.ErrBusy):
-		return fmt.Errorf("volume %s is mounted, or a process uses it: end that first: %w", name, err)
+		return fmt.Errorf("volume %s is mounted, or a process uses it: first unmount the volume or stop the process: %w",
+			name, err)
 	case err != nil:
 		return fmt.Errorf("delete volume %s: %w", name, err)
 	}
@@ -193,7 +194,7 @@ func (s *store) hasVolume(ctx context.Context, volume string) (bool, error) {
 
 	dataset, exists := all[Dataset(s.Pool, volume)]
 	if dataset.Unknown != "" {
-		return false, fmt.Errorf("volume %s is unknown: %s", volume, dataset.Unknown)
+		return false, fmt.Errorf("the state of volume %s is unknown: %s", volume, dataset.Unknown)
 	}
 
 	return exists, nil

@@ -71,7 +71,8 @@ func (c *Cluster) CheckPresent(ctx context.Context, volumes []string) error {
 		}
 
 		if wanted := c.assignment(volume).Identity; wanted.ID != "" && wanted != current.VolumeIdentity {
-			return jailapi.Conflict.Errorf("volume %s is %s, and this node has %s: see keel volume copies %[1]s",
+			return jailapi.Conflict.Errorf("the cluster expects volume %s to be copy %s, but this node has copy %s: "+
+				"see keel volume copies %[1]s",
 				volume, wanted.Text(), current.Text())
 		}
 	}

@@ -18,7 +18,8 @@ func CheckSource(v apijail.Volume, dataset string, all map[string]driver.Dataset
 		return nil
 	}
 
-	return driver.ErrExists.Withf("volume %s has its data in %s: choose another name, or delete it with keel volume rm",
+	return driver.ErrExists.Withf("volume %s has its data in %s: choose another name, "+
+		"or delete the existing volume with keel volume rm",
 		v.Name, cmp.Or(existing.HostPath, "the agent's state directory"))
 }
 

@@ -32,7 +32,8 @@ func (s backupSource) loadDump(ctx context.Context, backup restic.Backup, dir st
 	index := slices.IndexFunc(jails, func(jail Jail) bool { return jail.Name == declared.Jail })
 
 	if declared.Dump == nil || index < 0 {
-		return jailapi.Conflict.Errorf("backup %s is a dump, which takes a jail with backup.dump for volume %s: apply one",
+		return jailapi.Conflict.Errorf("backup %s is a dump, and restoring it needs a jail that declares backup.dump "+
+			"for volume %s: apply such a jail",
 			backup.ShortID(), declared.Volume)
 	}
 
@@ -83,7 +84,8 @@ func (s backupSource) runCopyOn(ctx context.Context, dir string, use func(Copy) 
 
 	// The copy has to stop cleanly. If it were killed, data that is only in its memory would be lost.
 	if err := temporary.Stop(ctx); err != nil {
-		return fmt.Errorf("it has not stopped: %w: check its stopSignal and stopGracePeriod", err)
+		return fmt.Errorf("the copy of the jail has not stopped: %w: check the jail's stopSignal and stopGracePeriod",
+			err)
 	}
 
 	return nil
@@ -151,8 +153,8 @@ func (l *lastOutput) cause(sensitive []string) string {
 func CheckDump(backup DeclaredBackup, j *apijail.Jail) error {
 	for _, v := range j.Spec.Volumes {
 		if backup.Dump != nil && !v.IsManaged() && !v.ReadOnly {
-			return jailapi.Invalid.Errorf("spec.volumes: a dump is restored in a copy of the jail, which cannot write to %s: "+
-				"mount that read-only, or use a volume", v.HostPath)
+			return jailapi.Invalid.Errorf("spec.volumes: a dump is restored in a copy of the jail, "+
+				"which cannot write to %s: mount that path read-only, or use a volume", v.HostPath)
 		}
 	}
 

@@ -15,7 +15,7 @@ func (m *Moves) DropStaleFences(ctx context.Context, volumes []string) {
 			continue
 		}
 
-		claim, err := m.guard.acquire(ctx, reading("the check of its fence"), volume)
+		claim, err := m.guard.acquire(ctx, reading("a check for an unfinished move"), volume)
 		if err != nil {
 			continue
 		}
@@ -48,7 +48,7 @@ func (m *Moves) fence(ctx context.Context, move Move, volume string) error {
 	claim, err := m.guard.acquire(ctx, fencing(), volume)
 	if err != nil {
 		if users := usersOf(m.store.Jails.List(), volume); len(users) > 0 {
-			return driver.ErrBusy.Withf("jail %s is still there after %s: see keel get jails on its node",
+			return driver.ErrBusy.Withf("jail %s has not been removed after %s: see keel get jails on its node",
 				users[0], evictionTimeout)
 		}
 

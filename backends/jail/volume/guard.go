@@ -196,7 +196,7 @@ func (g *Guard) checkUndeclared(volume string) error {
 	jails := g.store.Jails.List()
 
 	if users := usersOf(jails, volume); len(users) > 0 {
-		return driver.ErrBusy.Withf("volume %s belongs to the jail %s: delete a jail before its volumes",
+		return driver.ErrBusy.Withf("volume %s belongs to the jail %s: first delete every jail that uses the volume",
 			volume, strings.Join(users, " and the jail "))
 	}
 

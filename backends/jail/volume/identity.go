@@ -156,15 +156,15 @@ func (s *store) locate(ctx context.Context, volume string, was volumefs.Place) (
 	switch {
 	case err != nil:
 	case place.Depth > was.Depth && (was.Depth == 0 || !isBesideMetadata):
-		err = errors.New("its file system is no longer mounted")
+		err = errors.New("the volume's file system is no longer mounted")
 	case isBlank && place.Inode != was.Inode && !copiedWithMetadata:
 		err = errors.New("an empty directory has taken its place")
 	default:
 		return place, nil
 	}
 
-	return place, metadata.ErrDamaged.Withf("the data of volume %s is missing: %v: mount its disk, go back with "+
-		"keel volume restore, or discard the data with keel volume promote %[1]s", volume, err)
+	return place, metadata.ErrDamaged.Withf("the data of volume %s is missing: %v: mount its disk, "+
+		"restore it with keel volume restore, or discard the data with keel volume promote %[1]s", volume, err)
 }
 
 // locateDataset is locate for a volume that is a file system of its own.
@@ -177,8 +177,8 @@ func (s *store) locateDataset(ctx context.Context, volume string, was volumefs.P
 	}
 
 	if was.Serial != "" && was.Serial != serial {
-		return was, metadata.ErrDamaged.Withf("another dataset has taken the place of %s: bring the earlier one back with "+
-			"zfs rename, or use this one with keel volume promote %s", dataset, volume)
+		return was, metadata.ErrDamaged.Withf("another dataset has taken the place of %s: bring the earlier dataset "+
+			"back with zfs rename, or accept the new dataset with keel volume promote %s", dataset, volume)
 	}
 
 	return volumefs.Place{Serial: serial}, nil
@@ -202,7 +202,8 @@ func checkComplete(volume string, l metadata.Volume) error {
 		return driver.ErrBusy.Withf("this copy of volume %s is from a move or a recovery that the control plane has not "+
 			"completed: wait, or see keel volume copies %[1]s", volume)
 	case l.Unloaded != "":
-		return driver.ErrBusy.Withf("volume %s gets backup %s when its jail starts: apply that first", volume, l.Unloaded)
+		return driver.ErrBusy.Withf("volume %s will be restored from backup %s when its jail starts: "+
+			"apply the jail first", volume, l.Unloaded)
 	default:
 		return nil
 	}

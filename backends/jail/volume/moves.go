@@ -135,7 +135,8 @@ func (m *Moves) prepareReception(ctx context.Context, move Move, volume string) 
 	case exists && record.Move == move.ID:
 		return true, nil
 	case exists:
-		return false, driver.ErrExists.Withf("it has another volume %s: remove that with keel volume rm --node",
+		return false, driver.ErrExists.Withf("the destination node has another volume %s: "+
+			"remove that volume with keel volume rm VOLUME --node NODE",
 			volume)
 	}
 
@@ -174,7 +175,7 @@ func (m *Moves) receive(ctx context.Context, move Move, volume string, stream io
 
 	if !received {
 		return errors.Join(m.store.records().removeFence(volume),
-			driver.ErrExists.Withf("another volume %s has appeared meanwhile", volume))
+			driver.ErrExists.Withf("another volume %s was created during the transfer", volume))
 	}
 
 	return nil

@@ -75,7 +75,7 @@ func TestMoves(t *testing.T) {
 		},
 
 		"another volume with the name is never fenced": func(f *fixture) {
-			f.fails(f.receive(f.stream("wal")), "it has another volume")
+			f.fails(f.receive(f.stream("wal")), "the destination node has another volume")
 			f.isFenced(false)
 		},
 

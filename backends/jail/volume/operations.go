@@ -88,7 +88,12 @@ func loading() operation {
 
 // choosing promotes a copy to be the primary. It changes no content, so only another claim blocks it.
 func choosing() operation {
-	return operation{activity: "its choice", ignores: declared | fenced | onTrial, awaits: claimed, timeout: moveClaimTimeout}
+	return operation{
+		activity: "a promotion to primary",
+		ignores:  declared | fenced | onTrial,
+		awaits:   claimed,
+		timeout:  moveClaimTimeout,
+	}
 }
 
 // creating creates a volume for a jail. It never changes an existing volume, so only another claim blocks it.

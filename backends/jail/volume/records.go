@@ -53,8 +53,8 @@ func (r recordFiles) checkUnfenced(volume string) error {
 		return err
 	}
 
-	return driver.ErrBusy.Withf("this copy of volume %s is part of a move, and node %s may have a newer one: "+
-		"wait for the move; to use this copy without what was written there, run keel volume promote %[1]s",
+	return driver.ErrBusy.Withf("this copy of volume %s is part of a move, and node %s may have a newer copy: wait "+
+		"for the move to finish; to use this copy and lose what was written on that node, run keel volume promote %[1]s",
 		volume, record.Peer)
 }
 

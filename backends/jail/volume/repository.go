@@ -42,7 +42,8 @@ type allowedRepository struct {
 // operator may have withdrawn the permission since the jail was applied.
 func (s *store) repository(secret BackupSecret) (allowedRepository, error) {
 	if secret.Values == nil {
-		return allowedRepository{}, jailapi.Invalid.Errorf("the volume has lost the Secret %s of its backups: apply that again", secret.Name)
+		return allowedRepository{}, jailapi.Invalid.Errorf("the Secret %s for the volume's backups is missing: "+
+			"apply the Secret again", secret.Name)
 	}
 
 	config, err := s.Allowed.CheckBackup(secret.Name, secret.Values)

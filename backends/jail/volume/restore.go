@@ -128,7 +128,8 @@ func (r *restoration) chooseLatest(ctx context.Context, declared DeclaredBackup)
 
 	if len(r.source.backups) == 0 {
 		return driver.ErrNotFound.Withf(
-			"the repository has no backup of a volume named %s: check the Secret, or name the original with --from", wanted.Name)
+			"the repository has no backup of a volume named %s: check the Secret, "+
+				"or name the original volume with --from", wanted.Name)
 	}
 
 	if !r.TakeOver {
@@ -182,8 +183,8 @@ func (r *restoration) checkIntent() error {
 	case isRenamed && r.last.ID != "", replacesData && r.chosen.Series != r.last.ID:
 		return backup.NameInUse(r.Volume, describeBackup(r.chosen, ""))
 	case replacesData && r.Backup == "":
-		return driver.ErrExists.Withf("volume %s exists: to replace its content, give an ID from keel volume backups %[1]s, "+
-			"or add --replace for the latest", r.Volume)
+		return driver.ErrExists.Withf("volume %s exists: to replace its content, "+
+			"give an ID from keel volume backups %[1]s, or add --replace to restore the latest backup", r.Volume)
 	default:
 		return nil
 	}
@@ -276,8 +277,9 @@ func (r *restoration) withNewIdentity(ctx context.Context, claim *volumeClaim) (
 		r.deferLoad(&next)
 		return r.store.adopt(ctx, r.Volume, declared.HostPath, next)
 	case !r.exists && r.chosen.Directory && r.chosen.Volume == r.Volume && declared.Jail == "":
-		return jailapi.Conflict.Errorf("volume %s was a directory of its host: apply its jail first; "+
-			"for another path, then run keel volume restore NEW --from %[1]s, with the name that the jail has for it", r.Volume)
+		return jailapi.Conflict.Errorf("volume %s was a host directory: apply its jail first; if the jail now uses "+
+			"another path, then run keel volume restore NEW --from %[1]s, where NEW is the jail's name for the volume",
+			r.Volume)
 	case r.chosen.Dump:
 		r.deferLoad(&next)
 		_, err = r.store.create(ctx, r.Volume, 0, func(string) (metadata.Volume, error) { return next, nil })
@@ -358,7 +360,8 @@ func (r *restoration) checkUnused(ctx context.Context) error {
 		return driver.ErrExists.Withf("volume %s exists, and belongs to jail %s: to replace its content, leave out --take-over",
 			r.Volume, strings.Join(users, " and jail "))
 	case mayBeWritten(jails, r.Volume):
-		return driver.ErrBusy.Withf("jail %s runs on volume %s: stop it first", strings.Join(users, " or jail "), r.Volume)
+		return driver.ErrBusy.Withf("jail %s is running with volume %s: stop the jail first",
+			strings.Join(users, " or jail "), r.Volume)
 	default:
 		return nil
 	}

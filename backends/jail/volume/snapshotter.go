@@ -172,7 +172,8 @@ func (s *snapshotter) take(
 
 	if errors.Is(err, driver.ErrPauseExceeded) {
 		err = driver.ErrPauseExceeded.Withf("the snapshot needs a longer pause than %s, so jail %s has resumed: "+
-			"try again when it writes less, or raise --max-pause", maxPause, strings.Join(s.writers(volumes), " and jail "))
+			"try again when the jail writes less, or raise --max-pause",
+			maxPause, strings.Join(s.writers(volumes), " and jail "))
 	}
 
 	return jailapi.Taken{Snapshot: snapshot, PauseSeconds: paused.Seconds()}, explainSpace(err)
@@ -214,7 +215,8 @@ func (s *snapshotter) holdWriters(
 		paused = s.store.Now().Sub(began)
 
 		if !slices.Equal(writers, s.writers(volumes)) {
-			return driver.ErrBusy.Withf("the jails of volume %s have changed meanwhile: try again", volumes[0])
+			return driver.ErrBusy.Withf("the jails that use volume %s changed during the operation: try again",
+				volumes[0])
 		}
 
 		return nil
@@ -311,8 +313,9 @@ func (s *snapshotter) whileStill(
 	}
 
 	if errors.Is(err, driver.ErrPauseExceeded) {
-		return driver.ErrNoSpace.Withf("there is not enough space for a snapshot, and a pause of %s is too short to do without: "+
-			"run keel stop %s on its host, and try again", maxPause, strings.Join(s.writers(claim.volumes), " "))
+		return driver.ErrNoSpace.Withf("there is not enough space for a snapshot, and a pause of %s is too short to "+
+			"read the volume without a snapshot: run keel stop %s on its host, and try again",
+			maxPause, strings.Join(s.writers(claim.volumes), " "))
 	}
 
 	return err

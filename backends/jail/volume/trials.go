@@ -46,7 +46,8 @@ func (t *Trials) Prepare(ctx context.Context, volumes []string) (name string, er
 	// Assume that a restore needs as much space as the snapshot has just used.
 	free, err := drv.Datasets.Free(ctx)
 	if cost := max(0, freeBefore-free); err == nil && free-cost < storage.MinFreeSpace {
-		err = explainSpace(fmt.Errorf("%w to restore it: that needs %d MiB, %d MiB are free, and %d MiB must stay free",
+		err = explainSpace(fmt.Errorf("%w to restore the snapshot: a restore needs %d MiB, %d MiB are free, "+
+			"and %d MiB must stay free",
 			driver.ErrNoSpace, cost>>20, free>>20, storage.MinFreeSpace>>20))
 	}
 

@@ -68,7 +68,8 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 	}
 
 	if plan.jail.Name == "" {
-		return nil, driver.ErrNotFound.Withf("jail %s is gone, and only that can tell whether a backup works: apply it first", plan.Jail)
+		return nil, driver.ErrNotFound.Withf("jail %s no longer exists, and Keel needs the jail to check that a "+
+			"backup works: apply the jail first", plan.Jail)
 	}
 
 	var used []jailapi.Backup

@@ -180,7 +180,7 @@ func Result(pod *corev1.Pod, events []corev1.Event, now time.Time) *v1alpha1.Che
 		return nil
 	}
 
-	cause := fmt.Sprintf("it did not run within %s", StartTimeout)
+	cause := fmt.Sprintf("the check Pod did not run within %s", StartTimeout)
 	if i := slices.IndexFunc(events, func(e corev1.Event) bool { return e.Type == corev1.EventTypeWarning }); i >= 0 {
 		cause += ": " + events[i].Message
 	}

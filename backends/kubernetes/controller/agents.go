@@ -31,7 +31,7 @@ const (
 	KataAgent = "keel-kata-agent"
 )
 
-const agentDownMessage = "its agent has no ready Pod, so nothing checks the node"
+const agentDownMessage = "its agent has no ready Pod, so the node is not being checked"
 
 // AgentPods finds out which nodes have a running agent, from the Pods of the agent's DaemonSet. The agents' results
 // cannot show that, because an idle agent writes nothing.

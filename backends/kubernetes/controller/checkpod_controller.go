@@ -104,7 +104,7 @@ func (r *CheckPodReconciler) create(ctx context.Context, node string, request v1
 		return nil, err
 	}
 	if image == "" {
-		return checkpod.Untested("the node has no Pod of an agent, whose image it would use"), nil
+		return checkpod.Untested("the node has no agent Pod, whose image the check Pod needs"), nil
 	}
 
 	err = client.IgnoreAlreadyExists(r.Create(ctx, checkpod.New(r.Namespace, node, image, request)))
@@ -171,7 +171,7 @@ func (r *CheckPodReconciler) evaluate(ctx context.Context, pod *corev1.Pod, requ
 			result.Exec = r.Exec(ctx, pod)
 		}
 	case result.Start == v1alpha1.OutcomeFailed && request.Sensitive:
-		result.Message = "it did not run"
+		result.Message = "the check Pod did not run"
 	}
 
 	return result, err

@@ -79,7 +79,7 @@ func TestCheckPodReconciler(t *testing.T) {
 		want   string
 	}{
 		"a result":          {func(*podServer) {}, `[^;]*"start":"Failed","message":"hunter2".*`},
-		"a secret":          {func(c *podServer) { c.state.Status.CheckPodRequest.Sensitive = true }, `.*"message":"it did not run".*`},
+		"a secret":          {func(c *podServer) { c.state.Status.CheckPodRequest.Sensitive = true }, `.*"message":"the check Pod did not run".*`},
 		"a sidecar":         {func(c *podServer) { c.pods[0].Spec.InitContainers = []corev1.Container{{Name: "mesh"}} }, `.*"policies":".mesh.".*`},
 		"answered":          {func(c *podServer) { c.state.Spec.CheckPod = &v1alpha1.CheckPodResult{RequestID: 7} }, ""},
 		"released":          {func(c *podServer) { c.state.Status.CheckPodRequest.ID = 0 }, "delete;"},

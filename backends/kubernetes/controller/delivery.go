@@ -158,7 +158,7 @@ func conflict(n *nodeInfo, c *claim) string {
 	case current.ownerRef == c.owner && current.Restored == refDigest(c.ref.String()):
 		// Restoring it again would cost two more restarts each time.
 		return "another program keeps changing annotation " + kata.RefAnnotation +
-			", as 5-Spot does on its machines: stop it, then remove annotation " + kata.OwnerAnnotation
+			", as 5-Spot does on its machines: stop that program, then remove annotation " + kata.OwnerAnnotation
 	}
 
 	return ""
@@ -195,7 +195,7 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 	case !c.source.available():
 		return reasonPending, "the source is unavailable"
 	case c.rollout != "" && n.applied != c.source.hash:
-		return reasonPending, "it has not committed the content yet" // the rollout has its own deadlines
+		return reasonPending, "the agent has not committed the content yet" // the rollout has its own deadlines
 	}
 
 	return agentState(n, c.source.hash, timedOut)

@@ -222,7 +222,7 @@ func TestSummarize_orphaned(t *testing.T) {
 	states := map[string]*nodeState{"a": {owner: "earlier", orphaned: left}, "c": {owner: "c", orphaned: left}}
 
 	got := summarize(nc, nodes, states, new(v1alpha1.RolloutPolicy), noon).Conditions[1].Message
-	if want := "orphaned on c: user ops; to remove that, run: keel rollout prune motd"; got != want {
+	if want := "orphaned on c: user ops; to remove these items, run: keel rollout prune motd"; got != want {
 		t.Errorf("got %q", got)
 	}
 }

@@ -49,10 +49,10 @@ func describeOrphaned(name string, nodes map[string]*nodeInfo, states map[string
 // pruning has already run and has kept the objects.
 func WithPruneHint(description, name string, wasPruned bool) string {
 	if wasPruned {
-		return description + "; pruning has kept that; to accept it, run: keel rollout prune --keep " + name
+		return description + "; pruning has kept these items; to accept that, run: keel rollout prune --keep " + name
 	}
 
-	return description + "; to remove that, run: keel rollout prune " + name
+	return description + "; to remove these items, run: keel rollout prune " + name
 }
 
 func setOrphaned(conditions *[]metav1.Condition, nc *v1alpha1.NodeConfig, description string, now time.Time) {

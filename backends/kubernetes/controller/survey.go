@@ -160,7 +160,7 @@ func surveyKataConfig(
 	switch {
 	case !kc.DeletionTimestamp.IsZero():
 		s.reason = reasonPending
-		s.message = "it is deleted once its nodes have removed the file"
+		s.message = "the KataConfig will be deleted once its nodes have removed the file"
 	case s.reason == "":
 		s.reason = reasonPending
 		s.message = "no controller has read its source yet"

@@ -40,7 +40,7 @@ func TestTarget_badInput(t *testing.T) {
 		{"key .", with("kata.toml", "."), "key: "},
 		{"key ..", with("kata.toml", ".."), "key: "},
 		{"an option as service", with(service, "--root=x.service"), "restartService: "},
-		{"an annotation of 256 KiB", with("{", `{"x":"`+strings.Repeat("a", 256<<10)+`",`), "at most 16384 are read"},
+		{"an annotation of 256 KiB", with("{", `{"x":"`+strings.Repeat("a", 256<<10)+`",`), "but the limit is 16384"},
 		{"not TOML", content("a = 1\nsecret value"), "ConfigMap 5spot-system/kata, key kata.toml: content is not valid TOML at line 2, column 8"},
 		{"a table twice", content("[a]\nb=1\n[a]\nc=1\n"), "is not valid TOML"},
 		{"binary", content("\x00\x01\xff"), "is not valid TOML"},

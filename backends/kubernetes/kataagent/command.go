@@ -18,7 +18,7 @@ import (
 type settings struct {
 	NodeName    string `flag:"node-name" env:"NODE_NAME" usage:"name of the Node that this process runs on"`
 	HostRoot    string `flag:"host-root" env:"HOST_ROOT" usage:"where the host's root directory is mounted; only etc/k0s is needed"`
-	SystemRoot  string `flag:"system-root" usage:"where all of the host is visible: for the socket of containerd, and for rollouts"`
+	SystemRoot  string `flag:"system-root" usage:"where the host's entire file system is mounted; needed for containerd's socket and for rollouts"`
 	Poll        int    `flag:"poll-interval-secs" env:"POLL_INTERVAL_SECS" usage:"seconds between reads of the ConfigMap or Secret"`
 	MetricsAddr string `flag:"metrics-addr" alias:"metrics-port" env:"METRICS_PORT" usage:"address for /metrics; a port is enough; 0 disables it"`
 	HealthAddr  string `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
@@ -56,16 +56,18 @@ func Command() plugin.Command {
 	return plugin.Command{
 		Name:    "kata-agent",
 		Summary: "deliver Kata Containers configuration to a k0s node",
-		Long: `Write one key of a ConfigMap or Secret to /etc/k0s/containerd.d/kata.toml and restart
-k0s when the content changes. The Node annotation 5spot.finos.org/kata-config-ref, set by
-keel controlplane, selects the object, the key and the service.
+		Long: `Write one key of a ConfigMap or Secret to /etc/k0s/containerd.d/kata.toml, and
+restart k0s when the content changes. keel controlplane selects the object, the
+key and the service with the Node annotation 5spot.finos.org/kata-config-ref.
 
-Manual edits are reverted without a restart. Each restart is first recorded on the Node, so
-it happens exactly once even if it kills the agent. When the annotation is removed, the
-agent deletes the file and then the label that scheduled it.
+The agent reverts manual edits of the file without a restart. It records each
+restart on the Node first, so the restart happens exactly once even if it kills
+the agent. When the annotation is removed, the agent deletes the file, and then
+the Node label that scheduled the agent's pod.
 
-If the KataConfig has spec.rollout, new content waits for an update slot, and is rolled
-back unless the node passes the same health checks as for a NodeConfig.`,
+If the KataConfig has spec.rollout, the agent waits for an update slot before it
+writes new content. It rolls the content back unless the node passes the same
+health checks as for a NodeConfig.`,
 		Example: "  keel kata-agent --node-name worker-1\n" +
 			"  keel kata-agent --node-name worker-1 --host-root / --kubeconfig admin.conf --once --dry-run",
 		LogFormat: "json",

@@ -133,7 +133,7 @@ func checkImported(tree *host.Tree, containerd int) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("whether k0s imports the file is unknown: %w", inDirectory(err))
+		return fmt.Errorf("cannot determine whether k0s imports the file: %w", inDirectory(err))
 	}
 
 	lines := strings.Split(string(text), "\n")

@@ -122,14 +122,17 @@ func Command() plugin.Command {
 	return plugin.Command{
 		Name:    "node-agent",
 		Summary: "reconcile a host against NodeConfigs",
-		Long: `Continuously reconcile a host against NodeConfigs from a Kubernetes API server or a
-directory.
+		Long: `Continuously reconcile a host against NodeConfigs from a Kubernetes API server
+or a directory.
 
-A NodeConfig runs when it is created or edited, again at its interval, and with backoff
-after a failure. In a cluster, the nodes spread a change over up to a minute.
+The agent applies a NodeConfig when it is created or edited, and again at its
+interval. After a failure, the agent retries with increasing delays. In a
+cluster, the nodes stagger their runs, so a change can take up to a minute to
+start on all of them.
 
-On SIGTERM or Ctrl-C the agent finishes the current step and exits. With --once it
-reconciles every NodeConfig once and reports the result in its exit code.`,
+On SIGTERM or Ctrl-C the agent finishes the current step and exits. With
+--once, the agent reconciles every NodeConfig once and reports the result in its
+exit code.`,
 		Example: "  keel node-agent --node-name worker-1\n" +
 			"  keel node-agent --source=dir --config-dir /etc/keel/nodeconfigs --host-root /\n" +
 			"  keel node-agent --source=dir --config-dir nodeconfigs --state-dir state --host-root root --once --dry-run",

@@ -71,7 +71,7 @@ func TestCommand_once(t *testing.T) {
 			w.write(t, "a.yaml", nodetest.Doc("a", "one"))
 			w.write(t, "b.yaml", nodetest.Doc("a", "two"))
 		},
-			"error     a: DIR/a.yaml: metadata.name: a is the name in DIR/b.yaml too, so none of them is applied: rename or remove one\n", 3},
+			"error     a: DIR/a.yaml: metadata.name: a is also the name of a NodeConfig in DIR/b.yaml, so neither is applied: rename or remove one\n", 3},
 		{"unreadable", func(w *dirFixture) { w.write(t, "a.yaml", nodetest.Doc("a", "one")); w.write(t, "b.yaml", "a: [") },
 			"changed   a\nerror     DIR/b.yaml: not valid YAML: line 1: did not find expected node content\n", 2},
 		{"failed", func(w *dirFixture) {

@@ -178,7 +178,7 @@ func TestCluster_keepsANode(t *testing.T) {
 	f.apply(t, "younger", body{"type": "setting", "params": body{"path": "/etc/motd", "value": "three"}})
 	f.until(t, "the conflict", refused("belongs to the older NodeConfig motd"))
 	f.do(t, http.MethodPatch, nodeConfigs+"/motd", body{"spec": body{"type": "unknown"}})
-	f.until(t, "the conflict with an invalid owner", refused("belongs to the older NodeConfig motd: that one is invalid"))
+	f.until(t, "the conflict with an invalid owner", refused("belongs to the older NodeConfig motd: that NodeConfig is invalid"))
 	if got := f.content("motd"); got != "two" {
 		t.Errorf("a younger NodeConfig took over: %q", got)
 	}

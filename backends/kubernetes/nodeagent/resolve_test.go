@@ -411,13 +411,13 @@ func TestValidate_withFacts(t *testing.T) {
 		facts string
 		want  []string
 	}{
-		{"", []string{"", "", "", "ConfigMap default/app is in d.yaml and in h.yaml: remove one", uper, "", "",
-			"line 4, column 14: data.text: must be a string, write text: \"7\"\nConfigMap default/app is in d.yaml and in h.yaml: remove one"}},
+		{"", []string{"", "", "", "ConfigMap default/app is defined in both d.yaml and h.yaml: remove one", uper, "", "",
+			"line 4, column 14: data.text: must be a string, write text: \"7\"\nConfigMap default/app is defined in both d.yaml and h.yaml: remove one"}},
 		{f.settings.Facts, []string{"", "spec.params.value: line 1, column 4: .Node.Name is not known: not provided: add it to the --facts file",
-			"spec.configMaps[0]: ConfigMap default/app is in d.yaml and in h.yaml: remove one", "ConfigMap default/app is in d.yaml and in h.yaml: remove one", uper,
+			"spec.configMaps[0]: ConfigMap default/app is defined in both d.yaml and h.yaml: remove one", "ConfigMap default/app is defined in both d.yaml and h.yaml: remove one", uper,
 			"spec.params.path: must be absolute",
 			`spec.services[0]: "debian " is not a valid systemd unit name: use letters, digits and @ . _ : \ -, and do not begin with -`,
-			"line 4, column 14: data.text: must be a string, write text: \"7\"\nConfigMap default/app is in d.yaml and in h.yaml: remove one"}},
+			"line 4, column 14: data.text: must be a string, write text: \"7\"\nConfigMap default/app is defined in both d.yaml and h.yaml: remove one"}},
 	} {
 		f.Env.Settings = &nodeconfig.Settings{Facts: tt.facts}
 		for i, err := range nodeconfig.Kind().Validate(t.Context(), f.Env, docs) {

@@ -95,9 +95,9 @@ func describeMode(nc *v1alpha1.NodeConfig) string {
 	case nc.Spec.Mode == v1alpha1.ModeAudit:
 		return "none, because spec.mode is Audit"
 	case nc.Spec.Rollout == nil:
-		return "all nodes at once, and without revisions, because it has no spec.rollout"
+		return "all nodes at once, and without revisions, because spec.rollout is not set"
 	case nc.Spec.Rollout.Disruption.Drains():
-		return "in waves, each node after a drain"
+		return "in waves, draining each node first"
 	}
 
 	return "in waves"
@@ -125,13 +125,13 @@ func (f *fleet) resultCells(name ui.Ref, c *config, m *member) []ui.Cell {
 		status.Text = string(cmp.Or(result.Reported, result.Reason))
 	case isCurrent && report.Phase == v1alpha1.PhaseUpdating:
 		status.Text = string(report.Phase)
-		details = ui.Text("it applies, checks or undoes revision " + report.UpdateRevision)
+		details = ui.Text("the node is applying, checking or undoing revision " + report.UpdateRevision)
 	case isCurrent && report.Phase == v1alpha1.PhaseWaiting:
 		status.Text = string(report.Phase)
 		details = ui.Cell{Text: f.whyWaiting(c, m), Lines: report.Plan}
 
 		if len(report.Plan) > 0 {
-			details.Text += ". It would:"
+			details.Text += ". Planned steps:"
 		}
 	}
 
@@ -152,25 +152,25 @@ func (f *fleet) whyWaiting(c *config, m *member) string {
 	case c.agents.down(m.Name):
 		return "its agent has no ready Pod"
 	case !f.controller.Running && !f.controller.Forbidden:
-		return "no controller gives it a slot"
+		return "no controller is running to give the node a slot"
 	case c.progress == nil:
 		return "the controller has not seen the revision yet"
 	case hasSlot && !slot.Spec.Covers(c.Subject.Name):
-		return "it is busy with " + slot.Spec.NodeConfig
+		return "the node is busy with " + slot.Spec.NodeConfig
 	case hasSlot:
-		return "it has a slot (" + c.progress.Message + ")"
+		return "the node has an update slot (" + c.progress.Message + ")"
 	case c.progress.State == v1alpha1.RolloutHalted:
 		return "the rollout has halted"
 	}
 
 	for _, postponed := range c.progress.Postponed {
 		if postponed.Node == m.Name {
-			return "it is postponed because " + postponed.Message
+			return "the node is postponed because " + postponed.Message
 		}
 	}
 
 	if c.progress.State == v1alpha1.RolloutProgressing {
-		return "other nodes go first (" + c.progress.Message + ")"
+		return "other nodes are updated first (" + c.progress.Message + ")"
 	}
 
 	return c.progress.Message

@@ -53,7 +53,7 @@ func (f *fleet) controllerProblem() ui.Problem {
 	return ui.Problem{
 		State: ui.Failed,
 		Title: "No controller",
-		Cause: cause + ". Rollouts and KataConfigs stand still, and kubectl shows outdated statuses.",
+		Cause: cause + ". Rollouts and KataConfigs make no progress, and kubectl shows outdated statuses.",
 		Remedies: []ui.Remedy{
 			f.remedy("See why", "kubectl", "describe", "deployments,pods", "-n", f.nodeAgents.namespace,
 				"-l", controller.NameLabel+"="+controller.LeaseName),
@@ -82,7 +82,7 @@ func (f *fleet) addNodeProblems(ps *ui.Problems, m *member) {
 	f.addAgentProblem(ps, m, f.kataAgents, f.needsKataAgent(m))
 
 	if m.Starting {
-		add(ui.Pending, "New node waits", "It takes no pods until it has applied all its NodeConfigs.")
+		add(ui.Pending, "New node waits", "The node accepts no pods until it has applied all its NodeConfigs.")
 	}
 }
 
@@ -115,7 +115,7 @@ func (f *fleet) addAgentProblem(ps *ui.Problems, m *member, agents agents, neede
 	p := ui.Problem{
 		State: ui.Failed,
 		Title: "Agent missing",
-		Cause: agents.name + " has no Pod there, so nothing checks or changes the node.",
+		Cause: agents.name + " has no Pod on the node, so nothing checks or changes the node.",
 		Remedies: []ui.Remedy{
 			f.remedy("Check its selector and events", "kubectl", "describe", "daemonset", agents.name, "-n", agents.namespace),
 		},
@@ -201,7 +201,7 @@ func (f *fleet) haltProblem(c *config) ui.Problem {
 		correct = f.remedy("Find its source, and correct that", "kubectl", "describe", c.argument())
 	}
 
-	retry := f.remedy("If the node was at fault", "keel", "rollout", "retry", c.argument())
+	retry := f.remedy("Retry, if the node was at fault", "keel", "rollout", "retry", c.argument())
 	p.Remedies = append(p.Remedies, correct, retry)
 
 	return p
@@ -326,7 +326,7 @@ func (f *fleet) pruningProblems() (problems []ui.Problem) {
 		case v1alpha1.RolloutHalted, v1alpha1.RolloutFinished:
 			// A finished rollout is only recorded if some nodes have failed.
 			p.State = ui.Failed
-			p.Cause += ". Create it again, correct it, and delete it once more."
+			p.Cause += ". Create the NodeConfig again, correct it, and delete it once more."
 		}
 
 		if progress.State == v1alpha1.RolloutFinished {

@@ -101,7 +101,7 @@ func waveStatus(w rollout.Wave) ui.Cell {
 	case len(w.Active) > 0:
 		return ui.Cell{Text: "Updating", State: ui.Pending}
 	case w.End.IsZero():
-		return ui.Cell{Text: "To come", State: ui.Pending}
+		return ui.Cell{Text: "Upcoming", State: ui.Pending}
 	case w.Waiting > 0:
 		return ui.Cell{Text: "Unfinished", State: ui.Pending}
 	}

@@ -305,7 +305,7 @@ func (p planner) awaitFailedNodes(r *revision) error {
 		goesFirst := r.failedBefore(n) || failedEarlier[n.Name]
 
 		if goesFirst && !upToDate {
-			return fmt.Errorf("%s failed before and goes first, once its agent has reported", n.Name)
+			return fmt.Errorf("%s failed before and must be updated first, but its agent has not reported yet", n.Name)
 		}
 	}
 

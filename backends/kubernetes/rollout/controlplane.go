@@ -78,7 +78,7 @@ func (p planner) awaitWorkers(r *revision, n *Node) error {
 		isAble := worker.healthy() && !worker.AgentDown && indexOf(r.Postponed, worker.Name) < 0
 
 		if (isAble && (isLate || isDue)) || (p.isChanging(worker) && slices.Contains(r.updating, worker)) {
-			return fmt.Errorf("the control plane goes after the workers, such as %s", worker.Name)
+			return fmt.Errorf("the control plane is updated after the workers, such as %s", worker.Name)
 		}
 	}
 

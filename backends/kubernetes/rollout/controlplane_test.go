@@ -126,5 +126,5 @@ func TestUnverifiedNode_isNamedInTheStatus(t *testing.T) {
 	})
 
 	expect(t, w.step(), "1")
-	expect(t, w.progress("a"), ".*the waves do not grow, because n000 has proved nothing: a quota")
+	expect(t, w.progress("a"), ".*the waves do not grow, because n000 could not verify the revision: a quota")
 }

@@ -147,7 +147,7 @@ func (p planner) awaitOlderConfigs(r *revision, n *Node) error {
 
 		// Do not wait for an older NodeConfig whose joins keep failing, because it may in turn depend on r.
 		if comesFirst && !older.joinsAlone(n) && !older.halted() && slices.Contains(older.candidates(), n) {
-			return fmt.Errorf("%s gets %s first", n.Name, older.NodeConfig)
+			return fmt.Errorf("%s must apply %s first", n.Name, older.NodeConfig)
 		}
 	}
 

@@ -175,5 +175,5 @@ func nextOpening(w v1alpha1.MaintenanceWindow, now time.Time) (time.Time, error)
 		}
 	}
 
-	return time.Time{}, errors.New("days names no day of the week")
+	return time.Time{}, errors.New("days contains no valid day of the week")
 }

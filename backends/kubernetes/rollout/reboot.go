@@ -62,7 +62,8 @@ func (p planner) checkBootable(r *revision, n *Node) error {
 
 	for _, other := range p.revisions {
 		if other != r && other.halted() && other.bootsPatches() && slices.Contains(other.waiting, n) {
-			return fmt.Errorf("%s would boot into the patches that have halted %s: retry that first", n.Name, other.NodeConfig)
+			return fmt.Errorf("%s would boot into the patches that have halted %s: "+
+				"retry that rollout first", n.Name, other.NodeConfig)
 		}
 	}
 

@@ -267,7 +267,8 @@ func (r *revision) awaitedRetry() *Node {
 func (r *revision) describeUnverified() string {
 	for _, n := range r.updated {
 		if report := n.Report(r.config); report.Unverified && !r.verified {
-			return "; the waves do not grow, because " + n.Name + " has proved nothing: " + cmp.Or(report.Message, "it was unhealthy")
+			return "; the waves do not grow, because " + n.Name + " could not verify the " +
+				"revision: " + cmp.Or(report.Message, "it was unhealthy")
 		}
 	}
 
@@ -307,7 +308,7 @@ func (r *revision) summarize(now time.Time) {
 		r.Message = r.describeHalt()
 	case r.repeats != nil:
 		r.State = v1alpha1.RolloutHalted
-		r.Message = fmt.Sprintf("it has the content of revision %s, which has halted: %s",
+		r.Message = fmt.Sprintf("this revision has the same content as revision %s, which has halted: %s",
 			r.repeats.Revision, r.repeats.describeHalt())
 	case stalled != nil:
 		r.State = v1alpha1.RolloutStalled

@@ -360,9 +360,9 @@ func (o owner) conflictError(claim handler.Claim) error {
 		where = " (" + o.config.Source + as + ")"
 	}
 
-	advice := "remove it from one of them, or declare the same in both"
+	advice := "remove it from one of the NodeConfigs, or declare it identically in both"
 	if o.config.Err != nil {
-		advice = "that one is invalid or unreadable: correct or delete it first"
+		advice = "that NodeConfig is invalid or unreadable: correct or delete it first"
 	}
 
 	return fmt.Errorf("%s belongs to the older NodeConfig %s%s: %s", claim.Short(), o.config.Name, where, advice)

@@ -75,7 +75,7 @@ func (r *Registry) Unclaimed(files []string) (free []string, unknown error) {
 		config := r.members[other].config
 		if config.Partial && unknown == nil {
 			unknown = fmt.Errorf(
-				"the resources of NodeConfig %s are unknown, so a file may belong to it: correct it first",
+				"the resources of NodeConfig %s are unknown, so a file may belong to it: correct that NodeConfig first",
 				cmp.Or(config.Name, config.Source))
 		}
 

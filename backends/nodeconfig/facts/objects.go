@@ -118,7 +118,7 @@ func (f *Facts) setObject(kind string, v *document.Value) document.Problems {
 	case kind == "Node":
 		f.SetNode(&node)
 	case ns.Name != systemNamespace || ns.UID == "":
-		ps.Add(document.Path{"metadata"}, "must be that of the namespace %s, with its uid", systemNamespace)
+		ps.Add(document.Path{"metadata"}, "must describe the namespace %s, and include its uid", systemNamespace)
 	default:
 		f.SetSystem(&ns)
 	}

@@ -63,12 +63,12 @@ func TestFromHost_findsTheRelease(t *testing.T) {
 		{"by an absolute link, which stays below the root", map[string]string{"etc/os-release": "-> /usr/lib/os-release", "usr/lib/os-release": "ID=linked\n"}, "linked"},
 		{"in /usr/lib alone", map[string]string{"usr/lib/os-release": "ID=vendor\n"}, "vendor"},
 		{"a link to nothing", map[string]string{"etc/os-release": "-> nowhere", "usr/lib/os-release": "ID=vendor\n"}, "vendor"},
-		{"nowhere", map[string]string{"etc/hosts": ""}, ".OS.ID is not known: neither /etc/os-release nor /usr/lib/os-release is there"},
+		{"nowhere", map[string]string{"etc/hosts": ""}, ".OS.ID is not known: neither /etc/os-release nor /usr/lib/os-release exists"},
 		{"empty", map[string]string{"etc/os-release": ""}, ".OS.ID: not set on this node"},
 		{"what cannot be read is not absent", map[string]string{"etc/os-release/x": "", "usr/lib/os-release": other},
 			".OS.ID is not known: read /etc/os-release: is a directory, not a regular file"},
 		{"larger than any", map[string]string{"etc/os-release": "ID=a\n" + strings.Repeat("#", 64<<10), "usr/lib/os-release": other},
-			".OS.ID is not known: read /etc/os-release: holds more than the 65536 bytes that are read"},
+			".OS.ID is not known: read /etc/os-release: is larger than the limit of 65536 bytes"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := FromHost(root(t, tt.files))

@@ -52,7 +52,7 @@ func (o *Object) obsolescence(original *host.UndoRecord) string {
 	}
 
 	if hasPath(o.Obsolete, original.Path()) {
-		return "its original is obsolete, because someone has written to it since"
+		return "its original is obsolete, because someone has written to the file in the meantime"
 	}
 
 	for offered, checksum := range o.offeredVersions(original.Path()) {

@@ -51,7 +51,7 @@ func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed)
 
 	// The script may have failed because the thing that it creates already existed.
 	if o.OnlyFailed {
-		r.keep(label, "it has never succeeded, so its undo might destroy what Keel has not made")
+		r.keep(label, "it has never succeeded, so its undo script might destroy something that Keel did not create")
 		return r, nil
 	}
 

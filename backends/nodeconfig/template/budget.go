@@ -78,5 +78,5 @@ func (w *writer) Write(p []byte) (int, error) {
 }
 
 func tooLong(function string) error {
-	return &funcError{function: function, text: fmt.Sprintf("gives more than %d MiB", MaxOutput>>20), safe: true}
+	return &funcError{function: function, text: fmt.Sprintf("produces more than %d MiB", MaxOutput>>20), safe: true}
 }

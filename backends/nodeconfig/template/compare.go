@@ -48,7 +48,7 @@ func (r *Run) same(function string, a, b any) (bool, error) {
 func (r *Run) ordered(name string) func(a, b any) (bool, error) {
 	return func(a, b any) (bool, error) {
 		if !isNumber(a) || !isNumber(b) {
-			return false, failure(name, "%s and %s have no order: convert strings with int first", kind(a), kind(b))
+			return false, failure(name, "%s and %s cannot be ordered: convert strings with int first", kind(a), kind(b))
 		}
 
 		x := number(a)
@@ -214,7 +214,7 @@ func (r *Run) plain(function string, v any) (any, error) {
 
 	switch {
 	case !valid:
-		return nil, failure(function, "a text in it is not UTF-8")
+		return nil, failure(function, "the value contains text that is not UTF-8")
 	case size > MaxOutput:
 		return nil, tooLong(function)
 	}

@@ -72,7 +72,7 @@ func explain(err error, withhold bool) error {
 	case withhold && (isOwn || !harmless.MatchString(text)):
 		text = function + withheld
 	case strings.HasPrefix(text, "bad character "):
-		text += `: a key with other signs than letters, digits and _ is read by index, as in index .Node.Labels "example.com/pool"`
+		text += `: if a key has characters other than letters, digits and _, read it with index, as in index .Node.Labels "example.com/pool"`
 	case foreign.MatchString(text):
 		text += escapeHint
 	}

@@ -72,7 +72,8 @@ func (r *Run) ask(name string, question func(HostQuerier, string) (bool, error))
 
 	return func(argument string) (bool, error) {
 		if r.secret {
-			return false, failure(name, "cannot follow a Secret in one template: its argument may appear in the process list")
+			return false, failure(name, "cannot be called after the template has read a Secret: "+
+				"its argument may appear in the process list")
 		}
 		if _, err := r.budget.count(cost); err != nil || r.data.Host == nil {
 			return false, err

@@ -186,7 +186,7 @@ func TestValue_refuses(t *testing.T) {
 		{"int of garbage", `{{ int "1x" }}`, "line 1, column 4: int: the text is not an integer"},
 		{"int of nothing", `{{ int "" }}`, "line 1, column 4: int: the text is not an integer"},
 		{"int of a fraction", `{{ int 1.5 }}`, "line 1, column 4: int: a number is not an integer"},
-		{"order of texts", `{{ lt "9" "10" }}`, "line 1, column 4: lt: a text and a text have no order: convert strings with int first"},
+		{"order of texts", `{{ lt "9" "10" }}`, "line 1, column 4: lt: a text and a text cannot be ordered: convert strings with int first"},
 		{"eq of two kinds", `{{ eq .OS.VersionID 13 }}`, "line 1, column 4: eq: a text and a number cannot be compared"},
 		{"eq of mappings", `{{ eq .Node.Labels .Node.Labels }}`, "line 1, column 4: eq: a mapping and a mapping cannot be compared"},
 		{"eq of one", `{{ eq "a" }}`, "line 1, column 4: eq: there is nothing to compare with"},
@@ -235,20 +235,20 @@ func TestValue_hasBounds(t *testing.T) {
 	const steps = "the templates of this NodeConfig run more than 200000 actions"
 	const work = "the templates of this NodeConfig handle more than 32 MiB"
 	for _, tt := range []struct{ name, template, want string }{
-		{"written", `{{ .ConfigMaps.app.big }}ab`, "gives more than 1 MiB"},
+		{"written", `{{ .ConfigMaps.app.big }}ab`, "produces more than 1 MiB"},
 		{"written in a range", `{{ range split "," .ConfigMaps.app.commas }}{{ end }}`, steps},
 		{"templates that double", double + `{{ template "t40" . }}`, steps},
 		{"ranges within ranges", `{{ $l := split "," "a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a" }}` +
 			`{{ range $l }}{{ range $l }}{{ range $l }}{{ range $l }}{{ range $l }}{{ range $l }}{{ end }}{{ end }}{{ end }}{{ end }}{{ end }}{{ end }}`, steps},
-		{"text that doubles", `{{ $x := "aaaaaaaa" }}{{ range split "," "a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a" }}{{ $x = print $x $x }}{{ end }}`, "print: gives more than 1 MiB"},
-		{"replace", `{{ replace "a" "bbbbbbbbbb" .ConfigMaps.app.big }}`, "replace: gives more than 1 MiB"},
-		{"indent", `{{ indent 1000000000 "a\nb" }}`, "indent: gives more than 1 MiB"},
-		{"indent, many lines", `{{ replace "a" "\n" .ConfigMaps.app.big | nindent 9223372036854775807 }}`, "nindent: gives more than 1 MiB"},
-		{"b64enc", `{{ b64enc .ConfigMaps.app.big }}`, "b64enc: gives more than 1 MiB"},
-		{"quote", `{{ replace "a" "\x01" .ConfigMaps.app.big | quote }}`, "quote: gives more than 1 MiB"},
-		{"join", `{{ join .ConfigMaps.app.big (split "," "a,b,c") }}`, "join: gives more than 1 MiB"},
-		{"toJson", `{{ replace "a" "\x01" .ConfigMaps.app.big | toJson }}`, "toJson: gives more than 1 MiB"},
-		{"toYaml", `{{ toYaml .ConfigMaps.app }}`, "toYaml: gives more than 1 MiB"},
+		{"text that doubles", `{{ $x := "aaaaaaaa" }}{{ range split "," "a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a" }}{{ $x = print $x $x }}{{ end }}`, "print: produces more than 1 MiB"},
+		{"replace", `{{ replace "a" "bbbbbbbbbb" .ConfigMaps.app.big }}`, "replace: produces more than 1 MiB"},
+		{"indent", `{{ indent 1000000000 "a\nb" }}`, "indent: produces more than 1 MiB"},
+		{"indent, many lines", `{{ replace "a" "\n" .ConfigMaps.app.big | nindent 9223372036854775807 }}`, "nindent: produces more than 1 MiB"},
+		{"b64enc", `{{ b64enc .ConfigMaps.app.big }}`, "b64enc: produces more than 1 MiB"},
+		{"quote", `{{ replace "a" "\x01" .ConfigMaps.app.big | quote }}`, "quote: produces more than 1 MiB"},
+		{"join", `{{ join .ConfigMaps.app.big (split "," "a,b,c") }}`, "join: produces more than 1 MiB"},
+		{"toJson", `{{ replace "a" "\x01" .ConfigMaps.app.big | toJson }}`, "toJson: produces more than 1 MiB"},
+		{"toYaml", `{{ toYaml .ConfigMaps.app }}`, "toYaml: produces more than 1 MiB"},
 		{"many long texts", strings.Repeat(`{{ $x := upper .ConfigMaps.app.big }}`, 40), work},
 		{"many digests", strings.Repeat(`{{ $x := sha256sum .ConfigMaps.app.big }}`, 40), work},
 		{"many parts", strings.Repeat(`{{ $x := split "," .ConfigMaps.app.commas }}`, 40), work},
@@ -379,7 +379,7 @@ func TestCheck(t *testing.T) {
 		{"{{ .Node.Name | uper }}", false, `line 1: function "uper" not defined` + escapeHint},
 		{"{{ .Node.Name | uper }}", true, "line 1: " + withheld},
 		{"a\n{{ if }}", false, "line 2: missing value for if"},
-		{"{{ .Node.Labels.a/b }}", false, `line 1: bad character U+002F '/': a key with other signs than letters, digits and _ is read by index, as in index .Node.Labels "example.com/pool"`},
+		{"{{ .Node.Labels.a/b }}", false, `line 1: bad character U+002F '/': if a key has characters other than letters, digits and _, read it with index, as in index .Node.Labels "example.com/pool"`},
 		{"{{ .Node.Labels.a/b }}", true, "line 1: " + withheld},
 	} {
 		d := Data{ConfigMaps: []Object{{As: "site"}}}

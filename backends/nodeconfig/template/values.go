@@ -163,7 +163,7 @@ func (r *root) get(name string) (any, error) {
 		return section{&r.run.data.Facts, name}, nil
 	case "Item":
 		if r.run.data.Item == nil {
-			return nil, errors.New("there is no .Item: list items in the resource")
+			return nil, errors.New("there is no .Item: set items in the resource")
 		}
 
 		return *r.run.data.Item, nil

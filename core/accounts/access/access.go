@@ -180,13 +180,14 @@ func (p LoginPolicy) CheckChange(after Account) error {
 		return fmt.Errorf("%s shares its keys with the last account that can administer this host over SSH: "+
 			"give it a home directory of its own", after.Name)
 	case lost == Admin:
-		return fmt.Errorf("%s is the last administrator who can log in over SSH, and would lose that: declare another one",
+		return fmt.Errorf("%s is the last administrator who can log in over SSH, and would lose that access: "+
+			"declare another one",
 			after.Name)
 	case p.sshd.HasKeysCommand(after.Name):
 		return nil // the AuthorizedKeysCommand may supply other keys
 	}
 
-	return fmt.Errorf("%s is the last user who can log in over SSH, and would lose that: declare another one",
+	return fmt.Errorf("%s is the last user who can log in over SSH, and would lose that access: declare another one",
 		after.Name)
 }
 

@@ -57,7 +57,8 @@ func (p LoginPolicy) CheckTransition(after LoginPolicy) error {
 		now, exists := after.Accounts[before.Name]
 		if !exists || p.Level(before) >= needed || after.possibleLevel(now) < needed {
 			return &LockoutError{before.Name +
-				" is the last administrator who can log in over SSH, and would lose that: declare another one first"}
+				" is the last administrator who can log in over SSH, and would lose that access: " +
+				"declare another administrator first"}
 		}
 	}
 
@@ -72,7 +73,7 @@ func (p LoginPolicy) CheckFiles(files Files) error {
 	case err == nil:
 		return p.CheckTransition(after)
 	case len(p.Administrators()) > 0:
-		return &LockoutError{"it would be unknown whether an administrator can log in: " + err.Error()}
+		return &LockoutError{"after this change, Keel could not check whether an administrator can log in: " + err.Error()}
 	default:
 		return nil
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-var errOldConnection = errors.New("this connection was opened before the change, so it proves nothing")
+var errOldConnection = errors.New("this connection was opened before the change, so it does not prove that new logins work")
 
 // A Moment is a number of clock ticks since the boot, as in the starttime of proc_pid_stat(5).
 type Moment uint64
@@ -166,7 +166,8 @@ func (s Session) CheckProvesAccess(after Moment) error {
 	isConsole := enteredFromOutside || slices.ContainsFunc(s, process.isConsole)
 
 	if !isConsole {
-		return errors.New("this is neither a console nor a login, but a background job or a terminal multiplexer")
+		return errors.New("this command runs in a background job or a terminal multiplexer, " +
+			"not directly on a console or in an SSH login")
 	}
 
 	return nil

@@ -226,5 +226,5 @@ func (t translation) idOption(option string) ([]string, error) {
 		}
 	}
 
-	return nil, errors.New("system: all numbers for system accounts are in use: declare one")
+	return nil, errors.New("system: all numbers for system accounts are in use: declare a uid or gid explicitly")
 }

@@ -47,14 +47,14 @@ func Reverse(files accounts.Files, change *host.AccountState) (r Reversal, err e
 	case maps.Equal(before, after), !before.Exists() && !r.Now.Exists():
 		return r, nil
 	case r.Now.Exists() && r.Now[r.idKey()] != known && known != unknownID:
-		return r, fmt.Errorf("it is another %s now, with the number %s", r.Kind, r.Now[r.idKey()])
+		return r, fmt.Errorf("the name now belongs to another %s, with the ID %s", r.Kind, r.Now[r.idKey()])
 	case !before.Exists():
 		r.planRemoval(before, after, change.Predicted)
 		return r, nil
 	case !after.Exists():
 		r.planCreation(before)
 	case !r.Now.Exists():
-		return r, fmt.Errorf("the %s was removed since", r.Kind)
+		return r, fmt.Errorf("the %s was removed after the change", r.Kind)
 	default:
 		r.planFields(before, after)
 	}

@@ -192,7 +192,7 @@ func (f *Forecast) Validate(ctx context.Context, s Step, e drift.Effect) error {
 	}
 
 	if f.mayChangeVerdict(e, err) || errors.Is(err, fs.ErrPermission) || host.IsReadOnly(err) {
-		s.Call.Note(fmt.Sprintf("%s may be refused, which only the real run can tell: %s", e.Path, report.OneLine(err)))
+		s.Call.Note(fmt.Sprintf("%s may be refused, but a dry run cannot tell for certain: %s", e.Path, report.OneLine(err)))
 		return nil
 	}
 

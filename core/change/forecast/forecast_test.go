@@ -160,14 +160,14 @@ func expect(t *testing.T, refusals map[string]string) {
 func TestTry_accounts(t *testing.T) {
 	expect(t, map[string]string{
 		"group name=web; user name=a groups=web":                      "",
-		"group name=adm ensure=absent; user name=a groups=adm":        "is no group",
+		"group name=adm ensure=absent; user name=a groups=adm":        "is not a group",
 		"group name=a system=true; user name=a":                       "the system has a group",
 		"user name=a groups=adm; group name=adm ensure=absent":        "user a needs group adm",
 		"user name=a group=old; user name=old ensure=absent":          "",
 		"group name=a; user name=a":                                   "",
 		"user name=a; group name=a gid=2000":                          "is not changed",
 		"user name=a uid=2000; group name=a gid=2000":                 "",
-		"user name=a group=adm; file path=/f content=x group=a":       "is no group",
+		"user name=a group=adm; file path=/f content=x group=a":       "is not a group",
 		"user name=a; user name=b uid=1001":                           "belongs to user a",
 		"user name=old ensure=absent; group name=a gid=1000":          "",
 		"group name=old ensure=absent":                                "primary group",
@@ -176,7 +176,7 @@ func TestTry_accounts(t *testing.T) {
 		"user name=a; link path=/home/a/.bashrc target=x":             "regular file",
 		"user name=a; line path=/home/a/.zshrc line=x":                "does not exist",
 		"pruned user name=old; user name=a uid=1000":                  "",
-		"pruned user name=old; user name=a groups=web":                "is no group",
+		"pruned user name=old; user name=a groups=web":                "is not a group",
 		"pruned group name=web ensure=absent; user name=a groups=web": "",
 	})
 }
@@ -223,7 +223,7 @@ func TestTry_afterEffectsThatNobodyCanList(t *testing.T) {
 		"sysctl name=a.b; line path=/f line=x":                                                                             "does not exist",
 		"sysctl name=a.b; path name=/f asks=tool":                                                                          "",
 		unit + "line path=/var/f line=x":                                                                                   "",
-		unit + "file path=/f content=x owner=typo":                                                                         "is no user",
+		unit + "file path=/f content=x owner=typo":                                                                         "is not a user",
 		unit + "file path=/etc/systemd/system/legacy.service content=x link=refuse":                                        "is a symlink",
 		unit + "service unit=typo enabled=true":                                                                            "no such unit",
 		"service unit=a masked=true; file path=/etc/systemd/system/a.service content=x link=refuse":                        "is a symlink",
@@ -238,7 +238,7 @@ func TestTry_owners(t *testing.T) {
 
 	expect(t, map[string]string{
 		shop + "file path=/shop/d/f content=x":                                                                           "",
-		shop + "directory path=/shop/d owner=root; file path=/shop/d/f content=x":                                        "is root's",
+		shop + "directory path=/shop/d owner=root; file path=/shop/d/f content=x":                                        "belongs to root, but",
 		shop + "directory path=/shop/d owner=root; anything; file path=/shop/d/f content=x":                              "",
 		"package name=p; directory path=/etc owner=old; directory path=/etc/app owner=p; file path=/etc/app/f content=x": "",
 	})

@@ -91,12 +91,14 @@ func (*confirmSettings) Host() (root, execMode string) { return "/", "" }
 func confirmCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "confirm",
-		Summary: "keep a change that waits for its confirmation",
+		Summary: "confirm the last change, so that it is not reverted",
 		Long: `Keep the last change, and stop the watchdog that would revert it.
 
-A connection that was already open proves nothing. Run this command on a
-console, or in an SSH connection from another machine that was opened after the
-change. The exit code is 16 if it is refused, or if it comes too late.`,
+Run this command on a console, or in a new SSH connection from another machine.
+A connection that was opened before the change is refused, because it does not
+prove that you can still log in.
+
+The exit code is 16 if the confirmation is refused or comes too late.`,
 		Example:  "  ssh -o ControlPath=none admin@blog sudo keel confirm",
 		Settings: func() any { return &confirmSettings{LockTimeout: defaultLockTimeout} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
@@ -121,7 +123,7 @@ func confirm(ctx context.Context, env plugin.Env, tree *host.Tree) error {
 	case err != nil:
 		return report.Exitf(report.ExitFailed, "not confirmed: %w", err)
 	case confirmed:
-		printf(env, "confirmed: the changes stay")
+		printf(env, "confirmed: the changes will not be reverted")
 	default:
 		printf(env, "nothing to confirm")
 	}

@@ -19,7 +19,7 @@ import (
 
 // displaySettings are the flags of the commands that show files.
 type displaySettings struct {
-	ShowPrivate bool `flag:"show-private" usage:"also show the text of files that not every user may read; never that of a Secret"`
+	ShowPrivate bool `flag:"show-private" usage:"also show the content of files that are not world-readable; content from a Secret is never shown"`
 }
 
 // A display formats changes for output, and withholds their secrets.

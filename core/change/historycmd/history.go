@@ -38,10 +38,11 @@ func historyCommand(b Backends) plugin.Command {
 		Long: `List the changes that Keel has made to this host, oldest first.
 
 With a number, show what that change did. With a path, show each change to that
-file, or to the files below that directory. A repair shows the edit that it has
-overwritten.
+file, or to the files below that directory. If Keel has repaired a file that
+someone edited, the output shows the edit that was overwritten.
 
-Only root can read the history. The exit code is 2 if a part of it is damaged.`,
+Only root can read the history. The exit code is 2 if part of the history is
+damaged.`,
 		Example:  "  keel history\n  keel history 12\n  keel history /etc/hosts",
 		Settings: func() any { return &historySettings{Root: "/", Output: "text"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {

@@ -22,7 +22,7 @@ func newestAttempt(store *history.Store) (number int, reason string, _ error) {
 
 	for e, err := range store.All() {
 		if err != nil {
-			return 0, "", report.Exitf(report.ExitUnreadable, "%w; to undo an earlier change, name its number", err)
+			return 0, "", report.Exitf(report.ExitUnreadable, "%w; to undo an earlier change, specify its number", err)
 		}
 
 		isRepair := !slices.ContainsFunc(e.Documents, func(d *history.Document) bool { return !d.Repair })

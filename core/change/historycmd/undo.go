@@ -24,8 +24,8 @@ type undoSettings struct {
 	ExecMode     string        `flag:"exec-mode" usage:"how to run commands on the host" enum:"auto|direct|chroot|nsenter"`
 	DryRun       bool          `flag:"dry-run" usage:"show the planned changes without making them"`
 	Only         []string      `flag:"document" usage:"undo only this document of the change; may be repeated"`
-	Force        bool          `flag:"force" usage:"also restore what has changed since; the history keeps what is overwritten"`
-	Rerun        bool          `flag:"rerun" usage:"run the onChange commands that have no undo again, on the restored files"`
+	Force        bool          `flag:"force" usage:"also restore what someone has modified after the change; the history keeps what is overwritten"`
+	Rerun        bool          `flag:"rerun" usage:"after restoring the files, run the onChange commands again if they have no undo script"`
 	RunRootTools bool          `flag:"run-root-tools" usage:"with --root, allow running the programs of that tree as root"`
 	LockTimeout  time.Duration `flag:"lock-timeout" usage:"how long to wait for the host lock; 0 fails immediately"`
 	transaction.Settings
@@ -40,17 +40,19 @@ func undoCommand(b Backends) plugin.Command {
 		Name:    "undo",
 		Args:    "[NUMBER]",
 		Summary: "undo a change to this host",
-		Long: `Undo a change from keel history, together with its retries. The default is
-the newest attempt and no other: if that was refused, rolled back or undone,
-nothing happens. An older change, an undo, and a repair by an agent are undone
-only by number.
+		Long: `Undo a change that keel history lists, together with its retries.
 
-The plan starts from the host as it is now. What someone has changed since is
-kept and named, as is what cannot be undone; the exit code is then 16.
-An undo is guarded, checked and recorded like any other change.
+Without a number, Keel considers only the most recent attempt to change the
+host. If that attempt was refused, rolled back or already undone, nothing
+happens. To undo an older change, an undo, or a repair that an agent made,
+specify its number.
 
-It does not edit your documents. Revert them too, or the next apply repeats the
-change.`,
+Keel keeps anything that someone has modified after the change, and anything
+that cannot be undone. It lists those items and exits with 16. An undo gets the
+same safety checks as any other change, and is recorded in the history.
+
+This command does not edit your documents. Revert them too, or the next
+keel apply will repeat the change.`,
 		Example:  "  keel undo --dry-run\n  keel undo\n  keel undo 12 --document motd",
 		Settings: func() any { return &undoSettings{Root: "/", ExecMode: "auto", LockTimeout: defaultLockTimeout} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
@@ -165,7 +167,7 @@ func (s *undoSettings) selectChange(env plugin.Env, store *history.Store, number
 	printf(env, "nothing to undo: %s", reason)
 
 	if e := newestInEffect(store); e != nil {
-		printf(env, "still in effect is %s", headline(e, env.Now()))
+		printf(env, "the newest change still in effect is %s", headline(e, env.Now()))
 		printf(env, "to undo that, run %s", transaction.UndoCommand(env, e.Number))
 	}
 
@@ -212,7 +214,8 @@ func (u *undo) run(ctx context.Context) error {
 	}
 
 	if res.Err != nil && res.Changed && summary.Number != 0 {
-		res.Err = fmt.Errorf("%w; to return to the state before, run %s", res.Err, transaction.UndoCommand(u.env, summary.Number))
+		res.Err = fmt.Errorf("%w; to return to the state before this "+
+			"undo, run %s", res.Err, transaction.UndoCommand(u.env, summary.Number))
 	}
 
 	// Defer the notice, so that it is printed last.
@@ -249,8 +252,9 @@ func (u *undo) warnOfAgents() {
 			continue
 		}
 
-		warn(u.env, fmt.Sprintf("an agent has %s, and applies it again unless you revert it at its source, "+
-			"or set spec.suspend: true there first; in a cluster, keel rollout undo reverts all nodes", d.Name))
+		warn(u.env, fmt.Sprintf("an agent manages %s and will apply it again, unless you first revert the document "+
+			"that the agent reads, or set spec.suspend: true in it; in a cluster, keel rollout undo reverts "+
+			"all nodes", d.Name))
 	}
 }
 

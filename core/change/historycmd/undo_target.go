@@ -114,7 +114,7 @@ func (u *undo) prepare(ctx context.Context, records []*host.UndoRecord) {
 	}
 
 	if !u.Rerun {
-		options.NoReruns = "it has no undo; to run it again on the restored files, use " +
+		options.NoReruns = "it has no undo script; to run it again on the restored files, use " +
 			transaction.UndoCommand(u.env, u.entry.Number) + " --rerun"
 	}
 

@@ -112,7 +112,7 @@ func (d *decider) decideNewDirectory() error {
 	case err != nil:
 		return err
 	case len(names) > 0:
-		d.decline(Leave, "it has other files")
+		d.decline(Leave, "it contains other files")
 	default:
 		d.Verb = Remove
 	}
@@ -254,7 +254,7 @@ func (d *decider) decideConflict(reason string) {
 // merge decides to write text, which is the file without Keel's edit but with the later edits of others.
 func (d *decider) merge(text []byte) {
 	d.Verb = Restore
-	d.Reason = "the lines that have changed since stay"
+	d.Reason = "lines that were edited later are kept"
 
 	d.File.merges = true
 	d.File.Want = d.File.Now

@@ -45,7 +45,7 @@ func TestDecide_restoresNoFstabEntryThatOthersCanRedirect(t *testing.T) {
 			for _, mode := range []Mode{KeepLater, Overwrite, Rollback, Prune} {
 				d, err := Decide(mode, host.NewDraft(&f.Tree.View), c)
 
-				isRefused := d.Verb == Keep && strings.Contains(d.Reason, "any user can replace names in")
+				isRefused := d.Verb == Keep && strings.Contains(d.Reason, "any user can replace files in")
 				if err != nil || d.Acts() != isSafe || isRefused == isSafe {
 					t.Errorf("%q, mode %d: got %q, %q, %v", entry, mode, d.Verb, d.Reason, err)
 				}

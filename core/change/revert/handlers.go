@@ -127,7 +127,7 @@ func (p *Plan) decideObjects(ctx context.Context, a *Action) error {
 		a.Condition = max(a.Condition, o.condition)
 
 		if reason := p.objection(o); reason != "" {
-			a.Reason = o.id.String() + " stays as it is, because " + reason
+			a.Reason = o.id.String() + " is not reverted, because " + reason
 		} else {
 			a.objects = append(a.objects, o)
 		}
@@ -163,7 +163,7 @@ func (p *Plan) objection(o object) string {
 	case o.condition == Modified && p.Mode.keepsLater():
 		return changedSince
 	case o.isMissing && p.Mode == Rollback:
-		return "a rollback installs nothing"
+		return "a rollback never installs packages"
 	case o.state.Absent() && p.Mode == KeepLater && p.Needed != nil:
 		return p.Needed(&host.UndoRecord{Subject: o.id.String()})
 	default:

@@ -242,10 +242,10 @@ func (p *Plan) holdDependents() (found bool) {
 			switch cameLater := at < keptAt; {
 			case !a.Acts():
 			case a.dependsOn(kept):
-				a.blocked = kept.Object + " stays"
+				a.blocked = kept.Object + " is kept"
 				found = true
 			case cameLater && kept.Record.IsOfObjects() && p.mayProtect(a):
-				a.blocked = "a package stays, and would run without this"
+				a.blocked = "a package remains installed, and would otherwise run without this setting"
 				found = true
 			}
 		}

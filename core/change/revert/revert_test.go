@@ -179,7 +179,7 @@ func TestPlan_keepsASettingTogether(t *testing.T) {
 	f.add(host.UndoRecord{Command: []string{"unload"}})
 	f.Write("/a", "by hand")
 
-	f.ExpectError(f.revert(Options{}), "kept unload: /a stays")
+	f.ExpectError(f.revert(Options{}), "kept unload: /a is kept")
 	f.Expect(own, "owned")
 
 	f.Must(errors.Join(f.revert(Options{Mode: Overwrite}), f.revert(Options{Mode: Overwrite})))

@@ -21,7 +21,8 @@ const Timeout = 90 * time.Second
 
 // ErrUnconfigured is among the errors of Plan.Apply if the configuration of a package was removed, but the package
 // itself could not be. In that case Apply restarts no units.
-var ErrUnconfigured = errors.New("its services would run without their configuration")
+var ErrUnconfigured = errors.New("no units were restarted, because the services of a package that is still installed " +
+	"would run without their configuration")
 
 // ApplyEarly performs only the actions on files and accounts. Unlike the other actions, those work early in a boot.
 func (p *Plan) ApplyEarly(ctx context.Context) {

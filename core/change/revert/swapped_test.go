@@ -30,7 +30,7 @@ func TestPlan_keepsADirectoryThatAUserHasSwapped(t *testing.T) {
 		f.Must(os.Rename(f.Root+"/shop/data", f.Root+"/shop/old"))
 		f.Must(os.Rename(f.Root+"/shop/private", f.Root+"/shop/data"))
 
-		f.ExpectError(errors.Join(f.plan(Options{Mode: mode}).Problems()...), "kept /shop/data: it is not the one that Keel changed")
+		f.ExpectError(errors.Join(f.plan(Options{Mode: mode}).Problems()...), "kept /shop/data: it is not the same file that Keel changed")
 		f.ExpectError(f.revert(Options{Mode: mode}), "swapped")
 
 		if info, err := f.Tree.Stat("/shop/data"); err != nil || info.UID != 0 {

@@ -177,7 +177,8 @@ func (u *Units) noteStopped(unit string, s systemd.State) {
 	staysDown := s.Stopped() && !slices.Contains(u.Active, systemd.FullName(unit))
 
 	if u.usesRC && staysDown && u.Note != nil {
-		u.Note(fmt.Sprintf("%s is not running, and stays so: if it has crashed, run service %[1]s onestart", rcd.Name(unit)))
+		u.Note(fmt.Sprintf("%s is not running, and Keel does not start it: if it has crashed, "+
+			"run service %[1]s onestart", rcd.Name(unit)))
 	}
 }
 

@@ -47,7 +47,7 @@ func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Re
 	if res.Before.InSync() {
 		options := t.EngineOptions()
 		options.Hook = func(context.Context, int, drift.Step, *drift.Outcome) error {
-			return errors.New("the host has changed meanwhile: run again")
+			return errors.New("the host changed after Keel inspected it: run the command again")
 		}
 
 		return drift.Ensure(ctx, target, options) // the target may still have to update Keel's own records
@@ -83,7 +83,7 @@ type checkedApply struct {
 func (a *checkedApply) checkAllowed() error {
 	switch spec := a.change.HealthChecks; {
 	case spec.Paused:
-		return errors.New("the change is blocked by spec.rollout.paused: remove that, or use --skip-rollout")
+		return errors.New("the change is blocked by spec.rollout.paused: remove that field, or use --skip-rollout")
 	case spec.Drains && Live(a.env, &a.tree.View):
 		return report.Invalid(errors.New("spec.rollout.disruption: draining needs a cluster: remove the field, or use --skip-rollout"))
 	default:
@@ -172,7 +172,7 @@ func (a *checkedApply) prepare(ctx context.Context) (err error) {
 	}
 
 	if err := arm(ctx, w, update); err != nil {
-		return fmt.Errorf("nothing was changed, because the rollback could not be armed: %w", err)
+		return fmt.Errorf("nothing was changed, because the rollback watchdog could not be set up: %w", err)
 	}
 
 	a.watchWith(w)

@@ -47,7 +47,7 @@ func checkDecided(w *watchdog.Watchdog) error {
 	case phase == watchdog.Pending && w.Name() == watchdog.Confirm:
 		return errors.New("the last change is not confirmed yet: run keel confirm or keel undo first")
 	case phase == watchdog.Pending, phase == watchdog.Aborted:
-		return errors.New("the last change is being reverted: wait for that, or run keel undo")
+		return errors.New("the last change is being reverted: wait until that has finished, or run keel undo")
 	default:
 		return nil
 	}

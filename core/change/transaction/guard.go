@@ -26,7 +26,8 @@ var errForGood = errors.New("the removal of a package cannot be reverted")
 
 // errPossibleLockout marks a predicted lockout that an earlier step with unknown effects, such as a script, may
 // prevent. The plan is not refused: guard.check decides when the change is made.
-var errPossibleLockout = errors.New("this will be refused, unless an earlier command or package provides an administrator")
+var errPossibleLockout = errors.New("this will be refused, unless an earlier command or package provides an " +
+	"administrator who can log in")
 
 // A guard prevents lockouts. It ensures that at least one administrator can log in after every single change, so that
 // it does not matter when Keel is killed. It checks three times: the plan (foresee), each change before it is made

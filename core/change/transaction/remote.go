@@ -137,7 +137,7 @@ func (t *Transaction) anticipateEffects(d *history.Document, effects []drift.Eff
 	t.ConfirmWithin = defaultConfirmWithin
 
 	if !report.IsTerminal(t.env.Out) && report.IsTerminal(t.env.Err) {
-		_, _ = io.WriteString(t.env.Err, "This change concerns remote access, so it needs keel confirm.\n")
+		_, _ = io.WriteString(t.env.Err, "This change affects remote access, so you must confirm it with keel confirm.\n")
 	}
 
 	for _, c := range t.changes {

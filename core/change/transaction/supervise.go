@@ -96,8 +96,8 @@ func (t *Transaction) warnIfBlind(c *change, effects []drift.Effect) {
 	defer t.guard.forget()
 
 	if len(t.guard.read(host.NewDraft(&t.tree.View)).Administrators()) == 0 {
-		t.env.Note(c.Name, "cannot check whether an administrator can still log in, because none has a local key or password, "+
-			"as with SSH certificates: try a new login before you close this one")
+		t.env.Note(c.Name, "cannot check whether an administrator can still log in, because no administrator has a "+
+			"local key or password (as when you use SSH certificates): try a new login before you close this session")
 	}
 }
 
@@ -287,7 +287,8 @@ func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, 
 	// The rollback must not cause a lockout itself. A script may have disabled the earlier administrators, so that
 	// access now depends on the new ones.
 	if err := access.CheckDraft(&t.tree.View, plan.Draft(), t.env.Now()); IsLockout(err) {
-		return false, fmt.Errorf("not rolled back, because access now depends on the earlier steps: %w", cause)
+		return false, fmt.Errorf("not rolled back, because access now depends on the earlier steps and a rollback "+
+			"would lock you out: %w", cause)
 	}
 
 	var problems []error

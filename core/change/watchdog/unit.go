@@ -136,7 +136,7 @@ func (s service) install(ctx context.Context) error {
 func (s service) start(ctx context.Context) error {
 	state, err := systemd.Verifier{}.Start(ctx, s.systemd, s.unit())
 	if err == nil && !state.Active() {
-		err = fmt.Errorf("it is %s", state.ActiveState)
+		err = fmt.Errorf("the unit is %s", state.ActiveState)
 	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", s.unit(), err)
@@ -190,8 +190,9 @@ func Command() plugin.Command {
 		Args:    "NODECONFIG",
 		Summary: "undo an update that the node agent does not confirm",
 		Long: `Undo an update that the node agent does not confirm in time. The agent runs this
-command as keel-rollback.service during each update of a NodeConfig with spec.rollout.
-It removes that unit when it is done. You do not need to run it yourself.`,
+command as keel-rollback.service during each update of a NodeConfig with
+spec.rollout. The unit is removed when the update is over. You do not need to
+run this command yourself.`,
 		Example:  "  keel rollback-watchdog kubelet",
 		Settings: func() any { return &watchdogSettings{} },
 		Run:      runWatchdog,

@@ -366,7 +366,7 @@ func (w *Watchdog) Result() (r Result) {
 	if r.Cause == "" { // revert could not save the result, and renamed the update's file instead
 		return Result{
 			Cause:    w.cause(),
-			Problems: []string{"its result could not be stored; check the free space in " + Dir},
+			Problems: []string{"the watchdog's result could not be stored; check the free space in " + Dir},
 		}
 	}
 

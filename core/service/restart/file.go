@@ -52,7 +52,8 @@ func (f *File) Load(context.Context) (Record, bool, error) {
 		return Record{}, false, fmt.Errorf("restart journal %w", err)
 	default:
 		return Record{}, false, fmt.Errorf(
-			"restart journal %w: restart the affected services manually, then remove it with keel node restarts drop",
+			"restart journal %w: restart the affected services manually, then remove the journal with keel node "+
+				"restarts drop",
 			err,
 		)
 	}

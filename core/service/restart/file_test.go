@@ -97,7 +97,7 @@ func TestFile_broken(t *testing.T) {
 				"Load":  loadError(t, j),
 				"Prove": restart.Pending{Journal: j, Run: machine}.Verify(t.Context()),
 			} {
-				for _, text := range []string{"restart journal " + journal, tt.wantErr, "restart the affected services manually, then remove it with keel node restarts drop"} {
+				for _, text := range []string{"restart journal " + journal, tt.wantErr, "restart the affected services manually, then remove the journal with keel node restarts drop"} {
 					if err == nil || !strings.Contains(err.Error(), text) {
 						t.Errorf("%s: got %v, want an error that holds %q", what, err, text)
 					}

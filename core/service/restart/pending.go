@@ -351,7 +351,7 @@ func (p Pending) withDropHint(err error) error {
 		drop = append(drop, "--root", p.Root)
 	}
 
-	return fmt.Errorf("%w; the restart stays pending until then, or until you drop it: %s",
+	return fmt.Errorf("%w; the restart stays pending until then, or until you drop it with: %s",
 		err, command.Cmd{Argv: drop})
 }
 

@@ -25,7 +25,8 @@ func (p Pending) check(ctx context.Context, units Units) error {
 	for _, name := range units.Reload {
 		if restarted[systemd.FullName(name)] {
 			errs = append(errs, fmt.Errorf(
-				"reload: %s is in services too, and a restart is enough: remove it from one of them",
+				"reload: %s is also listed in services, and a restart makes the reload unnecessary: "+
+					"remove it from one of the two lists",
 				name))
 		}
 	}

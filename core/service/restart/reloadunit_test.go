@@ -188,7 +188,7 @@ func TestAfter_refusesReloads(t *testing.T) {
 	}{
 		{"reloaded", restart.Units{Reload: []string{"a"}}, "", []string{"daemon-reload", "reload a"}, ""},
 		{"a unit that cannot be reloaded", restart.Units{Reload: []string{"a.service", "b.service"}}, "systemd cannot reload b.service (CanReload=no): list it in services", nil, ""},
-		{"a unit in both lists", restart.Units{Restart: []string{"a.service"}, Reload: []string{"a"}}, "a is in services too", nil, ""},
+		{"a unit in both lists", restart.Units{Restart: []string{"a.service"}, Reload: []string{"a"}}, "a is also listed in services", nil, ""},
 		{"a unit that does not run", restart.Units{Reload: []string{"c.timer"}}, "", []string{"daemon-reload"}, "c.timer is not running, so it is not reloaded"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

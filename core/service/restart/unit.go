@@ -192,7 +192,7 @@ func (r *restarter) afterFailedRestart(ctx context.Context, name, service string
 			return err
 		}
 
-		return fmt.Errorf("it was restarted, and %s, which had to be stopped for that, did not start: %w",
+		return fmt.Errorf("the unit was restarted, but %s, which had to be stopped for that, did not start again: %w",
 			service, failed)
 	case s.Stopped() && refusal == "": // for example, a dependency failed
 		if err := r.recordDown(ctx, name, s); err != nil {
@@ -260,7 +260,8 @@ func (r *restarter) activated(ctx context.Context, name string) (service string,
 		return "", nil
 	case s.LoadState == "masked": // the service could be stopped, but not started again
 		return "", r.withDropHint(fmt.Errorf(
-			"its service %s, which must be restarted with it, runs although it is masked: unmask or stop it, or remove the socket from services",
+			"its service %s, which must be restarted with it, runs although it is masked: "+
+				"unmask or stop that service, or remove the socket from services",
 			service))
 	}
 
@@ -325,7 +326,8 @@ func refused(failed error) string {
 	case strings.Contains(exit.Stderr, " is masked"):
 		return "it is masked and runs with its previous configuration: unmask or stop it"
 	case strings.Contains(exit.Stderr, "may be requested by dependency only"):
-		return "the unit cannot be stopped manually (RefuseManualStop=yes), so it runs with its previous configuration: restart the machine, or the unit in the way its package documents"
+		return "the unit cannot be stopped manually (RefuseManualStop=yes), so it runs with its previous " +
+			"configuration: reboot the machine, or restart the unit as its package's documentation describes"
 	case strings.Contains(exit.Stderr, "is not applicable"):
 		return "systemd cannot reload it, so it runs with its previous configuration: list it in services to restart it instead"
 	}

@@ -131,7 +131,7 @@ func TestVerify(t *testing.T) {
 			name:    "a unit that refuses to be stopped by hand",
 			rec:     record(restart.Restarting, "a.service=old"),
 			script:  []recorded.Exchange{show("a.service", running("old")), fails(restarts("a.service"), exit(4, refusesStop)), show("a.service", running("old"))},
-			wantErr: []string{"RefuseManualStop=yes", "remove it from services", "the restart stays pending until then, or until you drop it: keel node restarts drop one"},
+			wantErr: []string{"RefuseManualStop=yes", "remove it from services", "the restart stays pending until then, or until you drop it with: keel node restarts drop one"},
 		},
 		{
 			name: "in the order of the record",
@@ -235,7 +235,7 @@ func TestVerify(t *testing.T) {
 				show("a.socket", running("old")), activates("a.service"), show("a.service", running("1")), fails(together("a.socket", "a.service"), exit(1, jobFailed)), show("a.socket", running("new")),
 			},
 			saved:   []string{"restarting map[a.socket:new] reload=false"},
-			wantErr: []string{"a.service, which had to be stopped for that, did not start: ", "the control process exited"},
+			wantErr: []string{"a.service, which had to be stopped for that, did not start again: ", "the control process exited"},
 		},
 		{
 			name: "a socket whose service failed at the last try",
@@ -311,7 +311,7 @@ func TestVerify(t *testing.T) {
 			name:    "a chroot that systemctl ignores",
 			rec:     record(restart.Ensuring, "a.service", "b.service"),
 			script:  []recorded.Exchange{show("a.service", "")},
-			wantErr: []string{"restart a.service: systemctl output lacks ActiveState, as it does in a chroot", "use exec mode nsenter"},
+			wantErr: []string{"restart a.service: systemctl output lacks ActiveState, which happens in a chroot", "use exec mode nsenter"},
 		},
 		{
 			name:    "a chroot that systemctl ignores, after the change",

@@ -201,7 +201,7 @@ func (c Client) Show(ctx context.Context, properties string, patterns ...string)
 	}
 
 	if units[rootSlice] == nil {
-		return nil, &UnreachableError{"systemctl does not list " + rootSlice + ", so it does not reach systemd"}
+		return nil, &UnreachableError{"systemctl does not list " + rootSlice + ", so it is not connected to systemd"}
 	}
 
 	return units, nil
@@ -238,7 +238,7 @@ func (c Client) show(ctx context.Context, required []string, args ...string) (ma
 	for _, key := range required {
 		if _, ok := p[key]; !ok {
 			return nil, &UnreachableError{"systemctl output lacks " + key +
-				", as it does in a chroot, where it restarts nothing"}
+				", which happens in a chroot, where systemctl cannot restart services"}
 		}
 	}
 

@@ -48,7 +48,7 @@ func TestReadDatabaseServer_live(t *testing.T) {
 			"is_in_recovery": "t\t0\t5432\n", "wal_receiver": "user=rep password='hunter2 host=x' host=192.0.2.1 port=5433\n", "current_setting('primary_conninfo')": "host=gone\n", "hba_file_rules": "/hba\t0\tf\tpostgres\n", "ss -lntH": sockets,
 		}, at + ".engine postgresql\n" + at + ".role replica\n" + at + ".listen ::\n" + at + ".replication.primary.host 192.0.2.1\n" + at + ".replication.primary.port 5433\n" + at + noPrimary},
 		{"Redis, with a password", "usr/bin/redis-server", appliancetest.Outputs{"INFO": "NOAUTH Authentication required.\n", "ss -lntH": sockets},
-			at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: redis-cli INFO replication names no role\n"},
+			at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: redis-cli INFO replication reports no known role\n"},
 		{"Redis, a truncated response", "usr/bin/redis-server", appliancetest.Outputs{"INFO replication": "role:master\r\nconn", "INFO": "x:0\n", "ss -lntH": sockets},
 			at + " ? redis is installed (ROOT/usr/bin/redis-server), but its role is unknown: redis-cli INFO lacks connected_slaves or cluster_enabled\n"},
 		{"Redis, a primary", "usr/bin/redis-server", appliancetest.Outputs{"INFO replication": "# Replication\r\nrole:master\r\nconnected_slaves:1\r\n", "INFO cluster": "cluster_enabled:0\r\n", "INFO server": "tcp_port:6379\r\n", "ss -lntH": sockets},

@@ -60,7 +60,7 @@ func readMariaDB(ctx context.Context, insp observe.Inspector) (s server, problem
 	case strings.EqualFold(variables["wsrep_on"], "on"):
 		return s, &drift.Unknown{
 			Kind:   drift.Unsupported,
-			Reason: "it is in a Galera cluster, which the spec does not support",
+			Reason: "the server is in a Galera cluster, which the spec does not support",
 		}
 	case strings.Count(statusText, " Master_Host:") > 1:
 		s.role = "replica" // with multi-source replication, there is no single primary to report

@@ -35,14 +35,14 @@ func readRedis(ctx context.Context, insp observe.Inspector) (s server, problem *
 	case info["cluster_enabled"] == "1":
 		return s, &drift.Unknown{
 			Kind:   drift.Unsupported,
-			Reason: "it is in a Redis cluster, which the spec does not support",
+			Reason: "the server is in a Redis cluster, which the spec does not support",
 		}
 	case info["role"] == "slave":
 		s.role = "replica"
 		s.primaryHost = info["master_host"]
 		s.primaryPort = info["master_port"]
 	case info["role"] != "master":
-		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "redis-cli INFO replication names no role"}
+		return s, &drift.Unknown{Kind: drift.Malformed, Reason: "redis-cli INFO replication reports no known role"}
 	case info["connected_slaves"] == "" || info["cluster_enabled"] == "":
 		return s, &drift.Unknown{
 			Kind:   drift.Malformed,

@@ -152,7 +152,7 @@ func (s server) readOnlyReading() observe.Reading {
 	case s.role == "replica":
 		r.Hint = "the server is a replica and takes writes of its own, which its primary does not have: the first row both write stops replication. keel spec apply turns read_only on"
 	default:
-		r.Hint = "the server rejects writes; unless it was fenced on purpose, run SET GLOBAL read_only = OFF"
+		r.Hint = "the server rejects writes; unless it was made read-only on purpose, run SET GLOBAL read_only = OFF"
 	}
 
 	return r

@@ -85,7 +85,8 @@ func interfaceReadings(ctx context.Context, insp observe.Inspector, i conf.Inter
 
 	if i.Start == "hotplug" && insp.Live {
 		if exists, problem := insp.Exists("/sys/class/net/" + i.Name); problem == nil && !exists {
-			absent := observe.Unknownf(drift.Absent, "%s configures %s when it appears, and it is not present",
+			absent := observe.Unknownf(drift.Absent, "%s configures %s as a hotplug interface, "+
+				"and the device is not present",
 				i.Source, i.Name)
 			return []observe.Reading{observe.Unreadable(absent, at...)}
 		}
@@ -168,7 +169,7 @@ func dhcpOrAuto(ctx context.Context, insp observe.Inspector, i conf.Interface, m
 
 			info, err := insp.Files.Stat(name)
 			if err == nil && info.Size() > 0 && applies {
-				method.Remark = insp.DisplayPath(name) + " is a lease"
+				method.Remark = insp.DisplayPath(name) + " contains a DHCPv6 lease"
 				return method
 			}
 		}

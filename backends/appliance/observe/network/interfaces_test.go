@@ -68,7 +68,7 @@ func TestReadInterfaces_live(t *testing.T) {
     inet6 2001:db8::5/64 scope global dynamic mngtmpaddr noprefixroute
 `}
 	got := appliancetest.FormatReadings(root, ReadInterfaces(t.Context(), appliancetest.HostAt(t, root, run)))
-	want := "network.interfaces.eth0.ipv6.method auto\nnetwork.interfaces.eth1 ? ROOT/etc/network/interfaces configures eth1 when it appears, and it is not present\n"
+	want := "network.interfaces.eth0.ipv6.method auto\nnetwork.interfaces.eth1 ? ROOT/etc/network/interfaces configures eth1 as a hotplug interface, and the device is not present\n"
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}

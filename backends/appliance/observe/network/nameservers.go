@@ -137,7 +137,8 @@ func upstream(insp observe.Inspector, source string, stub netip.Addr) (nameserve
 		}
 
 		return nameservers{}, observe.Unknownf(kind,
-			"%s names %v, the address of systemd-resolved; %s, where its servers are written at run time, not present",
+			"%s names %v, the address of systemd-resolved, but %s, "+
+				"where systemd-resolved lists its servers at run time, is not present",
 			source, stub, file.Source)
 	}
 
@@ -252,7 +253,7 @@ func writtenBy(source, program string) string {
 	if program == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s is written by %s: change the servers there", source, program)
+	return fmt.Sprintf("%s is written by %s: change the servers in that program's configuration", source, program)
 }
 
 // sources returns a comma-separated list of the files that the servers came from.

@@ -60,7 +60,7 @@ func networkdInterfaces(insp observe.Inspector) ([]conf.Interface, *drift.Unknow
 	return found, incomplete
 }
 
-const otherConditions = " has [Match] conditions other than Name="
+const otherConditions = " has [Match] conditions other than Name=, which keel does not evaluate"
 
 // matchedNames returns the interface names that the files list literally in Name=. If the files may also match other
 // interfaces, incomplete gives the first reason. A pattern such as eth* is no such reason on the live system, where the

@@ -155,7 +155,8 @@ func selectedNames(insp observe.Inspector, p conf.Profile) (names []string, prob
 	}
 
 	if problem == nil && names == nil && p.MAC != "" {
-		problem = observe.Unknownf(drift.Unsupported, "no interface has the MAC address %s and the name of the profile %s",
+		problem = observe.Unknownf(drift.Unsupported, "no interface has the MAC address %s and a name that "+
+			"matches the profile %s",
 			p.MAC, p.ID)
 	}
 

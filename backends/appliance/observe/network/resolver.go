@@ -86,7 +86,8 @@ func resolvers(source, text string) (found []server, hint string) {
 		if hint == "" && len(seen) > 1 && seen[0] == "nameserver" {
 			if _, ok := readServer(source, seen[1]); ok {
 				hint = fmt.Sprintf(
-					"the resolver ignores line %d of %s: begin it with nameserver, a space and the address, and end it with LF",
+					"the resolver ignores line %d of %s: the line must begin with nameserver, "+
+						"a space and the address, and end with LF instead of CRLF",
 					number, source)
 			}
 		}

@@ -142,7 +142,7 @@ func runningWireGuard(
 		r := observe.Found(unconfigured, out.Source, wireGuardPath("unconfigured_peers")...)
 		r.Unlisted = true
 		r.Expected = "none"
-		r.Hint = "the running interface has peers that are not in its file"
+		r.Hint = "the running interface has peers that are not in its configuration file"
 		all = append(all, r)
 	}
 

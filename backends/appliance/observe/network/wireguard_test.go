@@ -21,6 +21,6 @@ func TestReadWireGuard(t *testing.T) {
 		{"a key in the file, and commands", appliancetest.Tree{"etc/wireguard/vpn.conf": "[Interface]\nPrivateKey = hunter2\nPostUp = wg addconf %i more.conf\n"},
 			at + ".interface vpn\n" + at + ".private_key nothing secret wireguard_vpn\n" + at + ".peers ? ROOT/etc/wireguard/vpn.conf runs commands, which may add peers\n"},
 		{"none", appliancetest.Tree{"etc/x": ""}, ""},
-		{"malformed", appliancetest.Tree{"etc/wireguard/wg0.conf": "hunter2"}, at + " ? ROOT/etc/wireguard/wg0.conf line 1: not a valid setting of wg-quick\n"},
+		{"malformed", appliancetest.Tree{"etc/wireguard/wg0.conf": "hunter2"}, at + " ? ROOT/etc/wireguard/wg0.conf line 1: not a valid wg-quick setting\n"},
 	})
 }

@@ -134,7 +134,8 @@ func queryFQDN(ctx context.Context, insp observe.Inspector) observe.Content {
 	services, problem := nameServices(insp, "hosts")
 	onlyFiles := problem == nil && slices.Equal(services, []string{"files"})
 	if insp.Live && !onlyFiles {
-		problem := observe.Unknownf(drift.Unsupported, "hostname -f not run: according to %s it could query DNS",
+		problem := observe.Unknownf(drift.Unsupported, "hostname -f not run: according to %s, "+
+			"the command could send a DNS query",
 			insp.DisplayPath(nsswitch))
 		return observe.Content{Source: "hostname -f", Problem: problem}
 	}

@@ -141,7 +141,7 @@ func TestReadFQDN_live(t *testing.T) {
 func TestReadFQDN_liveSendsNoDNSQuery(t *testing.T) {
 	for _, services := range []string{"", "hosts: files dns\n", "hosts: files mdns4_minimal [NOTFOUND=return] dns\n"} {
 		root := appliancetest.Tree{"etc/hostname": "blog\n", "etc/hosts": "", "etc/nsswitch.conf": services}.Write(t)
-		want := "unset: ROOT/etc/hosts has no fully qualified name for blog; hostname -f not run: according to ROOT/etc/nsswitch.conf it could query DNS; the system phase of apply writes it (spec apply --system-only)"
+		want := "unset: ROOT/etc/hosts has no fully qualified name for blog; hostname -f not run: according to ROOT/etc/nsswitch.conf, the command could send a DNS query; the system phase of apply writes it (spec apply --system-only)"
 		if got := appliancetest.FormatValue(root, ReadFQDN(t.Context(), appliancetest.HostAt(t, root, appliancetest.NoCommands{TB: t}))); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}

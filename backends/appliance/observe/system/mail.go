@@ -21,7 +21,7 @@ func Undeliverable(ctx context.Context, insp observe.Inspector, address string) 
 	}
 
 	if sendmail, problem := insp.Exists("/usr/sbin/sendmail"); !sendmail {
-		return "no mail server is installed: apt-get install postfix", problem
+		return "no mail server is installed: run apt-get install postfix", problem
 	}
 
 	if postfix, problem := insp.Exists("/usr/sbin/postconf"); !postfix {
@@ -76,7 +76,7 @@ func Undeliverable(ctx context.Context, insp observe.Inspector, address string) 
 	case isLocal && !isRecipient(insp, user):
 		return "Postfix delivers " + domain + " locally, and has no recipient " + user + ": add an alias", nil
 	case !isLocal && sendsNothing:
-		return "Postfix sends no mail to other hosts: run postconf -e default_transport=smtp, and reload it", nil
+		return "Postfix sends no mail to other hosts: run postconf -e default_transport=smtp, and reload Postfix", nil
 	}
 
 	return "", nil
@@ -120,7 +120,7 @@ func bypassesAliases(
 			return "", nil
 		}
 
-		return fmt.Sprintf("virtual_alias_maps sends root's mail to %s instead: remove its entry for %s",
+		return fmt.Sprintf("virtual_alias_maps sends root's mail to %s instead: remove the entry for %s from that table",
 			strings.TrimSpace(out.Text), key), nil
 	}
 

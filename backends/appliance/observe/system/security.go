@@ -182,7 +182,7 @@ func ReadFirstBootUpdates(_ context.Context, insp observe.Inspector) []observe.R
 		}
 	}
 
-	const proxy = "the update schedule, used as a proxy"
+	const proxy = "the first-boot choice is not recorded, so the update schedule is used as a proxy"
 	traces := []struct {
 		file   string
 		remark string
@@ -207,7 +207,7 @@ func ReadFirstBootUpdates(_ context.Context, insp observe.Inspector) []observe.R
 	}
 
 	r := observe.Found("skip", insp.DisplayPath("/etc/cron-apt"), at...)
-	r.Remark = "no update schedule, used as a proxy"
+	r.Remark = "the first-boot choice is not recorded, so the lack of an update schedule is used as a proxy"
 	return []observe.Reading{r}
 }
 

@@ -168,5 +168,6 @@ func (p keyPolicy) rejects(insp observe.Inspector, user access.Account, file str
 		return observe.ReadError(insp.DisplayPath(cause.Path), cause.Err).Reason
 	}
 
-	return fmt.Sprintf("%s has mode %04o and owner %d", insp.DisplayPath(cause.Path), cause.Info.Mode().Perm(), cause.Info.UID)
+	return fmt.Sprintf("%s has mode %04o and owner %d, which sshd considers unsafe",
+		insp.DisplayPath(cause.Path), cause.Info.Mode().Perm(), cause.Info.UID)
 }

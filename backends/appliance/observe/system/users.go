@@ -130,7 +130,7 @@ func (g groupFile) membership(user, gid string) observe.Reading {
 	}
 
 	if primary := g.nameOf[gid]; primary != "" {
-		r.Hint = "its primary group is " + primary
+		r.Hint = "the user's primary group is " + primary
 	}
 
 	return r
@@ -168,8 +168,9 @@ func memberships(groups accounts.List) (groupsOf map[string][]string, nameOf map
 func checkAccountSources(insp observe.Inspector, users accounts.List) *drift.Unknown {
 	if users.Compat() {
 		return &drift.Unknown{
-			Kind:   drift.Unsupported,
-			Reason: insp.DisplayPath("/etc/passwd") + " includes accounts of another source (+)",
+			Kind: drift.Unsupported,
+			Reason: insp.DisplayPath("/etc/passwd") + " includes accounts from another source with + lines, " +
+				"which keel does not follow",
 		}
 	}
 

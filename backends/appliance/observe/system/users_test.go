@@ -22,18 +22,18 @@ func TestReadUsers(t *testing.T) {
 			"home/admin/.ssh/authorized_keys2": "ssh-rsa AAAAB3NzaC1yc2EAAAABAw==\n",
 		}, `users.root.authorized_keys ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB a@b
 users.root.shell /bin/bash
-users.root.groups nothing hint its primary group is root
+users.root.groups nothing hint the user's primary group is root
 users.daemon.authorized_keys nothing
 users.daemon.shell /usr/sbin/nologin
 users.daemon.groups nothing
 users.admin.authorized_keys from="192.0.2.*, x",Command="(withheld 9cbc243c4846)" ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBB a@b, ssh-rsa AAAAB3NzaC1yc2EAAAABAw== hint ROOT/home/admin/.ssh/authorized_keys has lines that are not keys
 users.admin.shell /bin/sh
-users.admin.groups sudo, adm hint its primary group is admin
+users.admin.groups sudo, adm hint the user's primary group is admin
 `},
 		{"too many accounts", appliancetest.Tree{"etc/passwd": manyUsers.String(), "etc/group": ""}, "users ? ROOT/etc/passwd has more than 10000 accounts\n"},
 		{"no passwd", appliancetest.Tree{"etc/group": ""}, "users ? ROOT/etc/passwd not present\n"},
 		{"no group", appliancetest.Tree{"etc/passwd": "a:x:1:1::/a:/bin/sh\n"}, "users.a.authorized_keys nothing\nusers.a.shell /bin/sh\nusers.a.groups ? ROOT/etc/group not present\n"},
-		{"accounts of another source", appliancetest.Tree{"etc/passwd": "+::::::\n-guest\n", "etc/group": ""}, "users ? ROOT/etc/passwd includes accounts of another source (+)\n"},
+		{"accounts of another source", appliancetest.Tree{"etc/passwd": "+::::::\n-guest\n", "etc/group": ""}, "users ? ROOT/etc/passwd includes accounts from another source with + lines, which keel does not follow\n"},
 		{"LDAP", appliancetest.Tree{"etc/passwd": "# x\n", "etc/group": "", "etc/nsswitch.conf": "passwd: files [NOTFOUND=continue] ldap # x\n"},
 			"users ? ROOT/etc/nsswitch.conf also takes accounts from ldap, which keel does not query\n"},
 		{"sshd reads the usual files", appliancetest.Tree{"etc/passwd": "a:x:1:1::/a:/bin/sh\n", "etc/group": "", "a/.ssh/authorized_keys": key,

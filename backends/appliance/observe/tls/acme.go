@@ -101,7 +101,8 @@ func checkOtherClients(insp observe.Inspector) *drift.Unknown {
 		}
 
 		if len(names) > 0 {
-			return observe.Unknownf(drift.Unsupported, "%s requests certificates, see %s; keel reads only dehydrated",
+			return observe.Unknownf(drift.Unsupported, "%s requests certificates (see %s), "+
+				"but keel reads only the configuration of dehydrated",
 				client.name, insp.DisplayPath(names[0]))
 		}
 	}
@@ -180,7 +181,7 @@ func certificate(insp observe.Inspector, domains []string) observe.Reading {
 	case selfSigned(leaf):
 		r.Remark = "the certificate is self-signed"
 	case now.Before(leaf.NotBefore):
-		problem := observe.Unknownf(drift.Unsupported, "%s is valid from %s on: check the clock",
+		problem := observe.Unknownf(drift.Unsupported, "%s is not valid until %s: check the host's clock",
 			file.Source, leaf.NotBefore.Format("2006-01-02"))
 		return observe.Unreadable(problem, r.Path...)
 	case !now.Before(leaf.NotAfter):

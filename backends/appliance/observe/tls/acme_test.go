@@ -72,7 +72,7 @@ func TestReadACME(t *testing.T) {
 		{"a CA with the name of its certificate", pemOf(namedAlike), "true"},
 		{"self-signed", pemOf(own), "false hint the certificate is self-signed"},
 		{"expired", pemOf(expired), "false hint the certificate expired on 2026-12-01"},
-		{"not yet valid", pemOf(future), "? ROOT/etc/ssl/private/cert.pem is valid from 2026-12-02 on: check the clock"},
+		{"not yet valid", pemOf(future), "? ROOT/etc/ssl/private/cert.pem is not valid until 2026-12-02: check the host's clock"},
 		{"for another name", pemOf(other), "false hint the certificate does not cover blog.example.org, www.example.net"},
 		{"no certificate", "hunter2", "? ROOT/etc/ssl/private/cert.pem has no certificate"},
 		{"a broken certificate", "-----BEGIN CERTIFICATE-----\naHVudGVyMg==\n-----END CERTIFICATE-----\n", "? ROOT/etc/ssl/private/cert.pem has a certificate that is not valid"},
@@ -90,6 +90,6 @@ func TestReadACME(t *testing.T) {
 		}, "tls.acme.enabled false\ntls.acme.challenge dns-01\ntls.acme.domains a.example.org\n"},
 		appliancetest.ReaderCase{"another challenge", appliancetest.Tree{"etc/dehydrated/domains.txt": "a.example.org\n", "etc/dehydrated/config": "CHALLENGETYPE=tls-alpn-01\n"},
 			"tls.acme.enabled false\ntls.acme.challenge ? ROOT/etc/dehydrated/config sets the challenge \"tls-alpn-01\", which the spec does not support\ntls.acme.domains a.example.org\n"},
-		appliancetest.ReaderCase{"certbot", appliancetest.Tree{"etc/letsencrypt/renewal/a.conf": ""}, "tls.acme ? certbot requests certificates, see ROOT/etc/letsencrypt/renewal/a.conf; keel reads only dehydrated\n"},
+		appliancetest.ReaderCase{"certbot", appliancetest.Tree{"etc/letsencrypt/renewal/a.conf": ""}, "tls.acme ? certbot requests certificates (see ROOT/etc/letsencrypt/renewal/a.conf), but keel reads only the configuration of dehydrated\n"},
 	))
 }

@@ -157,7 +157,8 @@ func (c *Controller) CheckPorts() error {
 
 	for _, port := range apijail.IngressPorts() {
 		if err := c.options.CheckPort(port); err != nil {
-			return jailapi.Conflict.Errorf("an Ingress needs port %d of the host: %v: stop that program", port.HostPort, err)
+			return jailapi.Conflict.Errorf("an Ingress needs port %d of the host: %v: "+
+				"stop the program that uses the port", port.HostPort, err)
 		}
 	}
 
@@ -313,7 +314,8 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 	// lack that Ingress and take it offline, so keep the current configuration.
 	for _, name := range slices.Sorted(maps.Keys(installed)) {
 		if assignment := want.Ingresses[name]; assignment.Withheld != "" && assignment.Ingress == nil {
-			return states, fmt.Errorf("nginx is left as it is because of ingress %s: %s", name, assignment.Withheld)
+			return states, fmt.Errorf("the configuration of nginx is not updated because of ingress %s: %s",
+				name, assignment.Withheld)
 		}
 	}
 
@@ -546,7 +548,8 @@ func (c *Controller) resolve(
 		switch {
 		case !slices.Contains(service.Ports(), port):
 			resolved.VIP = netip.AddrPort{}
-			problem = fmt.Errorf("there is no service %s with port %d: apply it", backend.Service, backend.Port)
+			problem = fmt.Errorf("there is no service %s with port %d: apply the service, "+
+				"or correct the backend of the ingress", backend.Service, backend.Port)
 		case len(service.Replicas) == 0:
 			problem = fmt.Errorf("service %s has no ready replica: see keel get services", backend.Service)
 		}

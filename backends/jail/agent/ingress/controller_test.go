@@ -190,7 +190,7 @@ func TestController(t *testing.T) {
 		"a withheld document whose predecessor is lost": func(f *fixture, old string) {
 			f.Ingresses["a"] = clusterapi.IngressAssignment{Withheld: "too old"}
 			f.expect("a", "false too old", old)
-			f.expect("b", "false nginx is left as it is because of ingress a", old)
+			f.expect("b", "false the configuration of nginx is not updated because of ingress a", old)
 		},
 		"a rejected certificate": func(f *fixture, old string) {
 			f.declare("a", func(s *apijail.IngressSpec) { s.TLS.Key += "# weak" })

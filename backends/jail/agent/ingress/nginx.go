@@ -69,7 +69,7 @@ func jailProblem(applyErr error, status jailapi.JailStatus) error {
 	case status.Phase == jailapi.BackOff && status.LastExit != nil:
 		return errors.New(status.LastExit.String())
 	case status.Phase == jailapi.Stopped:
-		return errors.New("it was stopped: run keel start ingress on the node")
+		return errors.New("the jail was stopped: run keel start ingress on the node")
 	default:
 		return nil
 	}

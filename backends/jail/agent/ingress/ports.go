@@ -65,7 +65,8 @@ func (p *portCheck) run(ctx context.Context, want *desired, states map[string]cl
 
 			state.Ready = false
 			state.LastError = fmt.Sprintf(
-				"%s refuses connections on port %d: name the port on which it listens inside its jail, not a published one",
+				"%s refuses connections on port %d: in the Ingress, "+
+					"use the port on which the program listens inside its jail, not a published host port",
 				route.Backend.Service, route.Backend.Port)
 
 			states[name] = state

@@ -414,9 +414,10 @@ func routeToJails(declared []apijail.Route, jails map[string]jailBackend) (route
 		switch {
 		case first != nil:
 		case !exists:
-			first = fmt.Errorf("there is no jail %s: apply it", name)
+			first = fmt.Errorf("there is no jail %s: apply the jail, or correct the backend of the ingress", name)
 		case backend.bridge != apijail.DefaultBridge:
-			first = fmt.Errorf("nginx cannot reach jail %s on %s: move it to %s", name, backend.bridge, apijail.DefaultBridge)
+			first = fmt.Errorf("nginx cannot reach jail %s on bridge %s: move the jail to bridge %s",
+				name, backend.bridge, apijail.DefaultBridge)
 		case !backend.ready:
 			first = fmt.Errorf("jail %s is not ready: see keel get jails", name)
 		}

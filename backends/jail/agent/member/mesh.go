@@ -69,7 +69,7 @@ func (m *Member) routes(network clusterapi.Network) (map[netip.Prefix]netip.Addr
 func (m *Member) checkOriginal(network clusterapi.Network) error {
 	if own := network.Routes[m.Subnet]; own.IsValid() && own.Address != m.Address.Addr() {
 		return fmt.Errorf("the cluster knows node %s at %s, so this host may be a clone: "+
-			"it waits until the control plane has accepted %s", m.Name, own.Address, m.Address.Addr())
+			"the agent waits until the control plane has accepted the address %s", m.Name, own.Address, m.Address.Addr())
 	}
 
 	m.mu.Lock()
@@ -109,7 +109,7 @@ func (m *Member) applyFencing(fenced []netip.Prefix) {
 func (m *Member) checkOwnRoute(network clusterapi.Network) error {
 	if key := network.Routes[m.Subnet].Key; key != "" && key != m.TunnelKey.Public() {
 		return fmt.Errorf("the node's WireGuard key is not the one that it joined with: "+
-			"delete cluster-credentials.json, and join with a token from keel cluster token --node %s", m.Name)
+			"delete cluster-credentials.json, and join again with a token from keel cluster token --node %s", m.Name)
 	}
 
 	if m.runs("linux") && LacksAddress(m.Address.Addr()) {

@@ -133,7 +133,7 @@ func (t *transfers) transportTo(source clusterapi.Peer) *http.Transport {
 	config := t.Client.Credentials().ClientTLS(clusterapi.RoleNode, source.Name)
 	config.VerifyConnection = func(state tls.ConnectionState) error {
 		if !isPeer(pki.PeerOf(&state, t.Now()), source) {
-			return errors.New("its key is not the one that the control plane has named")
+			return errors.New("the sending node's key does not match the key that the control plane specified")
 		}
 
 		return nil
@@ -166,7 +166,7 @@ func (i *incoming) Read(p []byte) (int, error) {
 	i.count(n)
 
 	if !stalled.Stop() {
-		return n, fmt.Errorf("nothing has arrived for %s", stallTimeout)
+		return n, fmt.Errorf("no data has arrived for %s", stallTimeout)
 	}
 
 	return n, err

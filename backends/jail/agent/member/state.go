@@ -33,7 +33,8 @@ func loadState(path, cluster string) (state, error) {
 	err := stateFormat().LoadFile(path, &saved)
 	switch {
 	case statefile.IsCorrupt(err):
-		return state{}, fmt.Errorf("%w: remove it to fetch the state from the control plane", err)
+		return state{}, fmt.Errorf("%w: remove the file, and the agent will fetch the state again from the "+
+			"control plane", err)
 	case err != nil && !statefile.IsMissing(err):
 		return state{}, err
 	}

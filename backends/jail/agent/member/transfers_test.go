@@ -235,7 +235,7 @@ func TestTransfers_refuseWhatWouldFailLater(t *testing.T) {
 	source.await("m2", clusterapi.Send, target, failsWith("jail db is stopped"))
 
 	must.Get(source.Manager.Delete(t.Context(), "db"))
-	source.await("m3", clusterapi.Receive, target, failsWith("it has another volume data"))
+	source.await("m3", clusterapi.Receive, target, failsWith("the destination node has another volume data"))
 
 	privileged := doc("db")
 	privileged.Spec.SecurityContext.Capabilities.Add = []string{"NET_ADMIN"}

@@ -51,7 +51,8 @@ func parametersThatAllow(permission string) map[string]string {
 func (s *service) checkLabels() {
 	for name := range s.config.Labels {
 		if strings.HasPrefix(name, "traefik.") || strings.HasPrefix(name, "caddy") {
-			s.warn(s.key("labels"), "is left out: no program reads it here; for the routes of a proxy, use x-keel.ingress")
+			s.warn(s.key("labels"), "is left out: no proxy reads labels under Keel; "+
+				"to route requests to the service, use x-keel.ingress")
 		}
 	}
 }

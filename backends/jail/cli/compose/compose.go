@@ -108,7 +108,7 @@ func Convert(project *types.Project, target Target) (Result, error) {
 	c := newConverter(project, target)
 
 	if len(project.Services) == 0 {
-		c.fail("services", "has no service: if they have profiles, name one with --profile")
+		c.fail("services", "has no active service: if the services have profiles, select a profile with --profile")
 	}
 
 	c.checkOtherKeys("", *project, "name", "services", "networks", "volumes", "secrets", "configs")

@@ -344,7 +344,7 @@ func TestConvert_dropsNoRecentKeySilently(t *testing.T) {
 
 func TestConvert_refusesToWeakenAService(t *testing.T) {
 	for _, tt := range []struct{ keys, rest, want string }{
-		{`volumes: ["/run/podman.sock:/s"]`, "", "no Docker runs the jails"},
+		{`volumes: ["/run/podman.sock:/s"]`, "", "jails do not run under Docker"},
 		{`tmpfs: ["/t:ro"]`, "", "the option ro"},
 		{`runtime: runsc`, "", "jails run with runc"},
 		{`devices: ["/dev/fuse:/dev/fuse:w"]`, "", "can always read"},
@@ -354,7 +354,7 @@ func TestConvert_refusesToWeakenAService(t *testing.T) {
 		{`volumes: ["db:/d"]`, `volumes: {db: {driver: ceph}}`, "mount the storage on the host"},
 		{`userns_mode: keep-id`, "", "set x-keel.hostUsers"},
 		{`userns_mode: host, x-keel: {hostUsers: false}`, "", "remove one"},
-		{`networks: [lan]`, `networks: {lan: {driver: macvlan}}`, "jails are on a bridge"},
+		{`networks: [lan]`, `networks: {lan: {driver: macvlan}}`, "jails are always attached to a bridge"},
 		{`secrets: [s]`, `secrets: {s: {environment: NO_SUCH_VARIABLE}}`, "is not set"},
 		{`secrets: [s]`, `secrets: {s: {file: missing}}`, "no such file"},
 	} {

@@ -38,7 +38,7 @@ func DataInDocker(project *types.Project, dockerRoot string, existing []string) 
 		dir := dockerRoot + "/volumes/" + volume.Name + "/_data"
 
 		if files, _ := os.ReadDir(dir); len(files) > 0 { // an error is normal: most machines have no Docker
-			const format = "does not get the data of Docker's volume %s. To move that, run docker compose stop, " +
+			const format = "does not get the data of Docker's volume %s. To copy the data, run docker compose stop, " +
 				"keel compose stop, and then: tar -c --numeric-owner -C %s . | keel volume import %s - --replace"
 
 			warnings = append(warnings, Finding{Key: "volumes." + key, Text: fmt.Sprintf(format, volume.Name, dir, name)})

@@ -94,7 +94,8 @@ func (c *converter) readServiceExtension(config types.ServiceConfig) {
 	// silently ignored.
 	for _, mount := range config.Volumes {
 		if mount.Extensions[apijail.ExtensionKey] != nil {
-			c.fail(at+".volumes", "cannot have x-keel: move it to the top-level volume, or to the service's x-keel.binds")
+			c.fail(at+".volumes", "a mount cannot have x-keel: move the block to the top-level volume, "+
+				"or to the service's x-keel.binds")
 		}
 	}
 
@@ -127,12 +128,12 @@ func (c *converter) protect(key, source string, backup apijail.Backup) {
 	}
 
 	if backup.Dump != nil && c.countWriters(source) != 1 {
-		c.fail(key, "a dump runs in the one service that writes to %s: mount it with :ro in all others", source)
+		c.fail(key, "a dump needs exactly one service that writes to %s: mount it with :ro in all other services", source)
 	}
 
 	earlier := c.protected[source]
 	if earlier.IsSet() && backup.IsSet() && !reflect.DeepEqual(earlier, backup) {
-		c.fail(key, "%s has another backup already: declare one", source)
+		c.fail(key, "%s already has a backup with different settings: declare only one", source)
 	}
 
 	c.protected[source] = cmp.Or(earlier, backup)
@@ -189,7 +190,8 @@ func (s *service) convertTrial() {
 	for _, mount := range s.config.Volumes {
 		isShared := len(s.usersOf(mount.Source)) > 1 || s.config.GetScale() > 1
 		if mount.Type == types.VolumeTypeVolume && mount.Source != "" && isShared {
-			s.fail(key, "cannot restore the volume %s, which other jails mount too", mount.Source)
+			s.fail(key, "cannot restore the volume %s after a failed update, "+
+				"because other jails mount it too", mount.Source)
 		}
 
 		if source := s.hostPath(mount); source != "" {
@@ -208,9 +210,10 @@ func (s *service) checkBindOnTrial(key, source string, readOnly bool) {
 		s.warn(key, "does not roll back what a failed update writes to %s: name it in x-keel.binds, or use a volume", source)
 	case !isCovered:
 	case rootfs.Within(realPath(s.project.WorkingDir), realPath(source)):
-		s.fail(key, "would roll back the project's own files in %s: keep the data in a directory below it", source)
+		s.fail(key, "would roll back the project's own files in %s: "+
+			"keep the data in a subdirectory, and mount only that", source)
 	case len(s.usersOf(source)) > 1:
-		s.fail(key, "cannot restore %s, which other jails mount too", source)
+		s.fail(key, "cannot restore %s after a failed update, because other jails mount it too", source)
 	}
 }
 
@@ -253,11 +256,13 @@ func (c *converter) backendName(key, service string) string {
 	case !exists:
 		c.fail(key, "there is no service %s", document.Quote(service))
 	case c.cluster && config.NetworkMode == hostMode:
-		c.fail(key, "in a cluster, cannot lead to %s in the host's network: remove its network_mode", service)
+		c.fail(key, "in a cluster, an Ingress cannot route to %s, which uses the host's network: "+
+			"remove its network_mode", service)
 	case c.cluster && !c.isService(config):
-		c.fail(key, "%s may exit, and is therefore no Service: give it restart: always", service)
+		c.fail(key, "in a cluster, an Ingress can only route to a service that keeps running, but %s may exit: "+
+			"give it restart: always", service)
 	case !c.cluster && config.GetScale() != 1:
-		c.fail(key, "leads to one replica on a single host, but %s has %d", service, config.GetScale())
+		c.fail(key, "on a single host, an Ingress needs exactly one replica, but %s has %d", service, config.GetScale())
 	}
 
 	return c.nameOf(service)
@@ -293,7 +298,7 @@ func (s *service) servicePorts() (ports []apijail.ServicePort) {
 
 		number, err := strconv.Atoi(text)
 		if err != nil {
-			s.fail(s.key("expose"), "cannot have a range behind an Ingress: list the ports")
+			s.fail(s.key("expose"), "cannot have a range if the service is behind an Ingress: list each port")
 		}
 
 		add(number, protocol)

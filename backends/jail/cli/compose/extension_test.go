@@ -56,8 +56,8 @@ func TestExtension_refusesWhatWouldProtectNothing(t *testing.T) {
 		"x-keel: {backup: {}}":                                        "services.web.x-keel.backup",
 		"volumes: [./a:/a], x-keel: {binds: [{source: ./b}]}":         "does not mount",
 		"volumes: [{type: volume, target: /a, x-keel: {backup: {}}}]": "cannot have x-keel",
-		twice:                "has another backup",
-		"scale: 2, " + trial: "other jails mount too",
+		twice:                "already has a backup",
+		"scale: 2, " + trial: "other jails mount it too",
 	} {
 		if _, err := convert(t, oneService(keys), true); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", keys, err, want)
@@ -118,7 +118,7 @@ func TestTrial_reportsTheBindsThatItCannotRollBack(t *testing.T) {
 		{"./a", "{source: a}", "<nil>"},
 		{"./a", "", "does not roll back"},
 		{".", "{source: .}", "the project's own files"},
-		{"./shared", "{source: shared}", "other jails mount too"},
+		{"./shared", "{source: shared}", "other jails mount it too"},
 	} {
 		result, err := convert(t, fmt.Sprintf(file, tt.source, tt.binds), false)
 		if got := fmt.Sprint(result.Warnings, err); !strings.Contains(got, tt.want) {
@@ -131,7 +131,7 @@ func TestExtension_aDumpRunsInTheServiceThatWrites(t *testing.T) {
 	const file = `{services: {app: {image: a, volumes: ["data:/data:%s"]}, db: {image: b, volumes: ["data:/data"]}},
   volumes: {data: {x-keel: {backup: {secret: a, every: 1h, dump: {command: [my-dump], restore: [load]}}}}}}`
 
-	if _, err := convert(t, fmt.Sprintf(file, "rw"), false); !strings.Contains(fmt.Sprint(err), "the one service that writes") {
+	if _, err := convert(t, fmt.Sprintf(file, "rw"), false); !strings.Contains(fmt.Sprint(err), "exactly one service that writes") {
 		t.Errorf("two writers: %v", err)
 	}
 

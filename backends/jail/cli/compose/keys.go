@@ -48,17 +48,17 @@ func isSet(value reflect.Value) bool {
 // harmlessKeys returns the keys that the conversion can safely omit, each with a description of what happens instead.
 func harmlessKeys() map[string]string {
 	const (
-		metadata   = "no program reads it here"
+		metadata   = "Keel does not use it"
 		noSwap     = "a jail with a memory limit never swaps"
 		ownUpdates = "a rollback works like an update"
 		ownBackoff = "Keel restarts with a growing delay, and does not give up"
-		oneNetwork = "a jail has one interface"
+		oneNetwork = "a jail has only one network interface"
 	)
 
 	return map[string]string{
 		"annotations":      metadata,
 		"app_protocol":     metadata,
-		"attach":           "see keel logs",
+		"attach":           "use keel compose logs to read the output",
 		"attachable":       oneNetwork,
 		"consistency":      "it only applies to Docker Desktop",
 		"cpu_shares":       "jails share the CPU equally",
@@ -80,7 +80,7 @@ func harmlessKeys() map[string]string {
 		"oom_score_adj":    "the kernel's default applies",
 		"priority":         oneNetwork,
 		"rollback_config":  ownUpdates,
-		"ulimits":          "the jail has the limits of the agent's service",
+		"ulimits":          "the jail inherits the limits of the agent's service",
 		"window":           ownBackoff,
 	}
 }
@@ -88,13 +88,13 @@ func harmlessKeys() map[string]string {
 func remedyFor(key string) string {
 	switch key {
 	case "pid", "ipc", "uts", "cgroup":
-		return "a jail can only share the network and the processes, and only those of the host"
+		return "a jail can only share the network or the processes of the host, with network_mode: host or pid: host"
 	case "volumes_from":
 		return "list the volumes in both services"
 	case "ipv4_address", "ipv6_address":
 		return "remove it, and use the name of the service"
 	case "internal":
-		return "a jail can always connect to other machines; remove it if that is acceptable"
+		return "a jail can always connect to other machines; remove the key if that is acceptable"
 	case "placement":
 		return "remove it: the control plane chooses the nodes"
 	default:

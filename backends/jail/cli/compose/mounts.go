@@ -52,9 +52,9 @@ func (s *service) convertMount(mount types.ServiceVolumeConfig) {
 
 		switch strings.TrimPrefix(mount.Bind.Propagation, "r") {
 		case "slave":
-			s.warn(key+".bind.propagation", "is left out: restart the service to show it a later mount")
+			s.warn(key+".bind.propagation", "is left out: the service sees a later mount on the host only after a restart")
 		case "shared":
-			s.fail(key+".bind.propagation", "is not supported: what a jail mounts stays in it")
+			s.fail(key+".bind.propagation", "is not supported: mounts made inside a jail are never visible on the host")
 		}
 	}
 
@@ -92,14 +92,15 @@ func (s *service) convertVolume(mount types.ServiceVolumeConfig) {
 
 	switch {
 	case cmp.Or(volume.Driver, "local") != "local":
-		s.fail(key+".driver", "is not supported: mount the storage on the host, and name its directory")
+		s.fail(key+".driver", "is not supported: mount the storage on the host, and use a bind mount of that directory")
 	case isBind:
 		mount.Source = options["device"]
 		s.convertBind(mount)
 
 		return
 	case len(options) > 0:
-		s.fail(key+".driver_opts", "is not supported: mount the storage on the host, and name its directory")
+		s.fail(key+".driver_opts", "is not supported: mount the storage on the host, "+
+			"and use a bind mount of that directory")
 	}
 
 	name := s.volumeName(mount.Source)
@@ -110,7 +111,7 @@ func (s *service) convertVolume(mount types.ServiceVolumeConfig) {
 
 func (s *service) convertAnonymousVolume(mount types.ServiceVolumeConfig) {
 	if len(s.jailNames(s.config.Name)) > 1 {
-		s.fail(s.key("volumes"), "the replicas would share the volume at %s: give it a name if that is acceptable",
+		s.fail(s.key("volumes"), "the replicas would share the volume at %s: give the volume a name if that is acceptable",
 			mount.Target)
 	}
 
@@ -133,11 +134,11 @@ func (s *service) convertBind(mount types.ServiceVolumeConfig) {
 
 	switch {
 	case permission.IsEngineSocket(source):
-		s.fail(s.key("volumes"), "mounts %s, but no Docker runs the jails: %s", source, withoutDocker(s.config.Image))
+		s.fail(s.key("volumes"), "mounts %s, but jails do not run under Docker: %s", source, withoutDocker(s.config.Image))
 	case source == os.DevNull:
 		s.addFile(apijail.File{Path: mount.Target, Mode: "0444"}, nil, false)
 	case source == mount.Target && (source == "/dev/shm" || (rootfs.Within(source, "/sys") && mount.ReadOnly)):
-		s.warn(s.key("volumes"), "%s is left out: the service has its own", source)
+		s.warn(s.key("volumes"), "the mount of %s is left out: the service has its own instance of that directory", source)
 	case rootfs.Within(source, "/dev") && rootfs.Within(mount.Target, "/dev"):
 		s.convertDeviceBind(source, mount)
 	case !s.cluster && lacksTimeZone(source):

@@ -30,11 +30,11 @@ func (c *converter) checkNetwork(name string) {
 	c.checkOtherKeys(key, network, "name", "driver", "external", "internal", "enable_ipv4")
 
 	if !slices.Contains([]string{"", "bridge", "overlay"}, network.Driver) {
-		c.fail(key+".driver", "is not supported: jails are on a bridge of their host")
+		c.fail(key+".driver", "is not supported: jails are always attached to a bridge on their host; remove the key")
 	}
 
 	if bool(network.External) && c.cluster {
-		c.warn(key+".external", "the services of another application are found by the names of their jails")
+		c.warn(key+".external", "in a cluster, address the services of another application by the names of their jails")
 	}
 }
 
@@ -44,7 +44,8 @@ func (s *service) convertNames() {
 	config := &s.config
 
 	if !slices.Contains([]string{"", "bridge", "default", "none", hostMode}, config.NetworkMode) {
-		s.fail(s.key("network_mode"), "is not supported: a jail has its own network, or the host's; remove it, and list its ports")
+		s.fail(s.key("network_mode"), "is not supported: a jail uses either its own network or the host's; "+
+			"remove the key, and list the service's ports")
 	}
 
 	s.spec.HostNetwork = config.NetworkMode == hostMode
@@ -139,11 +140,11 @@ func (s *service) convertResolver() {
 
 	switch {
 	case len(config.DNS) > 0 && s.cluster && len(s.project.Services) > 1:
-		s.fail(s.key("dns"), "would hide the other services, whose names come from the cluster's DNS: remove it")
+		s.fail(s.key("dns"), "would hide the other services, whose names come from the cluster's DNS: remove the key")
 	case len(config.DNS) > 0:
 		s.spec.DNSConfig = &apijail.DNSConfig{Nameservers: config.DNS, Searches: config.DNSSearch}
 	case len(config.DNSSearch) > 0:
-		s.fail(s.key("dns_search"), "needs dns")
+		s.fail(s.key("dns_search"), "needs dns: add the name servers in dns, or remove dns_search")
 	}
 }
 
@@ -181,7 +182,7 @@ func (s *service) publish(name string) (ports []apijail.Port) {
 	}
 
 	if len(s.config.Ports) > maxPorts {
-		s.fail(s.key("ports"), "has %d ports, and a jail can publish %d: use a smaller range",
+		s.fail(s.key("ports"), "has %d ports, but a jail can publish at most %d: use a smaller range",
 			len(s.config.Ports), maxPorts)
 		return nil
 	}
@@ -196,7 +197,7 @@ func (s *service) publish(name string) (ports []apijail.Port) {
 		}
 
 		if !s.cluster && converted.ConflictsWithIngress() && len(s.routes()) > 0 {
-			s.fail(s.key("ports"), "publishes port %d, which x-keel.ingress needs: remove it, "+
+			s.fail(s.key("ports"), "publishes port %d, which x-keel.ingress needs: remove the port, "+
 				"or write ports: !reset [] in the override file", converted.HostPort)
 		}
 
@@ -225,7 +226,8 @@ func (s *service) hostPort(name string, port types.ServicePortConfig) int {
 
 	case !isRange:
 		if len(s.jailNames(s.config.Name)) > 1 {
-			s.fail(s.key("ports"), "several replicas cannot publish port %d of one host: name a range", first)
+			s.fail(s.key("ports"), "several replicas cannot publish port %d of one host: "+
+				"specify a range of host ports", first)
 		}
 
 		return int(first)
@@ -244,7 +246,7 @@ func (s *service) hostPort(name string, port types.ServicePortConfig) int {
 		}
 	}
 
-	s.fail(s.key("ports"), "the range %s has too few ports", port.Published)
+	s.fail(s.key("ports"), "the range %s has too few ports: use a larger range", port.Published)
 
 	return int(first)
 }

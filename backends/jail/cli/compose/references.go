@@ -177,8 +177,9 @@ func (r *reading) writableReferences(project *types.Project) (warnings []Finding
 			index := slices.IndexFunc(r.referenced, isInMount)
 			if mount.Type == types.VolumeTypeBind && !mount.ReadOnly && index >= 0 {
 				warnings = append(warnings, Finding{
-					Key:  "services." + name + ".volumes",
-					Text: "lets the service change " + r.referenced[index] + ", and so what the next up deploys: move that file, or mount it with :ro",
+					Key: "services." + name + ".volumes",
+					Text: "lets the service change " + r.referenced[index] +
+						", which controls what the next keel compose up deploys: move that file, or mount it with :ro",
 				})
 			}
 		}
@@ -206,7 +207,8 @@ func (r *references) substitute(key, written string, variables types.Mapping) st
 
 	isUnknown := variables == nil && strings.Contains(written, "$")
 	if isUnknown || strings.HasPrefix(name, "~") {
-		r.errs = append(r.errs, Finding{Key: key, Text: written + " cannot have variables or ~ here: write the path"})
+		r.errs = append(r.errs, Finding{Key: key, Text: written + " cannot have variables or ~ here: " +
+			"write the literal path"})
 	}
 
 	return name

@@ -44,7 +44,7 @@ func TestLoad_warnsOfAServiceThatCanChangeAnInclude(t *testing.T) {
 		must.NoError(t, os.WriteFile(dir+"/data/more.yaml", []byte("services: {db: {image: a}}"), 0o600))
 
 		_, warnings, err := Load(t.Context(), Source{Purpose: ToConvert, Files: []string{dir + "/compose.yaml"}})
-		if err != nil || strings.Contains(fmt.Sprint(warnings), "what the next up deploys") != warns {
+		if err != nil || strings.Contains(fmt.Sprint(warnings), "what the next keel compose up deploys") != warns {
 			t.Errorf("%s: got %v and %v", mount, warnings, err)
 		}
 	}

@@ -234,7 +234,8 @@ func (s *service) convertFiles() {
 			name := objectName(source.Name)
 			file.ValueFrom = &apijail.ValueSource{SecretKeyRef: apijail.SecretKeyRef{Name: name, Key: "value"}}
 			s.spec.Files = append(s.spec.Files, file)
-			s.warn("secrets."+reference.Source+".external", "apply a Secret %s with the key value first", name)
+			s.warn("secrets."+reference.Source+".external", "apply a Secret %s first, "+
+				"with the content in a key named \"value\"", name)
 
 			continue
 		}

@@ -97,7 +97,7 @@ func (s *service) addDocuments() {
 	replicas := s.config.GetScale()
 	switch {
 	case replicas == 0:
-		s.warn(s.key("deploy.replicas"), "is 0, so the service has no Jail")
+		s.warn(s.key("deploy.replicas"), "is 0, so no jail is created for the service")
 	case replicas > maxJails:
 		s.fail(s.key("deploy.replicas"), "is more than %d: use a cluster", maxJails)
 	}
@@ -201,9 +201,10 @@ func (s *service) convertImage() {
 
 	switch {
 	case config.Build != nil && config.Image == "":
-		s.fail(s.key("build"), "Keel builds no images: build and push it, and name it in image")
+		s.fail(s.key("build"), "Keel builds no images: build and push the image yourself, and name it in the key image")
 	case config.Build != nil:
-		s.warn(s.key("build"), "is left out: %s is pulled, unless keel image import has brought it", config.Image)
+		s.warn(s.key("build"), "is left out: %s is pulled, unless you have imported it with keel image import",
+			config.Image)
 	}
 
 	switch {
@@ -349,7 +350,7 @@ func (s *service) checkDeploy() {
 	s.checkOtherKeys(s.key("deploy"), *deploy, "mode", "replicas", "resources", "restart_policy", "update_config")
 
 	if deploy.Mode != "" && deploy.Mode != "replicated" {
-		s.fail(s.key("deploy.mode"), "is not supported: set replicas")
+		s.fail(s.key("deploy.mode"), "is not supported: remove it, and set deploy.replicas")
 	}
 
 	if deploy.RestartPolicy != nil {

@@ -38,7 +38,7 @@ const clockTick = 20 * time.Millisecond
 func fileClock() time.Time { return time.Now() } //nolint:forbidigo // must match the kernel's time stamps
 
 // errUnsettled is wrapped by the error for a file that may have changed while the application was being read.
-var errUnsettled = errors.New("was changed while it was read, perhaps by a service: stop that, or try again")
+var errUnsettled = errors.New("was changed while it was read, perhaps by a service: stop that service, or try again")
 
 // checkSettled fails if any file that was read, or any element of its path, has changed since the reading began. A file
 // is checked and then opened by name, so a jail could present a regular file to the check, and swap in a symlink for

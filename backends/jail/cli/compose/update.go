@@ -39,7 +39,8 @@ func (s *service) convertUpdate() {
 	sharesVolumes := config.Order == "start-first" && s.isService(s.config)
 
 	if config.Order == "start-first" && !s.cluster && !isSite && !s.spec.IsStateful() {
-		s.warn(key+".order", "only a service behind an Ingress starts first: this one stops before its new version starts")
+		s.warn(key+".order", "start-first only applies to a service behind an Ingress: "+
+			"this service stops before its new version starts")
 	}
 
 	switch {

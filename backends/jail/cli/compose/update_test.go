@@ -24,7 +24,7 @@ func TestConvert_updateConfig(t *testing.T) {
 		rollback + ", volumes: [.:/a:ro]": "30s []",
 		site + ", deploy: {update_config: {failure_action: pause}}": "10s stays []",
 		site + ", deploy: {update_config: {order: stop-first}}":     "10s StopFirst []",
-		"deploy: {update_config: {order: start-first}}":             "only a service behind an Ingress",
+		"deploy: {update_config: {order: start-first}}":             "only applies to a service behind an Ingress",
 	} {
 		result, err := convert(t, "services: {web: {image: a, "+keys+"}}", false)
 		must.NoError(t, err)

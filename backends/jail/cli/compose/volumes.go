@@ -50,7 +50,8 @@ func CheckPinnedVolumes(project *types.Project, existing []string) error {
 
 		for i := range name {
 			if meant := qualify(name[:i], name[i:]); name[i] == '_' && slices.Contains(existing, meant) {
-				return Finding{Key: "volumes." + key + ".name", Text: "would be a new volume: to keep the data, write " + meant}
+				return Finding{Key: "volumes." + key + ".name", Text: "would create a new, empty volume: " +
+					"to keep the existing data, set the name to " + meant}
 			}
 		}
 	}

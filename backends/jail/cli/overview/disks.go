@@ -49,8 +49,9 @@ func (d diagnosis) addDiskProblem(ps *ui.Problems, node string, disk jailapi.Dis
 
 	p.Remedies = []ui.Remedy{
 		prune,
-		d.fleet.keel("See what each jail and its volumes take", "top"),
-		d.fleet.keel("Look for snapshots, which keel volume rm --snapshot removes", "volume", "snapshots", "VOLUME"),
+		d.fleet.keel("See how much space each jail and its volumes use", "top"),
+		d.fleet.keel("Look for old snapshots, which you can delete with "+
+			"keel volume rm --snapshot", "volume", "snapshots", "VOLUME"),
 	}
 
 	var unused []string

@@ -59,9 +59,10 @@ func (d diagnosis) addStoreBackupProblem(ps *ui.Problems) {
 	}
 
 	ps.Add(ui.Problem{
-		State:    ui.Failed,
-		Title:    "Cluster backup failing",
-		Cause:    "At " + ui.Time(failure.Time) + ": " + failure.Message,
-		Remedies: []ui.Remedy{d.fleet.keel("Repair that, and look for "+clusterapi.StoreBackupResumed, "get", "events")},
+		State: ui.Failed,
+		Title: "Cluster backup failing",
+		Cause: "At " + ui.Time(failure.Time) + ": " + failure.Message,
+		Remedies: []ui.Remedy{d.fleet.keel("Fix the cause, then check for the event "+clusterapi.StoreBackupResumed,
+			"get", "events")},
 	})
 }

@@ -81,11 +81,13 @@ func (d diagnosis) addIngressProblems(ps *ui.Problems, i clusterapi.Ingress) {
 	}
 
 	if status := ingressStatus(i); status.State != ui.OK {
-		add(status.State, "Ingress "+strings.ToLower(status.Text), report.JoinMessages(i.LastError, i.Message), "Inspect it")
+		add(status.State, "Ingress "+strings.ToLower(status.Text), report.JoinMessages(i.LastError, i.Message),
+			"Inspect the Ingress")
 	}
 
 	if status := certificateStatus(i, d.fleet.now); status.State > ui.OK {
-		add(status.State, "Certificate", "It "+status.Text+".", "Apply a new one, or see why its renewal fails")
+		add(status.State, "Certificate", "The certificate "+status.Text+".",
+			"Apply a new certificate, or see why the renewal fails")
 	}
 }
 

@@ -123,7 +123,7 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 	}
 
 	state := phaseStatus(j).State
-	phase := "Its phase is " + string(j.Phase) + "."
+	phase := "The jail's phase is " + string(j.Phase) + "."
 
 	if state == ui.Failed {
 		cause := cmp.Or(j.Cause(), j.FailedUpdate, phase)
@@ -144,7 +144,7 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 
 	switch {
 	case keepsCrashing(j, d.fleet.now):
-		cause := fmt.Sprintf("It was restarted %d times. The last time: %s", j.Restarts, j.LastExit)
+		cause := fmt.Sprintf("The jail was restarted %d times. Last exit: %s", j.Restarts, j.LastExit)
 		add(ui.Warning, "Jail keeps crashing", cause)
 	case state == ui.Pending && d.fleet.serviceOf(j.Name) == "": // a replica is covered by its Service's problem
 		add(state, "Jail not ready", cmp.Or(j.Cause(), phase))
@@ -166,7 +166,7 @@ func (d diagnosis) jailRemedy(j jailapi.JailStatus) ui.Remedy {
 	case blocked >= 0:
 		return d.blockedRemedies(d.fleet.volumes[blocked])[0]
 	case d.fleet.IsCluster && j.Node == "":
-		return d.fleet.keel("Find a node with room", "get", "nodes", "-o", "wide")
+		return d.fleet.keel("Look for a node with free capacity", "get", "nodes", "-o", "wide")
 	case hasRun && !j.PullFailed:
 		return d.fleet.keel("Read the output of "+j.Name, "logs", j.Name, "--tail", "50")
 	}

@@ -66,25 +66,25 @@ func (d diagnosis) addMoveProblem(ps *ui.Problems, v jailapi.Volume) {
 	case move.Phase == "", move.Phase == clusterapi.MoveDone:
 		return
 	case isMoving(move):
-		p.Remedies = []ui.Remedy{d.fleet.keel("Follow it", "volume", "move", v.Name, move.To)}
+		p.Remedies = []ui.Remedy{d.fleet.keel("Follow the move", "volume", "move", v.Name, move.To)}
 	case move.Phase != clusterapi.MoveFailed:
-		p.Remedies = []ui.Remedy{d.fleet.keel("Check the nodes that have to clean up", "get", "nodes")}
+		p.Remedies = []ui.Remedy{d.fleet.keel("Check the nodes that still have to clean up after the move", "get", "nodes")}
 	case d.needsAnotherAttempt(v, move):
 		p.State = ui.Warning
 		p.Title = "Move failed"
-		p.Remedies = []ui.Remedy{d.fleet.keel("Correct that, and try again", "volume", "move", v.Name, move.To)}
+		p.Remedies = []ui.Remedy{d.fleet.keel("Fix the cause, and try again", "volume", "move", v.Name, move.To)}
 	default:
 		return
 	}
 
 	if move.Obstacle != "" {
 		p.State = ui.Warning
-		p.Title = "Move waits"
+		p.Title = "Move delayed"
 		p.Cause += "; " + move.Obstacle
 	}
 
 	if canBeCancelled(move) {
-		p.Remedies = append(p.Remedies, d.fleet.keel("Cancel it", "volume", "move", v.Name, "--cancel"))
+		p.Remedies = append(p.Remedies, d.fleet.keel("Cancel the move", "volume", "move", v.Name, "--cancel"))
 	}
 
 	p.Objects = []ui.Ref{{Kind: volumeKind, Name: v.Name}}

@@ -104,8 +104,8 @@ func (pg *pages) nodePage(n clusterapi.Node) ui.Page {
 			{Name: "Reserved memory", Value: reservedMemory(n)},
 			{Name: "Disk free", Value: freeSpace(n.Disk)},
 			{Name: "Ingresses", Value: ui.Link(ingressKind, n.Ingresses...)},
-			{Name: "Yet to leave", Value: ui.Text(strings.Join(n.Leaving, ", "))},
-			{Name: "Not the cluster's", Value: ui.Text(strings.Join(n.Unmanaged, ", "))},
+			{Name: "Jails leaving", Value: ui.Text(strings.Join(n.Leaving, ", "))},
+			{Name: "Jails not managed by the cluster", Value: ui.Text(strings.Join(n.Unmanaged, ", "))},
 		},
 		Tables: []ui.Table{pg.jailTable("Jails", jails), pg.volumeTable(volumes), events},
 	}
@@ -125,17 +125,19 @@ func (d diagnosis) addOutage(ps *ui.Problems) {
 
 	if last := changes[len(changes)-1]; last.Reason == clusterapi.MovesSuspended {
 		ps.Add(ui.Problem{
-			State:    ui.Failed,
-			Title:    "Nothing moves",
-			Cause:    "At " + ui.Time(last.Time) + ", " + last.Message,
-			Remedies: []ui.Remedy{d.fleet.keel("Find the nodes, and check the network to them", "get", "nodes")},
+			State: ui.Failed,
+			Title: "Failover suspended",
+			Cause: "At " + ui.Time(last.Time) + ", " + last.Message,
+			Remedies: []ui.Remedy{d.fleet.keel("Find the unreachable nodes, "+
+				"and check the network to them", "get", "nodes")},
 		})
 	}
 }
 
 // approvalCause explains why a node awaits approval, and what the operator would lose by approving it too early.
 func approvalCause(n clusterapi.Node) string {
-	cause := "The store is older than this node. Approving it changes its jails to the stored documents"
+	cause := "The control plane's state is older than this node's, as after a restore. " +
+		"Approving the node changes its jails to match the stored documents"
 	if len(n.Leaving) > 0 {
 		cause += ", and deletes " + strings.Join(n.Leaving, ", ")
 	}
@@ -160,10 +162,10 @@ func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 	case d.fleet.isLost(n.Name):
 		p.State = ui.Warning
 		p.Title = "Node lost"
-		p.Cause = "It was declared lost, and has no volume left to recover."
+		p.Cause = "The node was declared lost, and has no volume left to recover."
 
 		p.Remedies = []ui.Remedy{d.fleet.keel(
-			"Once you are sure that it stays off",
+			"Once you are sure that the node will not return, remove it",
 			"cluster",
 			"remove-node",
 			n.Name,
@@ -174,24 +176,25 @@ func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 		p.Cause = approvalCause(n)
 
 		p.Remedies = []ui.Remedy{
-			d.fleet.keel("See what the store lacks", "get", "nodes", n.Name, "-o", "wide"),
+			d.fleet.keel("See which jails an approval would delete, under LEAVING", "get", "nodes", n.Name, "-o", "wide"),
 			d.fleet.keel("Apply each of your current documents again, or run keel compose up", "apply", "-f", "FILE"),
 		}
 
 		if n.ApprovalObstacle == "" {
-			p.Remedies = append(p.Remedies, d.fleet.keel("Only after that", "cluster", "approve", n.Name))
+			p.Remedies = append(p.Remedies, d.fleet.keel("Only after that, approve the node", "cluster", "approve", n.Name))
 		} else {
-			p.Cause += " It cannot be approved yet: " + n.ApprovalObstacle + "."
+			p.Cause += " The node cannot be approved yet: " + n.ApprovalObstacle + "."
 		}
 	case n.Status == clusterapi.Unknown:
 		p.Title = "Node unknown"
-		p.Cause = "The control plane waits for its first heartbeat."
+		p.Cause = "The control plane is waiting for the node's first heartbeat."
 	case n.Status != clusterapi.Alive:
 		p.Title = "Node down"
-		p.Cause = "It sends no heartbeats: the host is down or partitioned, or its agent has stopped. Its jails may still run."
+		p.Cause = "The node sends no heartbeats: the host is down or cut off from the network, " +
+			"or its agent has stopped. Its jails may still be running."
 
 		if hasVolumes {
-			p.Cause += " Those with volumes wait for it."
+			p.Cause += " Jails with volumes are not moved, and wait for the node to return."
 			p.Remedies = append(p.Remedies,
 				d.fleet.keel("If "+n.Name+" will not return", "cluster", "declare-lost", n.Name))
 		}
@@ -215,7 +218,8 @@ func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 func (d diagnosis) nodeRemedy(name string) ui.Remedy {
 	node := d.fleet.nodeByName[name]
 	if node.Status == clusterapi.AwaitingApproval {
-		return d.fleet.keel("Its node keeps it as it is until it is approved. See what the store lacks", "get", "nodes", name, "-o", "wide")
+		return d.fleet.keel("The node changes nothing until you approve it. "+
+			"See which jails an approval would delete", "get", "nodes", name, "-o", "wide")
 	}
 
 	return daemonStatus("On "+name, "keel-jail-agent", node.Platform)

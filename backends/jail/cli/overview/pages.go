@@ -107,7 +107,8 @@ func (pg *pages) Outage() ui.Remedy {
 		platform = pg.fleet.nodes[0].Platform // assume that the control plane runs on the same platform
 	}
 
-	return daemonStatus("Jails keep running meanwhile. On the control plane's host", "keel-controlplane", platform)
+	return daemonStatus("Jails keep running without the control plane. "+
+		"On the control plane's host", "keel-controlplane", platform)
 }
 
 // daemonStatus returns a remedy that shows the status of a daemon. unit is the name of its systemd unit. For a platform

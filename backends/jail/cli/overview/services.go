@@ -86,7 +86,7 @@ func (d diagnosis) availabilityProblem(s clusterapi.Service) (ui.Problem, bool) 
 
 	if status.Text == unknown {
 		p.Title = "Service may be down"
-		p.Cause = "No replica is known to be ready, but those that do not report may still serve"
+		p.Cause = "No replica is known to be ready, but replicas whose status is unknown may still serve requests"
 	}
 
 	if s.Message != "" {
@@ -114,7 +114,7 @@ func (d diagnosis) addServiceProblems(ps *ui.Problems, s clusterapi.Service) {
 		Objects: []ui.Ref{{Kind: serviceKind, Name: s.Name}},
 		Cause:   s.Failure,
 		Remedies: []ui.Remedy{
-			d.fleet.keel("See the revisions, then apply a corrected one", "rollout", "history", argument),
+			d.fleet.keel("See the revisions, then apply a corrected document", "rollout", "history", argument),
 		},
 	}
 
@@ -125,7 +125,8 @@ func (d diagnosis) addServiceProblems(ps *ui.Problems, s clusterapi.Service) {
 	}
 
 	if halt.isHalted && halt.canUndo {
-		undo := d.fleet.keel("Return to the last good one, if that can still read the data", "rollout", "undo", argument)
+		undo := d.fleet.keel("Return to the last good revision, "+
+			"if that version can still read the data", "rollout", "undo", argument)
 		p.Remedies = append(p.Remedies, undo)
 	}
 
@@ -141,7 +142,7 @@ func (d diagnosis) serviceRemedy(s clusterapi.Service) ui.Remedy {
 		}
 	}
 
-	return d.fleet.keel("Follow it", "rollout", "status", "service/"+s.Name)
+	return d.fleet.keel("Follow the rollout", "rollout", "status", "service/"+s.Name)
 }
 
 func (pg *pages) servicePage(ctx context.Context, s clusterapi.Service) ui.Page {

@@ -147,7 +147,8 @@ func (f *fleet) isMissing(v jailapi.Volume) bool { return v.Missing && len(v.Jai
 func (d diagnosis) recoveryRemedies(v jailapi.Volume) []ui.Remedy {
 	return []ui.Remedy{
 		d.fleet.keel("List its backups", "volume", "backups", v.Name),
-		d.fleet.keel("Start from the latest, and discard what was written since", "volume", "restore", v.Name, "--yes"),
+		d.fleet.keel("Restore the latest backup, "+
+			"and discard what was written after it", "volume", "restore", v.Name, "--yes"),
 	}
 }
 
@@ -156,13 +157,13 @@ func (d diagnosis) missingVolumeProblem(v jailapi.Volume) ui.Problem {
 		State:    ui.Failed,
 		Title:    "Volume missing",
 		Objects:  []ui.Ref{{Kind: volumeKind, Name: v.Name}, {Kind: nodeKind, Name: v.Node}},
-		Cause:    "It had data, but its node no longer has it. Check first that the node's disks are mounted.",
+		Cause:    "The volume had data, but is no longer on its node. Check first that the node's disks are mounted.",
 		Remedies: d.recoveryRemedies(v),
 	}
 
 	if !d.fleet.declaredBackup(v).IsSet() {
 		p.Cause += " No jail declares a backup of it."
-		p.Remedies = []ui.Remedy{d.fleet.keel("See what the node has", "get", "volumes", "--node", v.Node)}
+		p.Remedies = []ui.Remedy{d.fleet.keel("List the volumes on the node", "get", "volumes", "--node", v.Node)}
 	}
 
 	return p
@@ -173,7 +174,7 @@ func (d diagnosis) lostVolumeProblem(v jailapi.Volume) ui.Problem {
 		State:    ui.Failed,
 		Title:    "Volume lost",
 		Objects:  []ui.Ref{{Kind: volumeKind, Name: v.Name}, {Kind: nodeKind, Name: v.Node}},
-		Cause:    "Its node was declared lost. Its jails wait until it is recovered, or the node returns.",
+		Cause:    "The volume's node was declared lost. The jails wait until the volume is recovered, or the node returns.",
 		Remedies: d.recoveryRemedies(v),
 	}
 
@@ -184,11 +185,12 @@ func (d diagnosis) lostVolumeProblem(v jailapi.Volume) ui.Problem {
 
 	switch move := d.fleet.lastMove[v.Name]; {
 	case move.Phase == clusterapi.MoveStarting && !d.fleet.isLost(move.From):
-		p.Cause = "Its node was declared lost during a move. " + move.From + " still has the copy from which that began."
+		p.Cause = "The volume's node was declared lost during a move. " +
+			move.From + " still has the copy from before the move."
 		p.Remedies = removeNode("to return to that copy")
 	case !d.fleet.declaredBackup(v).IsSet() && v.Backup == nil:
-		p.Cause = "Its node was declared lost, and no jail declares a backup of it."
-		p.Remedies = removeNode("to discard the rest")
+		p.Cause = "The volume's node was declared lost, and no jail declares a backup of the volume."
+		p.Remedies = removeNode("to discard the remaining volumes")
 	}
 
 	return p
@@ -203,12 +205,12 @@ func (d diagnosis) blockedRemedies(v jailapi.Volume) []ui.Remedy {
 	}
 
 	for _, c := range filter(v.Copies, func(c jailapi.NodeCopy) bool { return !c.InUse }) {
-		remedies = append(remedies, d.fleet.keel("Look inside the one that is "+c.UseText(),
+		remedies = append(remedies, d.fleet.keel("Inspect the copy that is "+c.UseText(),
 			"volume", "export", v.Name, c.Node+".tar", "--node", c.Node))
 	}
 
 	for _, c := range filter(v.Copies, func(c jailapi.NodeCopy) bool { return c.InUse }) {
-		remedies = append(remedies, d.fleet.keel("Go on with the one that is "+c.UseText()+", which deletes no other",
+		remedies = append(remedies, d.fleet.keel("Continue with the copy that is "+c.UseText()+" (no other copy is deleted)",
 			"volume", "promote", v.Name, "--node", c.Node, "--yes"))
 	}
 
@@ -225,11 +227,11 @@ func (d diagnosis) twoWritersProblem(v jailapi.Volume) ui.Problem {
 		State:   ui.Warning,
 		Title:   "Volume has two writers",
 		Objects: []ui.Ref{{Kind: volumeKind, Name: v.Name}},
-		Cause: v.Backup.OtherWriter + ". That follows a takeover or a cloned disk. Both keep running: " +
-			"remove the one that is not production.",
+		Cause: v.Backup.OtherWriter + ". This happens after a takeover, or when a disk was cloned. " +
+			"Both copies remain in use: remove the copy that is not production.",
 		Remedies: []ui.Remedy{
-			d.fleet.keel("See which host has backed it up when", "volume", "backups", v.Name),
-			d.fleet.keel("If this one is production, say so, which changes no data", promote...),
+			d.fleet.keel("See which host made each backup", "volume", "backups", v.Name),
+			d.fleet.keel("If this copy is production, promote it (no data is changed)", promote...),
 		},
 	}
 }
@@ -270,13 +272,13 @@ func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 		return
 	}
 
-	cause := "It has no backup."
+	cause := "The volume has no backup."
 	if v.Backup.Last != nil {
 		cause = "The last backup is from " + lastBackup(v) + "."
 	}
 
 	if d.fleet.isOverdue(v) {
-		cause += " One was due at " + ui.Time(v.Backup.Due) + "."
+		cause += " A backup was due at " + ui.Time(v.Backup.Due) + "."
 	}
 
 	if v.Backup.Error != "" {
@@ -287,11 +289,11 @@ func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 
 	if v.Backup.VerifyError != "" && v.Backup.Error == "" {
 		cause += " The last verification failed: " + v.Backup.VerifyError + "."
-		remedy = d.fleet.keel("Repair the cause, back it up, and verify that", "volume", "verify", v.Name)
+		remedy = d.fleet.keel("Fix the cause, make a new backup, and then verify it", "volume", "verify", v.Name)
 	}
 
 	if d.fleet.isUnreachable(v.Node) {
-		cause += " That is as far as its unreachable node has reported."
+		cause += " This may be out of date, because the volume's node is unreachable."
 		remedy = d.nodeRemedy(v.Node)
 	}
 
@@ -324,7 +326,7 @@ func (pg *pages) volumePage(ctx context.Context, v jailapi.Volume) ui.Page {
 	// Suggest a command instead of listing the backups, which would open the repository at every refresh.
 	if v.Backup != nil {
 		next := ui.Text(ui.Time(v.Backup.Due))
-		next.Remedies = []ui.Remedy{pg.fleet.keel("List the earlier ones", "volume", "backups", v.Name)}
+		next.Remedies = []ui.Remedy{pg.fleet.keel("List the earlier backups", "volume", "backups", v.Name)}
 
 		facts = append(facts, ui.Fact{Name: "Next backup due", Value: next})
 	}
@@ -349,7 +351,7 @@ func (pg *pages) snapshotTable(ctx context.Context, v jailapi.Volume) ui.Table {
 	t := ui.Table{Title: "Snapshots", Columns: []string{"Name", "Created", "Cause", "Volumes"}, Ordered: true}
 
 	if pg.fleet.isUnreachable(v.Node) {
-		t.Empty = "Unknown: they are on node " + v.Node + "."
+		t.Empty = "Unknown: the snapshots are on the unreachable node " + v.Node + "."
 		return t
 	}
 

@@ -92,11 +92,11 @@ func TestVolumeProblems(t *testing.T) {
 			[]responses{missing, backedUp, move(`"phase": "Starting"`)},
 			"Volume moving: keel volume move v b",
 		},
-		{"stuck", []responses{move(`"phase": "Starting", "obstacle": "x"`)}, "Move waits: keel volume move v b"},
+		{"stuck", []responses{move(`"phase": "Starting", "obstacle": "x"`)}, "Move delayed: keel volume move v b"},
 		{
 			"another attempt would be refused",
 			[]responses{move(`"phase": "Reverting", "failure": "x", "obstacle": "x"`), failedAt("11:59")},
-			"Move waits: keel get nodes",
+			"Move delayed: keel get nodes",
 		},
 		{"a failed move", []responses{failed, failedAt("11:59")}, "Move failed: keel volume move v b"},
 		{"one of long ago", []responses{failed, failedAt("10:00")}, ""},

@@ -17,8 +17,8 @@ import (
 )
 
 type nodeSettings struct {
-	NodeID    string `flag:"node-id" usage:"name of this host, unique on its networks; default: that in the settings file, or the host name"`
-	Advertise string `flag:"advertise-addr" usage:"HOST:PORT at which the cluster reaches this process; for the agent; default: the address facing the control plane, port 7621"`
+	NodeID    string `flag:"node-id" usage:"name of this host, which must be unique among the hosts on its networks; default: the name in the settings file, or the host name"`
+	Advertise string `flag:"advertise-addr" usage:"HOST:PORT at which the cluster reaches this process; here, the process is the agent; default: the address facing the control plane, port 7621"`
 }
 
 type backupSettings struct {
@@ -26,7 +26,7 @@ type backupSettings struct {
 }
 
 type clusterSettings struct {
-	Network     string `flag:"network" usage:"how jail traffic gets to other nodes: routed, or wireguard for an encrypted mesh; default: as before, at first routed"`
+	Network     string `flag:"network" usage:"how jail traffic reaches other nodes: routed, or wireguard for an encrypted mesh; default: the previous setting, or routed for a new cluster"`
 	ClusterCIDR string `flag:"cluster-cidr" usage:"IPv4 range from which each node gets a /24"`
 	ServiceCIDR string `flag:"service-cidr" usage:"IPv4 range for the virtual IPs of services"`
 }
@@ -40,13 +40,13 @@ type initSettings struct {
 	repositorySettings
 	clusterSettings `inherit:"controlplane"`
 
-	Others int `flag:"others" usage:"number of further servers for which to print a command"`
+	Others int `flag:"others" usage:"number of join commands to print, one for each additional server"`
 }
 
 type joinSettings struct {
 	nodeSettings
 
-	Token string `flag:"token" usage:"single-use token from keel cluster token"`
+	Token string `flag:"token" usage:"single-use token for joining a cluster, as printed by keel cluster token"`
 }
 
 // Commands returns the subcommands that set up a server.
@@ -57,12 +57,17 @@ func Commands() []plugin.Command {
 		Name:    "cluster init",
 		Args:    "NAME[:PORT]",
 		Summary: "make this server the control plane and the first node",
-		Long: `Check this server, and start a control plane and a node on it. Its jails, volumes
-and Ingresses stay. Then print the ports to open, and a command for each further
+		Long: `Create a cluster, with this server as its control plane and its first node. The
+existing jails, volumes and Ingresses of the server are kept.
+
+The command checks the server, and starts the control plane and the agent. It
+then prints the ports that you must open, and a join command for each additional
 server.
 
-NAME is how the nodes find the control plane. With a DNS name, another server can
-take its place. This needs systemd, and edits /etc/keel/keel.yaml.`,
+NAME is the DNS name or the address at which the nodes reach the control plane.
+Prefer a DNS name, so that another server can replace this one later.
+
+This command needs systemd, and edits /etc/keel/keel.yaml.`,
 		Example:  "  keel cluster init keel.example.com --network wireguard --backup-credentials /etc/keel/backup.env",
 		Settings: func() any { return &initSettings{clusterSettings: ranges, Others: 2} },
 		Run:      onServer(initCluster),
@@ -70,8 +75,11 @@ take its place. This needs systemd, and edits /etc/keel/keel.yaml.`,
 		Name:    "cluster join",
 		Args:    "NAME[:PORT]",
 		Summary: "make this server a node of a cluster",
-		Long: `Check this server, join the control plane at NAME, and start the agent. The token
-is not stored. This needs systemd, and edits /etc/keel/keel.yaml.`,
+		Long: `Make this server a node of a cluster. NAME is the DNS name or the address of the
+control plane.
+
+The command checks the server, joins the cluster, and starts the agent. The
+token is not stored. This command needs systemd, and edits /etc/keel/keel.yaml.`,
 		Example:  "  keel cluster join keel.example.com --token TOKEN",
 		Settings: func() any { return new(joinSettings) },
 		Run:      onServer(joinCluster),
@@ -79,11 +87,14 @@ is not stored. This needs systemd, and edits /etc/keel/keel.yaml.`,
 		Name:    "cluster restore",
 		Args:    "[ID]",
 		Summary: "restore a lost control plane on this server, from its scheduled backups",
-		Long: `Restore the latest backup of a control plane from its repository, or that with an
-ID, together with its keys and settings, and start it. The nodes reconnect once its
-DNS name leads here. This needs systemd, and edits /etc/keel/keel.yaml.
+		Long: `Restore a control plane from its backup repository, together with its keys and
+settings, and start it on this server. Without ID, the latest backup is
+restored. keel cluster backups lists the IDs.
 
-For a file from keel cluster export, use keel cluster import.`,
+The nodes reconnect once the control plane's DNS name points to this server.
+This command needs systemd, and edits /etc/keel/keel.yaml.
+
+To restore a file from keel cluster export, use keel cluster import instead.`,
 		Example:  "  keel cluster restore --backup-credentials /etc/keel/backup.env",
 		Settings: func() any { return new(repositorySettings) },
 		Run:      onServer(restoreCluster),

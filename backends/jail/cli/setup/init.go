@@ -101,7 +101,8 @@ func (s *server) checkCluster(ctx context.Context, set *initSettings, node candi
 	}
 
 	if !slices.ContainsFunc(addresses, func(address netip.Addr) bool { return !member.LacksAddress(address.Unmap()) }) {
-		return report.Invalid(fmt.Errorf("%s leads to %s, which is not this server: correct its DNS record", name, addresses[0].Unmap()))
+		return report.Invalid(fmt.Errorf("%s resolves to %s, which is not this server: "+
+			"correct its DNS record", name, addresses[0].Unmap()))
 	}
 
 	return checkUnit(ctx, controlPlaneSection)
@@ -128,7 +129,8 @@ func (s *server) checkRepeatable(address string, set clusterSettings) error {
 
 	isSame := slices.Equal(operator.Servers, []string{address}) && set.ClusterCIDR == clusterCIDR && set.ServiceCIDR == serviceCIDR
 	if operatorErr == nil && !isSame {
-		return fmt.Errorf("this server has the control plane %s with the ranges %s and %s already, which this command cannot change",
+		return fmt.Errorf("this server already has the control plane %s with the ranges %s and %s, "+
+			"and this command cannot change the name or the ranges",
 			strings.Join(operator.Servers, ","), clusterCIDR, serviceCIDR)
 	}
 
@@ -139,7 +141,8 @@ func (s *server) checkRepeatable(address string, set clusterSettings) error {
 // --backup-credentials, it prints a warning and returns the zero value.
 func (s *server) prepareRepository(ctx context.Context, set backupSettings) (backup.Repository, error) {
 	if set.Credentials == "" {
-		_, _ = fmt.Fprintln(s.env.Err, "Warning: without --backup-credentials, the control plane is lost with this server")
+		_, _ = fmt.Fprintln(s.env.Err, "Warning: without --backup-credentials, "+
+			"the control plane has no scheduled backups, and is lost if this server is lost")
 
 		return backup.Repository{}, nil
 	}

@@ -93,7 +93,8 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 		err = confirm(ctx, joined, node)
 	}
 	if errors.As(err, new(*net.OpError)) {
-		err = fmt.Errorf("%w: check the name, and open TCP port %s there", err, portOf(node.controlPlane))
+		err = fmt.Errorf("%w: check the name of the control plane, "+
+			"and open TCP port %s on its server", err, portOf(node.controlPlane))
 	}
 	if err != nil {
 		return fmt.Errorf("join %s: %w", node.controlPlane, err)
@@ -111,7 +112,7 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 	err = start(ctx, agentSection, func() (err error) {
 		network, err = member.SavedNetwork(s.agentDir()+agent.ClusterStateFile, pki.Fingerprint(joined.CA))
 		if err == nil && !network.Routes[joined.Subnet].IsValid() {
-			return errors.New("it has not heard from the control plane")
+			return errors.New("the agent has not heard from the control plane")
 		}
 
 		return err
@@ -136,7 +137,7 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 // clusterclient.Join does not send a token again that it has already redeemed.
 func confirm(ctx context.Context, joined clusterclient.Context, node candidate) error {
 	if joined.Name != node.NodeID {
-		return fmt.Errorf("this host is the node %s already: leave out --node-id", joined.Name)
+		return fmt.Errorf("this host has already joined as the node %s: leave out --node-id", joined.Name)
 	}
 
 	joined.Servers = []string{node.controlPlane}

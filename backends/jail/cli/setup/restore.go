@@ -87,8 +87,9 @@ func restoreCluster(ctx context.Context, s *server, set *repositorySettings) err
 	}
 
 	s.printf(`Restored the control plane from backup %.8s, of %s.
-The nodes reconnect once %s leads to this server, and that TCP port is open.
-Repeat any revocation since the backup, and look for nodes that await approval:
+The nodes reconnect once %s points to this server, and that TCP port is open.
+If you revoked any certificates after the backup, revoke them again.
+Then look for nodes that await approval:
   export KEEL_CONTEXT=%s
   keel get nodes
 `, r.entry.ID, timeOf(r.entry), address, s.operatorFile())
@@ -116,10 +117,10 @@ func (s *server) fetchBackup(ctx context.Context, set backupSettings) (r restora
 
 	r.Archive, err = r.repository.Read(ctx, r.entry.ID)
 	if err == nil && len(r.Settings.Advertise) == 0 {
-		err = errors.New("it has no settings")
+		err = errors.New("the backup contains no settings")
 	}
 	if err != nil {
-		return r, fmt.Errorf("read backup %.8s: %w: name an earlier one from keel cluster backups", r.entry.ID, err)
+		return r, fmt.Errorf("read backup %.8s: %w: choose an earlier backup from keel cluster backups", r.entry.ID, err)
 	}
 
 	return r, nil
@@ -127,7 +128,8 @@ func (s *server) fetchBackup(ctx context.Context, set backupSettings) (r restora
 
 func (s *server) restore(ctx context.Context, r restoration) error {
 	if s.settings.text(controlPlaneSection, "store") == "etcd" {
-		return fmt.Errorf("this command fills the embedded store: remove store and the settings for etcd from %s", s.settings.path)
+		return fmt.Errorf("this command can only restore into the embedded store: "+
+			"remove the setting store and the settings for etcd from %s", s.settings.path)
 	}
 
 	for _, address := range r.Settings.Advertise {
@@ -149,7 +151,7 @@ func (s *server) restore(ctx context.Context, r restoration) error {
 
 	err = r.Restore(ctx, db, r.era, func() error { return s.restoreFiles(ctx, r) })
 	if errors.Is(err, backup.ErrNotEmpty) {
-		return fmt.Errorf("%w: move %s away, which may be much older than the backup, and try again", err, dir)
+		return fmt.Errorf("%w: move %s away and try again; its state may be much older than the backup", err, dir)
 	}
 
 	return err
@@ -198,6 +200,6 @@ func (s *server) restoreKey(ctx context.Context, key string) error {
 	case err != nil:
 		return err
 	default:
-		return fmt.Errorf("%s has another key than the backup: move it away", path)
+		return fmt.Errorf("%s holds a different key than the backup: move the file away, and try again", path)
 	}
 }

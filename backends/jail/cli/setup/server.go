@@ -34,7 +34,8 @@ type server struct {
 
 func openServer(env plugin.Env) (*server, error) {
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
-		return nil, errors.New("this command needs Linux with systemd: elsewhere, start keel controlplane and keel jail-agent yourself")
+		return nil, errors.New("this command needs Linux with systemd: " +
+			"on other systems, start keel controlplane and keel jail-agent yourself")
 	}
 
 	if env.UID != 0 {
@@ -71,7 +72,7 @@ func systemctl(ctx context.Context, verb, section string) error {
 
 func checkUnit(ctx context.Context, section string) error {
 	if err := systemctl(ctx, "cat", section); err != nil {
-		return fmt.Errorf("%w: install the package of Keel, which has the unit", err)
+		return fmt.Errorf("%w: install the Keel package, which contains the systemd unit", err)
 	}
 
 	return nil

@@ -63,7 +63,8 @@ func (f *settingsFile) update(ctx context.Context, section string, values map[st
 	switch settings.Kind {
 	case yaml.MappingNode:
 	case yaml.AliasNode:
-		return fmt.Errorf("%s: section %s is an alias: write its settings out", f.path, section)
+		return fmt.Errorf("%s: section %s is a YAML alias, which this command cannot edit: "+
+			"replace the alias with the settings themselves", f.path, section)
 	default:
 		*settings = yaml.Node{Kind: yaml.MappingNode}
 	}

@@ -97,7 +97,7 @@ func TestRestore_replacesNothing(t *testing.T) {
 	}{
 		{func() { s.settings.sections[controlPlaneSection]["store"] = "etcd" }, "embedded store"},
 		{func() { delete(s.settings.sections[controlPlaneSection], "store") }, "still runs"},
-		{func() { old.Close(); write(key, "another") }, "has another key"},
+		{func() { old.Close(); write(key, "another") }, "holds a different key"},
 		{func() { must.Do(os.Remove(key)) }, "<nil>"},
 		{func() {}, "not empty"},
 	} {
@@ -118,7 +118,7 @@ func TestRestore_replacesNothing(t *testing.T) {
 }
 
 func TestConfirm_believesNoEarlierJoin(t *testing.T) {
-	for name, want := range map[string]string{"a": "no control plane", "b": "the node a already"} {
+	for name, want := range map[string]string{"a": "no control plane", "b": "already joined as the node a"} {
 		node := candidate{nodeSettings: nodeSettings{NodeID: name}, controlPlane: "127.0.0.1:1"}
 
 		if got := fmt.Sprint(confirm(t.Context(), clusterclient.Context{Name: "a"}, node)); !strings.Contains(got, want) {
@@ -147,7 +147,7 @@ func TestJoin_asksAgainBeforeItChangesSettings(t *testing.T) {
 	s.settings.path = dir + "/keel.yaml/unwritable" // so that no service is started in any case
 
 	err := s.join(t.Context(), candidate{nodeSettings: nodeSettings{NodeID: "b"}, controlPlane: "127.0.0.1:1"}, token)
-	if !strings.Contains(fmt.Sprint(err), "the node a already") {
+	if !strings.Contains(fmt.Sprint(err), "already joined as the node a") {
 		t.Errorf("got %v", err)
 	}
 }

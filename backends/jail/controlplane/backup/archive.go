@@ -67,7 +67,8 @@ func Decode(compressed []byte) (archive Archive, err error) {
 
 	data, err := io.ReadAll(zip)
 	if err != nil {
-		return Archive{}, fmt.Errorf("it is damaged or incomplete (%w): copy it again, or use an earlier one", err)
+		return Archive{}, fmt.Errorf(
+			"the export is damaged or incomplete (%w): copy the file again, or use an earlier export", err)
 	}
 
 	err = archiveFormat().Decode("it", data, &archive)

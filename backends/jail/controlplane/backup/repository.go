@@ -191,7 +191,8 @@ func Choose(entries []Entry, id string) (Entry, error) {
 
 	latest := matches[len(matches)-1]
 	if matches[0].Cluster != latest.Cluster || (id != "" && len(matches) > 1) {
-		return Entry{}, errors.New("several clusters or backups match: name a backup from keel cluster backups")
+		return Entry{}, errors.New(
+			"several clusters or backups match: specify the ID of one backup from keel cluster backups")
 	}
 
 	// The highest era is not always the right one. If an earlier era has made backups after the highest era began, the
@@ -200,7 +201,8 @@ func Choose(entries []Entry, id string) (Entry, error) {
 
 	for _, entry := range matches {
 		if entry.Era < latest.Era && entry.Created.After(successor.Created) {
-			return Entry{}, fmt.Errorf("the hosts %q and %q have both backed up this cluster: name a backup from keel cluster backups",
+			return Entry{}, fmt.Errorf("the hosts %q and %q have both backed up this cluster: "+
+				"specify the ID of one backup from keel cluster backups",
 				entry.Host, latest.Host)
 		}
 	}

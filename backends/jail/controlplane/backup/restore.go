@@ -32,7 +32,7 @@ func (a Archive) Restore(ctx context.Context, db store.Store, era int64, prepare
 	defer cancel(nil)
 
 	election := time.AfterFunc(electionTimeout, func() {
-		cancel(errors.New("a control plane uses this store: restore into another --etcd-prefix"))
+		cancel(errors.New("a running control plane uses this store: restore into another --etcd-prefix"))
 	})
 	defer election.Stop()
 

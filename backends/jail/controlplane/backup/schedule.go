@@ -110,8 +110,8 @@ func (s *Schedule) check(ctx context.Context, status *Status) error {
 
 	hasSuccessor := latest.Era > version.Era
 	if hasSuccessor && support != Majority {
-		return fmt.Errorf("%w: the cluster was restored on the host %q: disable this service, "+
-			"or restart it if that was only a restore drill", ErrSuperseded, latest.Host)
+		return fmt.Errorf("%w: the cluster was restored on the host %q: disable this control plane's service, "+
+			"or restart it if the restore was only a drill", ErrSuperseded, latest.Host)
 	}
 
 	// A control plane without nodes may be a restore drill. It saves nothing, because its backups would have a later
@@ -127,8 +127,8 @@ func (s *Schedule) check(ctx context.Context, status *Status) error {
 	}
 
 	if hasSuccessor {
-		return fmt.Errorf("a restored copy on the host %q uses this repository too: stop it, and run restic forget "+
-			"with its backups from keel cluster backups", latest.Host)
+		return fmt.Errorf("a restored copy on the host %q uses this repository too: stop that control plane, "+
+			"and remove its backups with restic forget; keel cluster backups lists their IDs", latest.Host)
 	}
 
 	return s.pruneIfDue(ctx, version)
@@ -146,7 +146,7 @@ func (s *Schedule) save(ctx context.Context, status *Status) error {
 	}
 
 	if _, err := s.Repository.Read(ctx, id); err != nil {
-		return fmt.Errorf("read backup %.8s back: %w", id, err)
+		return fmt.Errorf("read backup %.8s to verify it: %w", id, err)
 	}
 
 	status.Saved = s.Now()

@@ -23,13 +23,13 @@ func (s Services) CheckAdoption(document *apijail.Service, imageVolumes []string
 	for _, node := range s.state.Nodes {
 		isUnheard := !node.Alive() && !node.Fenced() && node.Capability > 0 && node.Report.Platform == ""
 		if isUnheard && (len(imageVolumes) > 0 || slices.ContainsFunc(declared, s.isUnlocated)) {
-			return jailapi.Conflict.Errorf("node %s has not reported its volumes, and may have this data: "+
+			return jailapi.Conflict.Errorf("node %s has not reported its volumes, and may hold this service's data: "+
 				"start its agent, or run keel cluster declare-lost %[1]s", node.Name)
 		}
 
 		if hasOwnJail(node, name) && hasData {
-			return jailapi.Conflict.Errorf("node %s has its own jail %s with this data: "+
-				"first run keel compose down --context-file= there, which keeps the volumes", node.Name, name)
+			return jailapi.Conflict.Errorf("node %s has its own jail %s with this service's data: "+
+				"first run keel compose down --context-file= on that node, which keeps the volumes", node.Name, name)
 		}
 	}
 
@@ -39,8 +39,9 @@ func (s Services) CheckAdoption(document *apijail.Service, imageVolumes []string
 
 		isMounted := slices.ContainsFunc(declared, func(v apijail.Volume) bool { return v.MountPath == path })
 		if len(nodes) > 0 && !isMounted {
-			return jailapi.Conflict.Errorf("it would start without its data in %s: mount a volume with name: %s there, "+
-				"or delete that data with keel volume rm %[2]s --node %s --yes", path, volume, nodes[0])
+			return jailapi.Conflict.Errorf("the service would start without its data in %s: mount a volume with "+
+				"name: %s at that path, or delete that data with keel volume rm %[2]s --node %s --yes",
+				path, volume, nodes[0])
 		}
 	}
 
@@ -76,7 +77,7 @@ func (i Ingresses) checkLocalName(name string) error {
 	for _, node := range i.state.Nodes {
 		if node.Report.Ingress.States[name].Local && node.Alive() && i.state.Ingresses[name] == nil {
 			return jailapi.Conflict.Errorf("node %s has its own ingress %s: choose another name, "+
-				"or run keel delete ingress %[2]s --context-file= there", node.Name, name)
+				"or run keel delete ingress %[2]s --context-file= on that node", node.Name, name)
 		}
 	}
 

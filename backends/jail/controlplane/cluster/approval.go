@@ -36,8 +36,8 @@ func (n Nodes) Approve(name string) (changed bool, err error) {
 func (n Nodes) checkApproval(node *state.Node) error {
 	switch {
 	case state.EraOf(node.Seen) > state.EraOf(n.state.Position()):
-		return jailapi.Conflict.Errorf("node %s follows a control plane that was restored later: stop this one, "+
-			"or to go back to it, run keel cluster export here and import that file", node.Name)
+		return jailapi.Conflict.Errorf("node %s follows a control plane that was restored later: stop this control "+
+			"plane; to return to its state instead, run keel cluster export here and import that file", node.Name)
 	case node.Status != clusterapi.AwaitingApproval:
 		return jailapi.Conflict.Errorf("node %s is %s: wait for its heartbeat", node.Name, node.Status)
 	case node.Report.Encrypted && !n.state.Encrypted:
@@ -93,6 +93,7 @@ func (n Nodes) CheckImages(name string) error {
 		return nil
 	}
 
-	return jailapi.Conflict.Errorf("%s, on the same data: apply your current documents first, "+
-		"or approve node %s with --allow-image-change", report.ShortDigests(strings.Join(changes, ", and ")), name)
+	return jailapi.Conflict.Errorf("%s, on the same data, which an older version could damage: "+
+		"apply your current documents first, or approve node %s with --allow-image-change",
+		report.ShortDigests(strings.Join(changes, ", and ")), name)
 }

@@ -45,7 +45,8 @@ func checkCycle(cluster *state.State, name string, spec *apijail.Spec) error {
 		return nil
 	}
 
-	return jailapi.Invalid.Errorf("dependsOn: they would wait for each other: %s: remove one of these",
+	return jailapi.Invalid.Errorf(
+		"dependsOn: these workloads would wait for each other: %s: remove one of the dependencies",
 		strings.Join(cycle, " -> "))
 }
 

@@ -77,7 +77,8 @@ func (i Ingresses) checkSelector(document *apijail.Ingress) error {
 	case spec.NodeSelector == nil:
 		return nil
 	case spec.TLS.Email != "" && !i.state.Secrets.HasKey():
-		return jailapi.Conflict.Errorf("nodes share a certificate as a Secret: give every control plane the same --secret-key-file")
+		return jailapi.Conflict.Errorf("with nodeSelector, the nodes share the certificate as a Secret, " +
+			"but the control plane has no key for Secrets: give every control plane the same --secret-key-file")
 	case old != nil && old.Node != "" && len(scheduler.SelectedNodes(i.state, spec)) == 0:
 		return jailapi.Conflict.Errorf("ingress %s would go offline, because %s", old.Name(), scheduler.NoSelectedNode)
 	default:

@@ -32,7 +32,8 @@ func (j Jails) Check(document *apijail.Jail, node string, recreate bool) error {
 	}
 
 	if target := j.state.Nodes[node]; target != nil && !scheduler.AddressFits(target, document) {
-		return jailapi.Invalid.Errorf("spec.network.address %s is outside %s, the subnet of node %s: choose one there, or omit it",
+		return jailapi.Invalid.Errorf("spec.network.address %s is outside %s, the subnet of node %s: "+
+			"choose an address in that subnet, or omit the field",
 			document.Spec.Network.Address, target.Subnet, node)
 	}
 
@@ -133,7 +134,8 @@ func (j Jails) nextGeneration(wanted state.JailRecord) (*state.Jail, error) {
 	}
 
 	if j.state.IsMoving(next) {
-		return nil, jailapi.Conflict.Errorf("the volumes of jail %s are being moved: apply it again afterwards",
+		return nil, jailapi.Conflict.Errorf(
+			"the volumes of jail %s are being moved: apply the jail again when the move has finished",
 			next.Name())
 	}
 
@@ -155,7 +157,7 @@ func (j Jails) checkUpdateFits(next *state.Jail) error {
 	node := j.state.Nodes[next.Node]
 	if node.Status == clusterapi.Dead || node.Status == clusterapi.Unknown {
 		return jailapi.Conflict.Errorf(
-			"jail %s is on node %s, which is %s: try again when it is back", next.Name(), node.Name, node.Status)
+			"jail %s is on node %s, which is %s: try again when the node is Alive", next.Name(), node.Name, node.Status)
 	}
 
 	if reason := scheduler.Misfit(j.state, node, next); reason != "" {

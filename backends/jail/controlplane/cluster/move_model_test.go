@@ -530,12 +530,12 @@ func TestMove_beginsBeforeANewVolumeIsListed(t *testing.T) {
 
 func TestMove_refusals(t *testing.T) {
 	for want, prepare := range map[string]func(*moveSimulation){
-		"node node-1 is Dead":   func(s *moveSimulation) { s.hosts[0].cut = true },
-		"does not fit: Dead":    func(s *moveSimulation) { s.hosts[1].cut = true },
-		"insufficient memory":   func(s *moveSimulation) { s.hosts[1].report.Capacity.Memory = 1 },
-		"wrong platform":        func(s *moveSimulation) { s.hosts[1].report.Platform = "freebsd/amd64" },
-		"it has another volume": func(s *moveSimulation) { s.hosts[1].machine.volumes["db-0-log"] = true },
-		"is being changed":      func(s *moveSimulation) { s.deployDatabase(1, neverReady) },
+		"node node-1 is Dead":        func(s *moveSimulation) { s.hosts[0].cut = true },
+		"does not fit: Dead":         func(s *moveSimulation) { s.hosts[1].cut = true },
+		"insufficient memory":        func(s *moveSimulation) { s.hosts[1].report.Capacity.Memory = 1 },
+		"wrong platform":             func(s *moveSimulation) { s.hosts[1].report.Platform = "freebsd/amd64" },
+		"already has another volume": func(s *moveSimulation) { s.hosts[1].machine.volumes["db-0-log"] = true },
+		"is being changed":           func(s *moveSimulation) { s.deployDatabase(1, neverReady) },
 		"does not have volume": func(s *moveSimulation) {
 			clear(s.hosts[0].machine.volumes)
 			clear(s.hosts[0].machine.processes)

@@ -90,10 +90,12 @@ func errUnderWay(move *state.Move) error {
 
 	switch {
 	case move.Transfers():
-		return jailapi.Conflict.Errorf("volume %s is on its way to node %s: wait, or run keel volume move %[1]s --cancel",
+		return jailapi.Conflict.Errorf(
+			"volume %s is on its way to node %s: wait for that move to finish, or run keel volume move %[1]s --cancel",
 			volume, move.To)
 	case move.Phase == clusterapi.MoveReverting:
-		return jailapi.Conflict.Errorf("the last move of volume %s has failed, and waits for node %s: try again afterwards",
+		return jailapi.Conflict.Errorf(
+			"the last move of volume %s has failed, and waits for node %s to revert it: try again when that is done",
 			volume, move.From)
 	default:
 		return jailapi.Conflict.Errorf(
@@ -109,7 +111,8 @@ func (m Moves) pickTarget(source *state.Node, volumes []string, jails []*state.J
 
 	for _, jail := range jails {
 		if jail.Requested != "" && to == "" {
-			return "", "jail " + jail.Name() + " was applied with --node: name its new node to keel volume move"
+			return "", "jail " + jail.Name() + " was applied with --node: specify the target node, " +
+				"as in keel volume move NAME NODE"
 		}
 	}
 
@@ -152,7 +155,8 @@ func (m Moves) Cancel(volume string) (clusterapi.Move, error) {
 	case move.Transfers():
 		advanceMove(m.state, move, clusterapi.MoveReverting, clusterapi.MoveCancelled)
 	case move.Failure == "":
-		return clusterapi.Move{}, jailapi.Conflict.Errorf("node %s has taken over volume %s already: move it back instead",
+		return clusterapi.Move{}, jailapi.Conflict.Errorf(
+			"node %s has taken over volume %s already, so the move cannot be cancelled: move it back instead",
 			move.To, volume)
 	}
 

@@ -54,7 +54,7 @@ func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role stri
 		c.state.Events.Record(
 			"node/"+node.Name,
 			clusterapi.NodeKeyReplaced,
-			"it has joined again, and keeps its volumes",
+			"the node has joined again with a new key, and keeps its volumes",
 		)
 	}
 
@@ -82,7 +82,7 @@ func (c *Cluster) Revoke(name string) (changed bool, err error) {
 	changed, err = c.identities.Revoke(name)
 	if changed && node != nil {
 		c.monitor.SetRevoked(node, true)
-		c.state.Events.Record("node/"+name, clusterapi.NodeRevoked, "it has lost its route and its endpoints")
+		c.state.Events.Record("node/"+name, clusterapi.NodeRevoked, "the node's route and service endpoints were removed")
 	}
 
 	return changed, err
@@ -193,12 +193,13 @@ func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 
 	if node.Status != clusterapi.Dead {
 		return false, jailapi.Conflict.Errorf(
-			"node %s is %s, and only a Dead one can be lost: to retire a working node, drain it", name, node.Status)
+			"node %s is %s, and only a Dead node can be declared lost: to retire a working node, drain it",
+			name, node.Status)
 	}
 
 	n.state.FencedSubnets.Add(node)
 	n.monitor.SetLost(node)
-	n.state.Events.Record("node/"+name, clusterapi.NodeLost, "it has lost its route and its endpoints")
+	n.state.Events.Record("node/"+name, clusterapi.NodeLost, "the node's route and service endpoints were removed")
 
 	// Review the volumes now, because a recovery may be requested before the next Tick.
 	reviewVolumes(n.state, n.timing.NodeTimeout)
@@ -223,9 +224,9 @@ func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error
 	volumes := n.volumesWithData(name)
 	if len(volumes) > 0 && !discardVolumes {
 		return false, jailapi.Conflict.Errorf(
-			"node %s has the volumes %s: to keep them, let it join again with keel cluster token --node %[1]s, "+
-				"or run keel cluster declare-lost %[1]s and keel volume restore; "+
-				"to discard their data, add --discard-volumes",
+			"node %s has the volumes %s: to keep them, let the node join again with keel cluster token --node %[1]s, "+
+				"or run keel cluster declare-lost %[1]s and keel volume restore; to discard their data, "+
+				"add --discard-volumes",
 			name, strings.Join(volumes, ", "))
 	}
 

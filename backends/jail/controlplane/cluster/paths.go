@@ -55,7 +55,8 @@ func checkNetworkMode(cluster *state.State, stored *state.Meta) error {
 		node := cluster.Nodes[name]
 
 		if node.Address.Addr().Is6() && !cluster.Encrypted {
-			return fmt.Errorf("node %s has an IPv6 address: keep network: wireguard, or first give it an IPv4 one", name)
+			return fmt.Errorf(
+				"node %s has an IPv6 address: keep network: wireguard, or first give the node an IPv4 address", name)
 		}
 
 		// Skip nodes whose record comes from a backup, because they may have switched to WireGuard since the backup.

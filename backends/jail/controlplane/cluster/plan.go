@@ -33,7 +33,7 @@ func carryOut(cluster *state.State, plan scheduler.Plan) {
 			evict(cluster, cluster.Jails[step.Name])
 		case scheduler.DropCopy:
 			cluster.DropCopy(step.Name, cluster.Nodes[step.Node])
-			cluster.Events.Record("jail/"+step.Name, clusterapi.CopyStopped, "on %s: its successor is ready", step.Node)
+			cluster.Events.Record("jail/"+step.Name, clusterapi.CopyStopped, "on %s: its replacement is ready", step.Node)
 		case scheduler.Release:
 			released := cluster.Jails[step.Name].Next()
 			released.Waiting = false

@@ -89,8 +89,8 @@ func errMayWrite(home *state.Node, volume string) error {
 		return jailapi.Conflict.Errorf("node %s is awaiting approval: see keel get nodes", home.Name)
 	}
 
-	return jailapi.Conflict.Errorf("node %s is %s, but may still write to volume %s: "+
-		"if it is gone, run keel cluster declare-lost %[1]s", home.Name, home.Status, volume)
+	return jailapi.Conflict.Errorf("node %s is %s, but may still write to volume %s: if the node is gone for good, "+
+		"run keel cluster declare-lost %[1]s", home.Name, home.Status, volume)
 }
 
 // Promote makes the copy on a node the primary, and assigns the volume's jails to that node. Call it after
@@ -127,7 +127,8 @@ func (v Volumes) PromoteEmpty(name string) (jailapi.VolumeIdentity, error) {
 	case !home.Alive():
 		err = errMayWrite(home, name)
 	case home.Lists(name), !record.Empty && !v.Lost(name, home.Name):
-		err = jailapi.Conflict.Errorf("node %s has a copy of volume %s: leave out --empty, or destroy that with keel volume rm",
+		err = jailapi.Conflict.Errorf(
+			"node %s has a copy of volume %s: leave out --empty, or delete that copy with keel volume rm",
 			home.Name, name)
 	}
 
@@ -139,7 +140,7 @@ func (v Volumes) PromoteEmpty(name string) (jailapi.VolumeIdentity, error) {
 	record.Empty = true
 
 	v.state.SaveVolume(name, record)
-	v.state.Events.Record("volume/"+name, clusterapi.VolumeDiscarded, "its jails may start with an empty one")
+	v.state.Events.Record("volume/"+name, clusterapi.VolumeDiscarded, "its jails may start with an empty volume")
 
 	return record.VolumeIdentity, nil
 }

@@ -272,7 +272,7 @@ func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing [
 
 	if len(missing) == 0 {
 		return nil, jailapi.Conflict.Errorf(
-			"volume %s is on node %s, which is Alive: to replace its content, leave out --take-over",
+			"volume %s is on node %s, which is Alive: to replace the volume's content, leave out --take-over",
 			plan.request.Volume, plan.request.Node)
 	}
 
@@ -296,7 +296,7 @@ func (r Recoveries) checkStartEmpty(plan RecoveryPlan, missing []string) error {
 
 			if !slices.Contains(plan.request.StartEmpty, volume.Name) {
 				return jailapi.Conflict.Errorf("volume %s is the directory %s of the lost host: "+
-					"to use that of the new one, add --start-empty %[1]s", volume.Name, volume.HostPath)
+					"to use the same directory on the new host, add --start-empty %[1]s", volume.Name, volume.HostPath)
 			}
 		}
 	}
@@ -324,10 +324,10 @@ func (r Recoveries) checkVersions(jails []*state.Jail) error {
 
 		switch {
 		case service == nil:
-			return jailapi.Conflict.Errorf("jail %s has rolled an update back: delete it, recover each of its volumes "+
-				"with --secret and --node, and apply a version that works", jail.Name())
+			return jailapi.Conflict.Errorf("the last update of jail %s was rolled back: delete the jail, "+
+				"restore each of its volumes with --secret and --node, and apply a version that works", jail.Name())
 		case service.Template == jail.Template:
-			return jailapi.Conflict.Errorf("jail %s has rolled an update back: apply a version that works first",
+			return jailapi.Conflict.Errorf("the last update of jail %s was rolled back: first apply a version that works",
 				jail.Name())
 		}
 	}
@@ -437,7 +437,8 @@ func (r Recoveries) destination(request RecoveryRequest, jails []*state.Jail) (s
 	}
 
 	if request.Volume == jailapi.AllVolumes && request.Node == "" {
-		return "", jailapi.Invalid.Errorf("a node has to read the repository, and gets its password: choose one with --node")
+		return "", jailapi.Invalid.Errorf(
+			"a node has to read the repository, and will receive the repository's password: choose one with --node")
 	}
 
 	if len(jails) == 0 && request.Node == "" {
@@ -483,7 +484,7 @@ func (r Recoveries) Complete(restored RecoveryPlan) (jails []string, err error) 
 	}
 
 	for _, volume := range relocation.Empty {
-		r.state.Events.Record("volume/"+volume, clusterapi.VolumeDiscarded, "its jails start on %s with an empty one",
+		r.state.Events.Record("volume/"+volume, clusterapi.VolumeDiscarded, "its jails start on %s with an empty volume",
 			plan.Node)
 	}
 
@@ -516,8 +517,8 @@ func (r Recoveries) confirm(restored RecoveryPlan) (RecoveryPlan, error) {
 	}
 
 	if from := r.state.Nodes[restored.From]; from != nil && !from.Lost {
-		return restored, jailapi.Conflict.Errorf("node %s has returned, and its volumes stay in use: "+
-			"remove the copy with keel volume rm %s --node %s --yes", from.Name, request.Volume, restored.Node)
+		return restored, jailapi.Conflict.Errorf("node %s has returned, so its own volumes remain in use: "+
+			"remove the restored copy with keel volume rm %s --node %s --yes", from.Name, request.Volume, restored.Node)
 	}
 
 	current, err := r.Plan(request)

@@ -225,7 +225,7 @@ func TestRecovery_needsALostNodeThatNobodyReaches(t *testing.T) {
 	peer := s.hosts[slices.IndexFunc(s.hosts, func(h *simulatedHost) bool { return h != home })]
 
 	contains(t, s.recover(request), "which is Alive")
-	contains(t, second(s.Nodes().DeclareLost(home.name)), "only a Dead one can be lost")
+	contains(t, second(s.Nodes().DeclareLost(home.name)), "only a Dead node can be declared lost")
 
 	home.cut = true
 	s.run(6)
@@ -234,7 +234,7 @@ func TestRecovery_needsALostNodeThatNobodyReaches(t *testing.T) {
 	peer.cut = true
 	must.Get(s.Nodes().DeclareLost(home.name))
 	s.run(2)
-	contains(t, s.recover(request), "node "+peer.name+" has yet to drop its route")
+	contains(t, s.recover(request), "node "+peer.name+" has not yet removed its route")
 
 	s.run(6)
 	contains(t, s.recover(request), "node "+peer.name+" is Dead, and may still send traffic")
@@ -278,7 +278,7 @@ func TestLostNode_thatReturnsDuringARecoveryKeepsItsJail(t *testing.T) {
 
 	old.cut = false
 	s.run(4)
-	contains(t, second(s.Recoveries().Complete(plan)), "has returned, and its volumes stay in use")
+	contains(t, second(s.Recoveries().Complete(plan)), "has returned, so its own volumes remain in use")
 	contains(t, s.converge("db"), "true")
 	contains(t, s.running()["db-0"], old.name)
 }
@@ -357,12 +357,12 @@ func TestRecovery_doesNotStartAVersionThatWasRolledBack(t *testing.T) {
 
 	s.takeUpdateBack("writer")
 	s.lose(home)
-	contains(t, s.recover(request), "jail writer has rolled an update back")
+	contains(t, s.recover(request), "the last update of jail writer was rolled back")
 
 	// The lost node cannot tell a new leader.
 	s.restart()
 	s.run(4)
-	contains(t, s.recover(request), "jail writer has rolled an update back")
+	contains(t, s.recover(request), "the last update of jail writer was rolled back")
 
 	must.Do(s.Jails().Delete("writer", ""))
 	s.run(3)
@@ -388,7 +388,7 @@ func TestRecovery_ofAReplicaThatHasTakenItsUpdateBack(t *testing.T) {
 
 	s.takeUpdateBack("db-0")
 	s.lose(s.hostOf("db-0"))
-	contains(t, s.recover(request), "jail db-0 has rolled an update back")
+	contains(t, s.recover(request), "the last update of jail db-0 was rolled back")
 
 	must.Do(s.applyService("db", 1, "v1", backedUp))
 	s.run(3)

@@ -227,7 +227,7 @@ func (s Services) tryAgain(service *state.Service, next state.ServiceRecord) (ch
 	if resumes {
 		next.Rollout.State = clusterapi.Progressing
 		s.state.Events.Record("service/"+service.Name(), clusterapi.UpdateStarted,
-			"revision %d: it was applied again", next.Rollout.Revision)
+			"revision %d: resumed, because the service was applied again", next.Rollout.Revision)
 	}
 
 	next.Rollout.Failure = ""

@@ -86,8 +86,8 @@ func (s Secrets) serviceUser(service *state.Service, secretName string) secretUs
 // result holds the new values.
 func (s Secrets) affectedBy(document *apijail.Secret, replacing []string) (affected []secretUser, err error) {
 	if !s.state.Secrets.HasKey() {
-		return nil, jailapi.Conflict.Errorf("%v: give each one the same --secret-key-file, with the output of "+
-			"openssl rand -base64 32, and restart it", secret.ErrNoKey)
+		return nil, jailapi.Conflict.Errorf("%v: create a key with openssl rand -base64 32, "+
+			"and restart every control plane with that key in its --secret-key-file", secret.ErrNoKey)
 	}
 
 	name := document.Metadata.Name

@@ -117,7 +117,8 @@ func (s Services) checkIngresses(document *apijail.Service, leaving []string) er
 func (s Services) checkReplicaNames(service string) error {
 	for jail := range s.state.Standalone {
 		if strings.HasPrefix(jail, service) && owner(jail) == service {
-			return jailapi.Invalid.Errorf("jail %s has the name of a replica: delete it, or rename the service", jail)
+			return jailapi.Invalid.Errorf(
+				"jail %s has the name of a replica of this service: delete the jail, or rename the service", jail)
 		}
 	}
 

@@ -95,7 +95,7 @@ func Join(
 	case joining.Token == tokenFingerprint:
 		return joining, nil
 	case joining.Certificate != nil && !sameMember:
-		return Context{}, fmt.Errorf("%s belongs to another cluster or name: move it away first", path)
+		return Context{}, fmt.Errorf("%s belongs to another cluster or name: move the file away before joining", path)
 	}
 
 	joining.Name = name

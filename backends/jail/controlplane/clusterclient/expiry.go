@@ -24,7 +24,8 @@ func (c Context) checkExpiry(path string) error {
 		return fmt.Errorf("%s: join again with a token from keel cluster token --node %s", cause, c.Name)
 	}
 
-	return fmt.Errorf("%s: on the control plane's host, whose operator.json it renews within a minute, "+
-		"run keel cluster token --role %s; then run keel cluster login %s --join %s --context-file %s --token TOKEN",
+	return fmt.Errorf("%s: on the control plane's host, run keel cluster token --role %s with the context "+
+		"operator.json, which the control plane renews within a minute; then, on this machine, "+
+		"run keel cluster login %s --join %s --context-file %s --token TOKEN",
 		cause, role, c.Name, strings.Join(c.Servers, ","), path)
 }

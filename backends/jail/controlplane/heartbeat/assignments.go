@@ -82,7 +82,7 @@ func (m *Monitor) assignments(node *state.Node) *clusterapi.Assignments {
 
 	for name := range node.Serving {
 		if node.Jails[name] == nil {
-			all.Jails[name] = clusterapi.Assignment{Withheld: "this copy stays until its successor is ready"}
+			all.Jails[name] = clusterapi.Assignment{Withheld: "this copy keeps running until its replacement is ready"}
 		}
 	}
 
@@ -128,7 +128,7 @@ func (m *Monitor) assignment(node *state.Node, jail *state.Jail) clusterapi.Assi
 	case blockReason != "":
 		assignment.Withheld = blockReason
 	case jail.Waiting:
-		assignment.Withheld = "it waits for its dependencies"
+		assignment.Withheld = "the jail waits for its dependencies"
 	case err != nil:
 		assignment.Withheld = err.Error()
 	default:

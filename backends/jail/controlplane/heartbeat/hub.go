@@ -166,10 +166,12 @@ func (h *Hub) checkNewAddress(own *mailbox, address netip.AddrPort) error {
 // position that the node has seen, and own is the position of this store.
 func ApprovalMessage(node string, seen, own clusterapi.Position) string {
 	if state.EraOf(seen) > state.EraOf(own) {
-		return "this is a former control plane, and the node follows the restored one: stop this one, and check its DNS name"
+		return "this is a former control plane, and the node follows the restored one: stop this control plane, " +
+			"and check where its DNS name points"
 	}
 
-	return "the store is older than this node: apply your documents again, then run keel cluster approve " + node
+	return "the store is older than this node's state, as after a restore: apply your documents again, " +
+		"then run keel cluster approve " + node
 }
 
 // A Response is the answer to one heartbeat. All nodes get the same network section, so that section is encoded only

@@ -33,7 +33,7 @@ func (m *Monitor) CheckIsolated(lost *state.Node) error {
 			return fmt.Errorf("node %s is %s, and may still send traffic to %s: "+
 				"wait until it is Alive, or declare it lost too", peer.Name, peer.Status, lost.Name)
 		case !m.network.hasRoutesAt(member.networkRevision(term)):
-			return fmt.Errorf("node %s has yet to drop its route to %s: see keel get nodes", peer.Name, lost.Name)
+			return fmt.Errorf("node %s has not yet removed its route to %s: see keel get nodes", peer.Name, lost.Name)
 		}
 	}
 
@@ -61,7 +61,7 @@ func (m *Monitor) readmit(member *member) {
 	m.state.SetStatus(node, clusterapi.Alive)
 
 	m.state.Events.Record("node/"+node.Name, clusterapi.NodeReturned,
-		"it has stopped the jails that run elsewhere, and keeps their volumes")
+		"the node has stopped the jails that run elsewhere, and keeps their volumes")
 }
 
 // hasSurplusJail reports whether a node may still run a jail that it has been told to delete.

@@ -276,7 +276,7 @@ func (m *Monitor) changeStatus(node *state.Node, status string) {
 	case status == clusterapi.AwaitingApproval:
 		m.state.Events.Record(object, clusterapi.NodeAwaitingApproval, "%s", ApprovalMessage(node.Name, node.Seen, m.state.Position()))
 	case status == clusterapi.Alive && wasUnreachable:
-		m.state.Events.Record(object, clusterapi.NodeAlive, "it sends heartbeats again")
+		m.state.Events.Record(object, clusterapi.NodeAlive, "the node sends heartbeats again")
 	}
 }
 

@@ -71,10 +71,11 @@ func (m *Monitor) watchForOutage() {
 func (m *Monitor) announceOutage(unreachable, total int) {
 	if m.Frozen() {
 		m.state.Events.Record("cluster", clusterapi.MovesSuspended,
-			"%d of %d nodes are unreachable: nothing moves until they return, or have been dead for %s",
+			"%d of %d nodes are unreachable: no jails are moved until those nodes return, or have been dead for %s",
 			unreachable, total, m.hub.timing.OutageTimeout)
 	} else {
-		m.state.Events.Record("cluster", clusterapi.MovesResumed, "the unreachable nodes have returned, or count as lost")
+		m.state.Events.Record("cluster", clusterapi.MovesResumed,
+			"the unreachable nodes have returned or are no longer waited for, so jails can be moved again")
 	}
 
 	for _, service := range m.state.Services {

@@ -148,7 +148,8 @@ func (r *Registry) CheckJoin(
 			request.Name)
 	case nameTaken:
 		err = jailapi.Conflict.Errorf(
-			"the name %s belongs to another %s: choose another name, or revoke that one first",
+			"the name %s belongs to another %s: choose another name, "+
+				"or first revoke the existing one with keel cluster revoke",
 			request.Name, previous.Role)
 	}
 

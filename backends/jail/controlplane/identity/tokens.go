@@ -30,7 +30,8 @@ func (r *Registry) AddToken(secret, creator string, request clusterapi.TokenRequ
 	}
 
 	if request.Node != "" && request.Role != clusterapi.RoleNode {
-		return jailapi.Invalid.Errorf("only a token with the role node can be for a node")
+		return jailapi.Invalid.Errorf(
+			"only a token with the role node can be restricted to a node: leave out --node or --role")
 	}
 
 	if now.Sub(r.prunedAt).Abs() > pruneInterval {

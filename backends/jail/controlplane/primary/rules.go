@@ -39,7 +39,7 @@ func rules() []rule {
 		{unconfirmed, candidateIsAnotherVolume, splitBrain("the newest copy does not have the recorded ID")},
 		{unconfirmed, aLostNodeMayHaveTakenOver, splitBrain("a lost node may have taken over from the newest copy")},
 		{unconfirmed, candidateIsAtHome, recordCandidate},
-		{unconfirmed, candidateIsUnexpected, splitBrain("the restored store did not expect the node of the newest copy")},
+		{unconfirmed, candidateIsUnexpected, splitBrain("the restored store did not expect the newest copy on its node")},
 		{unconfirmed, aJailExcludesCandidate, splitBrain("a jail's nodeSelector excludes the node of the newest copy")},
 		{unconfirmed, otherwise, recordCandidate},
 
@@ -191,13 +191,15 @@ func blocked(e election) state.VolumeRecord {
 }
 
 func missing(e election) state.VolumeRecord {
-	return e.verdict(false, fmt.Sprintf("no node reports the newest copy of volume %s: bring back the node or the disk that has it, "+
-		"which loses nothing; or go back to its last backup with keel volume restore %[1]s; see keel volume copies %[1]s", e.volume))
+	return e.verdict(false, fmt.Sprintf("no node reports the newest copy of volume %s: bring back the node or the "+
+		"disk that has it, which loses nothing; or restore the last backup with keel volume restore %[1]s; "+
+		"see keel volume copies %[1]s", e.volume))
 }
 
 func waitForNode(e election) state.VolumeRecord {
-	return e.verdict(true, fmt.Sprintf("node %s has not reported its volumes, and may have the newest copy of %s: wait for it, "+
-		"or discard what only it has with keel cluster declare-lost %[1]s", e.unreachable, e.volume))
+	return e.verdict(true, fmt.Sprintf("node %s has not reported its volumes, and may have the newest copy of %s: "+
+		"wait for the node, or give up the data that exists only there with keel cluster declare-lost %[1]s",
+		e.unreachable, e.volume))
 }
 
 func splitBrain(cause string) func(election) state.VolumeRecord {
@@ -207,8 +209,9 @@ func splitBrain(cause string) func(election) state.VolumeRecord {
 			facts = append(facts, c.Text()+", "+c.UseText())
 		}
 
-		return e.verdict(true, fmt.Sprintf("volume %s may have a split brain: %s (%s): compare them with keel volume copies %[1]s, "+
-			"and run keel volume promote %[1]s --node NODE, which leaves out whatever was written only to the other copies",
+		return e.verdict(true, fmt.Sprintf("volume %s may have a split brain: %s (%s): compare the copies with keel "+
+			"volume copies %[1]s, and choose one with keel volume promote %[1]s --node NODE; "+
+			"the jails will not see data that was written only to the other copies",
 			e.volume, cause, strings.Join(facts, "; ")))
 	}
 }

@@ -40,7 +40,8 @@ func startFailure(input Input, jail *state.Jail) string {
 	case input.State.Reached(node.Report.Synced, jail.Revision):
 		return node.Report.Errors[jail.Name()]
 	case attended >= input.MaxWithdrawal:
-		return cmp.Or(node.Report.Errors[jail.Name()], node.Report.Problem, "it does not act on its assignments")
+		return cmp.Or(node.Report.Errors[jail.Name()], node.Report.Problem,
+			"the node's agent does not act on its assignments")
 	default:
 		return ""
 	}

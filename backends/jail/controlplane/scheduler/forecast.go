@@ -88,7 +88,7 @@ func (d *draft) destination(jail *state.Jail, home *state.Node, isTied bool, sib
 			return home.Name, ""
 		}
 
-		obstacle = "it would not fit its node " + home.Name + ": " + obstacle
+		obstacle = "the jail would not fit its node " + home.Name + ": " + obstacle
 	}
 
 	if isTied {

@@ -108,7 +108,7 @@ func ingressMisfit(target host, ingress *state.Ingress) string {
 	spec := &ingress.Document.Spec
 
 	if spec.Node != "" && spec.Node != node.Name {
-		return "not spec.node"
+		return "not the node in spec.node"
 	}
 
 	if reason := unschedulable(node); reason != "" {

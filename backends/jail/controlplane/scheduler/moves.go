@@ -147,7 +147,7 @@ func nodeFailure(input Input, move *state.Move, name string) string {
 	case progress.Error != "":
 		return "node " + name + ": " + progress.Error
 	case progress.Step == "" && isOverdue:
-		return "node " + name + ": " + cmp.Or(node.Report.Problem, "it does not act on its assignments")
+		return "node " + name + ": " + cmp.Or(node.Report.Problem, "the node's agent does not act on its assignments")
 	default:
 		return ""
 	}
@@ -241,7 +241,7 @@ func listedVolume(node *state.Node, volumes []string) string {
 // what must move together.
 func Immovable(cluster *state.State, source *state.Node, volumes []string, jails []*state.Jail) string {
 	if !source.Alive() {
-		return fmt.Sprintf("node %s is %s: try again when it is back", source.Name, source.Status)
+		return fmt.Sprintf("node %s is %s: try again when the node is Alive", source.Name, source.Status)
 	}
 
 	for _, jail := range jails {
@@ -272,7 +272,8 @@ func Immovable(cluster *state.State, source *state.Node, volumes []string, jails
 	for _, volume := range source.Report.Volumes {
 		for _, user := range volume.Jails {
 			if slices.Contains(volumes, volume.Name) && hasUnmanagedJail(source, user) {
-				return fmt.Sprintf("jail %s uses volume %s, and is not the cluster's: delete it on its node",
+				return fmt.Sprintf(
+					"jail %s uses volume %s, but is not managed by the cluster: delete that jail on its node",
 					user, volume.Name)
 			}
 		}
@@ -292,13 +293,13 @@ func immovableJail(cluster *state.State, jail *state.Jail) string {
 
 	switch {
 	case slices.ContainsFunc(spec.Volumes, func(volume apijail.Volume) bool { return volume.HostPath != "" }):
-		return "uses a directory of its host: delete it first"
+		return "uses a directory of its host, which cannot be moved: delete the jail first"
 	case service == nil && spec.Restart() != apijail.Always:
-		return "would run its command a second time: delete it first"
+		return "would run its command a second time on the new node: delete the jail first"
 	case jail.FailedUpdate != "":
-		return "has rolled an update back: apply a version that works first"
+		return "was rolled back after a failed update: first apply a version that works"
 	case jail.Deleting || jail.Waiting || isUpdating:
-		return "is being changed: try again afterwards"
+		return "is being changed: try again when the change is complete"
 	case running != 0 && running != jail.Generation:
 		return "does not run its current version: see keel get jails " + jail.Name()
 	default:
@@ -335,7 +336,7 @@ func volumesMisfit(cluster *state.State, source, target *state.Node, volumes []s
 	case target.Report.Platform != source.Report.Platform:
 		return "wrong platform"
 	case listed != "":
-		return "it has another volume " + listed
+		return "the node already has another volume named " + listed
 	default:
 		return ""
 	}

@@ -18,7 +18,8 @@ func (s *State) Awaited(spec *apijail.Spec) string {
 
 		switch {
 		case service != nil && dependency.Awaits() == apijail.Completed:
-			return fmt.Sprintf("waiting for service %s to be completed, which only a Jail can be", dependency.Name)
+			return fmt.Sprintf("waiting for service %s to be completed, but only a Jail can complete: "+
+				"change the condition in dependsOn", dependency.Name)
 		case service != nil:
 			if !s.anyHasReached(service, dependency.Awaits()) {
 				return fmt.Sprintf("waiting for service %s to be %s", dependency.Name, condition)

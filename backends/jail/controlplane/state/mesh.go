@@ -30,13 +30,13 @@ func (s *State) CheckHost(request clusterapi.JoinRequest) error {
 
 		// A revoked node may not reuse its own key either, because that key may have leaked.
 		if hasKey && node.TunnelKey == request.TunnelKey && (isOther || node.Revoked) {
-			return jailapi.Conflict.Errorf("node %s has used this WireGuard key: %s", node.Name, newKeyRemedy)
+			return jailapi.Conflict.Errorf("node %s has already used this WireGuard key: %s", node.Name, newKeyRemedy)
 		}
 
 		isElsewhere := node.Status != clusterapi.Dead && node.Address.Addr() != request.Address.Addr()
 		if hasKey && node.TunnelKey == request.TunnelKey && isElsewhere {
 			return jailapi.Conflict.Errorf("this host has a copy of the keys of node %s, which is active at %s: "+
-				"empty its state directory, and join with another --node-id", node.Name, node.Address.Addr())
+				"empty this host's state directory, and join with another --node-id", node.Name, node.Address.Addr())
 		}
 
 		if isOther && node.Status != clusterapi.Dead && SameHost(node.Address, request.Address) {

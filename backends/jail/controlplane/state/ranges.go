@@ -31,7 +31,8 @@ func (r Ranges) CheckNodeAddress(address netip.AddrPort) error {
 
 	if ip.Is6() && !r.Encrypted {
 		return jailapi.Invalid.Errorf(
-			"node address %s needs network: wireguard on the control plane: set that, or an IPv4 --advertise-addr", address)
+			"node address %s needs network: wireguard on the control plane: change that setting, "+
+				"or give the node an IPv4 --advertise-addr", address)
 	}
 
 	return nil

@@ -72,7 +72,7 @@ func (s Secrets) Values(jail *Jail) (apijail.SecretValues, error) {
 	}
 
 	if err := s.key.Open(jail.Secrets, &jail.values); err != nil {
-		return nil, fmt.Errorf("its Secret cannot be read: %w: %s", err, keyRemedy)
+		return nil, fmt.Errorf("the jail's Secret cannot be read: %w: %s", err, keyRemedy)
 	}
 
 	return jail.values, nil

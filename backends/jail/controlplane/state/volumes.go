@@ -93,7 +93,9 @@ func (v Volumes) BlockReasonOf(jail *Jail) string {
 		}
 
 		if node := v.Recorded[volume]; node != "" && node != jail.Node {
-			return fmt.Sprintf("volume %s is on node %s, and another volume of the jail is not: see keel volume copies", volume, node)
+			return fmt.Sprintf(
+				"volume %s is on node %s, but another volume of the jail is on a different node: see keel volume copies",
+				volume, node)
 		}
 	}
 

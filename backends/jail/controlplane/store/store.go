@@ -36,7 +36,8 @@ type Store interface {
 type Commit func(ctx context.Context, writes []Write) error
 
 // ErrCorrupt means that the store is damaged, so retrying cannot help.
-var ErrCorrupt = errors.New("the store is corrupt: restore a snapshot into an empty store")
+var ErrCorrupt = errors.New(
+	"the store is corrupt: restore a backup into an empty store with keel cluster restore or import")
 
 // seal returns value with a checksum of the key and the value in front, because bbolt has no checksums for its data
 // pages.

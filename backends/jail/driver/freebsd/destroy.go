@@ -54,7 +54,8 @@ func (d datasets) checkChildless(ctx context.Context, name string) error {
 func checkNoChild(all map[string]properties, name string) error {
 	for _, other := range slices.Sorted(maps.Keys(all)) {
 		if strings.HasPrefix(other, name+"/") {
-			return fmt.Errorf("%s is %w: it contains the dataset %s; rename or destroy that", name, driver.ErrBusy, other)
+			return fmt.Errorf("%s is %w: it contains the dataset %s; rename or destroy that dataset",
+				name, driver.ErrBusy, other)
 		}
 	}
 
@@ -72,7 +73,7 @@ func (d datasets) checkSnapshots(ctx context.Context, name string) error {
 	for _, snapshot := range names {
 		isOwn := strings.Contains(snapshot, snapshotPrefix)
 		if !isOwn && d.isIrreplaceable(name) {
-			return driver.ErrBusy.Withf("snapshot %s is not Keel's, so %s stays: "+
+			return driver.ErrBusy.Withf("snapshot %s is not Keel's, so Keel does not destroy %s: "+
 				"destroy all its snapshots with zfs destroy %[2]s@%%, or keep them with zfs rename", snapshot, name)
 		}
 	}
@@ -87,7 +88,7 @@ func (d datasets) checkSnapshots(ctx context.Context, name string) error {
 		case has["userrefs"] != "0":
 			return fmt.Errorf("%s is %w: snapshot %s is held; see zfs holds and zfs release", name, driver.ErrBusy, snapshot)
 		case has["clones"] != "":
-			return fmt.Errorf("%s is %w: %s is a clone of one of its snapshots; promote or destroy that",
+			return fmt.Errorf("%s is %w: %s is a clone of one of its snapshots; promote or destroy the clone",
 				name, driver.ErrBusy, has["clones"])
 		}
 	}

@@ -122,11 +122,11 @@ func TestMount_symlinksOfAnImage(t *testing.T) {
 		{"usr/home", "/link/a", "/usr/home/a"},
 		{"/usr/home", "/link", "/usr/home"},
 		{"../../../../../usr", "/link/new/a", "/usr/new/a"},
-		{"/etc", "/link/a", "a symlink leads to /etc, which is not there"},
+		{"/etc", "/link/a", "a symlink leads to /etc, which does not exist"},
 		{"link", "/link/a", "too many levels of symbolic links"},
 		{"/", "/link", "leads to /, which is the jail's root"},
 		{"/", "/link/dev/a", "leads to /dev/a, which is below /dev, which the host provides"},
-		{"/var", "/link", "/zroot/keel/volumes/own is mounted in it, at " + root + "/var/own"},
+		{"/var", "/link", "/zroot/keel/volumes/own is already mounted below the target, at " + root + "/var/own"},
 		{"/var", "/link/own", "/zroot/keel/volumes/own is mounted there"},
 		{"/var", "/link/own/a", root + "/var/own/a"},
 		{"/var", "/link/shared/a", "/zroot/keel/volumes/shared is mounted at /zroot/keel/jails/other/data too"},
@@ -194,7 +194,7 @@ func TestDriver_symlinksOnTheHost(t *testing.T) {
 		t.Errorf("unmount: %v", err)
 	}
 	err := d.Jails.Create(ctx, driver.Config{Name: "ka", Hostname: "ka", Root: root})
-	if err == nil || !strings.Contains(err.Error(), root+"/dev is a symlink of the image") {
+	if err == nil || !strings.Contains(err.Error(), root+"/dev is a symlink in the image") {
 		t.Errorf("create: %v", err)
 	}
 	if after := h.contents(); strings.Join(before, "\n") != strings.Join(after, "\n") {

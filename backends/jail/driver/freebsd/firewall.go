@@ -103,7 +103,8 @@ func (f firewall) remedy(ctx context.Context) (string, error) {
 	case rules == nil:
 		return "run keel apply -f " + recipe, nil
 	case strings.TrimSpace(rules.Translation+rules.Filter) == "":
-		return "pf has no rules: run service pf reload, which shows errors in /etc/pf.conf; on a new host, apply " + recipe, nil
+		return "pf has no rules: run service pf reload, which shows errors in /etc/pf.conf; on a new host, " +
+			"run keel apply -f " + recipe, nil
 	default:
 		return rules.Remedy(), nil
 	}

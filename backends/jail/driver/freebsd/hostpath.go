@@ -53,7 +53,7 @@ func (s mountSource) checkWhole(table []mountEntry) error {
 	for _, one := range table {
 		if s.contains(one.Target) {
 			return driver.ErrBusy.Withf("%s is mounted at %s, which would be empty in the jail: "+
-				"declare only paths that have no mount in them", one.Source, one.Target)
+				"declare only paths that have no other file system mounted below them", one.Source, one.Target)
 		}
 	}
 
@@ -85,8 +85,8 @@ func (m mounts) checkNoDatasetIsAway(ctx context.Context, source mountSource, ta
 		belongsThere := source.contains(dir) || (source.isOn(dir) && len(dir) > len(holder))
 
 		if isAway && belongsThere {
-			return driver.ErrBusy.Withf("dataset %s is not mounted at %s: run zfs mount -l %[1]s; "+
-				"or if it is not to be used, zfs set canmount=off %[1]s", name, dir)
+			return driver.ErrBusy.Withf("dataset %s is not mounted at %s: run zfs mount -l %[1]s; or, "+
+				"if the dataset is not needed, run zfs set canmount=off %[1]s", name, dir)
 		}
 	}
 

@@ -52,8 +52,9 @@ func parseInterfaces(out string) (map[string]*iface, error) {
 
 			// Such a description can also imitate a header line, to pose as an interface of the host.
 			if all[name] != nil {
-				return nil, fmt.Errorf("list interfaces: ifconfig prints %s twice, so a description imitates it: "+
-					"find the epair of a removed jail with ifconfig -l, and destroy it", name)
+				return nil, fmt.Errorf("list interfaces: ifconfig prints %s twice, so the description of another "+
+					"interface imitates that name: find the epair of a removed jail with ifconfig -l, and destroy it",
+					name)
 			}
 
 			i = &iface{name: name, up: slices.Contains(parseFlags(f[1]), "UP"), members: map[string][]string{}}
@@ -171,7 +172,7 @@ func parseNetmask(text string) (length int, err error) {
 
 	length = bits.LeadingZeros32(^mask)
 	if mask<<length != 0 {
-		return 0, fmt.Errorf("netmask %q has a hole", text)
+		return 0, fmt.Errorf("netmask %q is not contiguous", text)
 	}
 
 	return length, nil

@@ -393,7 +393,7 @@ func (j jails) prepareRoot(ctx context.Context, c driver.Config) error {
 func (j jails) makeMountPoint(root, dir string) error {
 	return j.inRoot(root, func(tree *host.Tree) error {
 		if links := tree.Symlinks(dir); len(links) > 0 {
-			return fmt.Errorf("%s%s is a symlink of the image: replace it by a directory", root, links[0])
+			return fmt.Errorf("%s%s is a symlink in the image: replace the symlink with a directory", root, links[0])
 		}
 
 		_, err := tree.Mkdir(dir, 0o755)

@@ -180,7 +180,7 @@ func interfaceFault(inner *iface, l driver.Link) (string, error) {
 	case !slices.Contains(addresses, netip.PrefixFrom(l.Address.Addr(), 32)):
 		return "the jail's interface does not have its address", nil
 	case inner.mac != l.MACs[1]:
-		return "the jail's interface has another MAC", nil
+		return "the jail's interface has the wrong MAC address", nil
 	default:
 		return "", nil
 	}

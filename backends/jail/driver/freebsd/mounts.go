@@ -125,7 +125,7 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 	var busy error // determine this before following the path, which a running jail could change
 	for name, c := range active {
 		if c.root == root {
-			busy = fmt.Errorf("jail %s could change the path: %w", name, driver.ErrBusy)
+			busy = fmt.Errorf("jail %s exists, and could change the path during the mount: %w", name, driver.ErrBusy)
 		}
 	}
 

@@ -320,9 +320,9 @@ func (n network) attach(ctx context.Context, l driver.Link) error {
 	case made == nil && (h.all[outer] != nil || end != nil):
 		return fmt.Errorf("an interface with this name is not Keel's: %w", driver.ErrExists)
 	case made != nil && m.jail != l.Jail:
-		return fmt.Errorf("it belongs to %s: %w", m.jail, driver.ErrExists)
+		return fmt.Errorf("the interface belongs to %s: %w", m.jail, driver.ErrExists)
 	case made != nil && h.on[made.name] != "" && h.on[made.name] != l.Bridge:
-		return fmt.Errorf("it is on %s: %w", h.on[made.name], driver.ErrExists)
+		return fmt.Errorf("the interface is attached to %s: %w", h.on[made.name], driver.ErrExists)
 	}
 
 	if err := n.gateway(ctx, bridge, l.Gateway); err != nil {

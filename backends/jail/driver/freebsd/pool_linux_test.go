@@ -410,7 +410,7 @@ func TestMountState(t *testing.T) {
 	}
 
 	p.must(writing("record")(link))
-	p.refused(mount(), "belong on the pool")
+	p.refused(mount(), "must be stored on the ZFS pool")
 	p.must(os.Rename(link+"/file", p.root+"/"+state+"/file"))
 	p.must(mount())
 
@@ -428,10 +428,10 @@ func TestMountState(t *testing.T) {
 	p.refused(mount(), "is locked")
 
 	p.zfs("rename", state, "zroot/away")
-	p.refused(mount(), "is missing")
+	p.refused(mount(), "is now missing")
 
 	p.must(errors.Join(os.Remove(link), os.Symlink("/tank/keel/state", link)))
-	p.refused(mount(), "correct the setting pool")
+	p.refused(mount(), "correct the agent's --pool")
 }
 
 func TestReserveForState(t *testing.T) {

@@ -87,7 +87,7 @@ func TestPreflight(t *testing.T) {
 		notPermitted = "!devfs rule: ioctl DEVFSIO_RGETNEXT: Operation not permitted"
 		noPF         = "run keel apply -f " + recipe
 	)
-	noOwnPorts := checkResult{"published ports from the host", driver.CheckAbsent, "they need the firewall"}
+	noOwnPorts := checkResult{"published ports from the host", driver.CheckAbsent, "published ports need the firewall: fix the firewall check first"}
 	tests := []struct {
 		name      string
 		responses transcript    // in place of those of a host that is ready
@@ -102,15 +102,15 @@ func TestPreflight(t *testing.T) {
 			want: []checkResult{{"programs", missing, "run pkg install FreeBSD-set-base, which has /sbin/pfctl, /usr/sbin/sysrc"}}},
 		{name: "pf without rules", code: 14, responses: transcript{"/sbin/pfctl -s nat": "", "/sbin/pfctl -s rules": ""},
 			want: []checkResult{{"firewall", missing,
-				"pf has no rules: run service pf reload, which shows errors in /etc/pf.conf; on a new host, apply " + recipe}}},
+				"pf has no rules: run service pf reload, which shows errors in /etc/pf.conf; on a new host, run keel apply -f " + recipe}}},
 		{name: "set skip on lo", responses: transcript{"/sbin/pfctl -v -s Interfaces": "all\nlo (skip)\nlo0 (skip)\n"},
 			want: []checkResult{{noOwnPorts.Name, driver.CheckAbsent,
-				"pf skips lo0: in /etc/pf.conf, replace that set skip by the filter rule pass on lo0, and run service pf reload"}}},
+				"pf skips lo0: in /etc/pf.conf, replace 'set skip' for lo0 with the filter rule 'pass on lo0', and run service pf reload"}}},
 		{name: "an altroot", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted,exec tank/keel": "/mnt/tank/keel\nyes\non\n"},
 			want: []checkResult{{"dataset", missing,
 				"if the pool was imported with -R /mnt, export it and import it without -R; otherwise run zfs set mountpoint=/tank/keel tank/keel"}}},
 		{name: "exec=off", code: 14, responses: transcript{"/sbin/zfs get -Hp -o value mountpoint,mounted,exec tank/keel": "/tank/keel\nyes\noff\n"},
-			want: []checkResult{{"dataset", missing, "with exec=off, jails can run no program: run zfs set exec=on tank/keel"}}},
+			want: []checkResult{{"dataset", missing, "with exec=off, jails cannot run programs: run zfs set exec=on tank/keel"}}},
 		{name: "FreeBSD 15 without pf.ko", code: 14, responses: transcript{"/sbin/pfctl -s info": "!pfctl: Failed to open netlink: Bad file descriptor"},
 			want: []checkResult{{"firewall", missing, noPF}, noOwnPorts}},
 		{name: "an older release", responses: transcript{"/sbin/sysctl -n kern.osreldate": "1305000\n"}, code: 14,

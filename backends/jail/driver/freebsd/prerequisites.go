@@ -170,7 +170,7 @@ func (s *system) dataset(ctx context.Context) (string, error) {
 	case mounted != "yes":
 		return "run zfs mount " + name, nil
 	case exec == "off":
-		return "with exec=off, jails can run no program: run zfs set exec=on " + name, nil
+		return "with exec=off, jails cannot run programs: run zfs set exec=on " + name, nil
 	}
 
 	return "", nil
@@ -193,11 +193,12 @@ func mountpointRemedy(dataset, mountpoint string) string {
 func (s *system) loopback(ctx context.Context) (string, error) {
 	rules, _ := firewall{s}.ruleset(ctx) // the check "firewall" reports the error
 	if rules == nil {
-		return "they need the firewall", nil
+		return "published ports need the firewall: fix the firewall check first", nil
 	}
 
 	if regexp.MustCompile(`(?m)^lo0? \(skip\)`).MatchString(rules.Interfaces) {
-		return "pf skips lo0: in /etc/pf.conf, replace that set skip by the filter rule pass on lo0, and run service pf reload", nil
+		return "pf skips lo0: in /etc/pf.conf, replace 'set skip' for lo0 with the filter rule 'pass on lo0', " +
+			"and run service pf reload", nil
 	}
 
 	return "", nil
@@ -237,4 +238,5 @@ const recipe = "/usr/local/share/examples/keel/jail-host.yaml"
 
 // enableLimits is the remedy for disabled resource limits. Its wording also fits a host that has applied the recipe but
 // has not rebooted yet.
-const enableLimits = "only the boot loader can set kern.racct.enable=1: apply " + recipe + " unless you have, and reboot"
+const enableLimits = "only the boot loader can set kern.racct.enable=1: apply " + recipe + " if you have not done so " +
+	"yet, and reboot"

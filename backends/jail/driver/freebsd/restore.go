@@ -45,7 +45,8 @@ type restoreMark struct {
 func parseRestoreMark(has properties) (mark restoreMark, err error) {
 	text := has[restoreProperty]
 	if text != "" && (json.Unmarshal([]byte(text), &mark) != nil || mark.Snapshot == "") {
-		return mark, fmt.Errorf("the property %s is %q, which this release does not understand", restoreProperty, text)
+		return mark, fmt.Errorf("the property %s is %q, which this version of Keel does not understand",
+			restoreProperty, text)
 	}
 
 	return mark, nil
@@ -170,7 +171,7 @@ func (r restorer) checkUnused(ctx context.Context, volumes []string) error {
 
 		for _, one := range list {
 			if isContent(one.Source) || (isContent(one.Target) && one.Source != volume) {
-				return driver.ErrBusy.Withf("%s is mounted at %s: unmount that first", one.Source, one.Target)
+				return driver.ErrBusy.Withf("%s is mounted at %s: unmount it before the restore", one.Source, one.Target)
 			}
 		}
 	}
@@ -280,8 +281,8 @@ func (r restorer) settle(ctx context.Context, volumes ...string) error {
 
 		// Do not wrap the cause, because callers take ErrNoSpace to mean that nothing has changed.
 		if err != nil {
-			return driver.ErrBusy.Withf("the restore of %s is unfinished: %v: "+
-				"the agent continues it once that is resolved; or restore another snapshot", volume, err)
+			return driver.ErrBusy.Withf("the restore of %s is unfinished: %v: fix this error, "+
+				"and the agent will continue the restore; or restore another snapshot", volume, err)
 		}
 	}
 

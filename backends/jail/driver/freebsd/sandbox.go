@@ -25,7 +25,8 @@ func checkSandbox(s driver.Sandbox) error {
 	case s.NoNewPrivileges:
 		return driver.Unsupported("securityContext.allowPrivilegeEscalation", "remove it")
 	case s.UserNamespace:
-		return driver.Unsupported("hostUsers", "remove it, and the agent's user-namespaces: FreeBSD has none")
+		return driver.Unsupported("hostUsers", "remove it, and turn off the agent's --user-namespaces: "+
+			"FreeBSD has no user namespaces")
 	case s.HostNetwork:
 		return driver.Unsupported("hostNetwork", "remove it, and publish the ports")
 	case s.HostPID:
@@ -33,7 +34,8 @@ func checkSandbox(s driver.Sandbox) error {
 	case s.Privileged:
 		return driver.Unsupported("securityContext.privileged", "remove it")
 	case len(s.Groups) > 0:
-		return driver.Unsupported("securityContext.supplementalGroups", "remove it, and name the group with the user")
+		return driver.Unsupported("securityContext.supplementalGroups", "remove it, and specify the group together "+
+			"with the user")
 	case s.Stdin:
 		return driver.Unsupported("stdin", "remove it")
 	case s.TTY:

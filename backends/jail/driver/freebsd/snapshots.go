@@ -74,7 +74,7 @@ func (s snapshots) inventory(ctx context.Context) (inventory, error) {
 	}
 
 	if errors.Is(err, driver.ErrNotFound) {
-		err = driver.ErrBusy.Withf("the snapshots are unknown: %v", err)
+		err = driver.ErrBusy.Withf("cannot list the snapshots: %v", err)
 	}
 
 	return all, err

@@ -34,8 +34,8 @@ func MountState(ctx context.Context, o Options, link string) (string, error) {
 
 	if _, exists := all[p.stateDataset()]; !exists {
 		if wasUsed {
-			return "", fmt.Errorf("dataset %s had the agent's records, and is missing: "+
-				"rename or restore it; or remove %s to start without them", p.stateDataset(), link)
+			return "", fmt.Errorf("dataset %s held the agent's records, but is now missing: "+
+				"rename it back or restore it; or remove %s to start without the records", p.stateDataset(), link)
 		}
 
 		if err := p.createState(ctx); err != nil {
@@ -104,7 +104,7 @@ func (p pool) createState(ctx context.Context) error {
 func checkStateLink(link, dir string) (exists bool, err error) {
 	target, err := os.Readlink(link)
 	if err == nil && target != dir {
-		return false, fmt.Errorf("%s leads to %s, and not to %s: correct the setting pool, or remove that link",
+		return false, fmt.Errorf("%s is a symlink to %s instead of %s: correct the agent's --pool, or remove the symlink",
 			link, target, dir)
 	}
 
@@ -115,7 +115,7 @@ func checkStateLink(link, dir string) (exists bool, err error) {
 // still contains records.
 func replaceWithLink(link, dir string) error {
 	if err := os.Remove(link); err != nil && !host.IsMissing(err) {
-		return fmt.Errorf("%w: the agent's records belong on the pool: run mv %s/* %s", err, link, dir)
+		return fmt.Errorf("%w: the agent's records must be stored on the ZFS pool: run mv %s/* %s", err, link, dir)
 	}
 
 	return os.Symlink(dir, link)

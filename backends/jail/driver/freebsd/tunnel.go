@@ -116,7 +116,7 @@ func (t tunnel) bringUp(ctx context.Context, h *hostNet, c driver.Cluster) error
 func (t tunnel) setPeers(ctx context.Context, mesh driver.Mesh) error {
 	key, err := wgtypes.NewKey(mesh.PrivateKey)
 	if err != nil {
-		return errors.New("this node has no WireGuard key: join again with a token from keel cluster token --node")
+		return errors.New("this node has no WireGuard key: join again with a token from keel cluster token --node NAME")
 	}
 
 	config := newTunnelConfig(key, mesh.Peers)

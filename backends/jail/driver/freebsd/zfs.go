@@ -167,8 +167,8 @@ func (p pool) checkPlace(dataset string, has properties) error {
 			dataset, has["mountpoint"], mountpointRemedy(dataset, has["mountpoint"]))
 
 	case has["mounted"] == "yes" && !p.isInPlace(dataset):
-		return driver.ErrBusy.Withf("/%s leads to %s instead of its dataset: "+
-			"unmount what covers it, or where else it is mounted", dataset, cmp.Or(p.mountedAt(p.dir(dataset)), "nothing"))
+		return driver.ErrBusy.Withf("/%s leads to %s instead of its dataset: unmount what covers it, "+
+			"or unmount the dataset from any other location", dataset, cmp.Or(p.mountedAt(p.dir(dataset)), "nothing"))
 
 	default:
 		return nil
@@ -262,8 +262,8 @@ func (p pool) openSnapshot(ctx context.Context, snapshot string) (string, error)
 
 	dir := p.snapshotDir(p.dir(dataset), name)
 	if p.mountedAt(dir) != snapshot {
-		return "", driver.ErrBusy.Withf("%s does not lead to its snapshot: "+
-			"unmount that elsewhere, and see zfs get snapdir %s", dir, dataset)
+		return "", driver.ErrBusy.Withf("%s does not lead to its snapshot: unmount the snapshot from any other "+
+			"location, and check zfs get snapdir %s", dir, dataset)
 	}
 
 	return dir, nil

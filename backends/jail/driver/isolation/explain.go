@@ -57,7 +57,8 @@ func (p *Policy) explain(name string, refusal Refusal) string {
 	case refusal.InCluster:
 		return "" // most likely the former address of a jail that has moved or was replaced
 	case p.Internal()[name].IsValid():
-		return fmt.Sprintf("isolation refused its connection to %s: give it a network that is not internal", refusal.Address)
+		return fmt.Sprintf("isolation refused its connection to %s: add this jail to a network that is not internal",
+			refusal.Address)
 	case isMetadata && !client.Metadata:
 		return fmt.Sprintf("isolation refused its connection to the metadata service %s: add %s to the agent's --allow-metadata",
 			refusal.Address, cmp.Or(client.Access.Application, name))
@@ -71,9 +72,9 @@ func remedy(client, server apijail.Access) string {
 	case "":
 		return "add " + cmp.Or(server.Networks...) + " to this jail's network.networks"
 	case server.Application:
-		return "give both a common network"
+		return "add both to a common network"
 	default:
-		return "add " + client.Application + " to the allowFrom of that"
+		return "add " + client.Application + " to the allowFrom of that destination"
 	}
 }
 

@@ -113,7 +113,7 @@ func TestExplain(t *testing.T) {
 		{"blog", "10.0.1.2", "10.0.1.2 of shop: add blog"},
 		{"blog", "10.0.1.9", ""}, // a jail has moved away
 		{"plain", "10.0.0.3", "add back to this jail's network.networks"},
-		{"db", "10.0.9.2", "service api: give both a common network"},
+		{"db", "10.0.9.2", "service api: add both to a common network"},
 		{"db", "192.0.2.1", "a network that is not internal"},
 		{"web", "169.254.169.254", "add shop to the agent's --allow-metadata"},
 		{"web", "100.100.100.200", "--allow-metadata"},

@@ -255,11 +255,11 @@ func (d datasets) CanDestroy(ctx context.Context, name string) error {
 	for other, set := range all {
 		switch {
 		case set.Origin == name:
-			return fmt.Errorf("%s is a clone of it: %w", other, driver.ErrBusy)
+			return fmt.Errorf("%s is a clone of this dataset: %w", other, driver.ErrBusy)
 		case set.Unknown != "" && other == name:
 			return fmt.Errorf("%s: %w", set.Unknown, driver.ErrBusy)
 		case set.Unknown != "" && isImage:
-			return fmt.Errorf("%s may be a clone of it: %s: %w", other, set.Unknown, driver.ErrBusy)
+			return fmt.Errorf("%s may be a clone of this dataset: %s: %w", other, set.Unknown, driver.ErrBusy)
 		}
 	}
 

@@ -34,12 +34,13 @@ func (d directories) of(dataset string) (string, error) {
 
 func (d directories) Check(dir string) error {
 	if rootfs.Overlap(dir, d.DataDir) {
-		return fmt.Errorf("%s overlaps the agent's state directory: name another directory", dir)
+		return fmt.Errorf("%s overlaps the agent's state directory: choose another directory", dir)
 	}
 
 	below, err := mountsBelow(dir)
 	if len(below) > 0 {
-		return fmt.Errorf("a snapshot of %s would lack the file system at %s: name directories without mounts in them",
+		return fmt.Errorf("a snapshot of %s would lack the file system at %s: "+
+			"choose directories that have no mounts below them",
 			dir, below[0].Mountpoint)
 	}
 
@@ -94,7 +95,8 @@ func (d directories) open(dataset string) (*os.File, error) {
 
 	fd, err := openPath(dir)
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w: it must be an existing directory, without symlinks in its path", dir, err)
+		return nil, fmt.Errorf("open %s: %w: the path must be an existing directory, and must not contain symlinks",
+			dir, err)
 	}
 
 	return os.NewFile(uintptr(fd), dir), nil

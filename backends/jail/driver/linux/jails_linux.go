@@ -131,7 +131,7 @@ func readPID(dir string) int {
 	return pid
 }
 
-var errRootOfAJail = fmt.Errorf("has this root: %w", driver.ErrBusy)
+var errRootOfAJail = fmt.Errorf("uses this root file system: %w", driver.ErrBusy)
 
 func (j jails) checkRootUnused(root string) error {
 	entries, err := os.ReadDir(j.dir(""))
@@ -554,7 +554,7 @@ func (j jails) prepareExec(name string) (b bundle, dir string, err error) {
 	}
 
 	if !isInstalled(b.Runtime) {
-		return b, "", fmt.Errorf("it was started by %s, which is no longer installed: restart the jail", b.Runtime)
+		return b, "", fmt.Errorf("the jail was started by %s, which is no longer installed: restart the jail", b.Runtime)
 	}
 
 	dir, err = os.MkdirTemp(j.dir(name), "exec")

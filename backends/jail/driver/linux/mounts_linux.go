@@ -179,7 +179,7 @@ func (t volumeTable) checkMountPoint(path string, forDirectory bool) error {
 		}
 
 		if other, _ := securejoin.SecureJoin(t.Root, v.Path); rootfs.Within(other, target) {
-			return fmt.Errorf("it would hide %s at %s: %w", v.Source, v.Path, driver.ErrExists)
+			return fmt.Errorf("the mount would hide %s at %s: %w", v.Source, v.Path, driver.ErrExists)
 		}
 	}
 

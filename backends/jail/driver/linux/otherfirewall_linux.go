@@ -154,7 +154,7 @@ func effectOf(found firewall.Findings, jails int) string {
 
 	if len(closed) > 0 {
 		effects = append(effects, "from other machines to port "+strings.Join(closed, ", ")+
-			" (if that is intended, publish on 127.0.0.1, or connect once from a client that it admits)")
+			" (if that is intended, publish on 127.0.0.1, or connect once from a client that the firewall allows)")
 	}
 
 	if blocked[firewall.BetweenJails] && !needsNoNeighbour {
@@ -266,7 +266,7 @@ func (o otherFirewalls) remedy(found firewall.Findings, own firewall.Config) str
 
 	purpose := ""
 	if exposed != "" {
-		purpose = "to allow them, which opens " + exposed + " to everyone, "
+		purpose = "to allow these connections, which opens " + exposed + " to everyone, "
 	}
 
 	// Any of several firewalls may be the one that blocks.
@@ -289,12 +289,13 @@ func (o otherFirewalls) remedy(found firewall.Findings, own firewall.Config) str
 	}
 
 	if len(chains) > 0 {
-		remedies = append(remedies, fmt.Sprintf("insert %s at the top of the nftables chain %s, also in the file that it is loaded from at boot",
+		remedies = append(remedies, fmt.Sprintf("insert %s at the top of the nftables chain %s, "+
+			"and also in the file from which the chain is loaded at boot",
 			strings.Join(nftRules, " and "), strings.Join(chains, " or ")))
 	}
 
 	if len(remedies) == 0 {
-		return "let it accept the packets from and to the interfaces keel*"
+		return "configure the firewall to accept packets from and to the interfaces keel*"
 	}
 
 	return purpose + strings.Join(remedies, " # if that does not help, ")

@@ -116,7 +116,7 @@ func checkInit(context.Context) (string, error) {
 	defer file.Close() //nolint:errcheck // read-only
 
 	if file.Section(".interp") != nil {
-		return "install a statically linked catatonit, because it runs inside the images", nil
+		return "install a statically linked catatonit, because catatonit runs inside the jails' images", nil
 	}
 
 	return "", nil

@@ -93,7 +93,7 @@ func removeTestJail(ctx context.Context, stateDir string) error {
 // does not clean up, so it refuses to run unless it is PID 1 of a PID namespace. See checkTestJail.
 func RunTestJail(ctx context.Context, dir string) error {
 	if os.Getpid() != 1 {
-		return errors.New("only keel jail-agent preflight runs this")
+		return errors.New("this command is internal: run keel jail-agent preflight instead")
 	}
 
 	for _, path := range []string{dir, dir + "/logs"} {
@@ -129,7 +129,8 @@ func RunTestJail(ctx context.Context, dir string) error {
 	}
 
 	if err := attachTestJail(ctx, d, link); err != nil {
-		return fmt.Errorf("%w: the kernel needs bridge, veth, tc and nftables with NAT; after an upgrade of it, reboot", err)
+		return fmt.Errorf("%w: the kernel needs bridge, veth, tc and nftables with NAT; "+
+			"if you have upgraded the kernel, reboot", err)
 	}
 
 	if err := d.Jails.Start(ctx, testJail, driver.Command{Argv: driver.Idle()}); err != nil {

@@ -36,7 +36,8 @@ func (u users) check(ctx context.Context, s driver.Sandbox) error {
 	}
 
 	if s.HostNetwork || s.HostPID || s.Privileged {
-		return driver.Unsupported("hostUsers", "a jail that leaves its isolation cannot have a user namespace: set it to true")
+		return driver.Unsupported("hostUsers", "a jail with hostNetwork, hostPID or privileged cannot have a user "+
+			"namespace: set hostUsers: true")
 	}
 
 	// In a user namespace, runc cannot create device nodes. It bind-mounts the host's nodes instead, so they keep their
@@ -55,7 +56,8 @@ func (u users) check(ctx context.Context, s driver.Sandbox) error {
 		isClosed := func(node specs.LinuxDevice) bool { return *node.FileMode&needed != needed }
 		if device.Path() != device.HostPath || slices.ContainsFunc(nodes, isClosed) {
 			return driver.Unsupported("devices",
-				"in a user namespace, "+device.HostPath+" must keep its path and be open to all users: set hostUsers: true")
+				"in a user namespace, "+device.HostPath+" must keep its path and be accessible to all users: "+
+					"set hostUsers: true")
 		}
 	}
 

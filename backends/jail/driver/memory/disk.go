@@ -58,7 +58,8 @@ func (d *Disk) load(s *state) error {
 	case statefile.IsNewer(err):
 		return fmt.Errorf("read the simulated host: %w", err)
 	default:
-		return fmt.Errorf("read the simulated host from memory.json: %w: remove the file to begin with an empty one",
+		return fmt.Errorf("read the simulated host from memory.json: %w: "+
+			"remove the file to start with an empty simulated host",
 			err)
 	}
 }

@@ -60,7 +60,7 @@ func TestOpen_damaged(t *testing.T) {
 	disk, dir := disk(t)
 	for _, text := range []string{"", "{"} {
 		must.NoError(t, os.WriteFile(filepath.Join(dir, "memory.json"), []byte(text), 0o600))
-		if _, err := memory.Open(disk, time.Now); err == nil || !strings.Contains(err.Error(), "remove the file to begin with an empty one") {
+		if _, err := memory.Open(disk, time.Now); err == nil || !strings.Contains(err.Error(), "remove the file to start with an empty simulated host") {
 			t.Errorf("%q: got %v", text, err)
 		}
 	}

@@ -216,7 +216,8 @@ func (sup *Supervisor) start(ctx context.Context, name, writer string, argv []st
 	err := wait.Poll{Interval: 5 * time.Millisecond}.Until(ctx, func() (bool, error) {
 		run, err := sup.Last(name)
 		if err == nil && run.PID == 0 && run.Exit != nil {
-			err = fmt.Errorf("its process ID could not be recorded: see the end of %s/%s/output", sup.path, name)
+			err = fmt.Errorf("the command's process ID could not be recorded: see the end of %s/%s/output",
+				sup.path, name)
 		}
 
 		return run.PID != 0, err

@@ -95,8 +95,8 @@ func AbandonedVolumes(orphans, declared Objects) (warnings []string) {
 			isInherited := slices.ContainsFunc(declared, func(successor Object) bool { return writes(successor, v) })
 
 			if isOfImage && !isInherited {
-				warnings = append(warnings, fmt.Sprintf("the data in %s of the orphan %s stays in volume %s, which no "+
-					"service gets: mount it as an external volume, or delete it with keel volume rm",
+				warnings = append(warnings, fmt.Sprintf("the data in %s of the orphan %s remains in volume %s, "+
+					"which no service mounts: mount it as an external volume, or delete it with keel volume rm",
 					v.MountPath, o.ID(), v.Name))
 			}
 		}

@@ -162,8 +162,8 @@ func (p *Plan) checkOrphans() (err error) {
 	for _, o := range p.Store {
 		for _, volume := range p.newlyWritten(o) {
 			for _, orphan := range p.Orphans.Where(func(other Object) bool { return writes(other, volume) }) {
-				err = errors.Join(err, fmt.Errorf("services.%s.volumes: the orphan %s writes %s too: "+
-					"remove it with --remove-orphans, which keeps the data", o.Component(), orphan.ID(), describe(volume)))
+				err = errors.Join(err, fmt.Errorf("services.%s.volumes: the orphan %s writes %s too: remove the "+
+					"orphan with --remove-orphans, which keeps the data", o.Component(), orphan.ID(), describe(volume)))
 			}
 		}
 	}
@@ -231,7 +231,7 @@ func (p *Plan) checkSecondWriter(o, other Object, volume apijail.Volume) error {
 			problem, other.Application())
 	}
 
-	p.Warnings = append(p.Warnings, problem+": run both only if they can share it")
+	p.Warnings = append(p.Warnings, problem+": run both only if they can safely share the data")
 
 	return nil
 }
@@ -243,7 +243,8 @@ func (p *Plan) warnOfReplacedVolumes() {
 		for _, before := range volumesOf(old) {
 			for _, after := range volumesOf(o) {
 				if before.MountPath == after.MountPath && !before.ReadOnly && describe(before) != describe(after) {
-					p.Warnings = append(p.Warnings, fmt.Sprintf("%s gets %s at %s: its data is not copied, and stays in %s",
+					p.Warnings = append(p.Warnings, fmt.Sprintf("%s now mounts %s at %s: "+
+						"the existing data is not copied, and remains in %s",
 						o.ID(), describe(after), after.MountPath, describe(before)))
 				}
 			}
@@ -260,7 +261,8 @@ func (p *Plan) warnOfMovedVolumes() {
 		for _, before := range volumesOf(old) {
 			for _, after := range volumesOf(o) {
 				if describe(before) == describe(after) && !before.ReadOnly && !slices.Contains(o.Spec.MountPaths(), before.MountPath) {
-					p.Warnings = append(p.Warnings, fmt.Sprintf("%s gets %s at %s, and no longer finds its data at %s",
+					p.Warnings = append(p.Warnings, fmt.Sprintf("%s now mounts %s at %s, "+
+						"and no longer finds its data at %s",
 						o.ID(), describe(after), after.MountPath, before.MountPath))
 				}
 			}
@@ -325,7 +327,7 @@ func (p *Plan) warnOfDroppedBackups() {
 	for _, data := range backedUp(p.existing) {
 		if !slices.Contains(kept, data) {
 			p.Warnings = append(p.Warnings, "this deployment drops the backup of "+data+
-				": to keep it, declare it again; the existing backups stay in their repository")
+				": to continue the backups, declare them again; the existing backups remain in their repository")
 		}
 	}
 }

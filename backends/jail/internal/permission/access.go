@@ -26,11 +26,11 @@ func HostAccess(metadata apijail.Metadata, spec *apijail.Spec, socket string) (a
 		// A read-only mount does not keep a jail from connecting to a socket.
 		switch {
 		case rootfs.Within(rootfs.Follow(socket).Target, rootfs.Follow(v.HostPath).Target):
-			access = append(access, item+" (this includes the agent's socket, and so control of the host)")
+			access = append(access, item+" (this includes the agent's socket, which gives full control of the host)")
 		case spec.ProjectDir == "" || !rootfs.Within(v.HostPath, spec.ProjectDir):
 			access = append(access, item)
 		case !v.ReadOnly && definesProject(v.HostPath, spec.ProjectDir):
-			access = append(access, item+" (this lets the service change what the next up deploys)")
+			access = append(access, item+" (this lets the service change what the next keel compose up deploys)")
 		}
 	}
 
@@ -50,7 +50,7 @@ func HostAccess(metadata apijail.Metadata, spec *apijail.Spec, socket string) (a
 		}
 	}
 
-	const leaves = " (this leaves the isolation)"
+	const leaves = " (this disables the isolation from the host)"
 
 	if spec.HostNetwork {
 		access = append(access, "the host's network"+leaves)

@@ -135,8 +135,8 @@ func (p Policy) CheckSandbox(j *apijail.Jail) error {
 
 	spec := &j.Spec
 	if field := spec.UnisolatedField(); field != "" {
-		return jailapi.Invalid.Errorf("spec.%s leaves the isolation, which the agent's --restrict=%s forbids: "+
-			"remove it, or change that setting", field, cmp.Or(p.Restrict, RestrictAll))
+		return jailapi.Invalid.Errorf("spec.%s disables the isolation from the host, which the agent's --restrict=%s "+
+			"forbids: remove it, or change that setting", field, cmp.Or(p.Restrict, RestrictAll))
 	}
 
 	capabilities := slices.Concat(apijail.DefaultCapabilities(), p.Capabilities)
@@ -212,7 +212,8 @@ func (p Policy) CheckHostPath(j *apijail.Jail, v apijail.Volume) error {
 	}
 
 	if v.Managed && source != path {
-		return jailapi.Invalid.Errorf("hostPath %s contains a symlink, and backups go by the path: name %s", path, source)
+		return jailapi.Invalid.Errorf("hostPath %s contains a symlink, but backups identify a directory by its "+
+			"real path: use %s instead", path, source)
 	}
 
 	return p.checkFileType(j, v, source)

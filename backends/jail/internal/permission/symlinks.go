@@ -71,7 +71,8 @@ func (p Policy) checkVia(v apijail.Volume) error {
 	// Pass an empty Jail, so that symlinks at the top of the project are trusted, as they are by keel compose.
 	source, err := p.resolve(&apijail.Jail{}, v.Via)
 	if err == nil && source != rootfs.Follow(v.HostPath).Target {
-		return jailapi.Invalid.Errorf("%s no longer leads to %s: try again", v.Via, v.HostPath)
+		return jailapi.Invalid.Errorf("%s no longer resolves to %s, "+
+			"because a symlink has changed: try again", v.Via, v.HostPath)
 	}
 
 	return err

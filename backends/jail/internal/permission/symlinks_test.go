@@ -133,13 +133,13 @@ func TestCheckHostPath_forRoot(t *testing.T) {
 		want   string
 	}{
 		{apijail.Volume{HostPath: "/mnt/media", Via: root + "/shop/data"}, "<nil>"},
-		{apijail.Volume{HostPath: "/etc", Via: root + "/shop/data"}, "no longer leads"},
+		{apijail.Volume{HostPath: "/etc", Via: root + "/shop/data"}, "no longer resolves"},
 		{apijail.Volume{HostPath: "/etc", Via: root + "/blog/data"}, "may have planted"},
 		{apijail.Volume{HostPath: "/unmounted/db", Create: true}, "must be an existing"},
 		{apijail.Volume{HostPath: "/etc/loop"}, "a regular file"},
 		{apijail.Volume{HostPath: "/srv", Create: true}, "allow-backup-path"},
 		{apijail.Volume{HostPath: "/srv", Create: true, ReadOnly: true}, "<nil>"},
-		{apijail.Volume{HostPath: "/media", Managed: true}, "backups go by the path"},
+		{apijail.Volume{HostPath: "/media", Managed: true}, "backups identify a directory by its real path"},
 		{apijail.Volume{HostPath: "/usr/Berlin", Managed: true}, "only a directory"},
 		{apijail.Volume{HostPath: "/db.sock"}, "<nil>"},
 		{apijail.Volume{HostPath: "/docker.sock"}, "a regular file"},

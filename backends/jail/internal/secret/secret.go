@@ -181,7 +181,8 @@ func checkVariables(env []apijail.EnvVar, values apijail.SecretValues) error {
 		value := values[ref.Name][ref.Key]
 
 		if !utf8.Valid(value) || bytes.ContainsRune(value, 0) {
-			return fmt.Errorf("%s is not text, so it cannot be the variable %s: use it in files", ref, variable.Name)
+			return fmt.Errorf("%s is not text, so it cannot be the value of the variable %s: "+
+				"mount it as a file with spec.files instead", ref, variable.Name)
 		}
 	}
 
@@ -222,7 +223,8 @@ func Keys(data apijail.SecretData) []string {
 // such as jail/web, and cause is the error from Bind.
 func CannotUse(user string, cause error) string {
 	if errors.Is(cause, ErrMissing) {
-		return fmt.Sprintf("%s would break, because %v: keep the key, or change both in one keel apply", user, cause)
+		return fmt.Sprintf("%s would break, because %v: keep the key, "+
+			"or change the Secret and the workload in one keel apply", user, cause)
 	}
 
 	return fmt.Sprintf("%s would break, because %v", user, cause)

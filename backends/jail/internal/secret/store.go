@@ -62,7 +62,7 @@ func OpenStore(files *host.Tree) (*Store, error) {
 		err := secretFormat().Load(files, name+secretSuffix, &entry.storedSecret)
 		switch {
 		case statefile.IsCorrupt(err): // the error could quote the file
-			entry = Entry{Err: fmt.Errorf("the file of secret %s is damaged: apply it again", name)}
+			entry = Entry{Err: fmt.Errorf("the file of secret %s is damaged: apply the Secret again", name)}
 		case err != nil:
 			entry = Entry{Err: fmt.Errorf("read secret %s: %w", name, err)}
 		}

@@ -78,11 +78,12 @@ func (c *child) explain(status int, messages []byte) error {
 
 	// The Go runtime has several messages for running out of memory, and no special exit status.
 	if bytes.Contains(messages, []byte("memory")) {
-		return volumefs.ErrOverLimit.Withf("its files need more than %d MiB of memory: spread them over more volumes",
+		return volumefs.ErrOverLimit.Withf("processing the volume's files needs more than %d MiB of memory: "+
+			"spread the files over more volumes",
 			c.memory>>20)
 	}
 
-	return fmt.Errorf("the process that works on its files has ended with status %d, perhaps for lack of memory: %.200q",
+	return fmt.Errorf("the helper process that handles the files exited with status %d, perhaps for lack of memory: %.200q",
 		status, messages)
 }
 

@@ -65,7 +65,8 @@ func unpack(ctx context.Context, c *child, from io.Reader, work unpackJob, spend
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, volumefs.ErrOverLimit):
-		return fmt.Errorf("the archive needs more than %d MiB of memory: spread its files over more layers", c.memory>>20)
+		return fmt.Errorf("unpacking the archive needs more than %d MiB of memory: spread its files over more layers",
+			c.memory>>20)
 	default:
 		return err
 	}

@@ -118,7 +118,7 @@ func (w *countingWriter) Write(p []byte) (int, error) {
 
 func (w *countingWriter) check() error {
 	if w.err == nil && w.bytes == 0 {
-		return errors.New("the dump has printed nothing: let its command write to standard output")
+		return errors.New("the dump has printed nothing: make the dump command write to standard output")
 	}
 
 	return w.err
@@ -133,7 +133,8 @@ func (r Repository) ReadDump(ctx context.Context, b Backup, load func(context.Co
 		}
 
 		if _, err := io.CopyN(io.Discard, dump, 1); err == nil {
-			return errors.New("the command has ended before the dump: let it read all of its standard input")
+			return errors.New("the restore command exited before the end of the dump: " +
+				"make the command read all of its standard input")
 		}
 
 		return nil

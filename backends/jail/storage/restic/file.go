@@ -31,7 +31,7 @@ func (r Repository) ListFiles(ctx context.Context, tag string) (all []FileBackup
 	}
 
 	if json.Unmarshal(out, &all) != nil {
-		return nil, &failure{message: "its list of backups is not JSON, or is too long"}
+		return nil, &failure{message: "the list of backups is not JSON, or is too long"}
 	}
 
 	return slices.DeleteFunc(all, func(b FileBackup) bool { return !isID(b.ID) }), nil

@@ -25,12 +25,13 @@ func checkNotNested(dir string) error {
 	}
 
 	if isInsideRepository(dir) {
-		return &failure{message: "its directory is among the files of another repository: choose a directory of its own"}
+		return &failure{message: "the repository's directory is among the files of another repository: " +
+			"choose a separate directory"}
 	}
 
 	for _, name := range layout() {
 		if containsRepository(filepath.Join(dir, name)) {
-			return &failure{message: "its subdirectory " + name + " holds another repository: choose a directory of its own"}
+			return &failure{message: "the repository's subdirectory " + name + " holds another repository: choose a separate directory"}
 		}
 	}
 

@@ -51,7 +51,8 @@ func (r Repository) Create(ctx context.Context) error {
 	if dir := r.Config.LocalPath(); dir != "" {
 		fstab, _ := os.ReadFile("/etc/fstab") // the host may have no fstab
 		if awaitsMount(dir, string(fstab)) {
-			return &failure{message: "the file system that /etc/fstab has for the repository is not mounted"}
+			return &failure{message: "the file system that /etc/fstab lists for the repository is not mounted: " +
+				"mount it first"}
 		}
 
 		if err := checkNotNested(dir); err != nil {
@@ -218,7 +219,8 @@ func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 
 	switch {
 	case isWarning(err):
-		err = fmt.Errorf("%w: restore another backup by its ID, or delete the damaged one from snapshots/ in the repository", err)
+		err = fmt.Errorf("%w: restore another backup by its ID, or delete the damaged backup from snapshots/ in "+
+			"the repository", err)
 	case err != nil:
 		return nil, err
 	}
@@ -231,7 +233,7 @@ func (r Repository) List(ctx context.Context, volume string) ([]Backup, error) {
 	}
 
 	if json.Unmarshal(out, &listed) != nil {
-		return nil, &failure{message: "its list of backups is not JSON, or is too long"}
+		return nil, &failure{message: "the list of backups is not JSON, or is too long"}
 	}
 
 	var backups []Backup

@@ -93,7 +93,7 @@ func TestRepository_withAScriptedProgram(t *testing.T) {
 		{"and the exclusive one of a lost host", lockedBy("exclusively by PID 1 on lost"), forget("a"), "locked", "--remove-all"},
 		{"but not its shared one", lockedBy("by PID 1 on lost"), forget("a"), "locked", "unlock\n"},
 		{"nor that of another", lockedBy("exclusively by PID 1 on lost-2"), forget("a"), "locked", "unlock\n"},
-		{"nor is one without a damaged backup", "echo []; echo Ignoring 0123 >&2", list, "damaged one", ""},
+		{"nor is one without a damaged backup", "echo []; echo Ignoring 0123 >&2", list, "damaged backup", ""},
 		{"a list with a warning is none", "echo []; echo could not load snapshots: EOF >&2", list, "failed", ""},
 		{"an unreadable list is not empty", "echo '[{'", list, "is not JSON", ""},
 		{"nor is a failed one", "echo []; exit 1", list, "failed", "--tag keel-volume=data"},

@@ -338,7 +338,7 @@ func TestRepository_storesOnlyCompleteDumps(t *testing.T) {
 		t.Fatalf("got %+v, %v", listed, err)
 	}
 
-	for size, want := range map[int]string{len(rows): "", 1: "ended before the dump"} {
+	for size, want := range map[int]string{len(rows): "", 1: "exited before the end of the dump"} {
 		expectError(t, f.ReadDump(t.Context(), listed[0], func(_ context.Context, dump io.Reader) error {
 			_, err := io.ReadFull(dump, make([]byte, size))
 			return err

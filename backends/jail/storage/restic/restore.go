@@ -55,14 +55,16 @@ func (r Repository) checkRestorable(ctx context.Context, dir string, survey volu
 
 	switch {
 	case survey.ManyLinks != "":
-		return refuse("restic would read files such as %.200q once for each of their many hard links: remove some", survey.ManyLinks)
+		return refuse("restic would read files such as %.200q once for each of their many hard links: "+
+			"remove some of the links", survey.ManyLinks)
 	case survey.OddXattr != "":
-		return refuse("restic could not restore an extended attribute of %.200q: remove it", survey.OddXattr)
+		return refuse("restic could not restore an extended attribute of %.200q: remove the attribute", survey.OddXattr)
 	case survey.BinaryLink != "" && !r.isAtLeast(ctx, keepsBinaryLinksSince):
 		return refuse("the target of the symlink %.200q is not UTF-8: install restic 0.%d or later",
 			survey.BinaryLink, keepsBinaryLinksSince)
 	case !holesFit && !r.isAtLeast(ctx, restoresHolesSince):
-		return refuse("a restore would fill %d MiB of holes, and %d MiB are free: install restic 0.%d or later",
+		return refuse("a restore would fill %d MiB of holes in sparse files, but only %d MiB are free: "+
+			"install restic 0.%d or later",
 			survey.Holes>>20, free>>20, restoresHolesSince)
 	default:
 		return nil

@@ -112,7 +112,7 @@ func (e *exporter) checkImportable(header *tar.Header) error {
 	}
 
 	if e.memory > maxDirectoryMemory {
-		return ErrOverLimit.Withf("it has too many directories for an import: make a backup instead")
+		return ErrOverLimit.Withf("the volume has too many directories to be imported again: make a backup instead")
 	}
 
 	return nil

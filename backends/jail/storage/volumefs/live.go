@@ -39,7 +39,7 @@ func (s stamp) isSettled(now unix.Timespec) bool {
 }
 
 // errChanged means that a file was replaced or changed while it was being copied or compared.
-var errChanged = errors.New("it has changed during the copy")
+var errChanged = errors.New("the file has changed during the copy")
 
 // isTransient reports whether an error may be due to a jail that is changing its files.
 func isTransient(err error) bool {
@@ -51,7 +51,7 @@ func isTransient(err error) bool {
 }
 
 func errMountPoint(name string) error {
-	return fmt.Errorf("directory %q is on another file system: unmount that: %w", name, storage.ErrBusy)
+	return fmt.Errorf("directory %q is on another file system: unmount that file system: %w", name, storage.ErrBusy)
 }
 
 // open opens a directory entry for reading, without following a symlink. It returns errChanged if the entry is no

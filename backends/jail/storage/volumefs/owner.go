@@ -47,7 +47,8 @@ func Xattrs(dir string) (string, error) {
 
 	encoded := values.Encode()
 	if len(encoded) > maxSize {
-		return "", ErrOverLimit.Withf("the extended attributes of its top directory exceed %d KiB: remove some", maxSize>>10)
+		return "", ErrOverLimit.Withf("the extended attributes of the volume's top directory exceed %d KiB: "+
+			"remove some of the attributes", maxSize>>10)
 	}
 
 	return encoded, err

@@ -240,7 +240,8 @@ func (r *sendRound) count(ctx context.Context) error {
 
 	switch {
 	case r.items > maxItems:
-		return fmt.Errorf("it has more than %d files and blocks: use keel volume export and import", maxItems)
+		return fmt.Errorf("the volume has more than %d files and blocks: "+
+			"use keel volume export and keel volume import instead", maxItems)
 	case r.items%itemsPerSignOfLife == 0:
 		return errors.Join(ctx.Err(), r.signal(opAlive))
 	default:

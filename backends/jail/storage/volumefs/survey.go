@@ -73,7 +73,7 @@ func Examine(ctx context.Context, dir string) (Survey, error) {
 
 	if err == nil && s.zeros > freeHoles+maxSparseness*float64(s.Data) {
 		err = ErrOverLimit.Withf("sparse files such as %.200q have %.0f GiB of holes, which would have to be read: "+
-			"truncate them, or keep them in another volume", s.sparsest, s.zeros/(1<<30))
+			"truncate the files, or keep them in another volume", s.sparsest, s.zeros/(1<<30))
 	}
 
 	if s.repeated > freeHoles+maxSparseness*float64(s.Data) {

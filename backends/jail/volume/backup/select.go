@@ -43,7 +43,8 @@ func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 
 	ambiguous := func(what string) error {
 		return jailapi.Invalid.Errorf("the repository has backups of %s %s, whose latest are %s: "+
-			"give an ID after the name; keel volume backups %[2]s lists all", what, v.Name, describeLatest(backups))
+			"give a backup ID after the volume's name; keel volume backups %[2]s lists all backups",
+			what, v.Name, describeLatest(backups))
 	}
 
 	if len(line) == 0 {
@@ -118,8 +119,9 @@ func describeLatest(backups []jailapi.Backup) string {
 
 // NameInUse returns the error for an attempt to restore a backup over an existing volume that has unrelated data.
 func NameInUse(volume string, other jailapi.Backup) error {
-	return jailapi.Conflict.Errorf("volume %s has other data than backup %s, which is of %.64q on %.64q: "+
-		"choose another name, or replace that data with --replace", volume, other.ID, other.Volume, other.Host)
+	return jailapi.Conflict.Errorf("volume %s has other data than backup %s, "+
+		"which is a backup of volume %.64q on %.64q: choose another name, or replace that data with --replace",
+		volume, other.ID, other.Volume, other.Host)
 }
 
 // Select returns one backup for each of the volumes. available maps each volume's name to its backups, oldest first.
@@ -166,7 +168,7 @@ func (c backupChoice) takeNamed(id string) error {
 		}
 
 		if other, taken := c.chosen[source.Name]; taken && other.ID != id {
-			return jailapi.Invalid.Errorf("%s and %s are both backups of volume %s: name one",
+			return jailapi.Invalid.Errorf("%s and %s are both backups of volume %s: specify only one of them",
 				other.ID, id, source.Name)
 		}
 
@@ -229,8 +231,9 @@ func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) erro
 		})
 
 		if len(later) > 1 {
-			return jailapi.Invalid.Errorf("volume %s has %d later backups than the last instant that all volumes have, %s: "+
-				"give an ID for each volume, from keel volume backups", volume, len(later), instant.Created.Format(time.RFC3339))
+			return jailapi.Invalid.Errorf("volume %s has %d later backups than the last time at which all volumes "+
+				"were backed up together, %s: give an ID for each volume, from keel volume backups",
+				volume, len(later), instant.Created.Format(time.RFC3339))
 		}
 	}
 
@@ -252,7 +255,7 @@ func (c backupChoice) takeSameInstant(volume string, other jailapi.Backup) error
 	index := c.indexOfInstant(volume, other)
 	if index < 0 {
 		return jailapi.Invalid.Errorf("volume %s has no backup from the same instant as backup %s of %s: "+
-			"add an ID from keel volume backups %[1]s", volume, other.ID, other.Volume)
+			"add a backup ID from keel volume backups %[1]s", volume, other.ID, other.Volume)
 	}
 
 	c.chosen[volume] = c.available[volume][index]

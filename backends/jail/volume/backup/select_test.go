@@ -47,7 +47,7 @@ func TestSelect(t *testing.T) {
 		{name: "only an earlier copy has both", known: "dataa", data: "b1 a2", wal: "b1", want: "wal has no backup from the same instant"},
 		{name: "the same time on another host", data: "a2", wal: "b2", want: "wal has no backup from the same instant"},
 		{name: "both are named", data: "a1", wal: "a2", ids: "data-a1 wal-a2", want: "[data-a1 wal-a2]"},
-		{name: "two of one volume", data: "a1 a2", wal: "a2", ids: "data-a1 data-a2", want: "name one"},
+		{name: "two of one volume", data: "a1 a2", wal: "a2", ids: "data-a1 data-a2", want: "specify only one of them"},
 		{name: "an unknown ID", data: "a1", wal: "a1", ids: "data-a7", want: `has no backup "data-a7"`},
 		{name: "only a namesake", known: "dataa", data: "b1", wal: "b1", want: "only other volumes"},
 		{name: "none", wal: "a1", want: "no backup of volume data"},

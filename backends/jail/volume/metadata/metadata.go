@@ -129,9 +129,9 @@ func (v Volume) CheckCurrent(volume string) error {
 		return nil
 	}
 
-	return jailapi.Conflict.Errorf("this copy of volume %s has epoch %d, and %q has had epoch %d: use that copy, which loses "+
-		"nothing; if it is gone, go to its last backup with keel volume restore %[1]s --take-over, "+
-		"or discard what was written there with keel volume promote %[1]s",
+	return jailapi.Conflict.Errorf("this copy of volume %s has epoch %d, and %q has had epoch %d: use that host's "+
+		"copy, which loses no data; if that copy is gone, restore its last backup with keel volume restore %[1]s "+
+		"--take-over, or discard what was written to that copy with keel volume promote %[1]s",
 		volume, v.Epoch, v.ReplacedBy.Host, v.ReplacedBy.Epoch)
 }
 

@@ -33,7 +33,7 @@ type record struct {
 }
 
 // ErrDamaged is wrapped by the error for metadata that is missing, is malformed, or differs from the host's duplicate.
-var ErrDamaged = jailapi.NewError(jailapi.Conflict, "its identity is damaged")
+var ErrDamaged = jailapi.NewError(jailapi.Conflict, "the volume's identity is damaged")
 
 // A Store reads and writes the metadata of all volumes of a host. It is safe for concurrent use.
 type Store struct {
@@ -98,7 +98,7 @@ func (s *Store) loadRecord(volume string) (stored record, err error) {
 
 func damaged(volume, cause string) error {
 	return ErrDamaged.Withf("%s, so this may not be the data of volume %s: check that the right disk is mounted; "+
-		"to use it anyway, without what another copy may have, run keel volume promote %[2]s", cause, volume)
+		"to use this data anyway, and lose any newer data in another copy, run keel volume promote %[2]s", cause, volume)
 }
 
 // Get returns the metadata of an existing volume, or the zero value if the volume has never had metadata. If the error
@@ -151,7 +151,8 @@ func (s *Store) read(volume string) (meta Volume, isSaved bool, err error) {
 	case expected.ID == "", meta.VolumeIdentity == expected.VolumeIdentity, meta.VolumeIdentity == stored.Arriving.VolumeIdentity:
 		return meta, isSame(stored, record{Metadata: meta}), nil
 	default:
-		return expected, false, damaged(volume, fmt.Sprintf("%s has %s, and not %s", path, meta.Text(), expected.Text()))
+		return expected, false, damaged(volume, fmt.Sprintf("%s has the identity %s instead of %s",
+			path, meta.Text(), expected.Text()))
 	}
 }
 

@@ -120,7 +120,7 @@ func (r Runtime) Serves(ctx context.Context) error {
 
 		for _, c := range response.GetStatus().GetConditions() {
 			if c.Type == runtimev1.RuntimeReady && !c.Status {
-				return fmt.Errorf("it is not ready: %s", c.Message)
+				return fmt.Errorf("the runtime is not ready: %s", c.Message)
 			}
 		}
 

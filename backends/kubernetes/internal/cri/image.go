@@ -16,7 +16,7 @@ import (
 // Pull returns these errors if it reached the registry, but the registry did not provide the image.
 var (
 	ErrDenied       = errors.New("access is denied")
-	ErrRateLimited  = errors.New("the registry limits its rate")
+	ErrRateLimited  = errors.New("the registry's rate limit is exceeded")
 	ErrUnknownImage = errors.New("the registry does not have the image")
 )
 

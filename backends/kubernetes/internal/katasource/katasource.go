@@ -80,7 +80,7 @@ func validate(content []byte) error {
 	}
 
 	if delimiters > MaxDelimiters {
-		return fmt.Errorf("content has more than %d of the characters [ { . =", MaxDelimiters)
+		return fmt.Errorf("content is too complex: it has more than %d of the characters [ { . =", MaxDelimiters)
 	}
 
 	err := toml.Unmarshal(content, new(map[string]any))

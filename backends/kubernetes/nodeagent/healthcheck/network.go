@@ -229,7 +229,7 @@ func (n *network) newPodPaths() []Path {
 
 func (n *network) surveyNewPod(ctx context.Context, running []cri.Sandbox, notReady error) {
 	paths := n.newPodPaths()
-	outcomes := results{paths[0]: cmp.Or(notReady, errors.New("it did not run, or the controller did not answer"))}
+	outcomes := results{paths[0]: cmp.Or(notReady, errors.New("the check Pod did not run, or the controller did not answer"))}
 	isBroken := func(p Path) bool { return p.From == fromNewPod && outcomes[p] != nil }
 
 	for attempt := range health.BaselineAttempts {
@@ -260,7 +260,7 @@ func (n *network) surveyNewPod(ctx context.Context, running []cri.Sandbox, notRe
 // untested returns a health.UnusableError which tells the user that no check Pod could test the change, and what to do
 // about that.
 func untested(check string, cause error) error {
-	const format = "no check Pod could test the change (%v): correct that, or add %q to spec.rollout.skipChecks"
+	const format = "no check Pod could test the change (%v): fix that problem, or add %q to spec.rollout.skipChecks"
 
 	return health.UnusableError(fmt.Sprintf(format, cause, check))
 }

@@ -358,7 +358,7 @@ func (b Baseline) checkPrograms(root string, view *host.View, now func() time.Ti
 		}
 
 		if file != "" {
-			const format = `%s has not read the changed %s, so nothing has tested it: add "services: [%s]" to the spec`
+			const format = `%s has not read the changed %s, so the change is untested: add "services: [%s]" to the spec`
 			return &health.DecisiveError{Err: fmt.Errorf(format, p.Name, file, p.Unit)}
 		}
 	}

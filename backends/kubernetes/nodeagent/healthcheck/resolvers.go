@@ -91,7 +91,7 @@ func checkNameServiceSwitch(view *host.View) error {
 
 	// The default includes dns; see nsswitch.conf(5).
 	if match := hostSources.FindSubmatch(text); match != nil && !slices.ContainsFunc(bytes.Fields(match[1]), usesDNS) {
-		return fmt.Errorf("it is not used, because %s has neither dns nor resolve for hosts", file)
+		return fmt.Errorf("DNS is not used, because %s lists neither dns nor resolve for hosts", file)
 	}
 
 	return nil
@@ -105,7 +105,7 @@ func (r resolvers) ask(ctx context.Context, resolver string) (best Answer, err e
 		return Unreachable, err
 	}
 
-	err = errors.New("it names no server")
+	err = errors.New("no name server is configured")
 
 	for _, server := range servers {
 		err = netprobe.Own.Resolve(ctx, net.JoinHostPort(server, r.port), ".")

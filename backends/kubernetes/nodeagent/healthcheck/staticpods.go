@@ -234,7 +234,8 @@ func (w *staticWatch) checkManifests(s snapshot) error {
 
 		for _, other := range s.manifests {
 			if other.file != m.file && other.nameOn(w.node) == m.nameOn(w.node) && w.isEdited(s, m.file) {
-				return fmt.Errorf("%s declares the same pod as %s, and the kubelet runs only one: move it away", other.file, m.file)
+				return fmt.Errorf("%s declares the same pod as %s, and the kubelet runs only one: "+
+					"move one of the files out of the directory", other.file, m.file)
 			}
 		}
 	}
@@ -352,7 +353,7 @@ func lastLine(view *host.View, file string) string {
 // checkInputsAreRead fails if a control-plane component has not restarted since one of its input files changed. Some
 // components reload a file while they run, but they ignore an invalid file, and fail only at their next start.
 func (w *staticWatch) checkInputsAreRead(s snapshot) error {
-	const format = `%[1]s has not read the changed %[2]s, so nothing has tested it: ` +
+	const format = `%[1]s has not read the changed %[2]s, so the change is untested: ` +
 		`add a named command resource with onChange that runs "pkill -f ^%[1]s || true"`
 
 	for _, m := range s.manifests {

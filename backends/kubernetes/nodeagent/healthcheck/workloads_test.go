@@ -122,7 +122,7 @@ func TestNodeDNS(t *testing.T) {
 	expectError(t, refusing.Run(t.Context(), true), "")
 
 	write(t, r.root, files{hostResolver: ""})
-	expectError(t, refusing.Run(t.Context(), true), "names no server")
+	expectError(t, refusing.Run(t.Context(), true), "no name server is configured")
 }
 
 func TestPodWatch(t *testing.T) {

@@ -129,7 +129,7 @@ func (s *survey) change(number int, d *history.Document, isUnresolved bool) {
 	switch {
 	case d.Watchdog == watchdog.Confirm && d.Result.InEffect():
 		confirm := ui.Remedy{Purpose: "Keep it, from a new SSH connection", Command: "keel confirm"}
-		s.add(ui.Pending, title, "It is reverted unless it is confirmed in time.", confirm, undo)
+		s.add(ui.Pending, title, "The change will be reverted unless you confirm it in time.", confirm, undo)
 	case d.Result == history.Running, d.State() == history.Unconfirmed:
 		s.add(ui.Pending, title, "", show)
 	case d.Result == history.Interrupted:
@@ -148,7 +148,7 @@ func (s *survey) restarts(ctx context.Context) error {
 		err = errors.Join(err, journal.Err)
 
 		units := cmp.Or(strings.Join(journal.Record.Names(), ", "), "systemd")
-		cause := units + " may not have read the change. The next apply takes care of that."
+		cause := units + " may not have read the change. The next apply performs the pending restart."
 		s.add(ui.Pending, "Restart pending for "+journal.Name, cause, s.keel("List the restarts", "node", "restarts"))
 	}
 

@@ -201,7 +201,7 @@ func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdo
 	if phase != watchdog.Committed {
 		result := bt.watchdog.Result()
 		if suspects := bt.suspects(); len(suspects) > 1 {
-			result.Cause += "; these were applied together: " + handler.Listed(suspects)
+			result.Cause += "; these NodeConfigs were applied together: " + handler.Listed(suspects)
 		}
 
 		s.recordRollback(m.Env.Now(), result, unhealthy)

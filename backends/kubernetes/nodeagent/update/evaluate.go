@@ -67,7 +67,7 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 		if c.Rollout.Paused {
 			message = "revision " + revision.ID + " is blocked by spec.rollout.paused"
 		} else if s.JoinError != "" {
-			message = "waiting to join again, after: " + s.JoinError
+			message = "waiting to join again; the last attempt failed: " + s.JoinError
 		}
 
 		e := m.hold(c, s, revision, v1alpha1.PhaseWaiting, message)

@@ -353,7 +353,7 @@ func (m *Manager) perform(ctx context.Context, bt *batch, configs []*nodeconfig.
 	} else if ctx.Err() == nil {
 		for _, s := range bt.members {
 			s.fail(m.Env.Now(), v1alpha1.PhaseFailed,
-				"nothing was changed, because the rollback could not be armed: "+report.OneLine(err))
+				"nothing was changed, because the rollback watchdog could not be set up: "+report.OneLine(err))
 		}
 
 		m.conclude(ctx, bt)

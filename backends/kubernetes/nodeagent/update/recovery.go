@@ -69,7 +69,7 @@ func (s *state) excuseLastFailure(outage error) {
 	}
 
 	if excused < maxOutages {
-		const prefix = "rolled back, and will try again once this passes, which also fails without the change: "
+		const prefix = "rolled back, and will try again once this check passes, because it also fails without the change: "
 
 		last.Outage = true
 		last.Phase = v1alpha1.PhaseWaiting

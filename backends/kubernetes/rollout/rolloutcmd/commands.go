@@ -148,7 +148,7 @@ func (s *session) editRollout(ctx context.Context, verb string, edit func(*v1alp
 	s.warnOfMissingController(ctx)
 
 	if nc.Spec.Suspend {
-		s.warn("no node updates while spec.suspend is true")
+		s.warn("no node is updated while spec.suspend is true")
 	} else if verb == "resume" && stalled {
 		s.warn("resuming does not retry failed nodes: see keel rollout status " + s.argument())
 	}

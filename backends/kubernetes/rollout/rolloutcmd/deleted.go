@@ -80,7 +80,7 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 	case i >= 0:
 		return s.progressOfPruning(ctx, policy, policy.Status.Prunable[i], pending)
 	case len(alive) > 0:
-		return "it is deleted; waiting for " + handler.Listed(alive), false, nil
+		return "the NodeConfig is deleted; waiting for " + handler.Listed(alive), false, nil
 	default:
 		return "", false, s.withLeftovers(ctx, notFound)
 	}
@@ -100,27 +100,28 @@ func (s *session) progressOfPruning(
 
 	switch {
 	case deleted.DeletionTime == nil:
-		return "it is deleted; waiting for the controller to confirm that", false, nil
+		return "the NodeConfig is deleted; waiting for the controller to confirm the deletion", false, nil
 	case progress.Is(v1alpha1.RolloutHalted), progress.Is(v1alpha1.RolloutStalled):
 		err := fmt.Errorf("the pruning of the deleted NodeConfig has stopped: %s; apply it again, or run: keel rollout prune %s",
 			progress.Message, s.name)
 
 		return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
 	case len(pending) > 0 && progress != nil:
-		return fmt.Sprintf("it is deleted; nodes left to prune it: %d; %s", len(pending), progress.Message), false, nil
+		return fmt.Sprintf("the NodeConfig is deleted; "+
+			"nodes left to prune it: %d; %s", len(pending), progress.Message), false, nil
 	case len(pending) > 0:
-		return "it is deleted; waiting for " + handler.Listed(pending), false, nil
+		return "the NodeConfig is deleted; waiting for " + handler.Listed(pending), false, nil
 	case deleted.Rollout == nil && s.now().Sub(deleted.DeletionTime.Time) < noticeTime:
-		return "it is deleted; waiting for all agents to notice", false, nil
+		return "the NodeConfig is deleted; waiting for all agents to notice", false, nil
 	}
 
 	kept, err := s.orphaned(ctx)
 	if kept != "" {
-		return "it is deleted; " + controller.WithPruneHint(kept, s.name, true), true, nil
+		return "the NodeConfig is deleted; " + controller.WithPruneHint(kept, s.name, true), true, nil
 	}
 	if err != nil {
 		return "", false, err
 	}
 
-	return "it is deleted, and pruned from all nodes", true, nil
+	return "the NodeConfig is deleted, and pruned from all nodes", true, nil
 }

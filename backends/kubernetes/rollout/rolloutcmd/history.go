@@ -21,9 +21,10 @@ type historySettings struct {
 
 func (k kind) historyAction() plugin.RolloutAction {
 	return plugin.RolloutAction{
-		Long: `In a Kubernetes cluster, the list comes from the nodes. Each remembers its last
-five revisions. The columns count the nodes that enforce a revision, that wait
-for it, and on which it failed or was undone; -o json names them.`,
+		Long: `In a Kubernetes cluster, the list comes from the nodes, and each node remembers
+its last five revisions. For each revision, the columns show how many nodes
+enforce it, how many are waiting for it, and on how many it failed or was
+undone. Use -o json to see the names of those nodes.`,
 		Example:  k.examples("history", "-o json"),
 		Settings: func() any { return &historySettings{Output: "text"} },
 		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {

@@ -44,8 +44,8 @@ type planGroup struct {
 
 func (k kind) planAction() plugin.RolloutAction {
 	return plugin.RolloutAction{
-		Long: `Each agent makes a dry run of the new revision on its own host. Pause the rollout
-before you edit the object to review the plan before any node changes.
+		Long: `Each agent makes a dry run of the new revision on its own host. To review the
+plan before any node changes, pause the rollout first, and then edit the object.
 
 The exit code is 13 if some nodes have not reported when --timeout expires, and
 3 if the object is invalid on some nodes.`,

@@ -19,7 +19,7 @@ const defaultNamespace = "keel-system"
 // leader when a rollout restarts the etcd behind its API server.
 const electionTime = 3 * time.Minute
 
-var errNoController = errors.New("no controller is running, so no node gets a slot and the status stands still: " +
+var errNoController = errors.New("no controller is running, so no node gets a slot and the status is not updated: " +
 	"see kubectl get pods -A -l " + controller.NameLabel + "=" + controller.LeaseName)
 
 // lacksController reports whether it is certain that no controller is running. It returns false if the controller's

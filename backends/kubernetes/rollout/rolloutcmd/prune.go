@@ -42,10 +42,11 @@ type pruneSettings struct {
 
 func (k kind) pruneAction() plugin.RolloutAction {
 	return plugin.RolloutAction{
-		Long: `It sets spec.prune until all nodes have removed what the NodeConfig no longer
-declares, and restored what that had replaced. A deleted NodeConfig is created
-again for that time, with a rollout and with nothing in it. If the command is
-interrupted, the pruning goes on; run it again to finish.
+		Long: `This command sets spec.prune until all nodes have removed what the NodeConfig no
+longer declares, and have restored the originals. If the NodeConfig is already
+deleted, the command temporarily creates an empty one of the same name, with a
+rollout. If the command is interrupted, the nodes continue to prune; run the
+command again to finish.
 
 The exit codes are those of keel rollout status, and 16 if something was kept.`,
 		Example:  k.examples("prune", "--dry-run"),
@@ -206,7 +207,8 @@ func (p pruner) enable(ctx context.Context, nc *v1alpha1.NodeConfig) error {
 
 	switch {
 	case nc.Spec.Suspend, nc.Spec.Mode == v1alpha1.ModeAudit:
-		return report.Invalid(errors.New("no node changes while spec.suspend is true, or spec.mode is Audit"))
+		return report.Invalid(errors.New("cannot prune, because no node changes while spec.suspend is true or " +
+			"spec.mode is Audit"))
 	case p.isPlaceholder(nc) && nc.Spec.Rollout != nil:
 		nc.Spec.Rollout.Disruption = v1alpha1.Disruption(p.flags.Disruption)
 	case !nc.Spec.Prune:

@@ -30,16 +30,17 @@ type statusSettings struct {
 
 func (k kind) statusAction() plugin.RolloutAction {
 	return plugin.RolloutAction{
-		Long: `In a Kubernetes cluster, it follows the rollout until it completes or fails, and
-explains any wait.
+		Long: `In a Kubernetes cluster, this command follows the rollout until it completes or
+fails, and shows what the rollout is waiting for.
 
 The exit code is 0 if all selected nodes have the latest revision, 16 if the
 rollout has halted or stalled or nodes have failed, and 13 if it is still in
 progress when --timeout expires or with --watch=false. A selector that matches
 no node gives 0.
 
-For a deleted NodeConfig, it follows the pruning. If that one is not pruned, it
-says what has stayed on the nodes, and exits with 16.`,
+For a deleted NodeConfig, the command follows the pruning. If the NodeConfig was
+deleted without pruning, the command lists what remains on the nodes, and exits
+with 16.`,
 		Example:  k.examples("status", "--context production --timeout 1h"),
 		Settings: func() any { return &statusSettings{Watch: true} },
 		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
@@ -121,7 +122,7 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 	case counts.Matched == 0, progress.Is(v1alpha1.RolloutHalted), ready.Status == metav1.ConditionTrue && counts.Pending > 0:
 		return s.outcome(ctx, nc, policy)
 	case progress.Is(v1alpha1.RolloutStalled):
-		err := fmt.Errorf("the rollout has stalled: %s; to try at once, run: keel rollout retry %s",
+		err := fmt.Errorf("the rollout has stalled: %s; to retry now, run: keel rollout retry %s",
 			progress.Message, s.argument())
 		return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}
 	case progress != nil && progress.State != v1alpha1.RolloutFinished:

@@ -30,10 +30,13 @@ type undoSettings struct {
 
 func (k kind) undoAction() plugin.RolloutAction {
 	return plugin.RolloutAction{
-		Long: `In a Kubernetes cluster, it halts the rollout of the latest revision, and makes
-each node that this revision has changed restore its previous state from its own
-records, within the budgets. The object stays as it is, so this works while it
-is still in Git. Correct it afterwards, or lift the halt with keel rollout retry.
+		Long: `In a Kubernetes cluster, this command halts the rollout of the latest revision.
+Each node that the revision has changed then restores its previous state from
+its own records, within the budgets of the RolloutPolicy.
+
+The command does not edit the object, so it works even while the faulty version
+is still in Git. Afterwards, correct the object, or continue the rollout with
+keel rollout retry.
 
 The exit code is 0 if no node has the revision any more, 16 if something could
 not be undone, and 13 if nodes are still rolling back when --timeout expires.`,
@@ -58,7 +61,8 @@ func (s *session) undo(ctx context.Context, out io.Writer, flags *undoSettings) 
 		return s.withLeftovers(ctx, err)
 	}
 	if nc.Spec.Suspend {
-		return report.Invalid(errors.New("no node changes while spec.suspend is true: set spec.rollout.paused instead"))
+		return report.Invalid(errors.New("cannot undo, because no node changes while spec.suspend is true: " +
+			"set spec.rollout.paused instead"))
 	}
 
 	nodes, err := s.selectedNodes(ctx, nc)
@@ -186,7 +190,7 @@ func (s *session) awaitUndo(
 
 	switch {
 	case errors.Is(err, wait.ErrTimeout):
-		err = fmt.Errorf("the undo is not complete, and goes on: see keel rollout status %s", s.argument())
+		err = fmt.Errorf("the undo is not complete, and continues in the cluster: see keel rollout status %s", s.argument())
 		return &report.ExitError{Code: report.ExitIncomplete, Err: s.withCause(ctx, err)}
 	case err != nil:
 		return err
@@ -197,7 +201,7 @@ func (s *session) awaitUndo(
 		return &report.ExitError{Code: report.ExitFailed, Err: err}
 	}
 
-	_, err = fmt.Fprintf(out, "revision %s is undone; the %s still declares it, so correct that next\n",
+	_, err = fmt.Fprintf(out, "revision %s is undone; the %s still declares it, so correct that object next\n",
 		document.Printable(plan.revision), s.kind.name)
 
 	return err

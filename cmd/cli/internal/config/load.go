@@ -300,7 +300,7 @@ func (l *Loader) checkEnvironment(cmd *cobra.Command, section string) error {
 		}
 
 		if sectionOfEnv(name, sections(cmd.Root())) == section {
-			errs = append(errs, fmt.Errorf("environment variable %s: %s has no such setting%s",
+			errs = append(errs, fmt.Errorf("environment variable %s: the command %s has no such setting%s",
 				apidoc.Printable(name), section, Hint(name, mine)))
 			continue
 		}

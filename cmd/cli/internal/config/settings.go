@@ -329,7 +329,7 @@ func toDuration(raw any) (time.Duration, error) {
 	}
 
 	if duration < 0 {
-		return 0, fmt.Errorf("must not be negative, not %s", duration)
+		return 0, fmt.Errorf("must not be negative, but is %s", duration)
 	}
 
 	return duration, nil

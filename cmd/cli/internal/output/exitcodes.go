@@ -29,11 +29,12 @@ func ExitCodes() []ExitCodeInfo {
 		{
 			report.ExitUnreadable,
 			"unreadable",
-			"A document, a settings file, a restart record or the root is unreadable: missing, no permission, not YAML, empty, or with a repeated key.",
+			"A document, the settings file, a restart record or the root directory cannot be read. " +
+				"Possible causes are a missing or empty file, missing permissions, invalid YAML or a repeated key.",
 			false,
 		},
 		{report.ExitInvalid, "invalid", "A document or a setting is invalid. Every error is printed.", false},
-		{report.ExitSecret, "secret", "A referenced secret is missing, or others can read it.", false},
+		{report.ExitSecret, "secret", "A referenced secret file is missing, or other users can read the file.", false},
 		{report.ExitOutput, "output", "A result file could not be written.", false},
 		{6, "layer-invalid", "A layer's manifest is invalid.", true},
 		{7, "layer-mismatch", "A layer's tarball, chain or hash does not match.", true},
@@ -45,14 +46,15 @@ func ExitCodes() []ExitCodeInfo {
 		{
 			report.ExitIncomplete,
 			"incomplete",
-			"No drift was found, but a declared value is unknown. For inspect and jail-agent preflight: a required value is unknown. For rollout and status: something is still pending.",
+			"No drift was found, but a declared field could not be read. For inspect and jail-agent preflight: " +
+				"a required value could not be determined. For rollout and status: something is still pending.",
 			false,
 		},
 		{report.ExitDrift, "drift", "Drift was found. For jail-agent preflight: a prerequisite is missing. For status: there is a problem.", false},
 		{
 			report.ExitNeedsRoot,
 			"needs-root",
-			"Modifying the local host (root /) requires root. Nothing was changed.",
+			"The command must run as the root user to modify the local host. Nothing was changed.",
 			false,
 		},
 		{report.ExitFailed, "failed", "At least one action failed or was refused. Everything else was done.", false},
@@ -61,7 +63,7 @@ func ExitCodes() []ExitCodeInfo {
 		{19, "channel-expired", "A layer channel's pointer has expired.", true},
 		{20, "channel-rollback", "A layer channel's pointer is older than the one already seen.", true},
 		{21, "network-not-confirmed", "Confirming a network change was refused.", true},
-		{report.ExitNotify, "notify-failed", "No channel accepted the message.", false},
+		{report.ExitNotify, "notify-failed", "No notification channel accepted the message.", false},
 		{23, "mesh-token-invalid", "A mesh's join token is invalid.", true},
 		{24, "mesh-refused", "The mesh refused the node.", true},
 		{report.ExitNotFound, "not-found", "The agent has no object with that name.", false},

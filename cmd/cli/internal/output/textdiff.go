@@ -13,7 +13,7 @@ const maxShownLines = 40 // the limit for each diff, unless --verbose is given
 
 // TextSettings holds the flags that control text diffs.
 type TextSettings struct {
-	Verbose bool `flag:"verbose" usage:"show complete text diffs instead of the first 40 lines; diff also lists equal fields and hashes"`
+	Verbose bool `flag:"verbose" usage:"show complete text diffs instead of the first 40 lines; keel diff then also lists hashes and the fields without drift"`
 }
 
 // Diffs maps the path of a field to its unified diff, or to the reason why the diff is withheld.
@@ -65,7 +65,7 @@ func (d Diffs) Text(r drift.Result) string {
 func (s TextSettings) format(texts drift.Texts) string {
 	lines := report.TextDiff(texts)
 	if more := len(lines) - maxShownLines; more > 0 && !s.Verbose {
-		lines = append(lines[:maxShownLines], fmt.Sprintf("%d more lines: --verbose shows them\n", more))
+		lines = append(lines[:maxShownLines], fmt.Sprintf("%d more lines: use --verbose to show them\n", more))
 	}
 
 	return strings.Join(lines, "")

@@ -67,7 +67,7 @@ func TestText_isShortUnlessVerbose(t *testing.T) {
 	if n := strings.Count(whole, "\n"); n != 103 {
 		t.Errorf("%d lines with --verbose, want 103", n)
 	}
-	rest, ok := strings.CutSuffix(short, "63 more lines: --verbose shows them\n")
+	rest, ok := strings.CutSuffix(short, "63 more lines: use --verbose to show them\n")
 	if !ok || strings.Count(rest, "\n") != maxShownLines || !strings.HasPrefix(whole, rest) {
 		t.Errorf("got %s", short)
 	}

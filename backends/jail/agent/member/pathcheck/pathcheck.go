@@ -174,17 +174,20 @@ func (c *Checker) evaluate(p peer, answered map[echo]bool) clusterapi.BrokenPath
 	case slices.ContainsFunc(targets, answersLarge):
 	case slices.ContainsFunc(targets, answersSmall):
 		path.Partial = true
-		path.Cause = "large packets are lost: lower the MTU of both hosts' interfaces to that of the network between them"
+		path.Cause = "large packets are lost: lower the MTU of both hosts' interfaces to the MTU of the network " +
+			"between them"
 	case answersSmall(p.gateway()):
-		path.Cause = "the node answers, but its jails do not: let its firewall forward packets from and to keel0"
+		path.Cause = "the node answers, but its jails do not: configure the node's firewall to forward packets from " +
+			"and to keel0"
 	case !c.hasRoute(p.address):
 		path.Cause = fmt.Sprintf("there is no route to %s: give all nodes an advertise-addr of the same IP version", p.address)
 	case p.encrypted:
-		path.Cause = fmt.Sprintf("nothing returns through WireGuard: open UDP port %d on both nodes, also at the provider",
+		path.Cause = fmt.Sprintf("nothing returns through WireGuard: open UDP port %d on both nodes, "+
+			"and in the hosting provider's firewall",
 			clusterapi.TunnelPort)
 	default:
-		path.Cause = "the network or a firewall drops packets with the addresses of jails: " +
-			"allow those, or set network: wireguard on the control plane"
+		path.Cause = "the network or a firewall drops packets with the addresses of jails: allow these packets, " +
+			"or set network: wireguard on the control plane"
 	}
 
 	return path

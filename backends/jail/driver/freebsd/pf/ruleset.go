@@ -63,7 +63,8 @@ func (r Ruleset) Obstacle() (explanation string, closesPorts bool) {
 
 		switch {
 		case replacesTag(words):
-			return fmt.Sprintf("the pf rule '%s' closes published ports to its clients: add ! tagged %s to it", rule, Anchor), false
+			return fmt.Sprintf("the pf rule '%s' closes published ports to the clients that it matches: "+
+				"add ! tagged %s to the rule", rule, Anchor), false
 
 		case isQuick && isDefaultBlock(words) && !passesJails:
 			return fmt.Sprintf("the pf rule '%s' also blocks jails: remove quick, and make it the first filter rule", rule),

@@ -38,12 +38,13 @@ func Applies() (applies bool, explanation string, err error) {
 	}
 
 	if _, err := os.Lstat(disableFile); err == nil {
-		return false, "jails get no profile, because " + disableFile + " exists", nil
+		return false, "jails run without an AppArmor profile, because " + disableFile + " exists", nil
 	}
 
 	// Without securityfs, runc and crun would refuse to apply a profile.
 	if _, err := os.Stat(kernelDir); host.IsMissing(err) {
-		return false, "jails get no profile, because securityfs is not mounted at /sys/kernel/security", nil
+		return false, "jails run without an AppArmor profile, because securityfs is not mounted at /sys/kernel/security",
+			nil
 	}
 
 	return true, "", nil

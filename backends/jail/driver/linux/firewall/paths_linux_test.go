@@ -90,7 +90,7 @@ func TestPaths_onOneHost(t *testing.T) {
 	})
 
 	status := host.status()
-	for jail, want := range map[string]string{"blog": "jail db: add blog", "joiner": "192.0.2.254: give it a network"} {
+	for jail, want := range map[string]string{"blog": "jail db: add blog", "joiner": "192.0.2.254: add this jail to a network"} {
 		if got := status.Config.Policy.Explain(jail, status.Refusals); !strings.Contains(got, want) {
 			t.Errorf("the explanation for %s is %q, want %q", jail, got, want)
 		}

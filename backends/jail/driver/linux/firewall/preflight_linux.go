@@ -36,7 +36,8 @@ func (f *Firewall) Preflight(ctx context.Context, subnet netip.Prefix) (found Fi
 		return err
 	})
 	if err == nil && len(found.Blocked) == 0 {
-		err = errors.New("no test packet has entered the host: look for a tc filter or a routing rule that diverts them")
+		err = errors.New("no test packet has entered the host: look for a tc filter or a routing rule that " +
+			"diverts the packets")
 	}
 
 	return found, err
@@ -57,7 +58,7 @@ func (f *Firewall) probeWithoutJails(ctx context.Context, gateway netip.Prefix, 
 
 		defer func() { err = errors.Join(err, table.Delete(f.conn.Conn)) }()
 	case !loaded:
-		return nil, errors.New("it was changed or deleted: the agent restores it when it runs a jail")
+		return nil, errors.New("the table was changed or deleted: the agent restores the table when it runs a jail")
 	}
 
 	bridge, err := findOrAddBridge()
@@ -67,7 +68,8 @@ func (f *Firewall) probeWithoutJails(ctx context.Context, gateway netip.Prefix, 
 
 	if !slices.Contains(f.saved.Config.Bridges, apijail.DefaultBridge) {
 		if bridge.Attrs().Group != temporaryGroup {
-			return nil, fmt.Errorf("the interface %s exists, but no agent uses it: try again, or delete it", apijail.DefaultBridge)
+			return nil, fmt.Errorf("the interface %s exists, but no agent uses it: try again, or delete the interface",
+				apijail.DefaultBridge)
 		}
 
 		defer func() { err = errors.Join(err, netlink.LinkDel(bridge)) }()

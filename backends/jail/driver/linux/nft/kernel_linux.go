@@ -66,7 +66,7 @@ func (c *Conn) Generation() (uint32, error) {
 		}
 	}
 
-	return 0, errors.New("the kernel did not tell the generation of nftables")
+	return 0, errors.New("the kernel did not report the generation number of the nftables ruleset")
 }
 
 func attribute(message netlink.Message, kind uint16) []byte {

@@ -49,7 +49,7 @@ func (r Range) openOverlay(ctx context.Context, layers overlay.Overlay) (tree in
 			}
 
 			if err := layers.Mount(dir); err != nil {
-				return fmt.Errorf("mount an overlay of idmapped layers: %w: that needs Linux 5.19 or later", err)
+				return fmt.Errorf("mount an overlay of idmapped layers: %w: this feature needs Linux 5.19 or later", err)
 			}
 
 			if err := unix.Access(dir, unix.W_OK); errors.Is(err, unix.EROFS) {
@@ -122,7 +122,8 @@ func inOwnMountNamespace(f func() error) error {
 // changes nothing on the host.
 func Probe(ctx context.Context, dir string) error {
 	if IsNested() {
-		return errors.New("this host is a container with a user namespace, which its jails have to share: set hostUsers: true")
+		return errors.New("this host is a container with a user namespace, and its jails must share that namespace: " +
+			"set hostUsers: true")
 	}
 
 	var kernel unix.Utsname

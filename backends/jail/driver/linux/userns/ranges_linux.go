@@ -33,7 +33,8 @@ const (
 func (r Range) Check(ids ...int) error {
 	for _, id := range ids {
 		if r != 0 && id >= Size {
-			return fmt.Errorf("the ID %d is not among the %d of a user namespace: use a lower one, or set hostUsers: true", id, Size)
+			return fmt.Errorf("the ID %d is outside the %d IDs of a user namespace: use a lower ID, "+
+				"or set hostUsers: true", id, Size)
 		}
 	}
 
@@ -88,7 +89,7 @@ func (p Pool) Claim(jail string) (Range, error) {
 		}
 	}
 
-	return 0, fmt.Errorf("all IDs from %d to %d are in use: stop a jail, or remove them from %s",
+	return 0, fmt.Errorf("all IDs from %d to %d are in use: stop a jail, or remove ranges of these IDs from %s",
 		firstRange, lastRange+Size-1, strings.Join(p.Delegated, " and "))
 }
 

@@ -27,7 +27,7 @@ const (
 	timeout = 10 * time.Second
 )
 
-var errStuck = errors.New("it does not respond: kill the process " + program + ", which the agent then starts again")
+var errStuck = errors.New("the WireGuard interface does not respond: kill the process " + program + ", which the agent then starts again")
 
 // A Device configures the private key and the peers of the host's WireGuard interface. The zero value is ready for use.
 type Device struct {
@@ -67,7 +67,7 @@ func (d *Device) Configure(ctx context.Context, want driver.Mesh) error {
 func (d *Device) configure(want driver.Mesh) error {
 	key, err := wgtypes.NewKey(want.PrivateKey)
 	if err != nil {
-		return errors.New("this node has no key: join again with a token from keel cluster token --node")
+		return errors.New("this node has no WireGuard key: join again with a token from keel cluster token --node NAME")
 	}
 
 	client, err := wgctrl.New()
@@ -108,7 +108,7 @@ func (d *Device) configure(want driver.Mesh) error {
 func listen(client *wgctrl.Client) error {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{Port: clusterapi.TunnelPort})
 	if err != nil {
-		return fmt.Errorf("%w: stop the program that has this port", err)
+		return fmt.Errorf("%w: stop the program that uses this port", err)
 	}
 	_ = socket.Close()
 

@@ -25,14 +25,15 @@ func Check(ctx context.Context) error {
 
 	_, err := command.Exec{}.Run(ctx, command.Cmd{Argv: []string{program, "--version"}, Query: true})
 	if errors.Is(err, fs.ErrNotExist) {
-		return errors.New("the kernel has no WireGuard: install the package " + program)
+		return errors.New("the kernel does not support WireGuard: install the package " + program)
 	}
 	if err != nil {
 		return err
 	}
 
 	if _, err := os.Stat("/dev/net/tun"); err != nil {
-		return fmt.Errorf("%s needs a TUN device: %w: run modprobe tun, or ask the provider for one", program, err)
+		return fmt.Errorf("%s needs a TUN device: %w: run modprobe tun, or ask your hosting provider for a TUN device",
+			program, err)
 	}
 
 	return nil
@@ -49,7 +50,8 @@ func Link() (netlink.Link, error) {
 	}
 
 	if kind := link.Type(); kind != "wireguard" && kind != "tuntap" {
-		return nil, fmt.Errorf("interface %s is a %s: rename it", driver.TunnelInterface, kind)
+		return nil, fmt.Errorf("interface %s is a %s: rename it, because Keel needs this name for its "+
+			"WireGuard interface", driver.TunnelInterface, kind)
 	}
 
 	return link, nil

@@ -342,7 +342,7 @@ func TestDirectory_oneBadDocument(t *testing.T) {
 	d.poll(t)
 	const invalid = `line 10, column 14: spec.type: unknown handler "seting": use setting or write-only`
 	d.want(t, map[string]string{"a": "two", "b": "one (" + invalid + ")",
-		"c": "one (missing from a file with errors: " + invalid + ")"})
+		"c": "one (the NodeConfig is no longer found in its file, which has errors: " + invalid + ")"})
 	if d.poll(t) {
 		t.Error("changed although nobody wrote")
 	}
@@ -374,7 +374,7 @@ func TestDirectory_nameInTwoFiles(t *testing.T) {
 	d.poll(t)
 	configs := d.configs()
 	for i, other := range []string{"b.yaml", "a.yaml", "a.yaml"} {
-		want := "metadata.name: x is the name in " + filepath.Join(d.Dir, other) + " too, so none of them is applied: rename or remove one"
+		want := "metadata.name: x is also the name of a NodeConfig in " + filepath.Join(d.Dir, other) + ", so neither is applied: rename or remove one"
 		if got := nodeconfig.ErrorText(configs[i].Err); got != want || configs[i].Effective() != nil {
 			t.Errorf("%s: error %q, want %q", configs[i].Source, got, want)
 		}

@@ -24,7 +24,7 @@ type edit struct {
 func (e *edit) note(name string, err error) {
 	e.names[name] = true
 	if e.invalid == nil && err != nil {
-		e.invalid = fmt.Errorf("missing from a file with errors: %w", err)
+		e.invalid = fmt.Errorf("the NodeConfig is no longer found in its file, which has errors: %w", err)
 	}
 }
 
