@@ -373,7 +373,7 @@ func rejectUnknown(problems *document.Problems, at document.Path, h handler.Hand
 	for _, key := range unknown {
 		suggestion := cmp.Or(document.Typo(key, known), "one of "+strings.Join(known, ", "))
 		if len(known) == 0 {
-			suggestion = "none for this type"
+			suggestion = "no params for this type"
 		}
 
 		problems.Add(at.Key("params").Key(key), typo, suggestion)

@@ -67,14 +67,14 @@ func TestApply_output(t *testing.T) {
 			name:    "a noted drift is refused",
 			docs:    "kind: Note\nname: a\nwant: one\nremark: ask first\n",
 			want:    16,
-			wantOut: "error     a: write a \"one\": refused: cannot change text: ask first\n",
+			wantOut: "error     a: cannot change text: ask first\n",
 		},
 		{
 			name:    "a dry run shows refusals",
 			docs:    "kind: Note\nname: a\nwant: one\nremark: ask first\n",
 			args:    []string{"--dry-run"},
 			want:    16,
-			wantOut: "error     a: write a \"one\": refused: cannot change text: ask first\n",
+			wantOut: "error     a: cannot change text: ask first\n",
 		},
 		{
 			name:    "what can only be compared cannot be applied",

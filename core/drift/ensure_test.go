@@ -114,7 +114,7 @@ func TestEnsure(t *testing.T) {
 			plan: func(s *shelf) func(Report) ([]Step, error) {
 				return func(Report) ([]Step, error) { return []Step{s.set("a", "x")}, nil }
 			},
-			log: "observe plan", wantErr: "set a: refused: a is unknown: not observed",
+			log: "observe plan", wantErr: "a is unknown: not observed",
 		},
 		{
 			name: "a dry run reports what would be refused",
@@ -122,7 +122,7 @@ func TestEnsure(t *testing.T) {
 			plan: func(s *shelf) func(Report) ([]Step, error) {
 				return func(Report) ([]Step, error) { return []Step{s.set("a", "x")}, nil }
 			},
-			log: "observe plan", wantErr: "set a: refused: a is unknown: not observed",
+			log: "observe plan", wantErr: "a is unknown: not observed",
 		},
 		{
 			name: "drift that stays as it was is an error",

@@ -219,9 +219,9 @@ func immutableFlag(dir int, name string, _ bool) string {
 
 	switch {
 	case st.Attributes&unix.STATX_ATTR_IMMUTABLE != 0:
-		return "immutable (chattr -i to change it)"
+		return "immutable (to allow changes, run chattr -i)"
 	case st.Attributes&unix.STATX_ATTR_APPEND != 0:
-		return "append-only (chattr -a to change it)"
+		return "append-only (to allow changes, run chattr -a)"
 	}
 
 	return ""

@@ -233,9 +233,9 @@ func TestPut_fileIsMountedElsewhere(t *testing.T) {
 func TestTree_immutable(t *testing.T) {
 	parts.Need(t, "root", "chattr")
 	for _, tt := range []struct{ name, flag, path, hint string }{
-		{"file", "i", "f", "is immutable (chattr -i to change it)"},
-		{"file to append to", "a", "f", "is append-only (chattr -a to change it)"},
-		{"directory", "i", ".", "its directory is immutable (chattr -i to change it)"},
+		{"file", "i", "f", "is immutable (to allow changes, run chattr -i)"},
+		{"file to append to", "a", "f", "is append-only (to allow changes, run chattr -a)"},
+		{"directory", "i", ".", "its directory is immutable (to allow changes, run chattr -i)"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := t.TempDir() // on a disk

@@ -72,8 +72,8 @@ func TestTree_umask(t *testing.T) {
 func TestLock_immutable(t *testing.T) {
 	parts.Need(t, "root", "chattr")
 	for path, want := range map[string]string{
-		"run/keel/lock": "lock /run/keel/lock: is immutable (chattr -i to change it): operation not permitted",
-		"run":           "make directory /run/keel: its directory is immutable (chattr -i to change it): operation not permitted",
+		"run/keel/lock": "lock /run/keel/lock: is immutable (to allow changes, run chattr -i): operation not permitted",
+		"run":           "make directory /run/keel: its directory is immutable (to allow changes, run chattr -i): operation not permitted",
 	} {
 		root := t.TempDir() // on a disk
 		create(t, filepath.Join(root, path, "../x"), "", 0o600)

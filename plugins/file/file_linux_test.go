@@ -187,7 +187,7 @@ func TestEnsure_immutable(t *testing.T) {
 		{"path": "/etc/f", "content": "old", "mode": "0600"},
 		{"path": "/etc/f", "ensure": "absent"},
 	} {
-		predicted(t, root, params, "/etc/f", "is immutable (chattr -i to change it)")
+		predicted(t, root, params, "/etc/f", "is immutable (to allow changes, run chattr -i)")
 		before := contract.Snapshot(t, root)
 		changed, err := New().Ensure(t.Context(), call(t, root, params))
 		if changed || !errors.Is(err, os.ErrPermission) || !strings.Contains(err.Error(), "immutable") {
@@ -204,7 +204,7 @@ func TestEnsure_immutable(t *testing.T) {
 		{"path": "/etc/new/f", "content": "new"},
 		{"path": "/etc/g", "ensure": "absent"},
 	} {
-		predicted(t, root, params, params["path"], "its directory is immutable (chattr -i to change it)")
+		predicted(t, root, params, params["path"], "its directory is immutable (to allow changes, run chattr -i)")
 		refused(t, root, params, params["path"], "directory is immutable")
 	}
 	ensure(t, root, map[string]string{"path": "/etc/g", "content": "old", "mode": "0600"}, true) // in place

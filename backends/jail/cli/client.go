@@ -268,6 +268,8 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 	var text string
 	var timeout net.Error
 	switch {
+	case c.Context != "" && strings.Contains(err.Error(), "connection refused"):
+		text = at + "not running: start its service, or check the addresses in the context file"
 	case errors.Is(err, fs.ErrPermission):
 		text = at + "permission denied: run keel as root, or as the user of the agent"
 	case errors.Is(err, fs.ErrNotExist), strings.Contains(err.Error(), "connection refused"):

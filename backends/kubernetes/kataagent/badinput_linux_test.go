@@ -137,7 +137,7 @@ func TestTarget_oddHosts(t *testing.T) {
 			t.Cleanup(func() {
 				must(t, exec.CommandContext(context.WithoutCancel(t.Context()), "chattr", "-i", w.path()).Run())
 			})
-		}, "immutable (chattr -i to change it)"},
+		}, "immutable (to allow changes, run chattr -i)"},
 		{"read-only", "root", func(t *testing.T, w fixture) { mount(t, w, "ro") }, "read-only file system: remount it writable"},
 		{"its directory is a mount", "root", func(t *testing.T, w fixture) { mountAt(t, filepath.Dir(w.path()), "mode=755", "tmpfs") }, "is on another file system"},
 		{"the file is a mount", "root", func(t *testing.T, w fixture) {
