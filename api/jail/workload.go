@@ -9,7 +9,6 @@ import (
 	"maps"
 	"net/netip"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -572,10 +571,6 @@ func parameters() map[string]parameter {
 			since:       1,
 		},
 	}
-}
-
-func matches(pattern, text string) bool {
-	return regexp.MustCompile("^(" + pattern + ")$").MatchString(text)
 }
 
 // require records a problem with the code document.Invalid, unless ok is true.

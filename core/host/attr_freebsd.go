@@ -176,7 +176,7 @@ func immutableFlag(dir int, name string, replaced bool) string {
 	for _, f := range flags {
 		blocksChange := replaced || f.bits&(ufNoUnlink|sfNoUnlink) == 0
 		if st.Flags&f.bits != 0 && blocksChange {
-			return fmt.Sprintf("flagged %s (chflags no%s to change it)", f.name, f.name)
+			return fmt.Sprintf("flagged %s (to allow changes, run chflags no%s)", f.name, f.name)
 		}
 	}
 

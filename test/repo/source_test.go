@@ -88,6 +88,7 @@ var exceptions = map[string]string{
 	"backends/jail/storage/filework/child.go":            "gochecknoinits",   // likewise
 	"backends/jail/cli/compose/precompile/precompile.go": "gochecknoinits",   // likewise
 	"api/kata/parse.go":                                  "gochecknoglobals", // a cache of compiled patterns
+	"api/jail/patterns.go":                               "gochecknoglobals", // likewise
 	"backends/jail/cli/compose/load.go":                  "gochecknoglobals", // a lock for the global state of a library
 }
 

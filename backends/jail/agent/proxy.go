@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
@@ -32,6 +33,9 @@ func proxyCommand() plugin.Command {
 			if len(env.Args) != 2 {
 				return report.Invalid(errors.New("specify a socket and the agent's version"))
 			}
+
+			// Package heap has postponed the first collection, so that this process starts sooner.
+			time.AfterFunc(5*time.Second, debug.FreeOSMemory)
 
 			return proxy.Run(ctx, env.Args[0], env.Args[1], func() (net.Listener, error) {
 				return listen(ctx, env.Args[0], env.Log)

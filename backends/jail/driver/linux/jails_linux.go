@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -440,7 +441,11 @@ func stopSignal(text string) unix.Signal {
 func (j jails) waitUntilForked(ctx context.Context, name string, b bundle) (err error) {
 	defer wrap(&err, "wait for", "runc to start the command")
 
-	return startStopPoll().Until(ctx, func() (bool, error) {
+	// runc needs about 100 ms, so longer intervals would add a third to the start of each jail.
+	poll := startStopPoll()
+	poll.MaxInterval = 10 * time.Millisecond
+
+	return poll.Until(ctx, func() (bool, error) {
 		hasPID := readPID(j.dir(name)) != 0
 		pids, err := j.cgroups.processes(name + "/" + mainContainer)
 

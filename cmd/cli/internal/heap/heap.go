@@ -20,14 +20,23 @@ func init() { //nolint:gochecknoinits // main is too late
 
 	switch os.Args[1] {
 	case "apply", "compose", "diff", "validate":
-		runtime.MemProfileRate = 0 // these commands serve no memory profile
-
-		// Delay the first collection until the heap reaches 40 MiB. That collection runs the cleanup, which restores
-		// the default.
-		previous := debug.SetGCPercent(1000)
-		runtime.AddCleanup(new(*int), func(percent int) { debug.SetGCPercent(percent) }, previous)
+		postponeFirstCollection()
+	case "jail-agent":
+		// The first jail of a host waits for the proxy process to start. The proxy then collects its garbage itself.
+		if len(os.Args) > 2 && os.Args[2] == "proxy" {
+			postponeFirstCollection()
+		}
 	case "node-agent":
 		// The node agent takes memory away from the pods on every node, and is idle most of the time.
 		debug.SetGCPercent(60)
 	}
+}
+
+// postponeFirstCollection delays the first collection until the heap reaches 40 MiB. That collection runs a cleanup,
+// which restores the default.
+func postponeFirstCollection() {
+	runtime.MemProfileRate = 0 // these commands serve no memory profile
+
+	previous := debug.SetGCPercent(1000)
+	runtime.AddCleanup(new(*int), func(percent int) { debug.SetGCPercent(percent) }, previous)
 }
