@@ -137,6 +137,10 @@ func composeAlphabet() map[string]func(h *composeHistory, service string) {
 		"write a row":           (*composeHistory).writeRow,
 		"crash":                 (*composeHistory).crash,
 		"reboot":                (*composeHistory).reboot,
+
+		"fail a release":      (*composeHistory).failRelease,
+		"kill a release":      (*composeHistory).killRelease,
+		"roll a release back": (*composeHistory).rollBack,
 	}
 }
 
@@ -159,6 +163,7 @@ type composeHistory struct {
 	sites    map[string]*siteConfig
 	hasExtra bool
 	pages    map[int]string // by port, after the last step
+	releases int
 }
 
 func newComposeHistory(t *rapid.T, hosts hostPair) *composeHistory {
@@ -372,4 +377,80 @@ func (h *composeHistory) reboot(string) {
 
 	h.docker.eventually("docker ps")
 	h.keel.eventually("keel get jails")
+}
+
+// release starts to deploy a new password to all sites, and waits until both hosts serve it. Keel monitors the new
+// versions for the given time. The file is then restored, and the returned function deploys it to Docker, which has no
+// rollback of its own.
+func (h *composeHistory) release(monitor string) (rollDockerBack func()) {
+	h.compose("up -d")
+	h.comparePages()
+
+	up := "compose up -d --no-deps db web"
+	if h.hasExtra {
+		up += " extra"
+	}
+
+	h.releases++
+
+	previous := h.sites
+	h.sites = map[string]*siteConfig{}
+
+	for name, site := range previous {
+		next := *site
+		next.password = -h.releases // a rejected release cannot be repeated
+		next.more += "\n    deploy: {update_config: {failure_action: rollback, order: start-first, monitor: " + monitor + "}}"
+		h.sites[name] = &next
+	}
+
+	h.writeFile()
+	h.keel.sh("cd " + h.dir + "; rm -f status; (" + up + " && echo succeeded >status || echo failed >status) >printed 2>&1 </dev/null &")
+	h.docker.sh("cd " + h.dir + "; " + up)
+	h.comparePages()
+
+	// Keel excuses a crash while a database of the application is still starting.
+	h.keel.eventually("cd " + h.dir + "; compose ps db | grep -F '(healthy)'")
+
+	h.sites = previous
+	h.writeFile()
+
+	return func() { h.docker.sh("cd " + h.dir + "; " + up) }
+}
+
+// crashOnKeel crashes the new version of a site on Keel's host only.
+func (h *composeHistory) crashOnKeel(service string) {
+	if service == "extra" && !h.hasExtra {
+		service = "web"
+	}
+
+	h.request(keelAddress, h.sites[service].port, "crash")
+}
+
+func (h *composeHistory) failRelease(service string) {
+	rollDockerBack := h.release("5m")
+
+	h.crashOnKeel(service)
+	h.keel.eventually("cd " + h.dir + "; grep failed status; grep 'was rolled back' printed")
+
+	rollDockerBack()
+}
+
+// killRelease kills the client and the agent first. The next agent must then roll back by itself.
+func (h *composeHistory) killRelease(service string) {
+	rollDockerBack := h.release("5m")
+
+	h.keel.sh("pkill -KILL -f '^keel compose up'; systemctl kill -s KILL --kill-whom=main keel-jail-agent")
+	h.keel.eventually("cd " + h.dir + "; compose ps db | grep -F '(healthy)'")
+	h.crashOnKeel(service)
+
+	rollDockerBack()
+}
+
+func (h *composeHistory) rollBack(string) {
+	rollDockerBack := h.release("1s")
+
+	h.keel.eventually("grep succeeded " + h.dir + "/status")
+	h.keel.sh("cd " + h.dir + "; compose rollback")
+
+	rollDockerBack()
 }
