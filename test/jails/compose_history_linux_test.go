@@ -409,7 +409,7 @@ func (h *composeHistory) release(monitor string) (rollDockerBack func()) {
 	h.comparePages()
 
 	// Keel excuses a crash while a database of the application is still starting.
-	h.keel.eventually("cd " + h.dir + "; compose ps db | grep -F '(healthy)'")
+	h.keel.eventually("cd " + h.dir + "; compose ps --format {{.Health}} db | grep -x healthy")
 
 	h.sites = previous
 	h.writeFile()
@@ -440,7 +440,7 @@ func (h *composeHistory) killRelease(service string) {
 	rollDockerBack := h.release("5m")
 
 	h.keel.sh("pkill -KILL -f '^keel compose up'; systemctl kill -s KILL --kill-whom=main keel-jail-agent")
-	h.keel.eventually("cd " + h.dir + "; compose ps db | grep -F '(healthy)'")
+	h.keel.eventually("cd " + h.dir + "; compose ps --format {{.Health}} db | grep -x healthy")
 	h.crashOnKeel(service)
 
 	rollDockerBack()
