@@ -127,9 +127,13 @@ func (s *Snapshot) restoreFirewall(ctx context.Context, run command.Runner) erro
 // restoreNetwork restores the network layers in order. It reads each layer only after the previous layer is restored,
 // because removing an address also removes the routes that use it.
 func (s *Snapshot) restoreNetwork(ctx context.Context, run command.Runner) (errs error) {
+	// Without ip(8), all layers were read as empty. If the change has installed ip, the settings that appear now are not
+	// new. With ip, there is always a link, and an empty layer such as the IPv6 routes really was empty.
+	hadIP := len(s.Network["links"]) > 0
+
 	for _, l := range networkLayers() {
-		before := s.Network[l.name]
-		if len(before) == 0 {
+		before, wasRead := s.Network[l.name]
+		if !wasRead || (len(before) == 0 && !hadIP) {
 			continue
 		}
 

@@ -3,6 +3,7 @@ package netstate
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/core/command"
@@ -56,5 +57,28 @@ func TestAround_deletesNothingOfALayerThatWasUnreadable(t *testing.T) {
 
 	if err := new(Snapshot).Around(t.Context(), run, func() {}); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestAround_emptiesALayerThatWasEmpty(t *testing.T) {
+	for hadIP, links := range map[bool]string{true: `[{"ifname":"lo","flags":["UP"]}]`, false: ""} {
+		output := map[string]string{"ip -json link": links}
+		written := ""
+
+		run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+			written += string(c.Stdin)
+			return []byte(output[strings.Join(c.Argv, " ")]), nil
+		})
+
+		var s Snapshot
+		if err := s.SaveNetwork(t.Context(), run); err != nil {
+			t.Fatal(err)
+		}
+
+		output["ip -6 -oneline route show table all"] = "default dev eth0\n"
+
+		if err := s.Around(t.Context(), run, func() {}); err != nil || (written == "route delete default dev eth0\n") != hadIP {
+			t.Errorf("with ip installed before the change: %t; got %q, %v", hadIP, written, err)
+		}
 	}
 }
