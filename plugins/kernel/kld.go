@@ -86,6 +86,9 @@ func (m freebsdModule) loaded(ctx context.Context, run command.Runner) (bool, er
 	return false, nil
 }
 
+// kldunload is FreeBSD's equivalent of the script unload.
+const kldunload = `test -n "$` + handler.PruneVariable + `" || ! kldstat -q -n "$0.ko" || kldunload -n "$0.ko"`
+
 // ensure loads the module, and then writes its boot file. In this order, a module that cannot be loaded leaves no file
 // behind.
 func (m freebsdModule) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
@@ -102,8 +105,13 @@ func (m freebsdModule) ensure(ctx context.Context, c handler.Call) (changed bool
 	}
 
 	if loaded, _ := report.At(drift.Path{"loaded"}); loaded.Verdict == drift.Drift {
-		_, err := c.Run.Run(ctx, command.Cmd{Argv: []string{"kldload", "-n", m.spelling}, Live: true})
-		if err != nil {
+		load := []string{"kldload", "-n", m.spelling}
+
+		if err := c.RecordCommand(ctx, handler.Command{Do: load, Undo: []string{"sh", "-c", kldunload, m.spelling}}); err != nil {
+			return false, err
+		}
+
+		if _, err := c.Run.Run(ctx, command.Cmd{Argv: load, Live: true}); err != nil {
 			return false, err
 		}
 

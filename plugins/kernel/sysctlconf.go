@@ -204,6 +204,10 @@ func (s freebsdSysctl) ensure(ctx context.Context, c handler.Call) (changed bool
 	}
 
 	if live.value != s.value {
+		if err := s.recordUndo(ctx, c, live.value); err != nil {
+			return false, err
+		}
+
 		if err := s.set(ctx, c.Run, live.value); err != nil {
 			return false, err
 		}
@@ -214,6 +218,16 @@ func (s freebsdSysctl) ensure(ctx context.Context, c handler.Call) (changed bool
 	wrote, err := s.store(ctx, c)
 
 	return changed || wrote, err
+}
+
+// recordUndo records how to set the key back to the value before. The commands read the values from files, because a
+// value may be secret.
+func (s freebsdSysctl) recordUndo(ctx context.Context, c handler.Call, before string) error {
+	return c.RecordCommand(ctx, handler.Command{
+		Do:    []string{"sh", "-c", `awk -F '[ \t=]+' -v key="$0" '$1 == key' "$1" | sysctl -q -i -f /dev/stdin`, s.name(), sysctlConf},
+		Undo:  []string{"sysctl", "-q", "-i", "-f"},
+		Input: s.name() + `="` + before + "\"\n",
+	})
 }
 
 // set changes the value in the running kernel. If the kernel then reports a different value, for example a rounded one,

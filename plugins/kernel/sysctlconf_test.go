@@ -128,3 +128,31 @@ func TestKmod_takesAnUnknownFirewallForOneWithoutRules(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestUndo_revertsTheRunningKernelOfFreeBSD(t *testing.T) {
+	isLoaded := false
+
+	modules := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+		if isLoaded = isLoaded || c.Argv[0] == "kldload"; !isLoaded {
+			return nil, &command.ExitError{Code: 1}
+		}
+
+		return nil, nil
+	})
+
+	for want, tt := range map[string]struct {
+		kernel command.Runner
+		spec   handler.Spec
+	}{
+		"sysctl -q -i -f /": {&freebsdKernel{value: "1"}, handler.Spec{Handler: Sysctl{}, Params: set("kern.x", "2")}},
+		"kldunload":         {modules, handler.Spec{Handler: Kmod{}, Params: load("nullfs")}},
+	} {
+		root := t.TempDir()
+		contract.Files("etc/rc.subr", "")(t, root)
+
+		records, _ := contract.Recorded(t, root, tt.kernel, tt.spec)
+		if first := records[len(records)-1]; !strings.Contains(strings.Join(first.Command, " "), want) {
+			t.Errorf("got %q, want %q", first.Command, want)
+		}
+	}
+}

@@ -95,10 +95,8 @@ func (openrc) set(ctx context.Context, c handler.Call, want desired, setting str
 	name := strings.TrimSuffix(want.unit, ".service")
 	to := want.settings[setting]
 	switch {
-	case setting == active && to:
-		return live(ctx, c, "rc-service", "--", name, "start")
 	case setting == active:
-		return live(ctx, c, "rc-service", "--", name, "stop")
+		return setActive(ctx, c, name, to)
 	case to:
 		defaultLevel := levels()[2]
 		_, err := c.Tree.Symlink("/etc/init.d/"+name, path.Join(defaultLevel, name))
@@ -114,9 +112,17 @@ func (openrc) set(ctx context.Context, c handler.Call, want desired, setting str
 	return nil
 }
 
-// live runs a command that starts or stops a service.
-func live(ctx context.Context, c handler.Call, argv ...string) error {
-	_, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Live: true, Timeout: unitTimeout})
+// setActive starts or stops an OpenRC service.
+func setActive(ctx context.Context, c handler.Call, name string, to bool) error {
+	forth := []string{"rc-service", "--", name, verbFor(active, to)}
+	back := []string{"rc-service", "--", name, verbFor(active, !to)}
+
+	if err := c.RecordCommand(ctx, handler.Command{Do: forth, Undo: back, AfterFiles: !to}); err != nil {
+		return err
+	}
+
+	_, err := c.Run.Run(ctx, command.Cmd{Argv: forth, Live: true, Timeout: unitTimeout})
+
 	return err
 }
 

@@ -181,3 +181,22 @@ func TestFreeBSD_recordsTheUndoFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestOpenRC_recordsHowToUndoAStart(t *testing.T) {
+	state := "stopped"
+
+	run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+		if c.Argv[0] == "rc-service" {
+			state = "started"
+		}
+
+		return []byte("web = " + state + "\n"), nil
+	})
+
+	spec := handler.Spec{Handler: New(), Params: map[string]string{"unit": "web", active: "true"}}
+
+	records, _ := contract.Recorded(t, alpine(t), run, spec)
+	if len(records) != 1 || strings.Join(records[0].Command, " ") != "rc-service -- web stop" {
+		t.Errorf("got %+v", records)
+	}
+}
