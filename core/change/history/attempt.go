@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"errors"
 	"reflect"
 	"slices"
 
@@ -69,6 +70,32 @@ func (s *Store) Resolve(ctx context.Context, documents []string) error {
 	return s.editIndex(ctx, func(i *index) {
 		i.Unresolved = slices.DeleteFunc(slices.Clone(i.Unresolved), func(name string) bool { return slices.Contains(documents, name) })
 	})
+}
+
+// NoteLeft records what an undo has left of each part, and adds the documents of those parts to Unresolved.
+func (s *Store) NoteLeft(ctx context.Context, left map[Part]string) error {
+	if len(left) == 0 {
+		return nil
+	}
+
+	err := s.update(ctx, func(e *Entry) (changed bool) {
+		for _, d := range e.Documents {
+			if text, ok := left[Part{Number: e.Number, Document: d.Name}]; ok {
+				d.Left = text
+				changed = true
+			}
+		}
+
+		return changed
+	})
+
+	return errors.Join(err, s.editIndex(ctx, func(i *index) {
+		for part := range left {
+			if !slices.Contains(i.Unresolved, part.Document) {
+				i.Unresolved = append(i.Unresolved, part.Document)
+			}
+		}
+	}))
 }
 
 // interrupted finds the named documents whose change in the newest entry was interrupted, and maps each of them to the

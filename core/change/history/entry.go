@@ -74,6 +74,8 @@ type Document struct {
 
 	Result Result `json:"result,omitempty"`
 	Error  string `json:"error,omitempty"`
+	// Left says what keel undo has left on the host. It is only meaningful while Result is PartlyUndone.
+	Left string `json:"left,omitempty"`
 	// Watchdog is the name of the watchdog that may still roll the change back. It is empty once the outcome is
 	// decided.
 	Watchdog string `json:"watchdog,omitempty"`
@@ -138,6 +140,15 @@ func (d *Document) State() Result {
 	}
 
 	return d.Result
+}
+
+// Problem returns what an incomplete undo has left, or else Error.
+func (d *Document) Problem() string {
+	if d.Result == PartlyUndone && d.Left != "" {
+		return d.Left
+	}
+
+	return d.Error
 }
 
 // Document returns the document with the given name, or nil.

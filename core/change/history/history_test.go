@@ -308,6 +308,7 @@ func TestStore_storedFormat(t *testing.T) {
 			Journals:      []string{"/var/lib/keel/restart/motd.json"},
 			Result:        Failed,
 			Error:         "a.service failed",
+			Left:          "cannot be undone: command",
 			Watchdog:      "motd",
 			Repair:        true,
 			RetryOf:       1,

@@ -218,6 +218,7 @@ func TestUndo_runsOnlyCommandsThatAreSafe(t *testing.T) {
 
 	timed := trusted
 	timed.ConfirmWithin = "1h"
+	timed.Force = true // because change 3 is still in effect
 	f.undo(timed, "--confirm-within could not revert run", "2")
 
 	running := f.begin(applied, "", "")

@@ -209,7 +209,7 @@ func (q query) show(d display, e *history.Entry, effects map[string][]*host.Undo
 			Name:    doc.Name,
 			Source:  doc.Source,
 			Result:  doc.State(),
-			Error:   doc.Error,
+			Error:   doc.Problem(),
 			Repair:  doc.Repair,
 			RetryOf: doc.RetryOf,
 			Steps:   steps,

@@ -288,23 +288,45 @@ func (u *undo) recordOutcome(ctx context.Context, res drift.Result, number int) 
 	}
 
 	stays := map[string]bool{}
+	problems := map[string]error{}
+
 	for _, a := range u.plan.Actions() {
 		stays[a.Record.Document] = stays[a.Record.Document] || a.Stays()
+		problems[a.Record.Document] = errors.Join(problems[a.Record.Document], a.Problem())
 	}
 
 	results := map[history.Part]history.Result{}
+	left := map[history.Part]string{}
+
+	var accepted []string
 
 	for _, v := range u.versions {
-		result := history.Undone
+		part := history.Part{Number: v.Number, Document: v.Name}
+		results[part] = history.Undone
 
-		if stays[v.Name] || res.Err != nil {
-			result = history.PartlyUndone
-		} else if v.Result != history.Applied {
+		if problem := errors.Join(problems[v.Name], res.Err); problem != nil {
+			results[part] = history.PartlyUndone
+			left[part] = report.OneLine(problem)
+		}
+
+		if canContinue := stays[v.Name] || res.Err != nil; canContinue {
+			continue
+		}
+
+		if v.Result != history.Applied {
 			err = errors.Join(err, transaction.RemoveJournals(u.tree, v.Journals))
 		}
 
-		results[history.Part{Number: v.Number, Document: v.Name}] = result
+		// No later undo could do more, so --force ends the report in keel status.
+		if u.Force {
+			accepted = append(accepted, v.Name)
+		}
 	}
 
-	return errors.Join(err, u.store.SetResults(ctx, results), u.store.Reopen(ctx, u.entry.Undoes))
+	return errors.Join(err,
+		u.store.SetResults(ctx, results),
+		u.store.NoteLeft(ctx, left),
+		u.store.Resolve(ctx, accepted),
+		u.store.Reopen(ctx, u.entry.Undoes),
+	)
 }

@@ -225,3 +225,23 @@ func TestUndo_startsOnlyWhatAFailedChangeHasLeftDownUnderRC(t *testing.T) {
 		}
 	}
 }
+
+func TestUndo_recordsWhatItCannotUndo(t *testing.T) {
+	f := newFixture(t)
+	f.addRecord(host.UndoRecord{Irreversible: "command migrate"}, new(applied))
+
+	store := history.Open(f.Tree)
+
+	for _, force := range []bool{false, true} {
+		f.undo(undoSettings{Force: force}, "not undone completely", "1")
+
+		listed, err := f.command(historyCommand(f.backends()), &historySettings{}, []string{"1"})
+		if err != nil || !strings.Contains(listed, "partly undone") || !strings.Contains(listed, "cannot be undone: command migrate") {
+			t.Errorf("got %v:\n%s", err, listed)
+		}
+
+		if unresolved, err := store.Unresolved(); err != nil || (len(unresolved) == 0) != force {
+			t.Errorf("with force %t, keel status would report %q, %v", force, unresolved, err)
+		}
+	}
+}

@@ -223,21 +223,30 @@ func (p *Plan) runCommand(ctx context.Context, a *Action) error {
 // Problems returns an error for each change that was not undone.
 func (p *Plan) Problems() (errs []error) {
 	for _, a := range p.Actions() {
-		switch {
-		case a.Err != nil && a.Verb == Nothing:
-			errs = append(errs, fmt.Errorf("restore %s: %w", a.Object, a.Err))
-		case a.Err != nil:
-			errs = append(errs, a.Err)
-		case a.Stays():
-			errs = append(errs, fmt.Errorf("kept %s: %s", a.Object, a.Reason))
-		case a.Verb == Impossible && a.Reason != "":
-			errs = append(errs, fmt.Errorf("cannot be undone: %s: %s", a.Object, a.Reason))
-		case a.Verb == Impossible:
-			errs = append(errs, errors.New("cannot be undone: "+a.Object))
+		if err := a.Problem(); err != nil {
+			errs = append(errs, err)
 		}
 	}
 
 	return errs
+}
+
+// Problem says why the action has not undone its change, or returns nil.
+func (a *Action) Problem() error {
+	switch {
+	case a.Err != nil && a.Verb == Nothing:
+		return fmt.Errorf("restore %s: %w", a.Object, a.Err)
+	case a.Err != nil:
+		return a.Err
+	case a.Stays():
+		return fmt.Errorf("kept %s: %s", a.Object, a.Reason)
+	case a.Verb == Impossible && a.Reason != "":
+		return fmt.Errorf("cannot be undone: %s: %s", a.Object, a.Reason)
+	case a.Verb == Impossible:
+		return errors.New("cannot be undone: " + a.Object)
+	default:
+		return nil
+	}
 }
 
 // Overwritten returns the objects for which the plan overwrites a change that someone made after Keel's.
