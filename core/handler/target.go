@@ -287,5 +287,21 @@ func text(s Spec, r drift.Report) string {
 		return verb + " " + subject(s)
 	}
 
-	return verb + " " + subject(s) + " (" + strings.Join(fields, ", ") + ")"
+	return verb + " " + differingSubject(s, described, r) + " (" + strings.Join(fields, ", ") + ")"
+}
+
+// differingSubject is like subject. But if the resource has several objects whose fields are nested below their names,
+// such as a list of packages, it names the first object that differs.
+func differingSubject(s Spec, described Resource, r drift.Report) string {
+	for _, o := range described.Objects {
+		differs := func(f drift.Finding) bool {
+			return f.Verdict == drift.Drift && len(f.Path) > 1 && f.Path[0] == o.ID.Name
+		}
+
+		if len(described.Objects) > 1 && slices.ContainsFunc(r, differs) {
+			return o.ID.Short()
+		}
+	}
+
+	return subject(s)
 }

@@ -134,7 +134,7 @@ func (f *Forecast) mayResolve(s Step, found observation) bool {
 
 // Revise edits observed, an observation of the real host, to remove the obstacles that the earlier steps resolve.
 // Otherwise the dry run would advise the user to do something that the document already declares, such as creating a
-// group.
+// group. If a package or a script may resolve an obstacle, Revise only says that the real run decides.
 func (f *Forecast) Revise(ctx context.Context, s Step, observed drift.State) {
 	later := s.observe(ctx, f.draft).report
 	isUnit := s.manages(handler.KindUnit)
@@ -151,9 +151,20 @@ func (f *Forecast) Revise(ctx context.Context, s Step, observed drift.State) {
 			observed[i].Value = drift.Mismatch{Description: "another"}
 		case isResolved:
 			observed[i].Note = ""
+		case isUnknown && unknown.Kind == drift.Absent && f.isOpenEnded():
+			observed[i].Value = drift.Unknown{Kind: drift.Absent, Reason: undecided}
+		case field.Note != "" && (f.did.anyOf(ranScript) || (f.did.anyOf(installed) && !field.Conflict)):
+			observed[i].Note = undecided
 		}
 	}
 }
+
+// undecided replaces the advice about an obstacle that an earlier package or script may remove.
+const undecided = "decided in the real run, after the earlier package or script"
+
+// isOpenEnded reports whether a step has installed a package or run a script, which may provide anything that a later
+// step lacks.
+func (f *Forecast) isOpenEnded() bool { return f.did.anyOf(ranScript | installed) }
 
 // checkOwners returns an error if the ownership rule of host.View is certain to refuse the effect e on a path that the
 // step manages.
