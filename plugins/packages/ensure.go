@@ -184,6 +184,10 @@ func (j *job) change(ctx context.Context) error {
 		return err
 	}
 
+	if err := j.saveBaselines(ctx); err != nil {
+		return err
+	}
+
 	if release := j.selection(Unhold, blocked); release.Items != nil {
 		if err := j.do(ctx, release); err != nil {
 			return err

@@ -151,15 +151,8 @@ func (h Handler) PreviewPrune(ctx context.Context, req handler.Request, states [
 // the holds of the others. The added packages are removed in one transaction, because they may depend on each other.
 // They are removed first, because they may conflict with the packages that are installed again.
 func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) (removalErr error) {
-	if names := added(states); names != nil {
-		c.Params = handler.Replace(nil, map[string]string{
-			"names":   strings.Join(names, " "),
-			"ensure":  "absent",
-			"hold":    releaseHold(ctx, h, c.Request, states),
-			"manager": states[0]["manager"],
-		})
-
-		_, removalErr = h.Ensure(ctx, c)
+	if added(states) != nil {
+		removalErr = h.removeAdded(ctx, c, states)
 	}
 
 	for _, state := range slices.DeleteFunc(slices.Clone(states), handler.ObjectState.Absent) {
@@ -170,6 +163,33 @@ func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.O
 	}
 
 	return keptIfNeeded(removalErr)
+}
+
+// removeAdded removes the packages that Keel has added, together with their serviceDependencies.
+func (h Handler) removeAdded(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
+	names := added(states)
+
+	dependencies, err := serviceDependencies(ctx, c.Request, names)
+	if err != nil {
+		return err
+	}
+
+	c.Params = handler.Replace(nil, map[string]string{
+		"names":   strings.Join(slices.Concat(names, dependencies), " "),
+		"ensure":  "absent",
+		"hold":    releaseHold(ctx, h, c.Request, states),
+		"manager": states[0]["manager"],
+	})
+
+	if _, err := h.Ensure(ctx, c); err != nil {
+		return err
+	}
+
+	if dependencies != nil {
+		c.Note("also removed " + handler.Listed(dependencies) + ", which came with " + handler.Listed(names))
+	}
+
+	return removeBaselines(c, names)
 }
 
 // releaseHold returns the value of the parameter hold for a removal: "false" if one of the packages is held, and

@@ -113,3 +113,16 @@ func TestPreserveRewritten_onlyForAResolver(t *testing.T) {
 		}
 	}
 }
+
+func TestPlan_namesThePackageThatIsMissing(t *testing.T) {
+	root := t.TempDir()
+	contract.Files(fakeDatabase, "keel-rival 1-1\n")(t, root)
+
+	spec := handler.Spec{Handler: withFake(), Params: map[string]string{"names": "keel-rival keel-tool", "manager": "fake"}}
+	target := contract.Machine(t, root, newFakeMachine(root)).Target(spec)
+
+	steps, err := target.Plan(t.Context(), drift.Check(t.Context(), target).Before)
+	if err != nil || steps[0].Text != "ensure package keel-tool (keel-tool.version)" {
+		t.Errorf("got %+v, %v", steps, err)
+	}
+}

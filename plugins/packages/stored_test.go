@@ -17,6 +17,7 @@ func refreshedNow() string {
 
 func TestRecords_storedFormat(t *testing.T) {
 	statetest.Check(t, "node-agent", attempts+"nginx", recordFormat(), attemptRecord{Version: "1.28.0-r1"})
+	statetest.Check(t, "node-agent", baselineFile("redis"), baselineFormat(), baseline{Installed: []string{"bash"}})
 	statetest.Check(t, "node-agent", listsFile, recordFormat(), refreshRecord{
 		Time:    time.Date(2026, 10, 15, 12, 0, 0, 0, time.UTC),
 		Failure: "the mirror does not respond",

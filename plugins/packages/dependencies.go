@@ -1,0 +1,117 @@
+package packages
+
+import (
+	"context"
+	"errors"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// A baseline lists the packages that were installed before Keel installed a package with apt. Keel needs it to revert
+// the installation of a metapackage. For example, removing redis alone would leave redis-server running, but without
+// the password that is reverted together with the package.
+type baseline struct {
+	Installed []string `json:"installed"`
+}
+
+func baselineFormat() statefile.Format { return statefile.Format{Version: 1, MaxSize: maxConfig} }
+
+func baselineFile(name string) string { return path.Join("/var/lib/keel/packages", name+".json") }
+
+// saveBaselines stores a baseline for each package that the job is about to add.
+func (j *job) saveBaselines(ctx context.Context) (err error) {
+	if _, isApt := j.Tool.(apt); !isApt || j.want.absent {
+		return nil
+	}
+
+	var before baseline
+
+	for line := range strings.Lines(j.found[0].All) {
+		// The fields are name, architecture, status and version. See apt.Installed.
+		if fields := strings.Fields(line); len(fields) > 3 && !strings.ContainsAny(fields[2][1:], "nc") {
+			before.Installed = append(before.Installed, fields[0])
+		}
+	}
+
+	for _, f := range j.found {
+		if !f.Present && err == nil {
+			err = baselineFormat().Save(ctx, j.call.Tree.Own(), baselineFile(f.pin.name), before, host.Attr{Parents: 0o755})
+		}
+	}
+
+	return err
+}
+
+func removeBaselines(c handler.Call, names []string) (err error) {
+	for _, name := range names {
+		err = errors.Join(err, baselineFormat().Remove(c.Tree.Own(), baselineFile(name)))
+	}
+
+	return err
+}
+
+var (
+	aptRemoval  = regexp.MustCompile(`(?m)^Remv ([^\s:]+) `)
+	serviceFile = regexp.MustCompile(`(?m)/systemd/system/[^/\n]+\.service$|^/etc/init\.d/.`)
+)
+
+// serviceDependencies returns the dependencies that must be removed together with the named packages: those that came
+// with the packages, and that nothing else needs. It returns none unless one of them has a service, because libraries
+// and tools do no harm. It also returns none if one of them, such as sshd, lets administrators log in.
+func serviceDependencies(ctx context.Context, req handler.Request, names []string) ([]string, error) {
+	var baselines []baseline
+
+	for _, name := range names {
+		var b baseline
+
+		if err := baselineFormat().Load(req.Files, baselineFile(name), &b); err == nil {
+			baselines = append(baselines, b)
+		} else if !statefile.IsMissing(err) {
+			return nil, err
+		}
+	}
+
+	// If dpkg refuses the removal, apt would list the packages that need the named ones too.
+	if baselines == nil || (apt{}).checkRemoval(ctx, req, names) != nil {
+		return nil, nil //nolint:nilerr // the removal itself reports the refusal
+	}
+
+	unneededNow, nowErr := autoremovable(ctx, req, nil)
+	unneededThen, thenErr := autoremovable(ctx, req, names)
+
+	dependencies := slices.DeleteFunc(unneededThen, func(name string) bool {
+		isNew := slices.ContainsFunc(baselines, func(b baseline) bool { return !slices.Contains(b.Installed, name) })
+		return !isNew || slices.Contains(names, name) || slices.Contains(unneededNow, name)
+	})
+
+	givesAccess := func(name string) bool { return access.ProgramOf(req.Files, name) != "" }
+	if err := errors.Join(nowErr, thenErr); err != nil || len(dependencies) == 0 || slices.ContainsFunc(dependencies, givesAccess) {
+		return nil, err
+	}
+
+	files, err := query(ctx, req, append([]string{"dpkg-query", "-L", "--"}, dependencies...)...)
+	if err != nil || !serviceFile.MatchString(files) {
+		return nil, err
+	}
+
+	return dependencies, nil
+}
+
+// autoremovable returns the packages that apt-get autoremove would remove together with the named packages.
+func autoremovable(ctx context.Context, req handler.Request, names []string) (removed []string, _ error) {
+	argv := []string{"apt-get", "-q", "--simulate", "-o", "Dir::Log::Planner=", "autoremove", "--"}
+
+	out, err := query(ctx, req, append(argv, names...)...)
+	for _, match := range aptRemoval.FindAllStringSubmatch(out, -1) {
+		removed = append(removed, match[1])
+	}
+
+	return removed, err
+}
