@@ -22,7 +22,7 @@ func TestConfig_partialClaims(t *testing.T) {
 		"path: /etc/a, value: x": false, "path: '/etc/{{ .Node.Name }}', value: x": true, "path: /etc/a, value: '{{ .Node.Name }}'": false,
 	} {
 		doc := nodetest.Document("a", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: a}\nspec: {type: setting, params: {"+params+"}}\n")
-		if got := read(f.Env, []plugin.Doc{doc}).configs[0].partial; got != want {
+		if got := read(t.Context(), f.Env, []plugin.Doc{doc}).configs[0].partial; got != want {
 			t.Errorf("%s: vague %v, want %v", params, got, want)
 		}
 	}
@@ -33,7 +33,7 @@ func TestClaims_overlongPaths(t *testing.T) {
 	f := newFixture(t)
 	f.Env.Handlers.Register("file", filehandler.New())
 	long := managedFile("long", "path: "+strings.Repeat("/a", 100_000)+", content: a")
-	if set := read(f.Env, []plugin.Doc{long}); len(set.configs[0].claims) > 0 || set.configs[0].Err == nil {
+	if set := read(t.Context(), f.Env, []plugin.Doc{long}); len(set.configs[0].claims) > 0 || set.configs[0].Err == nil {
 		t.Errorf("%d claims, error %.100v: want none, and an error", len(set.configs[0].claims), set.configs[0].Err)
 	}
 }

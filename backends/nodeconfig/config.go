@@ -62,6 +62,8 @@ type Config struct {
 	inputs       string          // with a Rollout: digests of the spec and its data
 	retained     []handler.Claim // see Retaining
 	readOnly     string          // see ReadOnly
+	dir          string          // see plugin.Doc
+	folder       string          // see plugin.Doc
 	// The following fields are set by Resolve.
 	Excluded        bool
 	Leaving         bool // set instead of Excluded if the node has objects to prune

@@ -50,7 +50,7 @@ func killed(t *testing.T, journal string) {
 			if err != nil {
 				return drift.Result{Err: err}
 			}
-			c := read(env, []plugin.Doc{nodetest.Document("one.yaml", settingDoc+services)}).configs[0]
+			c := read(ctx, env, []plugin.Doc{nodetest.Document("one.yaml", settingDoc+services)}).configs[0]
 			return drift.Ensure(ctx, applier.Target("one", c), drift.Options{Hook: hook, Lock: func(ctx context.Context) (func(), error) {
 				return applier.Tree.Lock(ctx, "test")
 			}})

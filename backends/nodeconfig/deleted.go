@@ -2,12 +2,17 @@ package nodeconfig
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/service/systemd"
 )
@@ -96,6 +101,62 @@ func Tombstone(list *inventory.List, needsSlot bool) *Config {
 	}
 
 	c.leave(list)
+
+	return c
+}
+
+// deletedFromFolders returns a Tombstone for each NodeConfig that keel apply once found in one of the given folders, and
+// that is no longer among the given NodeConfigs. Like an agent, the tombstone prunes only if the NodeConfig asked for
+// that. Otherwise it reports the objects as orphaned.
+func (a *Applier) deletedFromFolders(ctx context.Context, given []*Config) (tombstones []*Config) {
+	folders := map[string]bool{}
+	isGiven := make(map[string]bool, len(given))
+
+	for _, c := range given {
+		if c == nil {
+			continue
+		}
+
+		isGiven[FileName(c.Name)] = true
+
+		if c.folder != "" {
+			folders[c.folder] = true
+		}
+	}
+
+	// A missing NodeConfig may be in an unreadable file, or in a document whose name is broken.
+	if len(folders) == 0 || a.env.ReadErr != nil || isGiven[FileName("")] {
+		return nil
+	}
+
+	lists, err := a.inventory().ListsExcept(isGiven)
+	if err != nil && !errors.Is(err, fs.ErrPermission) { // only root can read the lists
+		a.env.Note("inventory", "cannot tell whether NodeConfigs were deleted: "+err.Error())
+	}
+
+	for _, list := range lists {
+		contains := func(folder string) bool { return localfile.IsWithin(list.Owner.Folder, folder) }
+		isOpen := func(e inventory.Entry) bool { return e.Kept == "" || e.Pruned }
+
+		if slices.ContainsFunc(slices.Collect(maps.Keys(folders)), contains) && slices.ContainsFunc(list.Entries, isOpen) {
+			tombstones = append(tombstones, a.folderTombstone(ctx, list))
+		}
+	}
+
+	return tombstones
+}
+
+func (a *Applier) folderTombstone(ctx context.Context, list *inventory.List) *Config {
+	c := Tombstone(list, false)
+	c.folder = list.Owner.Folder
+	c.Spec.Prune = list.Owner.Prune
+
+	if list.Owner.Prune {
+		a.env.Note(c.Name, "this NodeConfig is no longer in "+c.folder+", and it asked to be pruned")
+	} else if len(a.OrphanedByDeletion(ctx, c.Name)) > 0 {
+		a.env.Note(c.Name, fmt.Sprintf("this NodeConfig is no longer in %s, but its objects remain: "+
+			"remove them with keel node prune %s, or accept them by adding --keep", c.folder, c.Name))
+	}
 
 	return c
 }

@@ -1,6 +1,7 @@
 package nodeconfig
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -15,9 +16,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// CollectFacts merges the facts of the host with the facts in a file. Both sources are optional. For Node facts the
-// file takes precedence, and for all other facts the host does. overridden lists the facts in the file that were
-// ignored.
+// CollectFacts merges the facts of the host with the facts in a file. Both sources are optional. If file is empty,
+// CollectFacts reads the host's own facts.DefaultFile, if that exists. For Node facts the file takes precedence, and for
+// all other facts the host does. overridden lists the facts in the file that were ignored.
 func CollectFacts(ctx context.Context, files *host.View, file string) (f facts.Facts, overridden []string, err error) {
 	f = facts.Empty()
 	if files != nil {
@@ -25,11 +26,22 @@ func CollectFacts(ctx context.Context, files *host.View, file string) (f facts.F
 		defer func() { f.AddHostDefaults(files) }()
 	}
 
-	if file == "" {
+	var data []byte
+
+	switch {
+	case file != "":
+		data, err = localfile.ReadEntry(ctx, file)
+	case files == nil:
 		return f, nil, nil
+	default:
+		file = facts.DefaultFile
+
+		data, err = files.Read(file, localfile.MaxFile)
+		if host.IsMissing(err) {
+			return f, nil, nil
+		}
 	}
 
-	data, err := localfile.ReadEntry(ctx, file)
 	if err != nil {
 		return f, nil, report.Exitf(report.ExitUnreadable, "facts %s: %w", file, err)
 	}
@@ -45,14 +57,14 @@ func CollectFacts(ctx context.Context, files *host.View, file string) (f facts.F
 // WarnOverridden logs the ignored values of a facts file.
 func WarnOverridden(log *slog.Logger, overridden []string, file string) {
 	for _, fact := range overridden {
-		log.Warn("ignoring fact from file: the host reports a different value", "fact", fact, "file", file)
+		log.Warn("ignoring fact from file: the host reports a different value", "fact", fact, "file", cmp.Or(file, facts.DefaultFile))
 	}
 }
 
 // factSettings holds the flags of keel node facts.
 type factSettings struct {
 	Root   string `flag:"root" usage:"root directory of the host"`
-	Facts  string `flag:"facts" usage:"file with additional facts"`
+	Facts  string `flag:"facts" usage:"file with additional facts; defaults to /etc/keel/facts.yaml of the host"`
 	Output string `flag:"output" short:"o" enum:"text|json" usage:"output format"`
 }
 
@@ -117,7 +129,7 @@ type fact struct {
 // factNames returns the requested facts, given with or without the leading dot, or all
 // facts if none is given.
 func factNames(args []string) (names []string, err error) {
-	all := facts.Names()
+	all := append(facts.Names(), facts.Vars)
 	for _, arg := range args {
 		name := strings.TrimPrefix(arg, ".")
 		if !slices.Contains(all, name) {

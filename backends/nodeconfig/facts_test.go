@@ -72,7 +72,8 @@ func TestFacts_text(t *testing.T) {
 		".Cluster.Name           " + nobody +
 		".Cluster.Platform       " + nobody +
 		".Cluster.Version        " + nobody +
-		".Cluster.Server         " + nobody
+		".Cluster.Server         " + nobody +
+		".Vars                   (empty)\n"
 	if diff := cmp.Diff(want, out); diff != "" {
 		t.Errorf("printed (-want +got):\n%s", diff)
 	}
@@ -107,7 +108,7 @@ func TestFacts_unusableFile(t *testing.T) {
 	}{
 		{filepath.Join(dir, "none"), report.ExitUnreadable, "facts " + filepath.Join(dir, "none") + ": no such file or directory"},
 		{bad, report.ExitInvalid, "facts " + bad + ": line 1, column 10: os.id: must be a string, write id: \"1\"\n" +
-			"facts " + bad + ": line 2: nodes: unknown key, is node meant? valid keys are node, os, kernel, cluster"},
+			"facts " + bad + ": line 2: nodes: unknown key, is node meant? valid keys are node, os, kernel, cluster, vars"},
 	} {
 		_, err := printed(t, "text", tt.file)
 		exit := (*report.ExitError)(nil)

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/service/restart"
 )
 
@@ -185,10 +186,10 @@ func (s *inventorySync) known(id string) inventory.Entry {
 func (s *inventorySync) owner() inventory.Owner {
 	switch {
 	case s.applier.Source != "":
-	case s.list.Owner.Source != "": // the CLI does not take the list over from an agent
+	case s.list.Owner.Source != "", s.config.Deleted: // the CLI does not take the list over from an agent
 		return s.list.Owner
 	default:
-		return inventory.Owner{Rollout: s.config.Rollout, AllowLockout: s.config.AllowLockout}
+		return s.cliOwner()
 	}
 
 	owner := inventory.Owner{Source: s.applier.Source, UID: s.config.UID, Prune: s.config.prunesOnDeletion()}
@@ -196,6 +197,20 @@ func (s *inventorySync) owner() inventory.Owner {
 		owner.Rollout = s.config.Rollout
 		owner.AllowLockout = s.config.AllowLockout
 	}
+
+	return owner
+}
+
+// cliOwner returns the owner of a list that only the CLI has written. The NodeConfig keeps its recorded folder when the
+// user applies only one file or one subfolder of that folder.
+func (s *inventorySync) cliOwner() inventory.Owner {
+	owner := inventory.Owner{Folder: s.config.folder, Rollout: s.config.Rollout, AllowLockout: s.config.AllowLockout}
+
+	if localfile.IsWithin(s.config.dir, s.list.Owner.Folder) {
+		owner.Folder = s.list.Owner.Folder
+	}
+
+	owner.Prune = owner.Folder != "" && s.config.prunesOnDeletion()
 
 	return owner
 }

@@ -1,11 +1,16 @@
 package nodeconfig
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"reflect"
 	"runtime"
 	"slices"
 	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
@@ -34,7 +39,7 @@ func Kind() plugin.Kind {
 
 // Settings holds the NodeConfig-specific flags of apply, diff and validate.
 type Settings struct {
-	Facts              string `flag:"facts" for:"apply|diff|validate" usage:"for NodeConfigs: file with additional facts"`
+	Facts              string `flag:"facts" for:"apply|diff|validate" usage:"for NodeConfigs: file with additional facts; apply and diff default to /etc/keel/facts.yaml of the host"`
 	AllowUnknownParams bool   `flag:"allow-unknown-params" for:"apply|diff|validate" usage:"for file and package NodeConfigs: accept an unknown parameter that resembles a known one"`
 	AllowLoss          bool   `flag:"allow-loss" for:"apply" usage:"for NodeConfigs: let pruning destroy a password or run an undo script, although not all documents of the host are given"`
 	NoRestart          bool   `flag:"no-restart" binding:"flag" for:"apply" usage:"for NodeConfigs: restart no services, and drop pending restarts; for building an image"`
@@ -53,10 +58,12 @@ func settings(env plugin.Env) Settings {
 // validate checks documents without a host, so it cannot detect conflicts through
 // symlinks. With --facts it also validates the rendered templates.
 func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
-	set := read(env, docs)
+	set := read(ctx, env, docs)
 
 	var factsErr error
-	if file := settings(env).Facts; file != "" {
+
+	file := settings(env).Facts
+	if file != "" {
 		var given facts.Facts
 		given, _, factsErr = CollectFacts(ctx, nil, file)
 		if factsErr == nil {
@@ -65,8 +72,7 @@ func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	}
 
 	errs := make([]error, len(docs))
-	registry := claims.NewRegistry(nil)
-	set.claim(registry)
+	conflicts := set.conflicts(file != "" && factsErr == nil)
 
 	for i, c := range set.configs {
 		if c == nil {
@@ -74,7 +80,7 @@ func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 			continue
 		}
 
-		errs[i] = report.Invalid(errors.Join(c.Err, registry.Conflict(set.id(i))))
+		errs[i] = report.Invalid(errors.Join(c.Err, conflicts[i]))
 		if errs[i] == nil {
 			errs[i] = factsErr
 		}
@@ -91,7 +97,7 @@ type documents struct {
 }
 
 // read validates the documents and checks for duplicates.
-func read(env plugin.Env, docs []plugin.Doc) documents {
+func read(ctx context.Context, env plugin.Env, docs []plugin.Doc) documents {
 	set := documents{configs: make([]*Config, len(docs)), data: make([]*DataDocument, len(docs))}
 	parsed := make([]v1alpha1.Document, len(docs))
 
@@ -104,9 +110,14 @@ func read(env plugin.Env, docs []plugin.Doc) documents {
 		parsed[i] = v1alpha1.Read(docs[i].Value)
 		if parsed[i].Data != nil {
 			set.data[i] = NewDataDocument(docs[i].Source, parsed[i])
-		} else {
-			set.configs[i] = newConfig(docs[i].Source, parsed[i], env.Handlers, typo)
+			return
 		}
+
+		ReadContentFiles(ctx, &parsed[i], docs[i].Dir)
+
+		set.configs[i] = newConfig(docs[i].Source, parsed[i], env.Handlers, typo)
+		set.configs[i].dir = docs[i].Dir
+		set.configs[i].folder = docs[i].Folder
 	})
 
 	for i, c := range set.configs {
@@ -134,12 +145,49 @@ func (d documents) id(i int) string {
 	return c.Name
 }
 
-// claim adds the claims of all NodeConfigs to the registry.
-func (d documents) claim(registry *claims.Registry) {
+// conflicts returns the conflict of each document, or nil. If the NodeConfigs have not been resolved for one host, it
+// is unknown which of them meet on a host. conflicts then checks each selector in turn, together with the NodeConfigs
+// that certainly select the same hosts. So NodeConfigs for "role: web" and "role: db" may manage the same file.
+func (d documents) conflicts(areResolved bool) []error {
+	errs := make([]error, len(d.configs))
+	checked := map[string]bool{}
+
+	for _, c := range d.configs {
+		if c == nil || checked[c.Spec.NodeSelector.String()] {
+			continue
+		}
+
+		checked[c.Spec.NodeSelector.String()] = true
+
+		registry := claims.NewRegistry(nil)
+		d.claim(registry, func(other *Config) bool { return areResolved || covers(other.Spec.NodeSelector, c.Spec.NodeSelector) })
+
+		for i, other := range d.configs {
+			if other != nil && errs[i] == nil {
+				errs[i] = registry.Conflict(d.id(i))
+			}
+		}
+	}
+
+	return errs
+}
+
+// covers reports whether the selector wide certainly matches every host that the selector narrow matches.
+func covers(wide, narrow *metav1.LabelSelector) bool {
+	wide = cmp.Or(wide, new(metav1.LabelSelector))
+	narrow = cmp.Or(narrow, new(metav1.LabelSelector))
+
+	hasSameExpressions := len(wide.MatchExpressions) == 0 || reflect.DeepEqual(wide.MatchExpressions, narrow.MatchExpressions)
+
+	return hasSameExpressions && labels.SelectorFromValidatedSet(wide.MatchLabels).Matches(labels.Set(narrow.MatchLabels))
+}
+
+// claim adds the claims of the included NodeConfigs to the registry.
+func (d documents) claim(registry *claims.Registry, includes func(*Config) bool) {
 	entries := make([]claims.Entry, 0, len(d.configs))
 
 	for i, c := range d.configs {
-		if c != nil {
+		if c != nil && includes(c) {
 			entries = append(entries, claims.Entry{ID: d.id(i), Claimant: c.Claimant()})
 		}
 	}
@@ -161,9 +209,9 @@ func (d documents) resolve(in Inputs, env plugin.Env) {
 	}
 }
 
-// targets returns a target for every NodeConfig, and for every invalid ConfigMap or Secret. A read-only command also
-// gets targets for the objects that pruning has kept. The targets share one Applier, whose Tree remains open because
-// the targets use it.
+// targets returns a target for every NodeConfig, for every invalid ConfigMap or Secret, and for every NodeConfig that
+// was deleted from a given folder. A read-only command also gets targets for the objects that pruning has kept. The
+// targets share one Applier, whose Tree remains open because the targets use it.
 func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	a, err := OpenApplier(env)
 	if err != nil {
@@ -174,7 +222,7 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 		a.Tree.RememberRoutes()
 	}
 
-	set := read(env, docs)
+	set := read(ctx, env, docs)
 
 	if file := settings(env).Facts; file != "" || set.dependOnHost() {
 		f, overridden, err := CollectFacts(ctx, &a.Tree.View, file)
@@ -186,7 +234,8 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 		set.resolve(Inputs{Facts: f, Find: set.find, Host: a}, env)
 	}
 
-	set.claim(a.Claims)
+	set.configs = append(set.configs, a.deletedFromFolders(ctx, set.configs)...)
+	set.claim(a.Claims, func(*Config) bool { return true })
 
 	a.cli = true
 	a.Verifier.Window = settings(env).StabilityWindow
@@ -195,9 +244,9 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 		a.listed, _ = a.inventory().Files() // each target reports the error when it loads its list
 	}
 
-	list := make([]drift.Target, len(docs))
+	list := make([]drift.Target, len(set.configs))
 
-	drift.Parallel(len(docs), runtime.GOMAXPROCS(0), func(i int) {
+	drift.Parallel(len(list), runtime.GOMAXPROCS(0), func(i int) {
 		switch c := set.configs[i]; {
 		case c != nil:
 			list[i] = a.Target(set.id(i), c)

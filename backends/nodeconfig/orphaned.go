@@ -61,6 +61,8 @@ func (s *inventorySync) observeOrphaned(ctx context.Context) (declared, observed
 		case s.prunes(e):
 			declared = append(declared, drift.Field{Path: path})
 			observed = append(observed, drift.Field{Path: path, Value: "no longer declared"})
+		case s.config.Deleted:
+			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: "orphaned, because its NodeConfig was deleted"}})
 		case s.prune:
 			declared = append(declared, drift.Field{Path: path, Value: drift.Skip{Reason: "orphaned, because when is false"}})
 		default:

@@ -72,7 +72,11 @@ func (s *inventorySync) prunesEarly() bool {
 // withPruned returns the units of a spec, together with the units of the entries that are to be pruned.
 func (s *inventorySync) withPruned(spec v1alpha1.NodeConfigSpec) restart.Units {
 	units := restart.Units{Restart: spec.Services, Reload: spec.Reload}
+	isReloaded := func(unit string) bool { return slices.Contains(spec.Reload, unit) }
+
 	for _, e := range s.toPrune() {
+		// If the spec now reloads a unit, the user no longer wants the restart that an earlier version listed.
+		e.Units.Restart = slices.DeleteFunc(slices.Clone(e.Units.Restart), isReloaded)
 		units = units.With(e.Units)
 	}
 
@@ -295,7 +299,9 @@ func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decisio
 
 	// An agent has all documents, so no object can have moved unseen. With keel node prune, the user has explicitly
 	// asked for the pruning.
-	hasConsent := !inv.applier.cli || inv.config.Deleted || settings(inv.applier.env).AllowLoss
+	isRequested := inv.config.Deleted && inv.config.folder == ""
+
+	hasConsent := !inv.applier.cli || isRequested || settings(inv.applier.env).AllowLoss
 	if preview.Loss != "" && len(notGiven) > 0 && !hasConsent {
 		err = &LossError{Label: group[0].Label, Loss: preview.Loss, NotGiven: notGiven}
 	}
@@ -320,10 +326,49 @@ func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []deci
 			return nil, nil, err
 		}
 
+		if one.acts() && p.configuresKeptPackage(ctx, d, e) {
+			one.restoration.Decline("a package stays, and would run without this")
+		}
+
 		all = append(all, one)
 	}
 
 	return all, d.owners.notGiven, nil
+}
+
+// configuresKeptPackage reports whether e may protect a service that pruning cannot remove, for example with a
+// password. That is so if e is a file that a service reads, and the packages that were declared before e must stay
+// because other packages need them. A file that grants access is always pruned.
+func (p pruner) configuresKeptPackage(ctx context.Context, d decider, e inventory.Entry) bool {
+	if file := e.Claim.Location(); file == "" || len(e.Units.All()) == 0 || accounts.IsAccessFile(file) {
+		return false
+	}
+
+	var packages []decision
+
+	isEarlier := true
+	followsPackage := false
+
+	for _, other := range p.inv.toPrune() {
+		isEarlier = isEarlier && other.ID != e.ID
+
+		if other.Claim.Kind != handler.KindPackage || other.Absent || other.Pruned {
+			continue
+		}
+
+		if one, err := d.decide(ctx, other); err == nil && one.acts() { // the package's own step reports an error
+			packages = append(packages, one)
+			followsPackage = followsPackage || isEarlier
+		}
+	}
+
+	if !followsPackage {
+		return false
+	}
+
+	_, err := inventory.PreviewOf(ctx, acting(packages))
+
+	return err == nil && packages[0].restoration.Stays()
 }
 
 func acting(decisions []decision) (restorations []*inventory.Restoration) {

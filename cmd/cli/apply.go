@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tlspu/keel/cmd/cli/internal/output"
+	"github.com/tlspu/keel/core/change/lastpass"
 	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -56,7 +57,8 @@ passed their checks, and --wait begins once all are stored.
 Each change to this host goes into keel history, and keel undo reverts it.
 One that would leave no administrator able to log in is refused. A NodeConfig
 with spec.rollout is rolled back unless it passes its health checks. At an SSH
-terminal, a change to sshd, a firewall or the network waits for keel confirm.
+terminal, a change to sshd, SSH keys, sudo, a firewall or the network waits for
+keel confirm.
 
 A blocked document, for example one waiting for the package manager's lock, is
 retried until it succeeds or times out. It does not delay the others.
@@ -142,7 +144,35 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 		delete(remote, backend)
 	}
 
+	run.recordPass(ctx, docs)
+
 	return run.finish(ctx)
+}
+
+// recordPass stores the outcome for keel status, if the documents came from a folder and may concern this host. A
+// folder declares the state of the host, whereas a single file may be an experiment that the user has given up.
+func (run *applyRun) recordPass(ctx context.Context, docs []document) {
+	at := slices.IndexFunc(docs, func(d document) bool { return d.doc.Folder != "" })
+	if at < 0 || run.tree == nil || run.DryRun {
+		return
+	}
+
+	pass := lastpass.Record{Time: run.now(), Folder: docs[at].doc.Folder, Failed: map[string]string{}}
+
+	for _, r := range run.results.List {
+		isUnreadable := slices.ContainsFunc(docs, func(d document) bool { return d.err != nil && d.doc.Source == r.Target })
+
+		switch {
+		case isUnreadable:
+			pass.Unreadable = append(pass.Unreadable, r.Target+": "+r.Error)
+		case r.Result != report.Changed && r.Result != report.Unchanged:
+			pass.Failed[r.Target] = cmp.Or(r.Error, "the command was interrupted")
+		}
+	}
+
+	if err := lastpass.Save(context.WithoutCancel(ctx), run.tree, pass); err != nil {
+		run.warn(pass.Folder, "keel status will not know the result of this command: "+err.Error())
+	}
 }
 
 // applyRun holds the state of one apply invocation.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -119,9 +120,16 @@ func kindHint(names []string) string {
 
 // open reads one argument of -f.
 func (r documentReader) open(ctx context.Context, name string) ([]document, error) {
+	absolute, err := filepath.Abs(name)
+	if err != nil {
+		return nil, err
+	}
+
 	info, err := os.Stat(name)
-	if err == nil && info.IsDir() && name != "-" {
-		return r.openDirectory(ctx, name)
+
+	isOnDisk := err == nil && name != "-"
+	if isOnDisk && info.IsDir() {
+		return r.openDirectory(ctx, name, absolute)
 	}
 
 	data, err := localfile.ReadInput(ctx, name, r.stdin)
@@ -129,13 +137,26 @@ func (r documentReader) open(ctx context.Context, name string) ([]document, erro
 		return nil, err
 	}
 
-	return split(localfile.InputName(name), data)
+	docs, err := split(localfile.InputName(name), data)
+	if isOnDisk && info.Mode().IsRegular() {
+		locate(docs, absolute, "")
+	}
+
+	return docs, err
 }
 
-// openDirectory reads the document files of a directory concurrently. A file that is unreadable or invalid becomes a
-// document with an error, and the other files are still read.
-func (r documentReader) openDirectory(ctx context.Context, name string) ([]document, error) {
-	files, err := listDirectory(name)
+// locate sets plugin.Doc.Dir and plugin.Doc.Folder for the documents of a file.
+func locate(docs []document, file, folder string) {
+	for i := range docs {
+		docs[i].doc.Dir = filepath.Dir(file)
+		docs[i].doc.Folder = folder
+	}
+}
+
+// openDirectory reads the document files of a directory and its subdirectories concurrently. A file that is unreadable
+// or invalid becomes a document with an error, and the other files are still read.
+func (r documentReader) openDirectory(ctx context.Context, name, absolute string) ([]document, error) {
+	files, err := localfile.ListDocuments(name)
 	if err != nil {
 		return nil, err
 	}
@@ -156,6 +177,9 @@ func (r documentReader) openDirectory(ctx context.Context, name string) ([]docum
 		if err != nil {
 			found[i] = []document{unreadable(files[i], err)}
 		}
+
+		relative, _ := filepath.Rel(name, files[i]) // cannot fail, because the file's path begins with name
+		locate(found[i], filepath.Join(absolute, relative), absolute)
 	})
 
 	return slices.Concat(found...), ctx.Err()

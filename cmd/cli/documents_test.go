@@ -131,6 +131,7 @@ func TestDocuments_directory(t *testing.T) {
 		`DIR/docs/empty.yaml|2|file is empty`,
 		`DIR/docs/link.yaml|Note|1 map[kind:Note]`,
 		`DIR/docs/pipe.yaml|2|is a pipe, not a regular file`,
+		`DIR/docs/sub/h.yaml|Note|1 map[kind:Note]`,
 		`DIR/docs/zero.yaml|2|is neither a regular file nor a pipe`,
 	}
 	if diff := cmp.Diff(want, listed(docs, f.dir)); diff != "" {

@@ -8,6 +8,7 @@
 //   - revert restores files, accounts and services from an undo log, for both a rollback and keel undo.
 //   - netstate saves and restores the firewall and the network configuration of the running kernel.
 //   - forecast simulates the steps of a dry run, and finds the steps that the real run would refuse.
+//   - lastpass stores the outcome of the last pass over a folder of documents, for keel status.
 //   - historycmd implements keel history, keel undo and keel confirm.
 //
 // For example, keel apply of a NodeConfig with spec.rollout opens a transaction, which starts the watchdog and records

@@ -11,7 +11,8 @@ type Describer interface {
 }
 
 // Param describes one parameter, for help, docs, warnings and keel explain. Kind is one
-// of string, text, bool, int, duration, mode, path, user, list, enum:a|b|c.
+// of string, text, bool, int, duration, mode, path, user, list, enum:a|b|c, file. A parameter of the kind file names a
+// content file, and is replaced with that content before the handler runs.
 type Param struct {
 	Name     string
 	Kind     string

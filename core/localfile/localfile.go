@@ -153,6 +153,53 @@ func IsDocument(name string) bool {
 	return false
 }
 
+// ContentFolder is the name of the subfolders that ListDocuments skips. They hold the content of managed files, which
+// may be YAML or JSON too.
+const ContentFolder = "files"
+
+// ListDocuments returns the paths of the document files in a folder and its subfolders, in the order of their names. It
+// follows symlinks, and skips hidden entries and every ContentFolder.
+//
+// If a subfolder is unreadable, ListDocuments returns no files at all. The caller would otherwise conclude that the
+// documents of that subfolder were deleted.
+func ListDocuments(folder string) (files []string, _ error) {
+	entries, err := os.ReadDir(folder)
+	if err != nil {
+		return nil, Cause(err)
+	}
+
+	for _, e := range entries {
+		path := filepath.Join(folder, e.Name())
+
+		switch {
+		case IsDocument(e.Name()):
+			files = append(files, path)
+		case e.Name() != ContentFolder && !strings.HasPrefix(e.Name(), ".") && mayBeFolder(path):
+			below, err := ListDocuments(path)
+			if err != nil {
+				return nil, fmt.Errorf("subfolder %q: %w", e.Name(), err)
+			}
+
+			files = append(files, below...)
+		}
+	}
+
+	return files, nil
+}
+
+// mayBeFolder reports whether path is a folder, or is of an unknown type, like a dangling symlink.
+func mayBeFolder(path string) bool {
+	info, err := os.Stat(path)
+	return err != nil || info.IsDir()
+}
+
+// IsWithin reports whether path is the folder or lies below it. It only compares the names, which must both be
+// absolute. An empty name is within nothing, and contains nothing.
+func IsWithin(path, folder string) bool {
+	relative, err := filepath.Rel(folder, path)
+	return err == nil && folder != "" && filepath.IsLocal(relative)
+}
+
 // Cause returns an error without its path and system call, for messages that already
 // name the file.
 func Cause(err error) error {

@@ -106,3 +106,16 @@ func TestWriteFile_writesThroughNoLink(t *testing.T) {
 		}
 	}
 }
+
+func TestListDocuments_takesNoUnreadableSubfolderForAnEmptyOne(t *testing.T) {
+	for _, target := range []string{"nowhere", "."} {
+		dir := t.TempDir()
+		if err := os.Symlink(target, dir+"/web"); err != nil {
+			t.Fatal(err)
+		}
+
+		if files, err := localfile.ListDocuments(dir); err == nil {
+			t.Errorf("a symlink to %s: got %q", target, files)
+		}
+	}
+}

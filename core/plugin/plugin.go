@@ -20,6 +20,11 @@ type Doc struct {
 	Source string
 	// Value is the content, with positions in the file.
 	Value *document.Value
+	// Dir is the absolute path of the directory that contains the document's file. It is empty for a pipe.
+	Dir string
+	// Folder is the absolute path of the folder that the user named, if the document was found in that folder or in one
+	// of its subfolders. It is empty if the user named the file itself.
+	Folder string
 }
 
 // A Kind describes a type of document that a backend supports, such as NodeConfig or Jail, with the functions that

@@ -59,6 +59,16 @@ func fileParams() []handler.Param {
 			Help: `The content in base64 (standard alphabet, with padding), for bytes that YAML cannot hold.`,
 		},
 		{
+			Name: "contentFile",
+			Kind: "file",
+			Help: `Instead of content: a text file below the directory of the document, as in "files/nginx.conf". Its text is used as it is. Not available in a cluster.`,
+		},
+		{
+			Name: "templateFile",
+			Kind: "file",
+			Help: `Like contentFile, but the text is rendered as a template.`,
+		},
+		{
 			Name: "mode",
 			Kind: "mode",
 			Help: `Permissions in octal, as in "0644", without special bits. If omitted, new and replaced content gets 0644 (0600 when it is sensitive), and a file whose content is right keeps its mode.`,

@@ -124,6 +124,14 @@ func (p *params) present() bool {
 }
 
 func (p *params) content(want *desired) {
+	// nodeconfig.ReadContentFiles has replaced these parameters if the document came from a file.
+	for _, key := range []string{"contentFile", "templateFile"} {
+		if _, set := p.Params[key]; set {
+			p.Fail(key, "needs a document that Keel reads from a file: in a cluster or a pipe, use content with a ConfigMap")
+			return
+		}
+	}
+
 	_, hasText := p.Params["content"]
 	_, hasBase64 := p.Params["contentBase64"]
 

@@ -72,7 +72,9 @@ func TestSamples_areValid(t *testing.T) {
 	}
 	samples, err := filepath.Glob("../../deploy/kubernetes/samples/*.yaml")
 	documents := 0
+	validate := []string{"validate", "--config", settings} // the recipes in the subfolder need more facts
 	for _, name := range samples {
+		validate = append(validate, "-f", name)
 		text, readErr := os.ReadFile(name)
 		err = errors.Join(err, readErr)
 		documents += strings.Count("\n"+string(text), "\nkind: ")
@@ -81,7 +83,7 @@ func TestSamples_areValid(t *testing.T) {
 		t.Fatalf("%d samples: %v", documents, err)
 	}
 	for _, args := range [][]string{nil, {"--facts", facts}} {
-		cmd := exec.Command(bin, append([]string{"validate", "-f", "../../deploy/kubernetes/samples", "--config", settings}, args...)...)
+		cmd := exec.Command(bin, append(validate, args...)...)
 		out, err := cmd.CombinedOutput()
 		if n := strings.Count(string(out), ": ok\n"); err != nil || n != documents || n != strings.Count(string(out), "\n") {
 			t.Errorf("keel validate %v: %v, %d documents are ok, want %d\n%s", args, err, n, documents, out)

@@ -54,7 +54,7 @@ func withSamples(t *testing.T, which string) (dir, script string) {
 	}
 
 	// This finds the conflicts between any two of them.
-	validate := exec.Command(dir+"/keel", "validate", "-f", dir+"/samples", "-f", dir+"/samples/recipes")
+	validate := exec.Command(dir+"/keel", "validate", "-f", dir+"/samples")
 	if out, err := validate.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

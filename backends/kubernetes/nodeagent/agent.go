@@ -20,6 +20,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/change/lastpass"
 	"github.com/tlspu/keel/core/daemon"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -58,7 +59,8 @@ type agent struct {
 	hasOrphans bool
 	// orphansTime is when publishOrphans last looked for such objects.
 	orphansTime time.Time
-	candidates  []string // NodeConfigs that may need an update
+	candidates  []string        // NodeConfigs that may need an update
+	lastPass    lastpass.Record // what recordPass has stored last
 }
 
 // newAgent validates the settings and opens the host and the backend.
@@ -148,6 +150,7 @@ func (a *agent) reconcile(ctx context.Context) error {
 	defer a.files.watch.Close()
 
 	err := a.prepare(ctx).Run(ctx)
+	a.recordPass(ctx, lastpass.Stopped)
 
 	if ctx.Err() != nil {
 		a.env.Log.Info("agent stopped")
@@ -302,6 +305,7 @@ func (a *agent) sync(ctx context.Context) error {
 	a.health.SetReady(a.catalog.ready(), errors.Join(a.catalog.err(), a.backend.store.Err()))
 	a.metrics.FactsCollected(a.catalog.facts.collected)
 	a.backend.updateMetrics(a.catalog)
+	a.recordPass(ctx, lastpass.Running)
 
 	return ctx.Err()
 }
@@ -346,6 +350,12 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 	o, ok := a.runner.finish(ctx, res)
 	if !ok {
 		return
+	}
+
+	// A failed run may have written files without completing a step, or may have been rolled back. Those writes must
+	// not look like the edits of another program, which would trigger a run at once and hide the real error.
+	if res.Err != nil && !isFinal(res.Err) {
+		a.files.accept(&a.runner.host.Tree.View, o.Target)
 	}
 
 	a.scheduler.finished(o)

@@ -34,7 +34,7 @@ type settings struct {
 	Status           string   `flag:"status" enum:"map|node" usage:"write results to each NodeConfig (map, the default) or to one NodeState per node (kubernetes)"`
 
 	ConfigDir string `flag:"config-dir" usage:"directory of NodeConfig files; defaults to /etc/keel/nodeconfigs (dir)"`
-	Facts     string `flag:"facts" usage:"file with additional facts; for templates and selectors (dir)"`
+	Facts     string `flag:"facts" usage:"file with additional facts; for templates and selectors; defaults to /etc/keel/facts.yaml of the host (dir)"`
 	StateDir  string `flag:"state-dir" usage:"directory for the state of the daemon; holds status files, and is not relative to host-root; defaults to /var/lib/keel/node-agent (dir)"`
 
 	MetricsAddr string `flag:"metrics-addr" usage:"address for /metrics; 0 disables it; defaults to :8080 (kubernetes) or 0 (dir)"`

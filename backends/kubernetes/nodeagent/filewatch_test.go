@@ -1,6 +1,7 @@
 package nodeagent
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -39,5 +40,29 @@ func TestRepair_backsOffAndRecovers(t *testing.T) {
 	for range 2 { // the count starts again
 		edit()
 		f.Restarts(t, "daemon-reload", "restart a.service")
+	}
+}
+
+func TestRepair_doesNotTakeARollbackForAnEdit(t *testing.T) {
+	f := newDirFixture(t)
+	f.pass(t)
+	f.agent.files.enable(f.Env.Log, func() {})
+	t.Cleanup(f.agent.files.watch.Close)
+
+	// A failed change to keys is rolled back at once, which writes the file again.
+	*f.Handler.Fail = errors.New("no such package")
+	f.write(t, "one.yaml", strings.Replace(nodetest.Doc("one", "key"), "/etc/one", "/etc/authorized_keys", 1))
+
+	for range 30 {
+		f.agent.files.fired.Store(true) // inotify may take a moment
+		f.later(t, pollInterval)
+
+		if s := f.status(t, "one"); s.Reason != v1alpha1.ReasonFailed || !strings.Contains(s.Message, "no such package") {
+			t.Fatalf("got %+v", s)
+		}
+	}
+
+	if calls := f.Handler.Calls.Load(); calls > 6 {
+		t.Errorf("%d attempts in a minute", calls)
 	}
 }

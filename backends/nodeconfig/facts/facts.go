@@ -22,11 +22,16 @@ type Facts struct {
 	OS      OS      `json:"os"`
 	Kernel  Kernel  `json:"kernel"`
 	Cluster Cluster `json:"cluster"`
+	// Vars are the free variables of the facts file. A variable that the file omits is unset.
+	Vars map[string]string `json:"vars"`
 
 	// Unavailable maps a fact ("Node.Name") or a group of facts ("Node") to the reason why it is unknown. The entry for
 	// a fact takes precedence over the entry for its group. An empty reason means that the fact is unset.
 	Unavailable map[string]string `json:"-"`
 }
+
+// Vars is the name of Facts.Vars in templates and in Lookup.
+const Vars = "Vars"
 
 // Node holds the facts from the Node object of the Kubernetes API.
 type Node struct {
@@ -130,6 +135,10 @@ func (m *MissingError) Error() string {
 // or []Taint. Lookup returns a *MissingError if the fact is unknown or is an unset string. Unset lists and maps, and an
 // unset OS.IDLike, are returned as empty values instead.
 func (f *Facts) Lookup(fact string) (any, error) {
+	if fact == Vars {
+		return clone(f.Vars), nil
+	}
+
 	group, field, _ := strings.Cut(fact, ".")
 	of := reflect.ValueOf(f).Elem().FieldByName(group)
 	if !of.IsValid() || of.Kind() != reflect.Struct {
@@ -194,6 +203,10 @@ func clone(m map[string]string) map[string]string {
 // Add fills the empty facts of f with the values from given. If both have different values for a fact, f keeps its own
 // value, and the name of the fact is returned.
 func (f *Facts) Add(given Facts) (overridden []string) {
+	if f.Vars == nil {
+		f.Vars = given.Vars
+	}
+
 	from := reflect.ValueOf(&given).Elem()
 	each(f, func(group, field reflect.StructField, value reflect.Value) {
 		fact := group.Name + "." + field.Name

@@ -62,7 +62,7 @@ func TestParse_refuses(t *testing.T) {
 		{"no Node", "kind: Node\nmetadata: []\n", "line 1: is not a valid Node: json: cannot unmarshal array into Go struct field Node.metadata of type v1.ObjectMeta"},
 		{"a Node and facts that differ", "kind: Node\nmetadata: {name: a}\n---\nnode: {name: b}\n", ".Node.Name: conflicts with the object in the same file"},
 		{"a list", "- a\n", "line 1: must be a mapping of keys to values"},
-		{"an unknown group", "nodes: {}\n", "line 1: nodes: unknown key, is node meant? valid keys are node, os, kernel, cluster"},
+		{"an unknown group", "nodes: {}\n", "line 1: nodes: unknown key, is node meant? valid keys are node, os, kernel, cluster, vars"},
 		{"an unknown fact", "os:\n  ID: a\n", "line 2: os.ID: unknown key; valid keys are id, idLike, versionID, versionCodename, name, prettyName"},
 		{"twice", "os: {id: a, id: b}\n", "line 1, column 13: os.id: is duplicated, first in line 1"},
 		{"a number", "os: {versionID: 13}\n", "line 1, column 17: os.versionID: must be a string, write versionID: \"13\""},
@@ -72,7 +72,7 @@ func TestParse_refuses(t *testing.T) {
 		{"half an address", "node: {addresses: [{type: a}]}\n", "line 1, column 20: node.addresses[0]: must have type and address"},
 		{"half a taint", "node: {taints: [{key: a}]}\n", "line 1, column 17: node.taints[0]: must have key and effect"},
 		{"an address of nothing", "node: {addresses: [{type: a, address: null}]}\n", "line 1, column 20: node.addresses[0]: must have type and address"},
-		{"a key that is a number", "1: a\n", "line 1: 1: unknown key; valid keys are node, os, kernel, cluster"},
+		{"a key that is a number", "1: a\n", "line 1: 1: unknown key; valid keys are node, os, kernel, cluster, vars"},
 		{"all errors at once", "os: {id: 1, idLike: 2}\n", "line 1, column 10: os.id: must be a string, write id: \"1\"\nline 1, column 21: os.idLike: must be a string, write idLike: \"2\""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

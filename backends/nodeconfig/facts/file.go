@@ -9,8 +9,10 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// Parse reads a facts file: a YAML or JSON mapping with the groups node, os, kernel and
-// cluster.
+// DefaultFile is the path of a host's own facts file.
+const DefaultFile = "/etc/keel/facts.yaml"
+
+// Parse reads a facts file: a YAML or JSON mapping with the groups node, os, kernel, cluster and vars.
 //
 //	node:
 //	  name: web-1

@@ -49,11 +49,12 @@ type List struct {
 	Entries []Entry `json:"entries,omitempty"` // in the order in which they were declared
 }
 
-// Owner holds the settings of a NodeConfig that an agent needs to prune it after its deletion. If only the CLI has
-// applied the NodeConfig, only Rollout and AllowLockout are set.
+// Owner holds the settings of a NodeConfig that Keel needs to prune it after its deletion.
 type Owner struct {
-	// Source names where the agent reads its NodeConfigs.
-	Source       string            `json:"source,omitempty"`
+	// Source names where the agent reads its NodeConfigs. It is empty if only the CLI has applied the NodeConfig.
+	Source string `json:"source,omitempty"`
+	// Folder is the absolute path of the folder in which keel apply found the NodeConfig, if any.
+	Folder       string            `json:"folder,omitempty"`
 	UID          types.UID         `json:"uid,omitempty"`
 	Prune        bool              `json:"prune,omitempty"`
 	Rollout      *v1alpha1.Rollout `json:"rollout,omitempty"`

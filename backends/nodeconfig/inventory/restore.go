@@ -125,6 +125,12 @@ func (o *Object) Repeat(label, successor string) *Restoration {
 	return &Restoration{Object: o, label: label, Successor: successor, files: map[string]revert.Change{}}
 }
 
+// Decline keeps the whole object, for the given reason.
+func (r *Restoration) Decline(why string) {
+	r.files = nil
+	r.keep(r.label, why)
+}
+
 // Acts reports whether there is anything to restore.
 func (r *Restoration) Acts() bool {
 	hasMoreThanFiles := len(r.Edits) > 0 || r.Before != nil || r.Ran || r.hasCommands()

@@ -18,6 +18,7 @@ func TestRecords_storedFormat(t *testing.T) {
 		Name: "motd",
 		Owner: Owner{
 			Source:       "kubernetes",
+			Folder:       "/etc/keel/site",
 			UID:          "uid",
 			Prune:        true,
 			AllowLockout: true,

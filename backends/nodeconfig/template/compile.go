@@ -16,10 +16,11 @@ const mainName = "value"
 // The names of the hooks, which are functions that compile inserts into a template. Templates cannot call them
 // directly, because the parser does not know these names.
 const (
-	fieldHook = "field" // looks up .A.B
-	emitHook  = "emit"  // converts a value to text before it is written
-	rangeHook = "each"  // checks the value that a range iterates over
-	countHook = "count" // charges a list of actions to the budget before it runs
+	fieldHook    = "field"    // looks up .A.B
+	optionalHook = "optional" // looks up the value for default, which may be missing
+	emitHook     = "emit"     // converts a value to text before it is written
+	rangeHook    = "each"     // checks the value that a range iterates over
+	countHook    = "count"    // charges a list of actions to the budget before it runs
 )
 
 // compile parses a template and inserts hooks:
@@ -165,7 +166,30 @@ func (c *compiler) pipe(p *parse.PipeNode) {
 
 	for i, cmd := range p.Cmds {
 		c.command(cmd, i > 0)
+
+		if !calls(cmd, "default") {
+			continue
+		}
+
+		// The value is either piped, as in .A | default "x", or the last argument, as in default "x" .A.
+		if i > 0 {
+			makeOptional(p.Cmds[i-1])
+		} else if value, ok := cmd.Args[len(cmd.Args)-1].(*parse.PipeNode); ok {
+			makeOptional(value.Cmds[len(value.Cmds)-1])
+		}
 	}
+}
+
+// makeOptional lets a compiled lookup accept a missing key. It does not change any other command.
+func makeOptional(cmd *parse.CommandNode) {
+	if calls(cmd, fieldHook) {
+		cmd.Args[0] = parse.NewIdentifier(optionalHook).SetPos(cmd.Pos)
+	}
+}
+
+func calls(cmd *parse.CommandNode, function string) bool {
+	name, ok := cmd.Args[0].(*parse.IdentifierNode)
+	return ok && name.Ident == function
 }
 
 // command walks a command. piped is true if it receives the previous result.

@@ -21,7 +21,31 @@ type container interface {
 
 // hooks returns the functions that compile inserts.
 func (r *Run) hooks() map[string]any {
-	return map[string]any{fieldHook: r.field, emitHook: r.emit, rangeHook: r.each, countHook: r.budget.count}
+	return map[string]any{
+		fieldHook:    r.field,
+		optionalHook: r.optionalField,
+		emitHook:     r.emit,
+		rangeHook:    r.each,
+		countHook:    r.budget.count,
+	}
+}
+
+// optionalField is like field, but returns "" if the last name is a missing key of a mapping. An unknown fact remains
+// an error, because its value may exist.
+func (r *Run) optionalField(from any, names ...string) (any, error) {
+	last := len(names) - 1
+
+	parent, err := r.field(from, names[:last]...)
+	switch v := parent.(type) {
+	case map[string]string:
+		return v[names[last]], nil
+	case *object:
+		return v.values()[names[last]], nil
+	case nil:
+		return nil, err
+	default:
+		return r.field(from, names...)
+	}
 }
 
 // field implements the hook for lookups. It follows a path of names, starting at from, and returns an error if a name
@@ -161,6 +185,8 @@ func (r *root) get(name string) (any, error) {
 	switch name {
 	case "Node", "OS", "Kernel", "Cluster":
 		return section{&r.run.data.Facts, name}, nil
+	case facts.Vars:
+		return r.run.data.Facts.Lookup(name)
 	case "Item":
 		if r.run.data.Item == nil {
 			return nil, errors.New("there is no .Item: list items in the resource")
@@ -174,7 +200,7 @@ func (r *root) get(name string) (any, error) {
 		return group{name: name, list: "spec.secrets", objects: r.run.data.Secrets}, nil
 	}
 
-	return nil, fmt.Errorf("there is no .%s: use .Node, .OS, .Kernel, .Cluster, .ConfigMaps or .Secrets", name)
+	return nil, fmt.Errorf("there is no .%s: use .Node, .OS, .Kernel, .Cluster, .Vars, .ConfigMaps or .Secrets", name)
 }
 
 func (r *root) has(name string) (bool, error) {

@@ -61,9 +61,12 @@ func patternOf(services string, further ...string) string {
 // credentials matches the files that let an account log in or become root.
 var credentials = regexp.MustCompile(`/(authorized_keys2?|sudoers(\.d/.*)?)$`)
 
-// affectsRemoteAccess reports whether the document d, with the given effects, changes sshd, a firewall or the network.
+// affectsRemoteAccess reports whether the document d, with the given effects, changes sshd, a firewall, the network,
+// SSH keys or the rules of sudo.
 func affectsRemoteAccess(d *history.Document, effects []drift.Effect) bool {
-	return d.AffectsAccess || affects(ofSSH, d, effects) || affects(ofFirewall, d, effects) || affects(ofNetwork, d, effects)
+	isAffected := func(area *regexp.Regexp) bool { return affects(area, d, effects) }
+
+	return d.AffectsAccess || slices.ContainsFunc([]*regexp.Regexp{ofSSH, ofFirewall, ofNetwork, credentials}, isAffected)
 }
 
 func affects(area *regexp.Regexp, d *history.Document, effects []drift.Effect) bool {
@@ -100,7 +103,7 @@ func isRemoteEffect(e drift.Effect) bool {
 // SSH keys or the rules of sudo.
 func touchesAccess(c host.Change) bool {
 	effect := drift.Effect{Path: c.Path(), Subject: c.Subject, Command: c.Command}
-	return !c.IsOwn() && (credentials.MatchString(c.Path()) || isRemoteEffect(effect))
+	return !c.IsOwn() && isRemoteEffect(effect)
 }
 
 // Anticipate examines the plans of all targets of a command before the first target runs. If any plan needs keel
@@ -128,7 +131,7 @@ func (t *Transaction) Anticipate(ctx context.Context, targets ...drift.Target) {
 }
 
 // anticipateEffects makes the rest of the command wait for keel confirm, if a person at an SSH terminal is about to
-// change sshd, a firewall or the network.
+// change how administrators log in.
 func (t *Transaction) anticipateEffects(d *history.Document, effects []drift.Effect) {
 	if !t.mayAskForConfirmation() || !affectsRemoteAccess(d, effects) {
 		return

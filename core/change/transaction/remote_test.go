@@ -28,6 +28,7 @@ func TestRemoteAccess(t *testing.T) {
 			"package firewalld", "ufw --force enable", "true && /usr/sbin/nft -f /a", "ip -6 route del default",
 			"systemctl restart ssh", "service networking restart", "sysctl net.ipv6.conf.all.disable_ipv6",
 			"sysctl net.ipv4.conf.all.arp_ignore", "sysctl -w net.ipv4.ip_default_ttl=1",
+			"/home/ann/.ssh/authorized_keys", "/etc/sudoers", "/etc/sudoers.d/ann",
 		},
 		false: {
 			"/etc/motd", "/etc/hosts", "/etc/networks", "/etc/ssh/ssh_config", "/etc/ssh/ssh_known_hosts", "/etc/nginx/ssh.conf",

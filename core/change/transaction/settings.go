@@ -12,7 +12,7 @@ import (
 // Settings are the flags of the commands that change a host.
 type Settings struct {
 	AllowLockout  bool   `flag:"allow-lockout" usage:"make a change even if no administrator could log in afterwards"`
-	ConfirmWithin string `flag:"confirm-within" binding:"flag" off:"0|0s" usage:"revert the changes to this host unless keel confirm runs within this time; such as 5m; 0 never does; by default, a change to sshd, a firewall or the network at an SSH terminal gets 5m"`
+	ConfirmWithin string `flag:"confirm-within" binding:"flag" off:"0|0s" usage:"revert the changes to this host unless keel confirm runs within this time; such as 5m; 0 never does; by default, a change to sshd, keys, sudo, a firewall or the network at an SSH terminal gets 5m"`
 	SkipRollout   bool   `flag:"skip-rollout" usage:"ignore spec.rollout, with its health checks and its rollback; for the first boot"`
 }
 

@@ -52,8 +52,8 @@ type Options struct {
 	// ConfirmWithin, unless it is 0, is the time within which keel confirm must run. Otherwise all changes are
 	// reverted.
 	ConfirmWithin time.Duration
-	// ConfirmAtTerminal sets ConfirmWithin to a default if a person at an SSH terminal changes sshd, a firewall or the
-	// network.
+	// ConfirmAtTerminal sets ConfirmWithin to a default if a person at an SSH terminal changes sshd, a firewall, the
+	// network, SSH keys or the rules of sudo.
 	ConfirmAtTerminal bool
 	// SkipRollout applies a document without its health checks.
 	SkipRollout bool

@@ -91,15 +91,16 @@ type Units struct {
 // All returns the units to restart, and then those to reload.
 func (u Units) All() []string { return slices.Concat(u.Restart, u.Reload) }
 
-// With returns u plus the units of other that u does not list at all. A unit that u only reloads is not added again as
-// a restart.
+// With returns u plus the units of other. If one of them reloads a unit and the other restarts it, the result restarts
+// the unit, because a reload may not pick up every change.
 func (u Units) With(other Units) Units {
-	known := u.All()
-	isKnown := func(unit string) bool { return slices.Contains(known, unit) }
+	without := func(units, known []string) []string {
+		return slices.DeleteFunc(slices.Clone(units), func(unit string) bool { return slices.Contains(known, unit) })
+	}
 
 	return Units{
-		Restart: slices.Concat(u.Restart, slices.DeleteFunc(slices.Clone(other.Restart), isKnown)),
-		Reload:  slices.Concat(u.Reload, slices.DeleteFunc(slices.Clone(other.Reload), isKnown)),
+		Restart: slices.Concat(u.Restart, without(other.Restart, u.Restart)),
+		Reload:  slices.Concat(without(u.Reload, other.Restart), without(other.Reload, u.All())),
 	}
 }
 

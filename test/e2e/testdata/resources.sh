@@ -6,7 +6,7 @@ config() {
 	echo "{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: $1}, spec: {resources: [$2], services: [${3-}]}}" >"$1.yaml"
 }
 apply() { keel apply --stability-window 0s -f . "$@"; }
-once() { keel node-agent --source dir --config-dir . --state-dir state --host-root / --stability-window 0s --once; }
+once() { keel node-agent --source dir --config-dir . --state-dir /var/tmp/state --host-root / --stability-window 0s --once; }
 fails() { if "$@" >output 2>&1; then return 1; fi; cat output; }
 rejected() { fails apply; grep -q "$1" output; }
 
@@ -87,7 +87,7 @@ pinned_packages() {
 	dpkg -i /srv/repo/lib_1.deb
 	fails once
 	grep 'a: pin.version was undone' output
-	grep 'was undone' state/a.json
+	grep 'was undone' /var/tmp/state/a.json
 }
 
 commands() {

@@ -20,7 +20,7 @@ import (
 var (
 	handlerName = regexp.MustCompile(`^[a-z][a-z0-9]*(-[a-z0-9]+)*$`)
 	paramName   = regexp.MustCompile(`^[a-z][A-Za-z0-9]*$`)
-	paramKind   = regexp.MustCompile(`^(string|text|bool|int|duration|mode|path|user|list|enum:[^|]+(\|[^|]+)+)$`)
+	paramKind   = regexp.MustCompile(`^(string|text|bool|int|duration|mode|path|file|user|list|enum:[^|]+(\|[^|]+)+)$`)
 	claimKind   = regexp.MustCompile(`^[a-z]+$`)
 )
 
@@ -67,7 +67,7 @@ func (hs *handlers) params(t *testing.T) {
 			_, ok := g.Params[p.Name]
 			return ok
 		})
-		if !used {
+		if !used && p.Kind != "file" {
 			t.Errorf("param %s is used by no good case", p.Name)
 		}
 	}

@@ -9,15 +9,18 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/status/file"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/lastpass"
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
@@ -54,9 +57,9 @@ func run(ctx context.Context, env plugin.Env, s *settings) error {
 	}
 	defer tree.Close() //nolint:errcheck // nothing was written
 
-	found := survey{env: env, tree: tree}
+	found := survey{env: env, tree: tree, reported: map[string]bool{}}
 
-	switch err := errors.Join(found.changes(), found.restarts(ctx), found.reboot(), found.agent(s.AgentDir)); {
+	switch err := errors.Join(found.changes(), found.lastPass(), found.restarts(ctx), found.reboot(), found.agent(s.AgentDir)); {
 	case errors.Is(err, fs.ErrPermission):
 		return report.Exitf(report.ExitNeedsRoot, "only root can read the state of this host: run keel as root")
 	case err != nil:
@@ -71,6 +74,7 @@ type survey struct {
 	env      plugin.Env
 	tree     *host.Tree
 	problems []ui.Problem
+	reported map[string]bool // the documents whose failure the history has explained
 }
 
 func (s *survey) add(state ui.State, title, cause string, remedies ...ui.Remedy) {
@@ -136,9 +140,45 @@ func (s *survey) change(number int, d *history.Document, isUnresolved bool) {
 		s.add(ui.Failed, title, "Apply the document again to complete it.", show, undo)
 	case isUnresolved && d.Result == history.RolledBack:
 		s.add(ui.Warning, title, d.Error, show)
+	case isUnresolved && d.Result == history.PartlyUndone && d.Left != "":
+		force := s.keel("Revert what was kept, and accept what cannot be undone", "undo", strconv.Itoa(number), "--force")
+		s.add(ui.Failed, title, d.Left, show, force)
 	case isUnresolved && d.Result.WentWrong():
 		s.add(ui.Failed, title, d.Error, show, undo)
+		s.reported[d.Name] = true
 	}
+}
+
+// lastPass adds the problems of the last pass over the host's folder of documents.
+func (s *survey) lastPass() error {
+	pass, err := lastpass.Load(s.tree)
+	when := pass.Time.UTC().Format(time.DateTime) + " UTC"
+
+	remedy := s.keel("Correct the documents, and apply them again", "apply", "-f", pass.Folder)
+	if pass.Agent != "" {
+		remedy = agentLog()
+	}
+
+	if pass.Agent != "" && !pass.HasLiveAgent(s.env.Now()) {
+		s.add(ui.Failed, "The agent is not running", "Nothing has enforced "+pass.Folder+" since "+when+".", remedy,
+			ui.Remedy{Purpose: "If this host no longer needs an agent", Command: "rm " + ui.Shell(path.Join(s.env.Root, lastpass.File))})
+	}
+
+	for _, message := range pass.Unreadable {
+		s.add(ui.Failed, "Unreadable input at "+when, message+". Pruning may be blocked until this is corrected.", remedy)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(pass.Failed)) {
+		if !s.reported[name] {
+			s.add(ui.Failed, fmt.Sprintf("Apply of %s failed at %s", name, when), pass.Failed[name], remedy)
+		}
+	}
+
+	return err
+}
+
+func agentLog() ui.Remedy {
+	return ui.Remedy{Purpose: "Read the agent's log", Command: "journalctl -u keel-node-agent"}
 }
 
 func (s *survey) restarts(ctx context.Context) error {
@@ -187,7 +227,7 @@ func (s *survey) agent(dir string) error {
 		}
 
 		title := fmt.Sprintf("Agent's run of %s: %s", name, status.Reason)
-		log := ui.Remedy{Purpose: "Read the agent's log", Command: "journalctl -u keel-node-agent"}
+		log := agentLog()
 
 		switch {
 		case status.Reason == v1alpha1.ReasonWaiting, status.Reason == v1alpha1.ReasonRebootRequired:

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/change/lastpass"
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
@@ -14,7 +15,10 @@ import (
 )
 
 func TestStatus(t *testing.T) {
-	const agentFile = nodeconfig.AgentState + "/a.json"
+	const (
+		agentFile = nodeconfig.AgentState + "/a.json"
+		pass      = `{"formatVersion":1,"time":"2999-01-01T00:00:00Z",`
+	)
 
 	var (
 		failed     = history.Document{Name: "a", Result: history.Failed, Error: "typo"}
@@ -38,9 +42,13 @@ func TestStatus(t *testing.T) {
 			changes: []history.Document{{Name: "a", Result: history.Applied, Watchdog: watchdog.Confirm}},
 			want:    "keel confirm", wantCode: 13,
 		},
-		"a reboot":            {file: "/run/reboot-required", want: "Reboot", wantCode: 13},
-		"the agent fails":     {file: agentFile, content: `{"formatVersion":1,"lastResult":"error","message":"typo"}`, want: "typo", wantCode: 14},
-		"an unreadable state": {file: agentFile, content: "{", wantCode: 2},
+		"a reboot":               {file: "/run/reboot-required", want: "Reboot", wantCode: 13},
+		"the agent fails":        {file: agentFile, content: `{"formatVersion":1,"lastResult":"error","message":"typo"}`, want: "typo", wantCode: 14},
+		"a stopped agent":        {file: lastpass.File, content: pass + `"agent":"stopped"}`, want: "not running", wantCode: 14},
+		"a running agent":        {file: lastpass.File, content: pass + `"agent":"running"}`},
+		"an unreadable document": {file: lastpass.File, content: pass + `"agent":"running","unreadable":["a.yaml"]}`, want: "a.yaml. Pruning", wantCode: 14},
+		"partly undone":          {changes: []history.Document{{Name: "a", Result: history.PartlyUndone, Left: "a script"}}, want: "a script", wantCode: 14},
+		"an unreadable state":    {file: agentFile, content: "{", wantCode: 2},
 	} {
 		h := hosttest.New(t)
 		store := history.Open(h.Tree)

@@ -57,15 +57,14 @@ func Open(ctx context.Context, env plugin.Env, o Options) (*Source, error) {
 	return &Source{Options: o, handlers: env.Handlers, now: env.Now, log: env.Log}, nil
 }
 
-// Source polls a directory for *.yaml, *.yml and *.json files, skipping hidden files and
-// subdirectories. If a file becomes unreadable, its last valid content stays in use.
-// Source is not safe for concurrent use.
+// Source polls a directory for the files that localfile.ListDocuments finds, and for the content files that they name.
+// If a file becomes unreadable, its last valid content stays in use. Source is not safe for concurrent use.
 type Source struct {
 	Options
 	handlers    *plugin.Registry[handler.Handler]
 	now         func() time.Time
 	log         *slog.Logger
-	files       map[string]*file // by name
+	files       map[string]*file // by path
 	started     time.Time        // first scan
 	round       int              // number of scans
 	dataVersion int              // incremented when any ConfigMap or Secret changes
@@ -90,6 +89,10 @@ type file struct {
 	err     error                      // set if the whole file is unreadable
 	configs []*nodeconfig.Config       // in file order
 	data    []*nodeconfig.DataDocument // in file order
+
+	// contents maps the path of each content file that the documents name to its state at the last scan. The state is
+	// nil if the file was missing, or has not been scanned yet.
+	contents map[string]fs.FileInfo
 }
 
 // Changes scans the directory. Unless Eager is set, a file is read only after it has been
@@ -109,6 +112,7 @@ func (s *Source) Changes(ctx context.Context) (c source.Changes, err error) {
 	s.scanErr = err
 	if changed {
 		c = s.compare()
+		c.Facts = true // the new documents may depend on labels or variables that arrived with them
 	}
 
 	c.Partial = s.startingUp()
@@ -191,13 +195,9 @@ type dirEntry struct {
 // list returns the document files in dir. It returns when ctx is cancelled, even if a network file system hangs.
 func list(ctx context.Context, dir string) ([]dirEntry, error) {
 	return localfile.Await(ctx, func() (files []dirEntry, err error) {
-		entries, err := os.ReadDir(dir)
-		for _, e := range entries {
-			if !localfile.IsDocument(e.Name()) {
-				continue
-			}
-
-			file := dirEntry{path: filepath.Join(dir, e.Name())}
+		paths, err := localfile.ListDocuments(dir)
+		for _, path := range paths {
+			file := dirEntry{path: path}
 			file.info, file.err = os.Stat(file.path)
 			if file.err != nil {
 				if _, gone := os.Lstat(file.path); errors.Is(gone, fs.ErrNotExist) {
@@ -226,11 +226,10 @@ func (s *Source) scan(ctx context.Context, eager bool) (changed bool, err error)
 
 	s.round++
 	for _, found := range files {
-		name := filepath.Base(found.path)
-		cached := s.files[name]
+		cached := s.files[found.path]
 		if cached == nil {
 			cached = &file{path: found.path}
-			s.files[name] = cached
+			s.files[found.path] = cached
 		}
 
 		cached.round = s.round
@@ -266,14 +265,16 @@ func (s *Source) read(ctx context.Context, cached *file, found dirEntry, eager b
 	}
 
 	now := s.now()
-	if cached.info == nil || !sameFile(cached.info, info) {
+	modified, hasNewContent := cached.scanContents(ctx, info.ModTime())
+
+	if cached.info == nil || !sameFile(cached.info, info) || hasNewContent {
 		cached.info = info
 		cached.since = now
 		cached.read = false
-		cached.fresh = now.Sub(info.ModTime()) < settleDelay
+		cached.fresh = now.Sub(modified) < settleDelay
 	}
 
-	recent := now.Sub(cached.since) < settleDelay && now.Sub(info.ModTime()) < settleDelay
+	recent := now.Sub(cached.since) < settleDelay && now.Sub(modified) < settleDelay
 
 	switch {
 	case cached.read && !cached.fresh:
@@ -298,8 +299,28 @@ func (s *Source) read(ctx context.Context, cached *file, found dirEntry, eager b
 	return s.parse(ctx, cached, data)
 }
 
-// sameFile reports whether a file looks unchanged.
+// scanContents updates cached.contents, and reports whether a content file has changed. newest is the latest of the
+// given time and the modification times of the content files.
+func (cached *file) scanContents(ctx context.Context, modified time.Time) (newest time.Time, changed bool) {
+	for path, before := range cached.contents {
+		info, _ := localfile.Await(ctx, func() (fs.FileInfo, error) { return os.Stat(path) }) // parse reports the error
+		if info != nil && info.ModTime().After(modified) {
+			modified = info.ModTime()
+		}
+
+		changed = changed || !sameFile(before, info)
+		cached.contents[path] = info
+	}
+
+	return modified, changed
+}
+
+// sameFile reports whether a file looks unchanged. nil stands for a missing file.
 func sameFile(a, b fs.FileInfo) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+
 	return os.SameFile(a, b) &&
 		a.Size() == b.Size() &&
 		a.ModTime().Equal(b.ModTime()) &&
@@ -349,7 +370,13 @@ func (s *Source) parse(ctx context.Context, cached *file, data []byte) (changed 
 	}
 
 	e := edit{directory: s, cached: cached, names: map[string]bool{}, changed: cached.err != nil}
+	contents := map[string]fs.FileInfo{}
+
 	for i, doc := range docs {
+		for _, path := range nodeconfig.ReadContentFiles(ctx, &doc, filepath.Dir(cached.path)) {
+			contents[path] = cached.contents[path]
+		}
+
 		if ctx.Err() != nil {
 			return false
 		}
@@ -361,6 +388,8 @@ func (s *Source) parse(ctx context.Context, cached *file, data []byte) (changed 
 			e.addConfig(origin, doc)
 		}
 	}
+
+	cached.contents = contents
 
 	return e.commit()
 }

@@ -106,10 +106,10 @@ func TestDirectory_readsWhatChanged(t *testing.T) {
 	d.write(t, ".hidden.yaml", nodetest.Doc("hidden", "one"))
 	d.write(t, "README.md", "no document")
 	d.write(t, "a.yaml~", nodetest.Doc("backup", "one"))
-	if err := os.Mkdir(filepath.Join(d.Dir, "sub"), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(d.Dir, "files"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	d.write(t, "sub/e.yaml", nodetest.Doc("e", "one"))
+	d.write(t, "files/e.yaml", nodetest.Doc("e", "one"))
 	if !d.poll(t) {
 		t.Error("nothing changed")
 	}
@@ -183,7 +183,7 @@ func TestDirectory_skipsUnchangedFiles(t *testing.T) {
 	d := newTestDirectory(t)
 	d.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	d.poll(t)
-	d.files["a.yaml"].configs = nil // reading it would restore them
+	d.files[d.Dir+"/a.yaml"].configs = nil // reading it would restore them
 	if d.poll(t) {
 		t.Error("the file was read")
 	}
@@ -224,7 +224,7 @@ func TestDirectory_fileWithAFutureTimeSettles(t *testing.T) {
 	d.clock = now
 	d.poll(t)
 	d.poll(t)
-	if d.files["a.yaml"].fresh {
+	if d.files[d.Dir+"/a.yaml"].fresh {
 		t.Error("the file is read at every poll")
 	}
 }

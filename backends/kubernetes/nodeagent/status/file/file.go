@@ -41,7 +41,7 @@ type Store struct {
 	log  *slog.Logger
 }
 
-// Open returns a Store that writes to dir, and creates dir if needed. dir must differ from configDir, or the agent
+// Open returns a Store that writes to dir, and creates dir if needed. dir must be outside configDir, or the agent
 // would read the statuses as documents.
 func Open(dir, configDir string, log *slog.Logger) (*Store, error) {
 	path, err := filepath.Abs(dir)
@@ -59,16 +59,22 @@ func Open(dir, configDir string, log *slog.Logger) (*Store, error) {
 		return nil, errors.Join(fmt.Errorf("state-dir: %w", err), root.Close())
 	}
 
-	if sameDirectory(path, configDir) {
+	if isInside(path, configDir) {
 		err := &report.ExitError{
 			Code: report.ExitInvalid,
-			Err:  fmt.Errorf("state-dir %s: must differ from config-dir", dir),
+			Err:  fmt.Errorf("state-dir %s: must be outside config-dir", dir),
 		}
 
 		return nil, errors.Join(err, root.Close())
 	}
 
 	return w, nil
+}
+
+// isInside reports whether the absolute path is the directory dir, or lies below it.
+func isInside(path, dir string) bool {
+	parent := filepath.Dir(path)
+	return sameDirectory(path, dir) || (parent != path && isInside(parent, dir))
 }
 
 // sameDirectory reports whether both paths exist and lead to the same place.

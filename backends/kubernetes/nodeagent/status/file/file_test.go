@@ -36,8 +36,10 @@ func TestOpen_refusesTheConfigDirectory(t *testing.T) {
 	link := t.TempDir() + "/config"
 	must.NoError(t, os.Symlink(st.dir, link))
 
-	if _, err := Open(st.dir, link, st.log); err == nil || !strings.Contains(err.Error(), "must differ") {
-		t.Errorf("Open = %v, want a refusal", err)
+	for _, dir := range []string{st.dir, st.dir + "/below"} {
+		if _, err := Open(dir, link, st.log); err == nil || !strings.Contains(err.Error(), "must be outside") {
+			t.Errorf("Open = %v, want a refusal", err)
+		}
 	}
 }
 

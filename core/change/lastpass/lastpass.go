@@ -1,0 +1,79 @@
+// Package lastpass stores the outcome of the last pass over a host's folder of documents. keel apply and the node agent
+// write the Record, and keel status reads it. The history cannot serve this purpose, because it lists only changes, and
+// an unreadable document changes nothing.
+package lastpass
+
+import (
+	"context"
+	"io/fs"
+	"time"
+
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/statefile"
+)
+
+// File is the path of the Record below the host's root.
+const File = "/var/lib/keel/last-pass.json"
+
+const (
+	// Renewal is how often a running agent stores its Record, even if nothing has changed.
+	Renewal = 10 * time.Minute
+	// maxAge is the age at which the Record of an agent is overdue. It allows for a run of one hour, during which the
+	// agent may store nothing.
+	maxAge = time.Hour + 2*Renewal
+)
+
+// A Record describes one pass.
+type Record struct {
+	Time   time.Time `json:"time"`
+	Folder string    `json:"folder"`
+	// Agent is empty for a single pass, as by keel apply.
+	Agent AgentState `json:"agent,omitempty"`
+	// Unreadable has a message for each file that the pass could not read.
+	Unreadable []string `json:"unreadable,omitempty"`
+	// Failed maps the name of each document that has failed to its error. An agent leaves it empty, because it stores a
+	// status for each NodeConfig.
+	Failed map[string]string `json:"failed,omitempty"`
+}
+
+// An AgentState says whether the agent that wrote a Record meant to continue.
+type AgentState string
+
+// The states of an agent.
+const (
+	Running AgentState = "running"
+	Stopped AgentState = "stopped"
+)
+
+// HasLiveAgent reports whether an agent has written the record, and has neither stopped nor become overdue.
+func (r Record) HasLiveAgent(now time.Time) bool {
+	return r.Agent == Running && now.Sub(r.Time) < maxAge
+}
+
+func format() statefile.Format { return statefile.Format{Version: 1, MaxSize: 16 << 20} }
+
+// Load returns the record of a host, or the zero value if there is none.
+func Load(tree *host.Tree) (r Record, _ error) {
+	if err := format().Load(tree, File, &r); !statefile.IsMissing(err) {
+		return r, err
+	}
+
+	return Record{}, nil
+}
+
+// Save stores a record. A single pass does not replace the record of a live agent. If a single pass had no problem,
+// Save only removes the earlier record, so that an apply without changes writes nothing.
+func Save(ctx context.Context, tree *host.Tree, r Record) error {
+	stored, loadErr := Load(tree) // a corrupt record is replaced
+
+	switch {
+	case r.Agent == "" && stored.HasLiveAgent(r.Time):
+		return nil
+	case r.Agent != "" || len(r.Unreadable)+len(r.Failed) > 0:
+		return format().Save(ctx, tree.Own(), File, r, host.Attr{Parents: 0o755, Mode: new(fs.FileMode(0o600))})
+	case loadErr == nil && stored.Time.IsZero():
+		return nil
+	default:
+		return format().Remove(tree.Own(), File)
+	}
+}
