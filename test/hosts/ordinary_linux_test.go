@@ -9,25 +9,81 @@ import (
 	"github.com/tlspu/keel/test/support/usedhost"
 )
 
+const packageControl = "Package: %s\nVersion: 1\nArchitecture: all\nMaintainer: nobody\nDescription: test\n"
+
 // offerPackages makes apt's only repository one with a service, vault, and a package that needs it.
 func (h *host) offerPackages() {
-	const control = "Package: %s\nVersion: 1\nArchitecture: all\nMaintainer: nobody\nDescription: test\n"
-
-	h.write("/repo/plugin/DEBIAN/control", fmt.Sprintf(control, "plugin")+"Depends: vault\n")
-	h.write("/repo/vault/DEBIAN/control", fmt.Sprintf(control, "vault"))
-	h.write("/repo/vault/DEBIAN/conffiles", "/etc/vault.conf\n")
-	h.write("/repo/vault/DEBIAN/postinst", "#!/bin/sh\ntest ! -d /run/systemd/system || systemctl start vault\n")
-	h.write("/repo/vault/DEBIAN/prerm", "#!/bin/sh\ntest ! -d /run/systemd/system || systemctl stop vault\n")
+	h.write("/repo/plugin/DEBIAN/control", fmt.Sprintf(packageControl, "plugin")+"Depends: vault\n")
 	h.write("/repo/vault/etc/vault.conf", "PORT=1\n")
 	h.write("/repo/vault/usr/lib/systemd/system/vault.service", "[Service]\nExecStart=sleep infinity\nExecReload=sh /etc/vault.conf\n")
+	h.addServicePackage("vault", "/etc/vault.conf")
+	h.publishPackages()
+}
 
-	h.must(`cd /repo; chmod 755 vault/DEBIAN/p*
-		for name in vault plugin; do
+// addServicePackage turns the files in /repo/NAME into a package that starts and stops its service, as Debian's do.
+func (h *host) addServicePackage(name, conffile string) {
+	const script = "#!/bin/sh\ntest ! -d /run/systemd/system || systemctl %s %s\n"
+
+	dir := "/repo/" + name + "/DEBIAN"
+
+	h.write(dir+"/control", fmt.Sprintf(packageControl, name))
+	h.write(dir+"/conffiles", conffile+"\n")
+	h.write(dir+"/postinst", fmt.Sprintf(script, "start", name))
+	h.write(dir+"/prerm", fmt.Sprintf(script, "stop", name))
+	h.must("chmod 755 " + dir + "/p*")
+}
+
+// publishPackages builds the packages in /repo, and makes that directory apt's only repository.
+func (h *host) publishPackages() {
+	h.must(`cd /repo
+		for name in $(ls -d */ | tr -d /); do
 			dpkg-deb -Znone -b $name >&2
 			cat $name/DEBIAN/control
 			printf 'Filename: ./%s\nSize: %s\nSHA256: %.64s\n\n' $name.deb $(stat -c %s $name.deb) "$(sha256sum $name.deb)"
 		done >Packages
 		rm -f /etc/apt/sources.list.d/*; echo 'deb [trusted=yes] file:/repo ./' >/etc/apt/sources.list`)
+}
+
+func TestRevert_leavesNoServiceWithoutItsPassword(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+	h.offerPackages()
+
+	const (
+		spec = "{reload: [vault], resources: [{type: package, params: {name: %s}}, {type: line, params: {path: /etc/vault.conf, line: PASSWORD=1}}]}"
+
+		isProtected = "systemctl is-active vault && grep PASSWORD /etc/vault.conf"
+		isGone      = "! systemctl is-active vault && ! grep PASSWORD /etc/vault.conf"
+	)
+
+	// The package plugin only depends on the package with the service.
+	line := "apply -f " + h.declare("x", fmt.Sprintf(spec, "plugin"))
+
+	for _, revert := range []string{"undo", "node prune x"} {
+		h.expect(line, 0)
+		h.must(isProtected)
+
+		t.Log(h.expect(revert, 0))
+		h.must(isGone)
+	}
+
+	h.expect(line+" --confirm-within 1s", 0)
+	h.awaitWatchdogs()
+	h.must(isGone)
+
+	// Pruning keeps the password of a package that another package needs.
+	h.expect("apply -f "+h.declare("x", fmt.Sprintf(spec, "vault")), 0)
+	h.must("dpkg -i /repo/plugin.deb")
+
+	t.Log(h.expect("node prune x", 0, "would run without this"))
+	h.must(isProtected)
+
+	// A dependency that was there before stays, even if apt considers it unneeded.
+	h.must("dpkg -r plugin; apt-mark auto vault")
+	h.expect("apply -f "+h.declare("z", "{type: package, params: {name: plugin}}"), 0)
+	h.expect("undo", 0)
+	h.must(isProtected)
 }
 
 func TestUndo_ofAnInstallation(t *testing.T) {
@@ -132,6 +188,12 @@ func TestConfirm_isTheDefaultForAccessAtATerminal(t *testing.T) {
 	h.atTerminal(admin, "undo", "reverted in 5m0s")
 	h.atTerminal(admin, "confirm", "the changes stay")
 	h.expect("status", 0)
+
+	wrongKey := fmt.Sprintf("{type: user, params: {name: admin, authorizedKeys: %q}}", hosttest.Key(1))
+
+	h.atTerminal(admin, "apply -f "+h.declare("key", wrongKey), "reverted in 5m0s")
+	h.expect("undo", 0, "rolled back")
+	h.expectAdministrator()
 }
 
 func TestPrune_byTheUserThatItRemoves(t *testing.T) {

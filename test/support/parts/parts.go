@@ -160,6 +160,7 @@ func mounted(is func(point, kind string) bool) bool {
 
 // packages maps commands that tests need to their Debian packages.
 var packages = map[string]string{
+	"age":                "age",
 	"bindfs":             "bindfs",
 	"chattr":             "e2fsprogs",
 	"chromedriver":       "chromium-driver",
@@ -179,6 +180,8 @@ var packages = map[string]string{
 	"setfacl":            "acl",
 	"setfattr":           "attr",
 	"shellcheck":         "shellcheck",
+	"ssh":                "openssh-client",
+	"ssh-keygen":         "openssh-client",
 	"strace":             "strace",
 	"unshare":            "util-linux",
 }

@@ -1,0 +1,3 @@
+node:
+  name: db-1
+  labels: {role: db}

@@ -1,0 +1,3 @@
+node:
+  name: web-1
+  labels: {role: web}

@@ -1,0 +1,17 @@
+apiVersion: keel.tlspu.io/v1alpha1
+kind: NodeConfig
+metadata:
+  name: nginx
+spec:
+  prune: true
+  nodeSelector:
+    matchLabels: {role: web}
+  resources:
+  - type: package
+    params: {name: nginx}
+  - type: file
+    params:
+      path: /etc/nginx/nginx.conf
+      templateFile: files/nginx.conf
+      validate: nginx -t -c %s
+  services: [nginx]

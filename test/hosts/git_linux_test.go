@@ -1,0 +1,248 @@
+package hosts
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/doctest"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/parts"
+)
+
+// A fleet is the three servers of the guide, and the workstation of their administrator.
+type fleet struct {
+	t         *testing.T
+	network   *machine.Switch
+	hosts     map[string]*host
+	addresses map[string]string
+	home      string // on the workstation
+	keel      string // the directory of the binary
+}
+
+// newKey writes a private key for ssh(1), and returns its line for authorized_keys.
+func (f *fleet) newKey(user string) string {
+	return strings.TrimSpace(f.must(fmt.Sprintf("ssh-keygen -q -t ed25519 -N '' -f ~/%s; cat ~/%[1]s.pub", user)))
+}
+
+func bootFleet(t *testing.T) *fleet {
+	parts.Need(t, "root", "services-root", "jails-root", "git", "ssh", "ssh-keygen", "age")
+
+	f := &fleet{
+		t:         t,
+		network:   machine.NewSwitch(t, "192.0.2.254/24"),
+		hosts:     map[string]*host{},
+		addresses: map[string]string{},
+		home:      t.TempDir(),
+		keel:      parts.Keel(t),
+	}
+
+	adminKey := f.newKey("admin")
+	config := ""
+
+	for i, name := range []string{"web-1", "web-2", "db-1"} {
+		options := machine.Options{Name: name, Root: "services-root", Links: map[string]string{"usr/bin/keel": f.keel + "/keel"}}
+
+		h := &host{t: t, booted: machine.Boot(t, options)}
+		f.hosts[name] = h
+		f.addresses[name] = fmt.Sprint("192.0.2.", i+1)
+		f.network.Attach(t, h.booted, f.addresses[name]+"/24")
+
+		h.write("/etc/keel/keel.yaml", "apply: {stability-window: 100ms}")
+		h.write("/etc/ssh/sshd_config.d/00-observer.conf", "PerSourcePenalties no\n") // the test tries keys that must fail
+		h.must(`useradd -m -s /bin/bash -G sudo -p '*' admin; echo '%sudo ALL=(ALL:ALL) NOPASSWD: ALL' >/etc/sudoers.d/admins
+			echo "127.0.1.1 ` + name + `" >>/etc/hosts`)
+		h.write(keysOf("admin"), adminKey+"\n")
+		h.must("chown -R admin: /home/admin; systemctl enable --now ssh")
+		h.offerNginx()
+
+		config += fmt.Sprintf("Host %s\nHostName %s\n", name, f.addresses[name])
+	}
+
+	config += "Host *\nUser admin\nIdentityFile " + f.home + "/%r\nStrictHostKeyChecking no\nUserKnownHostsFile /dev/null\nLogLevel ERROR\n"
+	program, _ := exec.LookPath("ssh") // Need has found it
+
+	contract.Files(
+		"config", config,
+		"bin/ssh", "#!/bin/sh\nexec "+program+" -F "+f.home+`/config "$@"`,
+		".gitconfig", "[user]\nname = Admin\nemail = admin@example.org\n",
+	)(t, f.home)
+
+	if err := os.CopyFS(f.home+"/examples/servers", os.DirFS("../../docs/examples/servers")); err != nil {
+		t.Fatal(err)
+	}
+
+	f.must("chmod +x ~/bin/ssh")
+
+	for _, user := range []string{"ann", "bob"} {
+		f.must(fmt.Sprintf("sed -i 's|ssh-ed25519 .*|%s|' ~/examples/servers/nodeconfigs/people/%s.yaml", f.newKey(user), user))
+	}
+
+	return f
+}
+
+// offerNginx makes apt's only repository one with Debian's nginx binary and unit.
+func (h *host) offerNginx() {
+	for _, name := range []string{"/usr/sbin/nginx", "/usr/lib/systemd/system/nginx.service"} {
+		content, err := os.ReadFile(parts.Dir("jails-root") + name)
+		if err != nil {
+			h.t.Fatal(err)
+		}
+
+		h.write("/repo/nginx"+name, string(content))
+	}
+
+	h.write("/repo/nginx/etc/nginx/nginx.conf", "pid /run/nginx.pid;\nevents {}\n")
+	h.must("cd /repo/nginx; chmod 755 usr/sbin/nginx; mkdir -p var/log/nginx var/lib/nginx")
+	h.addServicePackage("nginx", "/etc/nginx/nginx.conf")
+	h.publishPackages()
+}
+
+// sh runs a script in the repository on the workstation.
+func (f *fleet) sh(script string) (string, error) {
+	argv := f.network.Argv("env", "HOME="+f.home, "PATH="+f.home+"/bin:"+f.keel+":"+os.Getenv("PATH"),
+		"sh", "-ec", "mkdir -p ~/repository; cd ~/repository\n"+script)
+
+	out, err := exec.CommandContext(f.t.Context(), argv[0], argv[1:]...).CombinedOutput()
+
+	return string(out), err
+}
+
+func (f *fleet) must(script string) string {
+	f.t.Helper()
+
+	out, err := f.sh(script)
+	if err != nil {
+		f.t.Fatalf("%s\n%v:\n%s", script, err, out)
+	}
+
+	return out
+}
+
+// follow runs the examples of a section of the guide, and returns their output.
+func (f *fleet) follow(heading string) string {
+	f.t.Helper()
+
+	section := doctest.Section(f.t, "docs/guides/servers-from-git.md", heading)
+
+	out := section.Check(f.t, f.must(strings.ReplaceAll(section.Script(), "/usr/share/keel", f.home)))
+	f.t.Logf("%s:\n%s", heading, out)
+
+	return out
+}
+
+func (f *fleet) serves(name string) bool {
+	client := http.Client{Transport: &http.Transport{DialContext: f.network.DialContext, DisableKeepAlives: true}}
+
+	response, err := client.Get("http://" + f.addresses[name])
+	if err != nil {
+		return false
+	}
+	defer response.Body.Close() //nolint:errcheck // it has been read
+
+	body, _ := io.ReadAll(response.Body) // a partial body differs
+
+	return string(body) == "Hello from "+name+"\n"
+}
+
+// expect compares what a client, the logins and keel status say about each host, as in "serves ann bob healthy".
+func (f *fleet) expect(want map[string]string) {
+	f.t.Helper()
+
+	for name, wanted := range want {
+		var found []string
+
+		if f.serves(name) {
+			found = append(found, "serves")
+		}
+
+		for _, user := range []string{"ann", "bob"} {
+			if _, err := f.sh("ssh -o BatchMode=yes " + user + "@" + name + " true"); err == nil {
+				found = append(found, user)
+			}
+		}
+
+		status, code := f.hosts[name].keel("status")
+		if code == 0 {
+			found = append(found, "healthy")
+		}
+
+		if got := strings.Join(found, " "); got != wanted {
+			f.t.Fatalf("%s: got %q, want %q; keel status says:\n%s", name, got, wanted, status)
+		}
+	}
+}
+
+// expectStop deploys HEAD, and checks that the script fails with a message.
+func (f *fleet) expectStop(message string) {
+	f.t.Helper()
+
+	if out, err := f.sh("./deploy.sh HEAD web-1 web-2 db-1"); err == nil || !strings.Contains(out, message) {
+		f.t.Fatalf("got %v, want %q:\n%s", err, message, out)
+	}
+}
+
+func TestGuide_serversFromGit(t *testing.T) {
+	t.Parallel()
+
+	f := bootFleet(t)
+
+	f.follow("Create the repository")
+	f.follow("Validate each commit in CI")
+
+	// A host is unreachable halfway through the first deployment.
+	f.hosts["web-2"].must("systemctl stop ssh.socket ssh")
+	f.expectStop("Stopped at web-2: the host is unreachable")
+	f.hosts["web-2"].must("systemctl start ssh")
+	f.expect(map[string]string{"web-1": "serves ann bob healthy", "web-2": "healthy", "db-1": "healthy"})
+
+	f.follow("Apply a commit")
+	f.expect(map[string]string{"web-2": "serves ann bob healthy", "db-1": "ann bob healthy"})
+	f.hosts["web-1"].must("grep 'worker_processes auto;' /etc/nginx/nginx.conf")
+	f.hosts["web-2"].must("grep 'worker_processes 2;' /etc/nginx/nginx.conf")
+
+	// One bad document keeps the whole commit from every host, whether it is invalid or only a dry run refuses it.
+	for script, message := range map[string]string{
+		"git rm -q nodeconfigs/web/files/nginx.conf":      "is missing",
+		"echo 'typo;' >>nodeconfigs/web/files/nginx.conf": "unknown directive",
+	} {
+		f.must(script + "; git rm -q nodeconfigs/people/ann.yaml; git commit -q -a -m bad")
+		f.expectStop(message)
+		f.must("git reset -q --hard HEAD~")
+	}
+
+	f.expect(map[string]string{"web-1": "serves ann bob healthy"})
+
+	allWell := map[string]string{"web-1": "serves ann healthy", "web-2": "serves ann healthy", "db-1": "ann healthy"}
+
+	f.follow("Remove a person")
+	f.expect(allWell)
+
+	f.follow("Recover from a bad commit")
+	f.expect(map[string]string{"web-1": "ann", "web-2": "serves ann healthy", "db-1": "ann healthy"})
+
+	f.follow("Revert the commit")
+	f.expect(allWell)
+
+	f.hosts["web-2"].must("echo '# edited' >>/etc/nginx/nginx.conf")
+
+	if out := f.follow("Find the host that has drifted"); strings.TrimSpace(out) != "web-2 needs attention" {
+		t.Errorf("got %q", out)
+	}
+
+	out := f.follow("Keep secrets in the repository")
+	if password := f.hosts["db-1"].read("/etc/backup-password"); len(password) != 24 || strings.Contains(out, password) {
+		t.Errorf("the password %q is wrong, or was printed", password)
+	}
+
+	f.hosts["web-1"].must("! grep -r stringData /etc/keel")
+	f.hosts["db-1"].must("! sudo -u ann cat /etc/keel/site/secrets.yaml")
+
+	f.follow("Delete a role")
+	f.expect(map[string]string{"web-1": "ann healthy", "web-2": "ann healthy", "db-1": "ann healthy"})
+}
