@@ -58,6 +58,9 @@ func (r *restarter) reloadUnit(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+	if r.Final && s.LoadState == "not-found" {
+		return r.drop(ctx, name, skipReason("does not exist, so it is not reloaded"))
+	}
 	if s.Down() {
 		return r.drop(ctx, name, skipReason(notRunning(true)))
 	}
