@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tlspu/keel/cmd/cli/internal/output"
+	"github.com/tlspu/keel/core/change/lastpass"
 	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -59,8 +60,8 @@ Keel protects this host against a bad change in several ways:
   - Each change is recorded in keel history, and keel undo reverts it.
   - A change that would leave no administrator able to log in is refused.
   - A NodeConfig with spec.rollout is rolled back if its health checks fail.
-  - If you change sshd, a firewall or the network from an SSH terminal, Keel
-    reverts the change unless you run keel confirm in time.
+  - If you change sshd, SSH keys, sudo, a firewall or the network from an SSH
+    terminal, Keel reverts the change unless you run keel confirm in time.
 
 If a document is blocked, for example by the package manager's lock, Keel
 retries it until it succeeds or times out. The other documents are not delayed.
@@ -147,7 +148,35 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 		delete(remote, backend)
 	}
 
+	run.recordPass(ctx, docs)
+
 	return run.finish(ctx)
+}
+
+// recordPass stores the outcome for keel status, if the documents came from a folder and may concern this host. A
+// folder declares the state of the host, whereas a single file may be an experiment that the user has given up.
+func (run *applyRun) recordPass(ctx context.Context, docs []document) {
+	at := slices.IndexFunc(docs, func(d document) bool { return d.doc.Folder != "" })
+	if at < 0 || run.tree == nil || run.DryRun {
+		return
+	}
+
+	pass := lastpass.Record{Time: run.now(), Folder: docs[at].doc.Folder, Failed: map[string]string{}}
+
+	for _, r := range run.results.List {
+		isUnreadable := slices.ContainsFunc(docs, func(d document) bool { return d.err != nil && d.doc.Source == r.Target })
+
+		switch {
+		case isUnreadable:
+			pass.Unreadable = append(pass.Unreadable, r.Target+": "+r.Error)
+		case r.Result != report.Changed && r.Result != report.Unchanged:
+			pass.Failed[r.Target] = cmp.Or(r.Error, "the command was interrupted")
+		}
+	}
+
+	if err := lastpass.Save(context.WithoutCancel(ctx), run.tree, pass); err != nil {
+		run.warn(pass.Folder, "keel status will not know the result of this command: "+err.Error())
+	}
 }
 
 // applyRun holds the state of one apply invocation.
