@@ -35,7 +35,8 @@ func (s *service) convertUpdate() {
 	isSite := request != nil
 	isAsked := config.FailureAction == "rollback"
 	rollsBack := isAsked || (config.FailureAction == "" && s.rollsBackByDefault())
-	isJob := s.mustComplete(s.config.Name) || (!isSite && slices.Contains([]string{"no", "none"}, restartOf(s.config)))
+	runsOnce := slices.Contains([]string{"no", "none"}, restartOf(s.config))
+	isJob := s.mustComplete(s.config.Name) || (runsOnce && !isSite && !isAsked)
 	sharesVolumes := config.Order == "start-first" && s.isService(s.config)
 
 	if config.Order == "start-first" && !s.cluster && !isSite && !s.spec.IsStateful() {

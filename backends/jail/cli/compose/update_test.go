@@ -20,7 +20,7 @@ func TestConvert_updateConfig(t *testing.T) {
 		"restart: always":                 "none []",
 		site:                              "10s []",
 		rollback:                          "30s []",
-		rollback + ", restart: 'no'":      "none []",
+		rollback + ", restart: 'no'":      "30s []",
 		rollback + ", volumes: [.:/a:ro]": "30s []",
 		site + ", deploy: {update_config: {failure_action: pause}}": "10s stays []",
 		site + ", deploy: {update_config: {order: stop-first}}":     "10s StopFirst []",
