@@ -189,8 +189,9 @@ func (r *rented) adoptImageVolume() {
 	r.operate(`cd cache; name=$(keel compose down --hand-over --context-file= 2>&1 | grep -o '{name: [^ ]*}')
 echo "{services: {main: {volumes: [old:/cache]}}, volumes: {old: $name}}" >compose.override.yaml
 ` + handOver)
-	r.await("keel get volumes | grep cache-main-image")
-	r.operate(up + "; keel exec cache-main-0 -- ls /cache/kept; keel exec cache-bound-0 -- ls /data/kept; keel compose down --volumes")
+
+	r.await(up) // refused until the node has reported that its jails are gone
+	r.operate("cd /root/cache; keel exec cache-main-0 -- ls /cache/kept; keel exec cache-bound-0 -- ls /data/kept; keel compose down --volumes")
 }
 
 func (r *rented) growToThree() {
