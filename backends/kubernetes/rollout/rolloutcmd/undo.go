@@ -207,5 +207,5 @@ func (s *session) awaitUndo(
 // update at any moment.
 func hasOpenSlot(nc *v1alpha1.NodeConfig, n *rollout.Node) bool {
 	slot, open := n.State.OpenSlot()
-	return open && slot.NodeConfig == nc.Name
+	return open && slot.Covers(nc.Name)
 }

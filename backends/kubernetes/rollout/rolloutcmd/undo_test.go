@@ -113,3 +113,16 @@ func TestMarkUndone_leavesOtherRolloutsAlone(t *testing.T) {
 		}
 	}
 }
+
+func TestUndo_waitsForANodeThatMayStillAcceptASharedSlot(t *testing.T) {
+	nc, nodes := undoFixture(v1alpha1.NodeRollout{Phase: v1alpha1.PhaseWaiting, CurrentRevision: "good"})
+	nodes[0].State.Spec.Slot = &v1alpha1.SlotSpec{
+		ID:         1,
+		NodeConfig: "other",
+		With:       []v1alpha1.SlotRevision{{NodeConfig: nc.Name, Revision: "bad"}},
+	}
+
+	if pending, _ := (&undoPlan{revision: "bad"}).progress(nc, nodes); len(pending) == 0 {
+		t.Error("the undo counts as complete, although the node may still apply the revision")
+	}
+}
