@@ -12,6 +12,7 @@ import (
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/netprobe"
 	"github.com/tlspu/keel/backends/kubernetes/observation"
@@ -81,7 +82,8 @@ func newObserver(controlPlane liveControlPlane, s settings) observation.Observer
 		name := pod.Labels[NameLabel]
 		isBesideController := pod.Namespace == s.LeaseNamespace && (name == NodeAgent || name == component)
 
-		return isBesideController || name == KataAgent
+		// Anyone can copy a label, so the namespace must match too.
+		return isBesideController || (pod.Namespace == kata.DefaultNamespace && name == KataAgent)
 	}
 
 	return observation.Observer{

@@ -10,6 +10,7 @@ import (
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/tlspu/keel/api/kata"
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/observation"
 )
@@ -54,6 +55,20 @@ func TestObservation_isGivenOnceAndOnlyUnderASlot(t *testing.T) {
 		r := ObservationReconciler{Client: s, Observer: observation.Observer{Pods: noPods{}, Now: time.Now}}
 		if _, err := r.Reconcile(t.Context(), ctrl.Request{}); err != nil || s.patched != (name == "due") {
 			t.Errorf("%s: answered: %t, %v", name, s.patched, err)
+		}
+	}
+}
+
+func TestObserver_takesNoTenantsPodForAnAgent(t *testing.T) {
+	observer := newObserver(liveControlPlane{}, settings{LeaseNamespace: "keel-system"})
+
+	for name, home := range map[string]string{NodeAgent: "keel-system", KataAgent: kata.DefaultNamespace} {
+		for _, namespace := range []string{home, "tenant"} {
+			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Labels: map[string]string{NameLabel: name}}}
+
+			if got := observer.IsOwn(pod); got != (namespace == home) {
+				t.Errorf("a pod with the label %s in %s counts as Keel's own: %t", name, namespace, got)
+			}
 		}
 	}
 }
