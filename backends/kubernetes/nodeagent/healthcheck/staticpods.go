@@ -47,8 +47,8 @@ type staticWatch struct {
 	// unblocked maps a pod's name to the last time at which a pod that it may depend on was seen down. Crashes before
 	// that time are not held against the pod: for example, kube-apiserver exits while etcd is down.
 	unblocked map[string]time.Time
-	// firstCrash maps a pod's name to the ID of its first container that crashed during the update and after the time
-	// in unblocked.
+	// firstCrash maps POD/CONTAINER to the ID of the container's first instance that crashed during the update and after
+	// the time in unblocked.
 	firstCrash map[string]string
 }
 
@@ -310,17 +310,18 @@ func (w *staticWatch) hasRestarted(pod cri.StaticPod) bool {
 	return false
 }
 
-// secondCrash returns the ID of an exited container if this is at least the pod's second crash during the update, and
-// otherwise "". It remembers the first crash in w.firstCrash.
+// secondCrash returns the ID of an exited container if that container has crashed at least twice during the update, and
+// otherwise "". It remembers the first crash of each container in w.firstCrash.
 func (w *staticWatch) secondCrash(m manifest, pod cri.StaticPod) string {
 	for _, spec := range m.Spec.Containers {
 		c := pod.Containers[spec.Name]
+		key := m.Name + "/" + spec.Name
 		hasCrashed := c.Exited && c.Created.After(w.before.Time) && c.Created.After(w.unblocked[m.Name])
 
-		switch first := w.firstCrash[m.Name]; {
+		switch first := w.firstCrash[key]; {
 		case !hasCrashed, first == c.ID:
 		case first == "":
-			w.firstCrash[m.Name] = c.ID
+			w.firstCrash[key] = c.ID
 		default:
 			return c.ID
 		}

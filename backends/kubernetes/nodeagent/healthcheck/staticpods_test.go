@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/internal/cri"
 	"github.com/tlspu/keel/core/change/health"
@@ -128,6 +130,24 @@ func TestStaticPods_mistypedFlag(t *testing.T) {
 	c.edit(scheduler, "")
 	c.expect(0, "has not restarted")
 	c.expect(time.Minute, "")
+}
+
+func TestStaticPods_eachContainerMayCrashOnce(t *testing.T) {
+	var m manifest
+	m.Spec.Containers = []corev1.Container{{Name: "main"}, {Name: "sidecar"}}
+
+	crashed := func(id string) cri.Container { return cri.Container{ID: id, Created: time.Now(), Exited: true} }
+	pod := cri.StaticPod{Containers: map[string]cri.Container{"main": crashed("1"), "sidecar": crashed("2")}}
+
+	w := &staticWatch{firstCrash: map[string]string{}}
+	if id := w.secondCrash(m, pod); id != "" {
+		t.Errorf("container %s has crashed only once", id)
+	}
+
+	pod.Containers["sidecar"] = crashed("3")
+	if id := w.secondCrash(m, pod); id != "3" {
+		t.Errorf("got %q, want the second crash of the sidecar", id)
+	}
 }
 
 func TestStaticPods_slowAPIServer(t *testing.T) {
