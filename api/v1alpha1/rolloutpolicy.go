@@ -166,6 +166,9 @@ type Prunable struct {
 	// because its CRD was deleted does not count as deleted.
 	// +optional
 	DeletionTime *metav1.Time `json:"deletionTime,omitempty"`
+	// PrunedTime is when the controller found that no node has anything left to prune.
+	// +optional
+	PrunedTime *metav1.Time `json:"prunedTime,omitempty"`
 }
 
 // Tombstone returns an empty NodeConfig that stands in for a deleted NodeConfig while the nodes are pruned. The

@@ -10,10 +10,12 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A deleted NodeConfig is remembered for at least minTombstoneAge. While a node may still need to prune it, for example
-// because the node is down, it is remembered for up to maxTombstoneAge.
 const (
-	minTombstoneAge = 10 * time.Minute
+	// prunedRetention is how long a deleted NodeConfig is remembered after the last node has pruned it. Meanwhile keel
+	// rollout status can report the success, and an agent that is late can still ask for a slot.
+	prunedRetention = 10 * time.Minute
+	// maxTombstoneAge is how long a deleted NodeConfig is remembered while a node may still need to prune it, for example
+	// because the node is down.
 	maxTombstoneAge = 30 * 24 * time.Hour
 )
 
@@ -64,12 +66,15 @@ func (d *decider) collectTombstones() {
 		}
 
 		tombstone := v1alpha1.Tombstone(p.Name, p.UID, p.Rollout)
+		if p.DeletionTime != nil {
+			p.PrunedTime = d.prunedTime(tombstone, p.PrunedTime)
+		}
 
 		switch {
 		case d.hasConfig(p.Name), known && !onPurpose:
 		case p.DeletionTime == nil:
 			prunable = append(prunable, p)
-		case !d.isPruned(tombstone, d.Now.Sub(p.DeletionTime.Time)):
+		case !d.hasExpired(p):
 			prunable = append(prunable, p)
 			tombstones = append(tombstones, *tombstone)
 		}
@@ -81,9 +86,19 @@ func (d *decider) collectTombstones() {
 	d.Configs = slices.Concat(d.Configs, tombstones)
 }
 
-// isPruned reports whether a tombstone can be forgotten. age is the time since the NodeConfig was deleted.
-func (d *decider) isPruned(tombstone *v1alpha1.NodeConfig, age time.Duration) bool {
+// prunedTime returns the new value of Prunable.PrunedTime, which is nil while a node may still need the tombstone.
+func (d *decider) prunedTime(tombstone *v1alpha1.NodeConfig, recorded *metav1.Time) *metav1.Time {
 	mayNeedIt := func(n *Node) bool { return n.Report(tombstone).Phase != "" || !n.Ready || n.AgentDown }
+	if slices.ContainsFunc(d.Nodes, mayNeedIt) {
+		return nil
+	}
 
-	return age > maxTombstoneAge || (age > minTombstoneAge && !slices.ContainsFunc(d.Nodes, mayNeedIt))
+	return cmp.Or(recorded, new(metav1.NewTime(d.Now)))
+}
+
+// hasExpired reports whether the record of a deleted NodeConfig can be dropped.
+func (d *decider) hasExpired(p v1alpha1.Prunable) bool {
+	isLongPruned := p.PrunedTime != nil && d.Now.Sub(p.PrunedTime.Time) > prunedRetention
+
+	return isLongPruned || d.Now.Sub(p.DeletionTime.Time) > maxTombstoneAge
 }

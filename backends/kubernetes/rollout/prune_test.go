@@ -96,3 +96,26 @@ func TestVanished_leavesOutWhatExists(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestSlowPruning_isRememberedAfterItsEnd(t *testing.T) {
+	c := leavingCluster(v1alpha1.Tombstone("a", "uid", nil))
+	c.Policy.Status.Prunable = []v1alpha1.Prunable{{Name: "a", UID: "uid", DeletionTime: new(metav1.NewTime(c.Now))}}
+
+	recordsAfter := func(pause time.Duration) int {
+		c.Now = c.Now.Add(pause)
+		c.Policy.Status = Decide(c).Status
+
+		return len(c.Policy.Status.Prunable)
+	}
+
+	expect(t, recordsAfter(time.Hour), "1")
+	expect(t, recordsAfter(time.Hour), "1")
+
+	for _, n := range c.Nodes {
+		clear(n.State.Status.Rollouts)
+	}
+
+	expect(t, recordsAfter(time.Second), "1")
+	expect(t, recordsAfter(prunedRetention), "1")
+	expect(t, recordsAfter(time.Second), "0")
+}

@@ -201,6 +201,11 @@ spec:
                     name:
                       description: Name of the NodeConfig.
                       type: string
+                    prunedTime:
+                      description: PrunedTime is when the controller found that no
+                        node has anything left to prune.
+                      format: date-time
+                      type: string
                     rollout:
                       description: Rollout is a copy of the NodeConfig's spec.rollout.
                       type: object

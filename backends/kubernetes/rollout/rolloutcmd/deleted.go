@@ -98,10 +98,13 @@ func (s *session) progressOfPruning(
 	// their runs, so the absence of reports means nothing for this long.
 	const noticeTime = 70 * time.Second
 
+	// If maxFailed allows failures, the rollout finishes although the failed nodes have not pruned the NodeConfig.
+	onlyFailuresLeft := progress.Is(v1alpha1.RolloutFinished) && len(pending) > 0
+
 	switch {
 	case deleted.DeletionTime == nil:
 		return "it is deleted; waiting for the controller to confirm that", false, nil
-	case progress.Is(v1alpha1.RolloutHalted), progress.Is(v1alpha1.RolloutStalled):
+	case progress.Is(v1alpha1.RolloutHalted), progress.Is(v1alpha1.RolloutStalled), onlyFailuresLeft:
 		err := fmt.Errorf("the pruning of the deleted NodeConfig has stopped: %s; apply it again, or run: keel rollout prune %s",
 			progress.Message, s.name)
 

@@ -94,6 +94,25 @@ func TestStatus_followsThePruning(t *testing.T) {
 	}
 }
 
+func TestStatus_failsIfOnlyFailedNodesHaveYetToPrune(t *testing.T) {
+	p, _ := newPruner()
+	deleted := v1alpha1.Prunable{Name: "a", Rollout: &v1alpha1.Rollout{MaxFailed: 1}, DeletionTime: new(metav1.Now())}
+	tombstone := v1alpha1.Tombstone(deleted.Name, deleted.UID, deleted.Rollout)
+
+	policy := new(v1alpha1.RolloutPolicy)
+	policy.Status.Rollouts = []v1alpha1.RolloutProgress{
+		{UID: tombstone.UID, ObservedGeneration: tombstone.Generation, State: v1alpha1.RolloutFinished},
+	}
+
+	// No node is pending once the failed node has been deleted.
+	for _, pending := range [][]string{{"node-1"}, nil} {
+		line, _, err := p.progressOfPruning(t.Context(), policy, deleted, pending)
+		if (err != nil) != (pending != nil) {
+			t.Errorf("with %v left: %q, %v", pending, line, err)
+		}
+	}
+}
+
 func TestPrune_isEnabledOnlyOnceAndOnlyIfEnforced(t *testing.T) {
 	for _, tt := range []struct {
 		spec    v1alpha1.NodeConfigSpec
