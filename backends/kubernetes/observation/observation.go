@@ -85,7 +85,7 @@ func (o Observer) Observe(ctx context.Context, state *v1alpha1.NodeState) (*v1al
 		result.Kubelet = outcomeOf(o.Network.Connect(ctx, net.JoinHostPort(hostIP(pods), kubeletPort)) == nil)
 	}
 
-	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return o.IsOwn(&pod) })
+	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool { return o.IsOwn(&pod) || isYoung(&pod, o.Now()) })
 	result.Pods = make([]v1alpha1.ObservedPod, min(len(pods), v1alpha1.MaxObservedPods))
 
 	errs := make([]error, len(result.Pods))

@@ -248,3 +248,23 @@ func TestObserve_connectsToTheKubeletOfAnotherNode(t *testing.T) {
 		}
 	}
 }
+
+func TestObserve_leavesOutYoungPods(t *testing.T) {
+	for name, tt := range map[string]struct {
+		age         time.Duration
+		annotations map[string]string
+		want        int
+	}{
+		"young":        {age: 10 * time.Second},
+		"old":          {age: minAge, want: 1},
+		"young static": {annotations: map[string]string{corev1.MirrorPodAnnotationKey: "hash"}, want: 1},
+	} {
+		c := newCluster()
+		c.pods[0].CreationTimestamp = metav1.NewTime(time.Now().Add(-tt.age))
+		c.pods[0].Annotations = tt.annotations
+
+		if got := c.observe(t).Pods; len(got) != tt.want {
+			t.Errorf("%s: got %+v, want %d pods", name, got, tt.want)
+		}
+	}
+}

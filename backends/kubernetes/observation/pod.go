@@ -20,7 +20,16 @@ const (
 	// recoveryTime is how long a pod may take to become Ready after its container has started, or after its node has
 	// rolled back.
 	recoveryTime = 30 * time.Second
+	// minAge is how long a pod must have existed before its failure can roll an update back.
+	minAge = 5 * time.Minute
 )
+
+// isYoung reports whether a pod is too new to say anything about an update. New pods often fail for reasons of their
+// own, and a tenant could otherwise halt a rollout by starting a pod that closes its port. A static pod is never young,
+// because every edit of its manifest recreates the pod.
+func isYoung(pod *corev1.Pod, now time.Time) bool {
+	return now.Sub(pod.CreationTimestamp.Time) < minAge && !isStatic(pod)
+}
 
 // keepsRunning reports whether a pod is expected to keep running. That is not so for a pod that is meant to finish,
 // such as that of a Job, or for a pod that has ended or is being deleted.
