@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
@@ -121,18 +122,54 @@ func TestCheckPods_areNoWayToTheHost(t *testing.T) {
 		return s.Do(t.Context(), who, http.MethodPost, "/api/v1/namespaces/"+pod.Namespace+"/pods?dryRun=All", pod, nil)
 	}
 
-	if err := create(controller, func(*corev1.Pod) {}); err != nil {
-		t.Fatal(err)
+	withImage := func(image string) func(*corev1.Pod) {
+		return func(p *corev1.Pod) { p.Spec.Containers[1].Image = image }
+	}
+
+	await.Until(t, "the policies work", func() bool { return create(controller, withImage("busybox")) != nil })
+
+	proxy := corev1.EnvVar{Name: "HTTPS_PROXY", Value: "http://proxy.example.com"}
+	secret := corev1.LocalObjectReference{Name: "registry"}
+
+	for name, edit := range map[string]func(*corev1.Pod){
+		"the check Pod":    func(*corev1.Pod) {},
+		"another version":  withImage("keel:v2.0.0"),
+		"a digest":         withImage("keel@sha256:" + strings.Repeat("0", 64)),
+		"a proxy variable": func(p *corev1.Pod) { p.Spec.Containers[0].Env = []corev1.EnvVar{proxy} },
+		"a pull Secret":    func(p *corev1.Pod) { p.Spec.ImagePullSecrets = []corev1.LocalObjectReference{secret} },
+	} {
+		if err := create(controller, edit); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 
 	expectRejected(t, create(agent(t, s, "checks"), func(*corev1.Pod) {}), http.StatusForbidden, "cannot create")
 
-	for want, edit := range map[string]func(*corev1.Pod){
-		"cannot create":   func(p *corev1.Pod) { p.Namespace = "keel-system" },
-		"hostPID":         func(p *corev1.Pod) { p.Spec.HostPID = true },
-		"runAsUser=0":     func(p *corev1.Pod) { p.Spec.SecurityContext.RunAsUser = new(int64(0)) },
-		"service account": func(p *corev1.Pod) { p.Spec.ServiceAccountName = "keel-node-agent" },
+	claim := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "local"}}
+	fromSecret := &corev1.EnvVarSource{SecretKeyRef: &corev1.SecretKeySelector{LocalObjectReference: secret, Key: "password"}}
+
+	for _, tt := range []struct {
+		want string
+		edit func(*corev1.Pod)
+	}{
+		{"cannot create", func(p *corev1.Pod) { p.Namespace = "keel-system" }},
+		{"hostPID", func(p *corev1.Pod) { p.Spec.HostPID = true }},
+		{"runAsUser=0", func(p *corev1.Pod) { p.Spec.SecurityContext.RunAsUser = new(int64(0)) }},
+		{"service account", func(p *corev1.Pod) { p.Spec.ServiceAccountName = "keel-node-agent" }},
+		{"same repository", withImage("registry.example.com/keel:latest")},
+		{"same repository", withImage("keel:5000/other")},
+		{"the label", func(p *corev1.Pod) { p.Labels = nil }},
+		{"network plugin", func(p *corev1.Pod) { p.Annotations["k8s.v1.cni.cncf.io/networks"] = "storage" }},
+		{"no volumes", func(p *corev1.Pod) { p.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: claim}} }},
+		{"priority class", func(p *corev1.Pod) { p.Spec.PriorityClassName = "system-node-critical" }},
+		{"names its node", func(p *corev1.Pod) { p.Spec.NodeName = "" }},
+		{"five minutes", func(p *corev1.Pod) { p.Spec.ActiveDeadlineSeconds = nil }},
+		{"only keel check-pod", func(p *corev1.Pod) { p.Spec.Containers[0].Command = []string{"sh"} }},
+		{"only keel check-pod", func(p *corev1.Pod) { p.Spec.Containers[0].Args = []string{"apply"} }},
+		{"without sidecars", func(p *corev1.Pod) { p.Spec.Containers[0].Name = "sidecar" }},
+		{"or Secrets", func(p *corev1.Pod) { p.Spec.Containers[0].Env = []corev1.EnvVar{{Name: "A", ValueFrom: fromSecret}} }},
+		{"reserves no resources", func(p *corev1.Pod) { p.Spec.Containers[0].Resources.Requests["cpu"] = resource.MustParse("1") }},
 	} {
-		expectRejected(t, create(controller, edit), http.StatusForbidden, want)
+		expectRejected(t, create(controller, tt.edit), http.StatusForbidden, tt.want)
 	}
 }

@@ -5,6 +5,7 @@ resources:
   - role.yaml
   - rbac.yaml
   - checks.yaml
+  - checks-policy.yaml
   - policy.yaml
   - controller.yaml
 # Set the image of your registry, here or in an overlay:
