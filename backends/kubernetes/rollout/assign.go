@@ -13,12 +13,14 @@ import (
 )
 
 // A planner assigns new update slots. Each slot is for a repair, a join or a canary update; see v1alpha1.Purpose.
-type planner struct{ *decider }
+type planner struct {
+	*decider
+	// waves holds the current wave of each revision that needs slots.
+	waves []*wave
+}
 
 // assignSlots assigns new slots in order of urgency: first for repairs, then for joins, and last for canary updates.
 func (p planner) assignSlots() {
-	var canaries []*revision
-
 	for _, r := range p.revisions {
 		for _, n := range r.updating {
 			if !p.slotted[n.Name] { // the node's slot was lost when the policy was recreated
@@ -31,55 +33,75 @@ func (p planner) assignSlots() {
 			continue
 		}
 
-		if fix, ok := p.repairBy(r); ok {
-			p.assignWave(r, v1alpha1.PurposeRepair, newLimits(p.Cluster, fix.unavailable))
+		if w, err := p.currentWave(r); err != nil {
+			r.blocked = err
 		} else {
-			canaries = append(canaries, r)
+			p.waves = append(p.waves, w)
+		}
+	}
+
+	p.waves = canariesFirst(p.waves)
+
+	for _, w := range p.waves {
+		if w.kind.purpose == v1alpha1.PurposeRepair {
+			p.assignWave(w, newLimits(p.Cluster, w.unavailable))
 		}
 	}
 
 	l := newLimits(p.Cluster, p.unavailable)
 	p.assignJoins(l)
 
-	for _, r := range canaries {
-		p.assignWave(r, v1alpha1.PurposeCanary, l)
-	}
-}
-
-// assignWave gives slots to the nodes that wait for r, as many as the current wave and the limits allow. If a node has
-// to wait, the reason is recorded in r.blocked.
-func (p planner) assignWave(r *revision, purpose v1alpha1.Purpose, l limits) {
-	if n := r.awaitedRetry(); n != nil {
-		r.blocked = errors.New(n.Name + ": " + n.Report(r.config).Message)
-		return
-	}
-
-	wave, remaining := r.wave()
-	if wave == 1 && !r.halted() && p.Now.Sub(r.ObservedTime.Time) < reportTimeout {
-		if err := p.awaitFailedNodes(r); err != nil {
-			r.blocked = err
-			return
-		}
-	}
-
-	for _, n := range p.queue(r) {
-		if len(r.active) >= remaining && !r.reverting() {
-			return
-		}
-
-		if err := p.assign(r, n, purpose, l); err != nil {
-			r.blocked = cmp.Or(r.blocked, err)
+	for _, w := range p.waves {
+		if w.kind.purpose == v1alpha1.PurposeCanary {
+			p.assignWave(w, l)
 		}
 	}
 }
 
-// assign gives a node a slot for a revision, or returns an error that explains why the node has to wait.
-func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits) error {
+// assignWave gives slots to the nodes that wait for a revision, as many as its wave and the limits allow. If a node has
+// to wait, the reason is recorded in w.blocked.
+func (p planner) assignWave(w *wave, l limits) {
+	for _, n := range w.queue {
+		if w.isFull() {
+			return
+		}
+
+		if err := p.assign(w, n, l); err != nil {
+			w.blocked = cmp.Or(w.blocked, err)
+		}
+	}
+}
+
+// assign gives a node a slot for the revision of w, and for all revisions that can share the slot. Otherwise it returns
+// an error that explains why the node has to wait.
+func (p planner) assign(w *wave, n *Node, l limits) error {
+	if err := p.checkTurn(w, n, l); err != nil {
+		return err
+	}
+
+	if err := p.checkRoom(n, l); err != nil {
+		return err
+	}
+
+	together, err := p.gather(w, n, l)
+	if err != nil {
+		return err
+	}
+
+	p.startSlot(n, l, w.kind.purpose, together...)
+
+	return nil
+}
+
+// checkTurn returns an error if a node may not get the revision of w now, however much room the budgets have.
+func (p planner) checkTurn(w *wave, n *Node, l limits) error {
+	r := w.revision
+
 	if err := p.checkDue(r, n, l); err != nil {
 		return err
 	}
 
-	if purpose == v1alpha1.PurposeCanary {
+	if w.kind.purpose == v1alpha1.PurposeCanary {
 		if err := p.awaitWorkers(r, n); err != nil {
 			return err
 		}
@@ -89,18 +111,7 @@ func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits
 		}
 	}
 
-	if slot := p.sharableSlot(r, n); slot != nil {
-		slot.Spec.With = append(slices.Clone(slot.Spec.With), r.assigned())
-		r.active = append(r.active, "draining "+n.Name)
-
-		return nil
-	}
-
 	if err := p.awaitOlderConfigs(r, n); err != nil {
-		return err
-	}
-
-	if err := p.awaitOtherReboots(r, n); err != nil {
 		return err
 	}
 
@@ -108,17 +119,7 @@ func (p planner) assign(r *revision, n *Node, purpose v1alpha1.Purpose, l limits
 		return err
 	}
 
-	if err := p.checkControlPlane(r, n); err != nil {
-		return err
-	}
-
-	if err := p.reserve(n, l); err != nil {
-		return err
-	}
-
-	p.startSlot(n, purpose, r)
-
-	return nil
+	return p.checkControlPlane(r, n)
 }
 
 // awaitBetterCanary returns an error if n is the controller's node, and would update first only because its agent was
@@ -163,23 +164,20 @@ func (p planner) checkDue(r *revision, n *Node, l limits) error {
 	return p.checkBootable(r, n)
 }
 
-// reserve counts a node against the budgets. It returns an error if a budget is used up, or if the node is busy with
-// another update.
-func (p planner) reserve(n *Node, l limits) error {
+// checkRoom returns an error if a budget has no room for a node, or if the node is busy with another update.
+func (p planner) checkRoom(n *Node, l limits) error {
 	awaitsUncordon := n.CordonedFor != 0 && !n.failsChecks()
-
-	switch {
-	case p.busy(n), n.State.Updating(), awaitsUncordon:
+	if p.busy(n) || n.State.Updating() || awaitsUncordon {
 		return fmt.Errorf("%s is busy with another update", n.Name)
-	case !n.healthy(), l.unavailable(n) != "":
-		return nil // the node is down, or already counts against the budgets
 	}
 
-	return l.reserve(n)
+	return l.check(n)
 }
 
-// startSlot creates a slot for a node, and takes the slot's first step. revisions must not be empty.
-func (p planner) startSlot(n *Node, purpose v1alpha1.Purpose, revisions ...*revision) {
+// startSlot creates a slot for a node, counts the node against the budgets, and takes the slot's first step. revisions
+// must not be empty.
+func (p planner) startSlot(n *Node, l limits, purpose v1alpha1.Purpose, revisions ...*revision) {
+	l.reserve(n)
 	p.Status.LastSlotID++
 
 	first := revisions[0]
@@ -218,7 +216,6 @@ func isKata(name string) bool { return strings.HasPrefix(name, v1alpha1.KataRoll
 const (
 	// rankFailed is for a node on which an earlier attempt failed. That node is the best test of a fix.
 	rankFailed = iota
-	rankSharesReboot
 	rankOrdinary
 	// rankController is for the controller's own node, which the controller cannot observe from outside.
 	rankController
@@ -259,8 +256,6 @@ func (p planner) rank(r *revision, n *Node) int64 {
 	switch {
 	case r.isRetriedOn(n), !isRepeated && (r.failedBefore(n) || r.corrects(n)):
 		return rankFailed
-	case p.sharableSlot(r, n) != nil:
-		return rankSharesReboot
 	case isRepeated:
 		return rankRepeated + previous.ID
 	case n.Starting, !n.healthy():

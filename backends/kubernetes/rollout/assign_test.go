@@ -448,7 +448,7 @@ func TestCheckBootable(t *testing.T) {
 		other := &revision{config: nc, waiting: []*Node{n}}
 		other.Failures = make([]v1alpha1.NodeIssue, tt.failures)
 
-		p := planner{&decider{revisions: []*revision{other}}}
+		p := planner{decider: &decider{revisions: []*revision{other}}}
 		expect(t, p.checkBootable(&revision{config: nc}, n), tt.want)
 	}
 }

@@ -83,7 +83,7 @@ func Decide(c Cluster) Decision {
 		d.advance(slot)
 	}
 
-	planner{&d}.assignSlots()
+	planner{decider: &d}.assignSlots()
 
 	for _, r := range d.revisions {
 		d.record(r)

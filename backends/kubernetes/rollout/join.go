@@ -100,7 +100,7 @@ func (p planner) join(n *Node, due []*revision, l limits) (left []*revision, rea
 		return due, err
 	}
 
-	if err := p.reserve(n, l); err != nil {
+	if err := p.checkRoom(n, l); err != nil {
 		return due, err
 	}
 
@@ -114,7 +114,7 @@ func (p planner) join(n *Node, due []*revision, l limits) (left []*revision, rea
 		}
 	}
 
-	p.startSlot(n, v1alpha1.PurposeJoin, together...)
+	p.startSlot(n, l, v1alpha1.PurposeJoin, together...)
 
 	return left, fmt.Errorf("%s is busy with another update", n.Name)
 }

@@ -132,22 +132,32 @@ func (b *budget) covers(n *Node) bool {
 	return !n.Starting && b.selector.Matches(n.Labels)
 }
 
-// reserve counts an available node against every budget that covers it. If one of those budgets is used up, it returns
-// an error and changes nothing.
-func (l limits) reserve(n *Node) error {
-	for _, b := range l.budgets {
-		if b.covers(n) && len(b.unavailable) >= b.limit {
+// budgetsFor returns the budgets in which an update of a node takes room. There are none if the node is down, or already
+// counts as unavailable.
+func (l limits) budgetsFor(n *Node) []*budget {
+	if !n.healthy() || l.unavailable(n) != "" {
+		return nil
+	}
+
+	return slices.DeleteFunc(slices.Clone(l.budgets), func(b *budget) bool { return !b.covers(n) })
+}
+
+// check returns an error if an update of a node would exceed a budget.
+func (l limits) check(n *Node) error {
+	for _, b := range l.budgetsFor(n) {
+		if len(b.unavailable) >= b.limit {
 			return fmt.Errorf("the budget of %d unavailable is used up: %s", b.limit, abbreviate(b.unavailable))
 		}
 	}
 
-	for _, b := range l.budgets {
-		if b.covers(n) {
-			b.unavailable = append(b.unavailable, n.Name+" is updating")
-		}
-	}
-
 	return nil
+}
+
+// reserve counts a node that is about to get a slot against the budgets.
+func (l limits) reserve(n *Node) {
+	for _, b := range l.budgetsFor(n) {
+		b.unavailable = append(b.unavailable, n.Name+" is updating")
+	}
 }
 
 // nextOpening returns the start of the first occurrence of w that has not ended by now.

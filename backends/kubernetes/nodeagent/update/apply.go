@@ -201,7 +201,9 @@ func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdo
 	if phase != watchdog.Committed {
 		result := bt.watchdog.Result()
 		if suspects := bt.suspects(); len(suspects) > 1 {
-			result.Cause += "; these were applied together: " + handler.Listed(suspects)
+			// Shorten the cause, which may quote a long log, so that the names fit into the report.
+			names := "; these were applied together: " + handler.Listed(suspects)
+			result.Cause = nodeconfig.Truncate(result.Cause, max(maxMessage/4, maxMessage-len(rolledBack+names))) + names
 		}
 
 		s.recordRollback(m.Env.Now(), result, unhealthy)

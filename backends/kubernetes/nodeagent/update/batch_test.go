@@ -150,6 +150,20 @@ func TestBatch_blamesOnlyAKnownCulprit(t *testing.T) {
 	p.expectBoth("Waiting:old RolledBack:")
 }
 
+func TestBatch_namesAllSuspectsAfterALongCause(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeCanary, v1alpha1.DisruptionNone)
+	p.checks = failsOnceApplied(strings.Repeat("long ", maxMessage))
+
+	p.runBatch(p.both)
+	p.expectBoth("RolledBack:old RolledBack:")
+
+	for _, name := range []string{"one", "two"} {
+		if got := p.reportOn(name).Message; !strings.HasSuffix(got, "applied together: one, two") {
+			t.Errorf("%s reports %q", name, got)
+		}
+	}
+}
+
 func TestBatch_needsAllItsRevisions(t *testing.T) {
 	p := newPair(t, v1alpha1.PurposeJoin, v1alpha1.DisruptionNone)
 	p.both.With[0].Revision = "earlier"
