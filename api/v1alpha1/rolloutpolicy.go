@@ -287,6 +287,10 @@ type RolloutProgress struct {
 // Is reports whether the rollout is in the given state. It returns false if p is nil.
 func (p *RolloutProgress) Is(state RolloutState) bool { return p != nil && p.State == state }
 
+// UndoneDir is the directory in which a control-plane node keeps the files of a revision that it has undone, as
+// NAME/REVISION/PATH. Keel never deletes these copies.
+const UndoneDir = "/var/lib/keel/undone"
+
 // Undo is an operator's request to halt a rollout, and to roll back all nodes that its revision has changed.
 type Undo struct {
 	// Revision is the last good revision, if the nodes have a record of one. The controller removes the startup taint

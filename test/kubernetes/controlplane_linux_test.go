@@ -216,6 +216,30 @@ func TestSoakControlPlanes(t *testing.T) {
 	c.each(t, sample(controlPlaneImprovements(), 1), c.expectCommitsOnAllMembers)
 }
 
+// TestEncryptionAtRest follows the guide's two steps, and undoes the second one after a Secret has been encrypted.
+func TestEncryptionAtRest(t *testing.T) {
+	t.Parallel()
+
+	const twoSteps = "Make a one-way change in two steps"
+
+	f := installOn(t, 2)
+	n := f.Nodes[0]
+
+	f.writeFile(t, "encryption.yaml", strings.Replace(codeBlocks(t, controlPlaneGuide, twoSteps, "yaml"), "rollout: {}", instantRollout, 1))
+	t.Log(f.follow(t, controlPlaneGuide, twoSteps))
+
+	f.run(t, "kubectl create secret generic late --from-literal=password=readable")
+	n.Exec(t, "grep", "-rq", "k8s:enc:secretbox", "/var/lib/etcd")
+
+	out, err := f.shell(t.Context(), "keel rollout undo encryption")
+	expectMatch(t, fmt.Sprint(out, err), "(?s)Warning: this undo changes the control plane.*add --allow-control-plane.*exit status")
+
+	t.Log(f.follow(t, controlPlaneGuide, "Undo a change"))
+	expectMatch(t, hostFile(t, n, "/etc/kubernetes/pki/encryption.yaml"), "(?s)identity.*secretbox")
+	expectMatch(t, f.run(t, "kubectl get secret late -o jsonpath={.data.password} | base64 -d"), "^readable$")
+	expectMatch(t, n.Exec(t, "sh", "-c", "cat /var/lib/keel/undone/encryption/*/etc/kubernetes/pki/encryption.yaml"), "(?s)secretbox.*identity")
+}
+
 // TestSoakOnlyAPIServer restarts the only API server, with a wrong flag and then as the guide does.
 func TestSoakOnlyAPIServer(t *testing.T) {
 	t.Parallel()

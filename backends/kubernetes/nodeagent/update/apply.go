@@ -117,6 +117,12 @@ func (m *Manager) beginUndo(ctx context.Context, bt *batch, u watchdog.Update) e
 		return errors.New("this revision has no undo log")
 	}
 
+	if s.Attempt.mayRunControlPlane() {
+		if err := m.keepUndoneFiles(ctx, s); err != nil {
+			return err
+		}
+	}
+
 	// The rollback must start the units that ran before the original update, because the revision may have stopped them
 	// since its commit.
 	for _, unit := range s.RanBefore {

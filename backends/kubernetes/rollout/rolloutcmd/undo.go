@@ -21,11 +21,16 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
+// maxUndoOutage is how long an undo waits for an API server that has stopped answering. A control-plane node needs a few
+// minutes to restart its API server, or to reboot.
+const maxUndoOutage = 10 * time.Minute
+
 type undoSettings struct {
 	kubeclient.Flags
-	DryRun          bool          `flag:"dry-run" usage:"show the planned changes without making them; also what cannot be undone"`
-	ReleaseNewNodes bool          `flag:"release-new-nodes" usage:"let new nodes run pods even if they have no revision of the object"`
-	Timeout         time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit"`
+	DryRun            bool          `flag:"dry-run" usage:"show the planned changes without making them; also what cannot be undone"`
+	ReleaseNewNodes   bool          `flag:"release-new-nodes" usage:"let new nodes run pods even if they have no revision of the object"`
+	AllowControlPlane bool          `flag:"allow-control-plane" usage:"undo a revision that is only for control-plane nodes"`
+	Timeout           time.Duration `flag:"timeout" usage:"how long to wait; 0 means no limit"`
 }
 
 func (k kind) undoAction() plugin.RolloutAction {
@@ -34,6 +39,9 @@ func (k kind) undoAction() plugin.RolloutAction {
 each node that this revision has changed restore its previous state from its own
 records, within the budgets. The object stays as it is, so this works while it
 is still in Git. Correct it afterwards, or lift the halt with keel rollout retry.
+
+Going back can harm a control plane. If all selected nodes belong to it, the
+command warns, and changes nothing without --allow-control-plane.
 
 The exit code is 0 if no node has the revision any more, 16 if something could
 not be undone, and 13 if nodes are still rolling back when --timeout expires.`,
@@ -75,8 +83,16 @@ func (s *session) undo(ctx context.Context, out io.Writer, flags *undoSettings) 
 		_, _ = fmt.Fprintln(out, document.Printable(line)) // see plugin.Env
 	}
 
+	if plan.targetsControlPlane {
+		s.warn("this undo changes the control plane, which may have stored data that it can read only with this revision, " +
+			"such as encrypted Secrets. Each node keeps the revision's files in " + v1alpha1.UndoneDir)
+	}
+
 	if flags.DryRun {
 		return nil
+	}
+	if plan.targetsControlPlane && !flags.AllowControlPlane {
+		return report.Invalid(errors.New("nothing was undone: to change the control plane, add --allow-control-plane"))
 	}
 
 	if err := s.requestUndo(ctx, nc, plan); err != nil {
@@ -154,6 +170,7 @@ func (s *session) awaitUndo(
 ) error {
 	var problems []string
 	last := ""
+	answered := s.now()
 
 	err := wait.Poll{Interval: pollInterval, Timeout: timeout}.Until(ctx, func() (bool, error) {
 		nodes, err := s.selectedNodes(ctx, nc)
@@ -164,9 +181,15 @@ func (s *session) awaitUndo(
 			return false, err
 		}
 
+		if err != nil && s.now().Sub(answered) > maxUndoOutage {
+			return false, fmt.Errorf("the API server has not answered for %s: %w; if the undo has broken it, restore its files from %s on the control-plane nodes",
+				maxUndoOutage, err, v1alpha1.UndoneDir)
+		}
+
 		if err == nil {
 			var pending []string
 
+			answered = s.now()
 			pending, problems = plan.progress(nc, nodes)
 			if len(pending) == 0 {
 				return true, nil

@@ -1,15 +1,20 @@
 package rolloutcmd
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/rollout"
+	"github.com/tlspu/keel/core/report"
 )
 
 func undoFixture(reports ...v1alpha1.NodeRollout) (*v1alpha1.NodeConfig, []*rollout.Node) {
@@ -124,5 +129,81 @@ func TestUndo_waitsForANodeThatMayStillAcceptASharedSlot(t *testing.T) {
 
 	if pending, _ := (&undoPlan{revision: "bad"}).progress(nc, nodes); len(pending) == 0 {
 		t.Error("the undo counts as complete, although the node may still apply the revision")
+	}
+}
+
+// updatedCluster has nodes that are named after their roles. Each has committed a revision in a slot.
+type updatedCluster struct{ editedCluster }
+
+func newUpdatedCluster(nodes ...string) *updatedCluster {
+	c := new(updatedCluster)
+	c.config.Name = "a"
+	c.config.Spec.Rollout = &v1alpha1.Rollout{}
+	c.reports = map[string]v1alpha1.NodeRollout{}
+
+	for _, name := range nodes {
+		c.reports[name] = v1alpha1.NodeRollout{Phase: v1alpha1.PhaseUpdated, UpdateRevision: "r", CurrentRevision: "r", SlotID: 1}
+	}
+
+	return c
+}
+
+func (c *updatedCluster) List(ctx context.Context, into client.ObjectList, options ...client.ListOption) error {
+	err := c.editedCluster.List(ctx, into, options...)
+
+	switch list := into.(type) {
+	case *corev1.NodeList:
+		for i, n := range list.Items {
+			list.Items[i].Labels = map[string]string{"node-role.kubernetes.io/" + n.Name: ""}
+		}
+	case *v1alpha1.NodeStateList:
+		for i := range list.Items {
+			list.Items[i].Spec.Accepted = map[string]v1alpha1.SlotSpec{"a": {ID: 1}}
+		}
+	}
+
+	return err
+}
+
+func TestUndo_ofTheControlPlaneNeedsAFlag(t *testing.T) {
+	const goesAhead = "there is no RolloutPolicy" // the first error after the warning
+
+	for name, tt := range map[string]struct {
+		nodes []string
+		flags undoSettings
+		warns bool
+		want  string
+	}{
+		"without the flag": {[]string{"control-plane"}, undoSettings{}, true, "add --allow-control-plane"},
+		"with the flag":    {[]string{"control-plane"}, undoSettings{AllowControlPlane: true}, true, goesAhead},
+		"a dry run":        {[]string{"control-plane"}, undoSettings{DryRun: true}, true, "<nil>"},
+		"all nodes":        {[]string{"control-plane", "worker"}, undoSettings{}, false, goesAhead},
+	} {
+		var stderr strings.Builder
+
+		p, _ := newPruner()
+		p.Client = newUpdatedCluster(tt.nodes...)
+		p.stderr = &stderr
+
+		err := p.undo(t.Context(), io.Discard, &tt.flags)
+		if !strings.Contains(fmt.Sprint(err), tt.want) || strings.Contains(stderr.String(), v1alpha1.UndoneDir) != tt.warns {
+			t.Errorf("%s: got %v after %q", name, err, stderr.String())
+		}
+	}
+}
+
+func TestUndo_stopsWaitingForAnAPIServerThatDoesNotReturn(t *testing.T) {
+	now := time.Now()
+
+	p, cluster := newPruner()
+	p.Client = keepingCluster{err: &report.ExitError{Code: report.ExitUnreachable, Err: io.ErrClosedPipe}}
+	p.now = func() time.Time {
+		now = now.Add(maxUndoOutage)
+		return now
+	}
+
+	err := p.awaitUndo(t.Context(), io.Discard, &cluster.config, &undoPlan{}, 5*time.Second)
+	if !strings.Contains(fmt.Sprint(err), "restore its files from") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -20,6 +20,9 @@ type undoPlan struct {
 	rollouts []string
 	// outcomes maps each description, such as "returns to revision X", to the nodes to which it applies.
 	outcomes map[string][]string
+	// targetsControlPlane is true if the NodeConfig selects only control-plane nodes, and the undo will change one of
+	// them. A NodeConfig that also selects workers is unlikely to configure the control plane itself.
+	targetsControlPlane bool
 }
 
 // planUndo plans the undo of the revision that most nodes report for the current generation.
@@ -72,6 +75,10 @@ func planUndo(nc *v1alpha1.NodeConfig, nodes []*rollout.Node, releaseNewNodes bo
 		return nil, errors.New("nothing to undo: all nodes matched revision " + plan.revision +
 			" without an update, so none has a record of an earlier state; apply the content that you want instead")
 	}
+
+	isWorker := func(n *rollout.Node) bool { return !n.IsControlPlane() }
+	pending, _ := plan.progress(nc, nodes)
+	plan.targetsControlPlane = len(pending) > 0 && !slices.ContainsFunc(nodes, isWorker)
 
 	return plan, nil
 }
