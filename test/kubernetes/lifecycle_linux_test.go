@@ -37,7 +37,9 @@ func (f *fixture) hasJoined(t testing.TB, n *kubetest.Node) bool {
 	var node corev1.Node
 	err := f.Do(t.Context(), f.Admin(), http.MethodGet, "/api/v1/nodes/"+n.Name, nil, &node)
 
-	return err == nil && len(node.Spec.Taints) == 0
+	isTemporary := func(taint corev1.Taint) bool { return taint.Key != "node-role.kubernetes.io/control-plane" }
+
+	return err == nil && !slices.ContainsFunc(node.Spec.Taints, isTemporary)
 }
 
 func (f *fixture) awaitJoin(t testing.TB, n *kubetest.Node) {

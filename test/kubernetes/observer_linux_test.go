@@ -50,6 +50,7 @@ spec:
     metadata: {labels: {app: resident}}
     spec:
       terminationGracePeriodSeconds: 0
+      tolerations: [{key: node-role.kubernetes.io/control-plane, operator: Exists}]
       containers:
         - name: web
           image: %s

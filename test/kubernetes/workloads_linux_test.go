@@ -336,10 +336,10 @@ func TestDrainedNode(t *testing.T) {
 	f.isolateController(t)
 	f.Nodes[1].Exec(t, "systemctl", "enable", "--now", "nftables")
 
-	f.run(t, `kubectl cordon node-1
-kubectl create deployment web --image `+kubetest.RegistryImage+` -- sh -c 'trap exit TERM; httpd -f -p 8080 & wait'
+	// The control-plane node takes the workload that the drain evicts.
+	f.run(t, `kubectl create deployment web --image `+kubetest.RegistryImage+` -- sh -c 'trap exit TERM; httpd -f -p 8080 & wait'
 kubectl rollout status deployment web
-kubectl uncordon node-1`)
+kubectl taint node node-1 node-role.kubernetes.io/control-plane-`)
 
 	const spec = "{resources: [%s], services: [%s], rollout: {disruption: Drain, minReadySeconds: 0, unhealthySeconds: 20}}"
 

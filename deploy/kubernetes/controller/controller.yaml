@@ -31,8 +31,12 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       nodeSelector:
         kubernetes.io/os: linux
-      # The controller removes these taints, so it must run even if every node has one.
       tolerations:
+        # Each replica needs a node of its own, and a small cluster may have only one worker.
+        - key: node-role.kubernetes.io/control-plane
+          operator: Exists
+          effect: NoSchedule
+        # The controller removes these taints, so it must run even if every node has one.
         - key: keel.tlspu.io/not-ready
           operator: Exists
         - key: node.kubernetes.io/unschedulable

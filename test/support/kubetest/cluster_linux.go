@@ -66,7 +66,8 @@ type Node struct {
 }
 
 // StartCluster starts a cluster for the duration of t, and waits until its nodes are Ready and DNS works. The first
-// controlPlanes of its nodes are the control plane. All run workloads, and have the image busybox:stable.
+// controlPlanes of its nodes are the control plane. They keep kubeadm's taint, unless the cluster has no worker. All nodes
+// have the image busybox:stable.
 func StartCluster(t testing.TB, nodes, controlPlanes int) *Cluster {
 	t.Helper()
 
@@ -88,6 +89,10 @@ func StartCluster(t testing.TB, nodes, controlPlanes int) *Cluster {
 
 	for i := 1; i < nodes; i++ {
 		c.addNode(t, joiner{IsControlPlane: i < controlPlanes})
+	}
+
+	if nodes == controlPlanes { // as kubeadm's guide advises for a cluster without workers
+		c.Kubectl(t, "", "taint", "nodes", "--all", "node-role.kubernetes.io/control-plane-")
 	}
 
 	for _, n := range c.Nodes {

@@ -3,7 +3,6 @@ apiVersion: kubeadm.k8s.io/v1beta4
 nodeRegistration:
   ignorePreflightErrors: [all] # nodes share a kernel
   imagePullPolicy: Never # the kubelet pulls them
-  taints: [] # control-plane nodes run workloads too
   kubeletExtraArgs:
     - {name: node-ip, value: "{{ .IP }}"}
 {{- range .Taints }}
