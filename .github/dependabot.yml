@@ -1,7 +1,7 @@
 version: 2
 updates:
   - package-ecosystem: gomod
-    directories: [/, /api, /tools/dev]
+    directories: [/, /api, /test/support/flux, /tools/dev]
     schedule: {interval: weekly}
     groups:
       kubernetes:

@@ -2,26 +2,35 @@ package repo
 
 import (
 	"regexp"
+	"strings"
 	"testing"
 )
 
-// Types of one version of Kubernetes do not fit another version.
+// Types of one version of Kubernetes do not fit another version. With the same versions, the Flux module also reuses the
+// packages that are already compiled.
 func TestModules_agreeOnKubernetes(t *testing.T) {
 	require := regexp.MustCompile(`(?m)^\s*(?:require )?(k8s\.io/\S+|sigs\.k8s\.io/\S+) (v\S+)`)
 	versions := func(file string) map[string]string {
 		m := map[string]string{}
-		for _, r := range require.FindAllStringSubmatch(read(t, file), -1) {
+		_, requirements, _ := strings.Cut(read(t, file), "\nrequire") // after any excluded versions
+		for _, r := range require.FindAllStringSubmatch(requirements, -1) {
 			m[r[1]] = r[2]
 		}
 		return m
 	}
-	root, api := versions("go.mod"), versions("api/go.mod")
-	if len(api) == 0 {
-		t.Fatal("api/go.mod requires nothing of Kubernetes")
-	}
-	for mod, v := range api {
-		if root[mod] != "" && root[mod] != v {
-			t.Errorf("go.mod has %s %s, api/go.mod %s", mod, root[mod], v)
+
+	root := versions("go.mod")
+
+	for _, file := range []string{"api/go.mod", "test/support/flux/go.mod"} {
+		other := versions(file)
+		if len(other) == 0 {
+			t.Fatalf("%s requires nothing of Kubernetes", file)
+		}
+
+		for mod, v := range other {
+			if root[mod] != "" && root[mod] != v {
+				t.Errorf("go.mod has %s %s, %s has %s", mod, root[mod], file, v)
+			}
 		}
 	}
 }
