@@ -203,7 +203,8 @@ func watchSlots(b *testing.B, s *kubetest.Server, nodes int) <-chan *v1alpha1.No
 	informer, err := informers.GetInformer(b.Context(), &v1alpha1.NodeState{})
 	must(err)
 	_, err = informer.AddEventHandler(toolscache.ResourceEventHandlerFuncs{UpdateFunc: func(before, after any) {
-		if state := after.(*v1alpha1.NodeState); before.(*v1alpha1.NodeState).Spec.Slot == nil && state.Spec.Slot != nil {
+		previous := before.(*v1alpha1.NodeState).Spec.Slot
+		if state := after.(*v1alpha1.NodeState); state.Spec.Slot != nil && (previous == nil || previous.ID != state.Spec.Slot.ID) {
 			assigned <- state
 		}
 	}})
