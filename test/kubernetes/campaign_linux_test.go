@@ -26,7 +26,7 @@ var (
 )
 
 const (
-	campaignTimings = "{minReadySeconds: 12, unhealthySeconds: 20, progressDeadlineSeconds: 180}"
+	campaignTimings = "{minReadySeconds: 25, unhealthySeconds: 20, progressDeadlineSeconds: 180}"
 
 	kataDropIn = "version = 2\n[plugins.\"" + criTable + "\".containerd.runtimes.kata]\nruntime_type = \"io.containerd.kata.v2\"\n"
 )

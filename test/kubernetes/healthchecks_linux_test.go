@@ -29,7 +29,8 @@ func timings() string {
 		return "{}"
 	}
 
-	return "{minReadySeconds: 15, unhealthySeconds: 20}"
+	// A kubelet takes up to 20 s to report pressure.
+	return "{minReadySeconds: 25, unhealthySeconds: 20}"
 }
 
 // TestHealthChecks rolls out mistakes that leave all units active and every Node Ready, at least at first.

@@ -27,10 +27,6 @@ controlPlaneEndpoint: "10.77.0.1:6443"
 encryptionAlgorithm: ECDSA-P256
 networking: {serviceSubnet: 10.0.0.0/24}
 apiServer: {certSANs: [127.0.0.1]}
-controllerManager:
-  extraArgs:
-    - {name: node-monitor-period, value: 2s}
-    - {name: node-monitor-grace-period, value: 20s}
 dns: {imageTag: v1.8.4}
 etcd:
   local:
@@ -43,10 +39,6 @@ failCgroupV1: false
 failSwapOn: false
 imageGCHighThresholdPercent: 100
 evictionHard: {nodefs.available: "0%", imagefs.available: "0%"}
-# Report quickly, so that tests need not wait long for NotReady.
-nodeLeaseDurationSeconds: 12
-nodeStatusUpdateFrequency: 3s
-nodeStatusReportFrequency: 1m
 ---
 # These limits belong to the kernel.
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
