@@ -166,6 +166,9 @@ type Prunable struct {
 	// because its CRD was deleted does not count as deleted.
 	// +optional
 	DeletionTime *metav1.Time `json:"deletionTime,omitempty"`
+	// PrunedTime is when the controller found that no node has anything left to prune.
+	// +optional
+	PrunedTime *metav1.Time `json:"prunedTime,omitempty"`
 }
 
 // Tombstone returns an empty NodeConfig that stands in for a deleted NodeConfig while the nodes are pruned. The
@@ -283,6 +286,10 @@ type RolloutProgress struct {
 
 // Is reports whether the rollout is in the given state. It returns false if p is nil.
 func (p *RolloutProgress) Is(state RolloutState) bool { return p != nil && p.State == state }
+
+// UndoneDir is the directory in which a control-plane node keeps the files of a revision that it has undone, as
+// NAME/REVISION/PATH. Keel never deletes these copies.
+const UndoneDir = "/var/lib/keel/undone"
 
 // Undo is an operator's request to halt a rollout, and to roll back all nodes that its revision has changed.
 type Undo struct {

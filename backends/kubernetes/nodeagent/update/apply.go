@@ -117,6 +117,12 @@ func (m *Manager) beginUndo(ctx context.Context, bt *batch, u watchdog.Update) e
 		return errors.New("this revision has no undo log")
 	}
 
+	if s.Attempt.mayRunControlPlane() {
+		if err := m.keepUndoneFiles(ctx, s); err != nil {
+			return err
+		}
+	}
+
 	// The rollback must start the units that ran before the original update, because the revision may have stopped them
 	// since its commit.
 	for _, unit := range s.RanBefore {
@@ -201,7 +207,9 @@ func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdo
 	if phase != watchdog.Committed {
 		result := bt.watchdog.Result()
 		if suspects := bt.suspects(); len(suspects) > 1 {
-			result.Cause += "; these NodeConfigs were applied together: " + handler.Listed(suspects)
+			// Shorten the cause, which may quote a long log, so that the names fit into the report.
+			names := "; these NodeConfigs were applied together: " + handler.Listed(suspects)
+			result.Cause = nodeconfig.Truncate(result.Cause, max(maxMessage/4, maxMessage-len(rolledBack+names))) + names
 		}
 
 		s.recordRollback(m.Env.Now(), result, unhealthy)
