@@ -23,7 +23,7 @@ func updateFields() map[int][]string {
 		Assignments.delta Assignments.position Assignments.jails Assignments.ingresses
 		Assignment.generation Assignment.recreate Assignment.jail Assignment.withheld
 		IngressAssignment.generation IngressAssignment.ingress IngressAssignment.withheld
-		IngressAssignment.certificate IngressAssignment.passive IngressAssignment.orderer
+		IngressAssignment.certificate IngressAssignment.passive IngressAssignment.orderer IngressAssignment.passwords
 		Jail.apiVersion Jail.kind Jail.metadata Jail.spec
 		Ingress.apiVersion Ingress.kind Ingress.metadata Ingress.spec
 		Metadata.name Metadata.labels

@@ -16,6 +16,9 @@ type IngressAssignment struct {
 	// Withheld says why the control plane does not send this version. The agent must keep serving the previous version.
 	Withheld string `json:"withheld,omitempty"`
 
+	// Passwords holds an htpasswd file for each Secret of the access rules, by the name of the Secret.
+	Passwords map[string]string `json:"passwords,omitempty"`
+
 	// Certificate is the certificate that a node ordered most recently, if any: the private key and the chain, in PEM.
 	Certificate []byte `json:"certificate,omitempty"`
 	// Passive forbids this node to order a certificate.

@@ -16,8 +16,8 @@ type ProjectExtension struct {
 func (ProjectExtension) fields() []field {
 	return []field{{
 		Key: "secrets",
-		Description: "The Secrets of backups by name, each with its keys and values. A backup can also name a " +
-			"Secret that was applied separately.",
+		Description: "The Secrets of backups and of basic authentication by name, each with its keys and values. " +
+			"Both can also name a Secret that was applied separately.",
 	}}
 }
 
@@ -75,9 +75,16 @@ type IngressExtension struct {
 	Aliases []string `json:"aliases,omitempty" yaml:"aliases,omitempty"`
 	Paths   []Route  `json:"paths,omitempty" yaml:"paths,omitempty"`
 	Node    string   `json:"node,omitempty" yaml:"node,omitempty"`
-	TLS     TLS      `json:"tls" yaml:"tls"`
+
+	Protocol string `json:"protocol,omitempty" yaml:"protocol,omitempty"`
+	TLS      TLS    `json:"tls,omitzero" yaml:"tls,omitempty"`
 
 	NodeSelector map[string]string `json:"nodeSelector,omitempty" yaml:"nodeSelector,omitempty"`
+
+	TrustedProxies         []string       `json:"trustedProxies,omitempty" yaml:"trustedProxies,omitempty"`
+	Redirects              []Redirect     `json:"redirects,omitempty" yaml:"redirects,omitempty"`
+	ResponseHeaderModifier HeaderModifier `json:"responseHeaderModifier,omitzero" yaml:"responseHeaderModifier,omitempty"`
+	Access                 []AccessRule   `json:"access,omitempty" yaml:"access,omitempty"`
 
 	MaxBodySize         Memory `json:"maxBodySize,omitempty" yaml:"maxBodySize,omitempty"`
 	ReadTimeoutSeconds  int    `json:"readTimeoutSeconds,omitempty" yaml:"readTimeoutSeconds,omitempty"`
@@ -92,8 +99,8 @@ func (IngressExtension) fields() []field {
 	})
 }
 
-// Spec returns the IngressSpec that has the named service as its default backend. Paths is a copy, so the caller may
-// change the routes without affecting e.
+// Spec returns the IngressSpec that has the named service as its default backend. Paths and Access are copies, so the
+// caller may replace their items without affecting e.
 func (e *IngressExtension) Spec(service string) IngressSpec {
 	return IngressSpec{
 		Host:                e.Host,
@@ -102,10 +109,16 @@ func (e *IngressExtension) Spec(service string) IngressSpec {
 		Paths:               slices.Clone(e.Paths),
 		Node:                e.Node,
 		NodeSelector:        e.NodeSelector,
+		Protocol:            e.Protocol,
 		TLS:                 e.TLS,
 		MaxBodySize:         e.MaxBodySize,
 		ReadTimeoutSeconds:  e.ReadTimeoutSeconds,
 		WriteTimeoutSeconds: e.WriteTimeoutSeconds,
+
+		TrustedProxies:         e.TrustedProxies,
+		Redirects:              e.Redirects,
+		ResponseHeaderModifier: e.ResponseHeaderModifier,
+		Access:                 slices.Clone(e.Access),
 	}
 }
 

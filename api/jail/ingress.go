@@ -42,7 +42,15 @@ type IngressSpec struct {
 	Node string `json:"node,omitempty" yaml:"node,omitempty"`
 	// NodeSelector is an alternative to Node. All nodes with these labels serve the ingress.
 	NodeSelector map[string]string `json:"nodeSelector,omitempty" yaml:"nodeSelector,omitempty"`
-	TLS          TLS               `json:"tls" yaml:"tls"`
+
+	// Protocol is HTTPS if it is empty. Only HTTPS has, and requires, TLS.
+	Protocol string `json:"protocol,omitempty" yaml:"protocol,omitempty"`
+	TLS      TLS    `json:"tls,omitzero" yaml:"tls,omitempty"`
+
+	TrustedProxies         []string       `json:"trustedProxies,omitempty" yaml:"trustedProxies,omitempty"`
+	Redirects              []Redirect     `json:"redirects,omitempty" yaml:"redirects,omitempty"`
+	ResponseHeaderModifier HeaderModifier `json:"responseHeaderModifier,omitzero" yaml:"responseHeaderModifier,omitempty"`
+	Access                 []AccessRule   `json:"access,omitempty" yaml:"access,omitempty"`
 
 	MaxBodySize         Memory `json:"maxBodySize,omitempty" yaml:"maxBodySize,omitempty"`
 	ReadTimeoutSeconds  int    `json:"readTimeoutSeconds,omitempty" yaml:"readTimeoutSeconds,omitempty"`
@@ -93,8 +101,36 @@ func (IngressSpec) fields() []field {
 			Schema:      nodeSelectorSchema(),
 		},
 		{
+			Key:         "protocol",
+			Description: "With HTTP, the Ingress has no certificate, and serves its sites unencrypted on port 80.",
+			Since:       1,
+			Default:     HTTPS,
+			Schema:      Schema{"enum": []string{HTTPS, HTTP}},
+		},
+		{
 			Key:         "tls",
-			Description: "Either email, or certificate and key.",
+			Description: "Either email, or certificate and key. Required unless the protocol is HTTP.",
+			Since:       1,
+		},
+		{
+			Key: "trustedProxies",
+			Description: "The addresses or networks of proxies in front of the Ingress. Only their X-Forwarded-For " +
+				"and X-Forwarded-Proto headers are believed.",
+			Since: 1,
+		},
+		{
+			Key:         "redirects",
+			Description: "Up to 20 redirects. The first one that matches a request applies.",
+			Since:       1,
+		},
+		{
+			Key:         "responseHeaderModifier",
+			Description: "Sets or removes headers of the responses.",
+			Since:       1,
+		},
+		{
+			Key:         "access",
+			Description: "Up to 20 rules that restrict the whole Ingress, or one path, to some networks or users.",
 			Since:       1,
 		},
 		{
@@ -337,18 +373,32 @@ func (i *Ingress) Validate() document.Problems {
 	v.seconds(at("readTimeoutSeconds"), s.ReadTimeoutSeconds)
 	v.seconds(at("writeTimeoutSeconds"), s.WriteTimeoutSeconds)
 
-	v.tls(at("tls"), s.TLS, hosts)
+	v.rules(document.Path{"spec"}, s)
+
+	switch s.Protocol {
+	case "", HTTPS:
+		v.tls(at("tls"), s.TLS, hosts)
+	case HTTP:
+		v.require(s.TLS == TLS{}, at("tls"), "", "does not apply to the protocol HTTP: remove one of them")
+	default:
+		v.fail(document.Invalid, at("protocol"), s.Protocol, "must be HTTPS or HTTP")
+	}
+
 	return v.problems
 }
 
 // ingressValidator checks the routes and the certificate of an Ingress.
 type ingressValidator struct{ *validator }
 
-func (v ingressValidator) route(at document.Path, r Route, earlier []Route) {
+func (v ingressValidator) prefix(at document.Path, prefix string) {
 	const clean = "must be a clean path such as /api, without a trailing slash, of at most %d letters, digits and /._~@:+-"
 
-	valid := len(r.Prefix) <= maxPrefix && matches(prefixPattern, r.Prefix) && path.Clean(r.Prefix) == r.Prefix
-	v.require(valid, at.Key("prefix"), r.Prefix, fmt.Sprintf(clean, maxPrefix))
+	valid := len(prefix) <= maxPrefix && matches(prefixPattern, prefix) && path.Clean(prefix) == prefix
+	v.require(valid, at, prefix, fmt.Sprintf(clean, maxPrefix))
+}
+
+func (v ingressValidator) route(at document.Path, r Route, earlier []Route) {
+	v.prefix(at.Key("prefix"), r.Prefix)
 
 	repeated := slices.ContainsFunc(earlier, func(other Route) bool { return other.Prefix == r.Prefix })
 	v.require(!repeated, at.Key("prefix"), r.Prefix, "is declared twice")
@@ -368,6 +418,8 @@ func (v ingressValidator) tls(at document.Path, t TLS, hosts []string) {
 	case t.Email == "" && t.Certificate != "" && t.Key != "":
 		v.certificate(at, t, hosts)
 		v.require(t.KeyVersion == 0, at.Key("keyVersion"), "", "only applies with email: replace certificate and key instead")
+	case t == TLS{}:
+		v.fail(document.Missing, at, "", "is missing: set tls.email to get a certificate, or set protocol to HTTP")
 	default:
 		v.fail(document.Invalid, at, "", "must have either email, or certificate and key")
 	}

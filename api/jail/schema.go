@@ -136,6 +136,9 @@ func rulesAcrossFields(t reflect.Type) Schema {
 		return valueOrSource("value")
 	case reflect.TypeFor[File]():
 		return valueOrSource("content")
+	case reflect.TypeFor[IngressSpec](), reflect.TypeFor[IngressExtension]():
+		hasTLS := has("tls", Schema{"type": "object"})
+		return Schema{"oneOf": []Schema{hasTLS, has("protocol", Schema{"const": HTTP})}}
 	case reflect.TypeFor[TLS]():
 		set := Schema{"type": "string", "minLength": 1}
 		return Schema{"oneOf": []Schema{has("email", set), allOf(has("certificate", set), has("key", set))}}

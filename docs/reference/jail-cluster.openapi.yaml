@@ -376,6 +376,12 @@ components:
                     type: string
                 passive:
                     type: boolean
+                passwords:
+                    additionalProperties:
+                        type: string
+                    type:
+                        - object
+                        - "null"
                 withheld:
                     type: string
             type: object

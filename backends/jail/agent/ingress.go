@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/url"
 	"path/filepath"
 	"time"
@@ -114,6 +115,17 @@ func (a *agent) openIngress(
 
 	files, err := a.openPrivate(dir + "/ingress")
 	if err != nil {
+		return nil, err
+	}
+
+	state, err := a.openPrivate(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	// nginx's workers do not run as root, and open the password files for each request. The other files remain private,
+	// and the state directory keeps the host's users out.
+	if _, err := state.Chattr("/ingress", host.Attr{Mode: new(fs.FileMode(0o711))}); err != nil {
 		return nil, err
 	}
 

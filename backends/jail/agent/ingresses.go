@@ -14,6 +14,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/agent/ingress"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/report"
 )
@@ -92,6 +93,10 @@ func (h ingressHandlers) put(ctx context.Context, r request) (int, any, error) {
 		if _, exists := h.manager.StatusOf(route.Backend.Service); !exists {
 			return 0, nil, jailapi.Invalid.Errorf("there is no jail %s: apply it before the ingress", route.Backend.Service)
 		}
+	}
+
+	if _, err := secret.PasswordFiles(&doc.Spec, h.manager.Secrets.Lookup); err != nil {
+		return 0, nil, jailapi.Invalid.Errorf("%v", err)
 	}
 
 	if err := h.checkPorts(doc); err != nil {

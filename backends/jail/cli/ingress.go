@@ -14,6 +14,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -46,7 +47,32 @@ func (d *deployment) checkIngress(ctx context.Context, o application.Object) ver
 		}
 	}
 
+	for _, name := range spec.SecretNames() {
+		if v.refusal == nil {
+			v.refusal = d.checkPasswords(ctx, name)
+		}
+	}
+
 	return v
+}
+
+// checkPasswords fails unless a Secret for basic authentication exists, or is part of the deployment and has valid
+// passwords. The server checks the passwords of an existing Secret when it stores the Ingress.
+func (d *deployment) checkPasswords(ctx context.Context, name string) error {
+	planned, _ := d.plan.Store.Find(application.Object{Kind: apijail.SecretKind, Metadata: apijail.Metadata{Name: name}})
+
+	if doc, isPlanned := planned.Document.(*apijail.Secret); isPlanned {
+		_, err := secret.PasswordFile(name, func(string) (apijail.SecretData, error) { return doc.Values(), nil })
+
+		return report.Invalid(err)
+	}
+
+	_, err := d.server.call(ctx, jailapi.GetSecret, name, nil)
+	if exitCode(err) == report.ExitNotFound {
+		return report.Invalid(secret.Missing(name))
+	}
+
+	return err
 }
 
 // checkBackend fails unless the backend of an Ingress exists or is part of the deployment. The backend is a Service in

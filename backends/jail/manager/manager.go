@@ -146,7 +146,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	m.presence = &presenceCheck{options: m.options, registry: m.registry}
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.admission, secrets)
 	m.surges = &surgeController{options: m.options, registry: m.registry, workers: m.workers, since: m.since}
-	m.Secrets = &Secrets{store: secrets, registry: m.registry, workers: m.workers}
+	m.Secrets = &Secrets{store: secrets, registry: m.registry, workers: m.workers, ingresses: m.options.Ingresses}
 
 	m.Releases, err = openReleases(m)
 	if err != nil {

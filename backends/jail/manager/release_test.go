@@ -475,3 +475,20 @@ func TestRelease_survivesAReboot(t *testing.T) {
 		})
 	}
 }
+
+func (i *ingressList) UsersOfSecret(string) ([]string, error) {
+	return []string{"ingress/shop"}, nil
+}
+
+func TestSecret_staysUsableForItsIngress(t *testing.T) {
+	runLiveAfter(t, func(f *fixture) { f.ingresses = new(ingressList) }, func(l *live) {
+		doc := secretDoc(map[string]string{"ann": "hunter2"})
+
+		_, err := l.manager.Secrets.Apply(l.Context(), doc)
+		l.do(err)
+
+		_, err = l.manager.Secrets.Apply(l.Context(), secretDoc(map[string]string{"ann": ""}))
+		l.says(err, "ingress/shop would break")
+		l.says(l.manager.Secrets.Delete(doc.Metadata.Name), "change ingress/shop first")
+	})
+}

@@ -21,6 +21,9 @@ type IngressStore interface {
 	// OfApplication returns the Ingresses of an application.
 	OfApplication(application string) ([]*apijail.Ingress, error)
 
+	// UsersOfSecret returns the IDs of the Ingresses that take their passwords from a Secret, such as ingress/shop.
+	UsersOfSecret(name string) ([]string, error)
+
 	// Restore replaces all Ingresses of an application in one step.
 	Restore(ctx context.Context, application string, docs []*apijail.Ingress) error
 }

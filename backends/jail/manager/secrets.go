@@ -23,6 +23,21 @@ type Secrets struct {
 	store    *secret.Store
 	registry *registry
 	workers  *workerPool
+
+	ingresses IngressStore // may be nil
+}
+
+// Lookup returns the values of a Secret. It can be used as a [secret.Lookup].
+func (s *Secrets) Lookup(name string) (apijail.SecretData, error) { return s.store.Lookup(name) }
+
+// ingressesOf returns the IDs of the Ingresses that take their passwords from a Secret.
+func (s *Secrets) ingressesOf(name string) (ids []string) {
+	if s.ingresses != nil {
+		// Unreadable Ingresses must not block the Secrets of jails. An Ingress that loses its Secret admits nobody.
+		ids, _ = s.ingresses.UsersOfSecret(name)
+	}
+
+	return ids
 }
 
 // Apply stores a valid Secret, and begins to update the jails that use it. If one of those jails could not run with the
@@ -75,6 +90,10 @@ func (s *Secrets) update(ctx context.Context, name string) (refusal error) {
 // affectedBy returns the IDs of the jails that would get new values from a Secret.
 func (s *Secrets) affectedBy(doc *apijail.Secret, replacing []string) (ids []string, err error) {
 	lookup := secret.Lookup(s.store.Lookup).With(doc.Metadata.Name, doc.Values())
+
+	if err := secret.CheckForIngresses(doc, s.ingressesOf(doc.Metadata.Name)); err != nil {
+		return nil, driver.ErrBusy.Withf("%v", err)
+	}
 
 	for _, record := range s.users(doc.Metadata.Name) {
 		id := targetID(record.name())
@@ -140,7 +159,7 @@ func (s *Secrets) Get(name string) (jailapi.SecretStatus, error) {
 		Name:   name,
 		Labels: entry.Labels,
 		Keys:   secret.Keys(entry.Data),
-		UsedBy: []string{},
+		UsedBy: append([]string{}, s.ingressesOf(name)...),
 		Error:  report.OneLine(entry.Err),
 	}
 
@@ -161,7 +180,7 @@ func (s *Secrets) Get(name string) (jailapi.SecretStatus, error) {
 	return status, nil
 }
 
-// Delete deletes a Secret. It returns ErrNotFound if there is none, and ErrBusy if a jail refers to it.
+// Delete deletes a Secret. It returns ErrNotFound if there is none, and ErrBusy if a jail or an Ingress refers to it.
 func (s *Secrets) Delete(name string) error {
 	status, err := s.Get(name)
 	if err != nil {

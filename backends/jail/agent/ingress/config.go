@@ -20,13 +20,20 @@ var configTemplate string
 // A site is a valid Ingress as the template of nginx.conf needs it, with its certificate and the addresses of its
 // backends.
 type site struct {
+	rules
+
 	Name       string
+	IsPlain    bool     // the site uses HTTP, and has no certificate
 	Hosts      []string // the host names that the certificate covers
 	Unserved   []string // the host names that have no certificate yet
 	Routes     []route
 	Limits     limits
 	Challenges []*acme.Challenge
 	Orderer    netip.Addr // set if another node orders the certificate, and so answers the challenges
+
+	// Relay is the address from which the host relays the visitors that come over IPv6 or loopback. That address could
+	// stand for anyone, so it is never allowed or trusted, even if a network such as 10.0.0.0/8 contains it.
+	Relay netip.Addr
 
 	// File is the name of the file with the certificate and its key. The name includes a digest of the content, so a
 	// new certificate changes the configuration, and never overwrites the file that the running nginx uses.
@@ -80,8 +87,31 @@ func newSite(name string, hosts []string, pair *acme.Pair) site {
 	return s
 }
 
+// newPlainSite returns a site without routes, which is served over HTTP.
+func newPlainSite(name string, hosts []string) site {
+	return site{Name: name, IsPlain: true, Hosts: hosts, File: name + plainSuffix}
+}
+
+// uses reports whether the site needs a file of the directory.
+func (s site) uses(file string) bool {
+	return s.File == file || slices.ContainsFunc(s.Access, func(rule accessRule) bool { return rule.File == file })
+}
+
+// ID returns the suffix that makes the names of the site's nginx variables unique. nginx allows neither hyphens nor long
+// names for variables.
+func (s site) ID() string { return pki.Fingerprint([]byte(s.Name))[:24] }
+
+// Scheme returns the nginx expression for the scheme that the visitor has used.
+func (s site) Scheme() string {
+	if len(s.TrustedProxies) > 0 {
+		return "${scheme_" + s.ID() + "}"
+	}
+
+	return "${scheme}"
+}
+
 func pairFile(name string, pair *acme.Pair) string {
-	return name + "." + pki.Fingerprint(pair.PEM)[:32] + ".pem"
+	return name + "." + pki.Fingerprint(pair.PEM)[:32] + pairSuffix
 }
 
 // lookalikes returns the forwarding headers spelled with underscores, such as X_Real_IP. The configuration removes
@@ -115,12 +145,13 @@ func render(sites []site, workers int64) (text []byte, version string) {
 		}
 	}
 
+	functions := template.FuncMap{"without": without, "quote": quote, "lookalikes": lookalikes}
+
 	var out bytes.Buffer
-	err := template.Must(template.New("").Parse(configTemplate)).Execute(&out, map[string]any{
+	err := template.Must(template.New("").Funcs(functions).Parse(configTemplate)).Execute(&out, map[string]any{
 		"Sites":       sites,
-		"Serves":      slices.ContainsFunc(sites, func(s site) bool { return s.pair != nil }),
+		"Serves":      slices.ContainsFunc(sites, func(s site) bool { return len(s.Hosts) > 0 }),
 		"Upstreams":   upstreams,
-		"Lookalikes":  lookalikes(),
 		"Workers":     workers,
 		"Dir":         mountPath,
 		"VersionPort": versionPort,

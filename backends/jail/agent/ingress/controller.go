@@ -239,9 +239,9 @@ func (c *Controller) publish(want *desired, states map[string]clusterapi.Ingress
 	previous := c.Report()
 	next := clusterapi.IngressReport{ACME: previous.ACME, Synced: previous.Synced, States: states}
 
-	// nginx may still serve a deleted Ingress for as long as its certificate file exists, so keep reporting that
-	// Ingress until the file is gone.
-	owners, err := c.nginx.files.pairs()
+	// nginx may still serve a deleted Ingress for as long as its files exist, so keep reporting that Ingress until
+	// the files are gone.
+	owners, err := c.nginx.files.owners()
 	if err == nil {
 		next.Synced = want.Position
 	}
@@ -328,6 +328,12 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 
 		// Keep serving the previous certificate until the new one is usable.
 		sites[i] = newSite(name, doc.Spec.Hosts(), cmp.Or(cert.Pair, installed[name]))
+		if doc.Spec.Protocol == apijail.HTTP {
+			sites[i] = newPlainSite(name, doc.Spec.Hosts())
+		}
+
+		var rulesErr error
+		sites[i].rules, rulesErr = rulesOf(doc, want.Ingresses[name].Passwords)
 
 		sites[i].Limits = limitsOf(&doc.Spec)
 		sites[i].Challenges = c.options.Certificates.Challenges(name)
@@ -340,7 +346,7 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 			sites[i].Routes, backendErr = c.resolve(doc.Spec.Routes(), want.services)
 		}
 
-		state := describe(sites[i], cert, backendErr, c.options.Now())
+		state := describe(sites[i], cert, cmp.Or(rulesErr, backendErr), c.options.Now())
 		state.Local = want.isLocal(name)
 		if !state.Local {
 			state.Certificate = offer(want.Ingresses[name], cert)
@@ -499,6 +505,10 @@ func certificateRequests(
 // the certificate in its spec. If the certificate cannot be parsed or nginx has rejected it, the result contains only
 // the error.
 func (c *Controller) certificate(doc *apijail.Ingress, cert acme.Status) acme.Status {
+	if doc.Spec.Protocol == apijail.HTTP {
+		return acme.Status{Current: true}
+	}
+
 	var err error
 	if tls := doc.Spec.TLS; tls.Email == "" {
 		cert.Current = true
@@ -562,7 +572,7 @@ func (c *Controller) resolve(
 }
 
 // describe returns the state that an Ingress will have once nginx serves the site. problem is the error from resolving
-// the site's backends, or nil.
+// the site's backends and passwords, or nil.
 func describe(s site, cert acme.Status, problem error, now time.Time) (state clusterapi.IngressState) {
 	if s.pair != nil {
 		leaf := s.pair.Leaf

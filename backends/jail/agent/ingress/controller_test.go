@@ -93,6 +93,8 @@ func (f *fixture) version(context.Context) (string, error) {
 	return regexp.MustCompile(`return 200 "(.*)"`).FindStringSubmatch(f.running)[1], nil
 }
 
+func (f *fixture) hostAddress() (netip.Addr, error) { return netip.MustParseAddr("10.9.0.1"), nil }
+
 func (f *fixture) dial(_ context.Context, _, address string) (net.Conn, error) {
 	conn, _ := net.Pipe()
 	return conn, f.dialErr[address]
@@ -179,6 +181,24 @@ func TestController(t *testing.T) {
 			f.expect("b", "true", f.declare("b"))
 			f.expect("a", "false .*must be a clean path", "")
 		},
+		"a site without TLS is reported until nginx has dropped it": func(f *fixture, _ string) {
+			f.declare("a", func(s *apijail.IngressSpec) { s.Protocol, s.TLS = apijail.HTTP, apijail.TLS{} })
+			f.expect("a", "^true $", "a.http;")
+
+			f.deaf = true
+			delete(f.Ingresses, "a")
+			f.expect("a", "false nginx did not load", "a.http;")
+
+			f.deaf = false
+			f.expect("a", "gone", "")
+		},
+		"a login without its Secret": func(f *fixture, _ string) {
+			f.declare("a", func(s *apijail.IngressSpec) {
+				s.Access = []apijail.AccessRule{{BasicAuth: &apijail.BasicAuth{Secret: "team"}}}
+			})
+			f.expect("a", "^false nobody can log in, because secret team", "auth_basic_user_file")
+			f.expect("b", "^true $", "")
+		},
 		"a withheld document": func(f *fixture, old string) {
 			previous := f.Ingresses["a"].Ingress
 			f.Ingresses["a"] = clusterapi.IngressAssignment{Ingress: previous, Withheld: "too old"}
@@ -215,7 +235,7 @@ func TestController(t *testing.T) {
 			f.expect("a", "false there is no service web with port 81", "return 503")
 		},
 		"private files": func(f *fixture, old string) {
-			for file := range must.Get(f.nginx.files.pairs()) {
+			for file := range must.Get(f.nginx.files.owners()) {
 				must.Do(os.Chmod(f.dir+"/"+file, 0o644))
 			}
 			f.expect("a", "true", old)
@@ -321,7 +341,7 @@ func TestController(t *testing.T) {
 				must.Get(f.load(configFile))
 				f.restart()
 				f.expect("a", "true", next)
-				if pairs := must.Get(f.nginx.files.pairs()); len(pairs) != 2 {
+				if pairs := must.Get(f.nginx.files.owners()); len(pairs) != 2 {
 					f.Error(pairs)
 				}
 			}

@@ -3,6 +3,8 @@ package ingress
 import (
 	"bytes"
 	"context"
+	"io/fs"
+	"path"
 	"slices"
 	"strings"
 
@@ -10,10 +12,19 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// The names of the configuration files. The directory also contains the certificates, as INGRESS.DIGEST.pem.
+// The names of the configuration files.
 const (
 	configFile    = "nginx.conf"
 	candidateFile = "candidate.conf"
+)
+
+// The endings of the files that belong to one Ingress. Their names begin with the name of the Ingress and a dot.
+const (
+	pairSuffix      = ".pem"
+	passwordsSuffix = ".passwords"
+
+	// A site without TLS has an empty file in place of its certificate, which shows that nginx may still serve the site.
+	plainSuffix = ".http"
 )
 
 const maxFile = 64 << 20
@@ -27,6 +38,29 @@ func (f files) write(ctx context.Context, name string, data []byte) error {
 	return err
 }
 
+// install writes the files that the configuration of a site refers to.
+func (f files) install(ctx context.Context, s site) error {
+	for _, rule := range s.Access {
+		if rule.File == "" {
+			continue
+		}
+
+		readable := host.Attr{Private: true, Mode: new(fs.FileMode(0o644))} // for nginx's workers
+		if _, err := f.Put(ctx, rule.File, strings.NewReader(rule.passwords), readable); err != nil {
+			return err
+		}
+	}
+
+	switch {
+	case s.IsPlain:
+		return f.write(ctx, s.File, nil)
+	case s.pair != nil:
+		return f.write(ctx, s.File, s.pair.PEM)
+	default:
+		return nil
+	}
+}
+
 // config returns the content of nginx.conf, or nil if the file does not exist.
 func (f files) config() ([]byte, error) {
 	text, err := f.Read(configFile, maxFile)
@@ -37,12 +71,13 @@ func (f files) config() ([]byte, error) {
 	return text, err
 }
 
-// pairs maps the name of each certificate file to the name of its Ingress.
-func (f files) pairs() (map[string]string, error) {
+// owners maps the name of each file that belongs to an Ingress to the name of that Ingress.
+func (f files) owners() (map[string]string, error) {
 	names, err := f.List("/")
 	owners := map[string]string{}
 	for _, file := range names {
-		if owner, _, _ := strings.Cut(file, "."); owner != "" && strings.HasSuffix(file, ".pem") {
+		owner, _, _ := strings.Cut(file, ".")
+		if owner != "" && slices.Contains([]string{pairSuffix, passwordsSuffix, plainSuffix}, path.Ext(file)) {
 			owners[file] = owner
 		}
 	}
@@ -50,21 +85,22 @@ func (f files) pairs() (map[string]string, error) {
 	return owners, err
 }
 
-// installed returns the certificates that nginx.conf refers to, by the name of their Ingress.
+// installed returns the certificates that nginx.conf refers to, by the name of their Ingress. The value is nil for a
+// site without TLS.
 func (f files) installed() (map[string]*acme.Pair, error) {
 	text, err := f.config()
 	if err != nil {
 		return nil, err
 	}
 
-	owners, err := f.pairs()
+	owners, err := f.owners()
 	if err != nil {
 		return nil, err
 	}
 
 	found := map[string]*acme.Pair{}
 	for file, owner := range owners {
-		if !refersTo(text, file) {
+		if !refersTo(text, file) || path.Ext(file) == passwordsSuffix {
 			continue
 		}
 
@@ -84,16 +120,15 @@ func refersTo(config []byte, file string) bool {
 	return bytes.Contains(config, []byte("/"+file+";"))
 }
 
-// prune removes the certificate files that the sites do not use. Call it only when nginx no longer serves those
-// certificates.
+// prune removes the files that the sites do not use. Call it only when nginx no longer needs those files.
 func (f files) prune(sites []site) error {
-	owners, err := f.pairs()
+	owners, err := f.owners()
 	if err != nil {
 		return err
 	}
 
 	for file := range owners {
-		if slices.ContainsFunc(sites, func(s site) bool { return s.File == file }) {
+		if slices.ContainsFunc(sites, func(s site) bool { return s.uses(file) }) {
 			continue
 		}
 

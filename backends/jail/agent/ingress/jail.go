@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"regexp"
 	"strconv"
 	"strings"
@@ -80,6 +81,8 @@ type server interface {
 	reload(ctx context.Context) error
 	// version asks nginx for the version of the configuration that it is running. See [render].
 	version(ctx context.Context) (string, error)
+	// hostAddress returns the address from which nginx sees the host's own connections arrive.
+	hostAddress() (netip.Addr, error)
 }
 
 var errRejected = errors.New("nginx rejected the configuration")
@@ -202,4 +205,14 @@ func (j *jailServer) version(ctx context.Context) (string, error) {
 
 	body, err := io.ReadAll(io.LimitReader(res.Body, 128))
 	return string(body), err
+}
+
+func (j *jailServer) hostAddress() (netip.Addr, error) {
+	// Connecting a UDP socket only looks up the route, and sends nothing.
+	conn, err := net.Dial("udp4", net.JoinHostPort(j.status().Address, strconv.Itoa(versionPort)))
+	if err != nil {
+		return netip.Addr{}, err
+	}
+
+	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), conn.Close()
 }

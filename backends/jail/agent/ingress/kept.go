@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/manager"
 )
 
@@ -23,7 +24,7 @@ func (s *Standalone) KeepServing(manager *manager.Manager, c *Controller) {
 			return nil, err
 		}
 
-		return record.desired(manager.BackendOf), nil
+		return record.desired(manager.BackendOf).withPasswords(manager.Secrets.Lookup), nil
 	}
 }
 
@@ -57,6 +58,7 @@ func (c *Controller) withKept(cluster *desired) (*desired, error) {
 		assignment.Ingress.Metadata.Name = name
 		assignment.Ingress.Spec.Host = left[0]
 		assignment.Ingress.Spec.Aliases = left[1:]
+		assignment.Ingress.Spec.Redirects = redirectsOf(left, assignment.Ingress.Spec.Redirects)
 		kept.Ingresses[name] = assignment
 	}
 
@@ -66,6 +68,13 @@ func (c *Controller) withKept(cluster *desired) (*desired, error) {
 	kept.ofCluster = cluster.Ingresses
 
 	return kept, nil
+}
+
+// redirectsOf returns the redirects that still apply to an Ingress which serves only these hosts.
+func redirectsOf(hosts []string, all []apijail.Redirect) []apijail.Redirect {
+	return slices.DeleteFunc(slices.Clone(all), func(r apijail.Redirect) bool {
+		return !r.MatchesPath() && !slices.Contains(hosts, strings.ToLower(r.From))
+	})
 }
 
 // spareName returns the name under which the host serves one of its own Ingresses if the cluster has assigned an

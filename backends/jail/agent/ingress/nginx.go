@@ -105,7 +105,7 @@ func (n *nginx) prepareStart(ctx context.Context, sites []site) error {
 		return err
 	}
 
-	owners, err := n.files.pairs()
+	owners, err := n.files.owners()
 	if err != nil {
 		return err
 	}
@@ -137,11 +137,16 @@ func (n *nginx) configure(ctx context.Context, sites []site) error {
 		return waitError("waiting for nginx to respond: " + err.Error())
 	}
 
-	for _, s := range sites {
-		if s.pair != nil {
-			if err := n.files.write(ctx, s.File, s.pair.PEM); err != nil {
-				return err
-			}
+	relay, err := n.server.hostAddress()
+	if err != nil {
+		return fmt.Errorf("find the host's address on the bridge of nginx: %w", err)
+	}
+
+	for i := range sites {
+		sites[i].Relay = relay
+
+		if err := n.files.install(ctx, sites[i]); err != nil {
+			return err
 		}
 	}
 

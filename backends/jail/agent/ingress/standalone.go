@@ -17,6 +17,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/internal/docdiff"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
@@ -155,6 +156,19 @@ func (s *Standalone) OfApplication(application string) (docs []*apijail.Ingress,
 	return docs, err
 }
 
+// UsersOfSecret returns the IDs of the Ingresses that take their passwords from a Secret, sorted.
+func (s *Standalone) UsersOfSecret(secret string) (ids []string, err error) {
+	record, err := s.load()
+
+	for _, name := range slices.Sorted(maps.Keys(record.Ingresses)) {
+		if err == nil && slices.Contains(record.Ingresses[name].Ingress.Spec.SecretNames(), secret) {
+			ids = append(ids, "ingress/"+name)
+		}
+	}
+
+	return ids, err
+}
+
 // Restore replaces all Ingresses of an application with docs, in a single write. It fails without changing anything if
 // another application has meanwhile taken one of their names or host names.
 func (s *Standalone) Restore(ctx context.Context, application string, docs []*apijail.Ingress) error {
@@ -291,7 +305,7 @@ func (s *Standalone) Run(ctx context.Context, manager *manager.Manager, c *Contr
 
 	// Also check every second, because a probe can change the readiness of a backend without a call of JailsChanged.
 	for s.wake.Wait(ctx, time.Second) == nil {
-		want := s.desired(manager.BackendOf)
+		want := s.desired(manager.BackendOf).withPasswords(manager.Secrets.Lookup)
 		if want != nil && !reflect.DeepEqual(c.desired.Swap(want), want) {
 			c.wake.Notify()
 		}
@@ -345,6 +359,20 @@ func (r standaloneRecord) desired(backendOf backendLookup) *desired {
 	}
 
 	return &desired{Assignments: &clusterapi.Assignments{Ingresses: served}, jails: backends}
+}
+
+// withPasswords adds the password files to the host's own Ingresses, and returns d, which may be nil.
+func (d *desired) withPasswords(lookup secret.Lookup) *desired {
+	if d == nil {
+		return nil
+	}
+
+	for name, assignment := range d.Ingresses {
+		assignment.Passwords, _ = secret.PasswordFiles(&assignment.Ingress.Spec, lookup) // rulesOf reports a missing file
+		d.Ingresses[name] = assignment
+	}
+
+	return d
 }
 
 // portOf returns the port on which a jail receives the requests of a route. When a release changes that port, the jail

@@ -103,6 +103,7 @@ func keepWithheldIngresses(next, previous *clusterapi.Assignments) {
 	for name, assignment := range next.Ingresses {
 		if assignment.Withheld != "" {
 			assignment.Ingress = previous.Ingresses[name].Ingress
+			assignment.Passwords = previous.Ingresses[name].Passwords
 			next.Ingresses[name] = assignment
 		}
 	}

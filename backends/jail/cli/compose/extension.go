@@ -117,14 +117,21 @@ func (c *converter) readServiceExtension(config types.ServiceConfig) {
 	}
 }
 
+// secretName returns the name of the Secret that an x-keel block refers to. That is one of the file's own Secrets, or
+// else a Secret that was applied separately.
+func (c *converter) secretName(name string) string {
+	if _, isOwn := c.extension.Secrets[name]; isOwn {
+		return c.inProject(name)
+	}
+
+	return name
+}
+
 // protect records that an x-keel block names a volume or a bind directory, with the backup that the block declares. The
 // backup may be the zero value.
 func (c *converter) protect(key, source string, backup apijail.Backup) {
 	source = path.Clean(source)
-
-	if _, isOwn := c.extension.Secrets[backup.Secret]; isOwn {
-		backup.Secret = c.inProject(backup.Secret)
-	}
+	backup.Secret = c.secretName(backup.Secret)
 
 	if backup.Dump != nil && c.countWriters(source) != 1 {
 		c.fail(key, "a dump runs in the one service that writes to %s: mount it with :ro in all others", source)
@@ -235,6 +242,12 @@ func (s *service) addIngress() {
 
 	for i, route := range doc.Spec.Paths {
 		doc.Spec.Paths[i].Backend.Service = s.backendName(key+".paths", route.Backend.Service)
+	}
+
+	for i, rule := range doc.Spec.Access {
+		if rule.BasicAuth != nil {
+			doc.Spec.Access[i].BasicAuth = &apijail.BasicAuth{Secret: s.secretName(rule.BasicAuth.Secret)}
+		}
 	}
 
 	for _, problem := range doc.Validate() {

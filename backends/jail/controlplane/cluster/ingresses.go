@@ -9,6 +9,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/scheduler"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
 // Ingresses handles the API requests about Ingresses, such as apply, get and delete.
@@ -117,6 +118,10 @@ func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
 		if service := route.Backend.Service; i.state.Services[service] == nil {
 			return false, jailapi.Invalid.Errorf("the cluster has no service %q: apply it before the ingress", service)
 		}
+	}
+
+	if _, err := secret.PasswordFiles(&document.Spec, i.state.Secrets.Lookup); err != nil {
+		return false, jailapi.Invalid.Errorf("%v", err)
 	}
 
 	name := document.Metadata.Name

@@ -239,3 +239,30 @@ func TestIngress_ordersForANewAliasOnceAllNodesKnowIt(t *testing.T) {
 
 	contains(t, s.state.Ingresses["site"].Waiting, "true")
 }
+
+func TestIngress_followsItsPasswords(t *testing.T) {
+	s := simulate(1).useMachines()
+	must.Get(s.Services().Apply(serviceDoc("web", 0, "v1")))
+
+	doc := ingressDoc("a", "a.test", "node-1")
+	doc.Spec.Access = []apijail.AccessRule{{BasicAuth: &apijail.BasicAuth{Secret: "team"}}}
+	contains(t, second(s.Ingresses().Apply(doc)), "secret team does not exist")
+
+	previous := ""
+
+	for _, password := range []string{"first", "second"} {
+		must.Get(s.Secrets().Apply(secretDoc("team", map[string]string{"ann": password})))
+		must.Get(s.Ingresses().Apply(doc))
+		s.serveIngresses()
+
+		file := s.hosts[0].received.Ingresses["a"].Passwords["team"]
+		if file == previous || shows([]byte(file), password) {
+			t.Errorf("with the %s password, the node has %q", password, file)
+		}
+
+		previous = file
+	}
+
+	contains(t, second(s.Secrets().Apply(secretDoc("team", map[string]string{"ann": ""}))), "ingress/a would break")
+	contains(t, second(s.Secrets().Delete("team")), "change ingress/a first")
+}

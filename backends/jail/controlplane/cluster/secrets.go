@@ -51,6 +51,15 @@ func (s Secrets) users(name string) (users []secretUser) {
 	return users
 }
 
+// ingressesOf returns the IDs of the Ingresses that take their passwords from a Secret.
+func (s Secrets) ingressesOf(name string) (ids []string) {
+	for _, ingress := range s.state.IngressesOfSecret(name) {
+		ids = append(ids, "ingress/"+ingress.Name())
+	}
+
+	return ids
+}
+
 func (s Secrets) jailUser(jail *state.Jail) secretUser {
 	user := secretUser{id: "jail/" + jail.Name(), spec: &jail.Document.Spec, sealed: jail.Secrets}
 
@@ -92,6 +101,10 @@ func (s Secrets) affectedBy(document *apijail.Secret, replacing []string) (affec
 
 	name := document.Metadata.Name
 	lookup := secret.Lookup(s.state.Secrets.Lookup).With(name, document.Values())
+
+	if err := secret.CheckForIngresses(document, s.ingressesOf(name)); err != nil {
+		return nil, jailapi.Conflict.Errorf("%v", err)
+	}
 
 	for _, user := range s.users(name) {
 		sealed, err := s.state.Secrets.Bind(user.spec, lookup)
@@ -211,7 +224,7 @@ func (s Secrets) Get(name string) (jailapi.SecretStatus, error) {
 		Name:   name,
 		Labels: stored.Labels,
 		Keys:   stored.Keys,
-		UsedBy: []string{},
+		UsedBy: append([]string{}, s.ingressesOf(name)...),
 		Error:  report.OneLine(readErr),
 	}
 

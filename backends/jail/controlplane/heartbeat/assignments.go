@@ -9,6 +9,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
 // Stage prepares the assignments and the network that nodes get with their next heartbeats. Nothing is sent until the
@@ -108,6 +109,9 @@ func (m *Monitor) ingressAssignment(node *state.Node, ingress *state.Ingress) cl
 
 	if node.Understands(ingress.Needs) {
 		assignment.Ingress = &ingress.Document
+
+		// Without a password file, the node admits nobody, and reports that.
+		assignment.Passwords, _ = secret.PasswordFiles(&ingress.Document.Spec, m.state.Secrets.Lookup)
 	} else {
 		assignment.Withheld = ingress.Needs.Unmet(node.Name)
 	}

@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/internal/secret"
@@ -115,7 +116,24 @@ func (s *State) SaveSecret(document *apijail.Secret) error {
 		}
 	}
 
+	for _, ingress := range s.IngressesOfSecret(document.Metadata.Name) {
+		for _, node := range s.NodesOf(ingress) {
+			node.Changed = s.journal.Revision()
+		}
+	}
+
 	return nil
+}
+
+// IngressesOfSecret returns the Ingresses that take their passwords from a Secret, sorted by name.
+func (s *State) IngressesOfSecret(name string) (users []*Ingress) {
+	for _, key := range SortedKeys(s.Ingresses) {
+		if ingress := s.Ingresses[key]; !ingress.Deleting && slices.Contains(ingress.Document.Spec.SecretNames(), name) {
+			users = append(users, ingress)
+		}
+	}
+
+	return users
 }
 
 // ForgetSecret deletes the record of a Secret.

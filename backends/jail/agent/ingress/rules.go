@@ -1,0 +1,133 @@
+package ingress
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/core/pki"
+)
+
+// rules holds what a site does to a request before and after the request reaches a backend, in the form that the
+// template needs.
+type rules struct {
+	TrustedProxies []netip.Prefix
+	Redirects      []apijail.Redirect
+	Headers        apijail.HeaderModifier
+	Access         []accessRule // longest prefix first
+}
+
+type accessRule struct {
+	Pattern  string // a regular expression for the paths; empty if the rule covers the whole site
+	Networks []netip.Prefix
+
+	// Exact is set if the rule's login replaces the login of a shorter prefix. It matches only the declared spelling of
+	// the path. The backend could assign the other spellings of Pattern to either rule, so those admit nobody.
+	Exact string
+
+	// File is the name of the password file, or empty if the rule asks for no login. The name includes a digest of the
+	// content, so a new password changes the configuration.
+	File      string
+	passwords string
+}
+
+// rulesOf converts the rules of a valid Ingress. passwords holds an htpasswd file for each Secret. If a file is
+// missing, its rule admits nobody, and err says so.
+func rulesOf(doc *apijail.Ingress, passwords map[string]string) (r rules, err error) {
+	spec := &doc.Spec
+	r = rules{TrustedProxies: parseNetworks(spec.TrustedProxies), Headers: spec.ResponseHeaderModifier}
+
+	for _, redirect := range spec.Redirects {
+		redirect.StatusCode = cmp.Or(redirect.StatusCode, apijail.DefaultRedirectStatus)
+		if !redirect.MatchesPath() {
+			redirect.From = strings.ToLower(redirect.From)
+		}
+
+		r.Redirects = append(r.Redirects, redirect)
+	}
+
+	longestFirst := func(a, b apijail.AccessRule) int { return len(b.Prefix) - len(a.Prefix) }
+
+	for _, declared := range slices.SortedStableFunc(slices.Values(spec.Access), longestFirst) {
+		rule := accessRule{Networks: parseNetworks(declared.AllowedNetworks)}
+
+		// Many applications treat /ADMIN, /admin.json and /admin;x like /admin, so the pattern matches those too.
+		if declared.Prefix != "" {
+			rule.Pattern = "~*^" + regexp.QuoteMeta(declared.Prefix) + "(?![a-z0-9_-])"
+		}
+
+		if declared.BasicAuth != nil {
+			name := declared.BasicAuth.Secret
+			rule.passwords = passwords[name]
+			rule.File = doc.Metadata.Name + "." + pki.Fingerprint([]byte(rule.passwords))[:32] + passwordsSuffix
+
+			if replacesLogin(declared, spec.Access) {
+				rule.Exact = "~^" + regexp.QuoteMeta(declared.Prefix) + "(/|$)"
+			}
+
+			if rule.passwords == "" {
+				err = fmt.Errorf("nobody can log in, because secret %s is missing or has no valid passwords: apply it", name)
+			}
+		}
+
+		r.Access = append(r.Access, rule)
+	}
+
+	return r, err
+}
+
+func replacesLogin(rule apijail.AccessRule, all []apijail.AccessRule) bool {
+	return slices.ContainsFunc(all, func(other apijail.AccessRule) bool {
+		isAbove := other.Prefix != rule.Prefix && strings.HasPrefix(strings.ToLower(rule.Prefix), strings.ToLower(other.Prefix))
+
+		return isAbove && other.BasicAuth != nil
+	})
+}
+
+// HasLogin reports whether any access rule asks for a password.
+func (r rules) HasLogin() bool {
+	return slices.ContainsFunc(r.Access, func(rule accessRule) bool { return rule.File != "" })
+}
+
+// HasPathRule reports whether access depends on the path of a request.
+func (r rules) HasPathRule() bool { return len(r.Access) > 0 && r.Access[0].Pattern != "" }
+
+func parseNetworks(texts []string) (networks []netip.Prefix) {
+	for _, text := range texts {
+		network, _ := apijail.ParseNetwork(text) // the document is valid
+		networks = append(networks, network)
+	}
+
+	return networks
+}
+
+// without returns networks that contain the same addresses as the given networks, except for one address.
+func without(excluded netip.Addr, networks []netip.Prefix) (rest []netip.Prefix) {
+	for _, network := range networks {
+		if !network.Contains(excluded) {
+			rest = append(rest, network)
+			continue
+		}
+
+		// Halve the network repeatedly, and keep each half that lacks the address.
+		for bit := network.Bits(); bit < excluded.BitLen(); bit++ {
+			bytes := excluded.AsSlice()
+			bytes[bit/8] ^= 0x80 >> (bit % 8)
+
+			other, _ := netip.AddrFromSlice(bytes)
+			rest = append(rest, netip.PrefixFrom(other, bit+1).Masked())
+		}
+	}
+
+	return rest
+}
+
+// quote returns a string literal of nginx.conf. Variables are still expanded in the literal, so text must not contain a
+// dollar sign.
+func quote(text string) string {
+	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(text) + `"`
+}

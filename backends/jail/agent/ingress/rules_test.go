@@ -1,0 +1,67 @@
+package ingress
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
+)
+
+func TestWithout_removesExactlyOneAddress(t *testing.T) {
+	address := rapid.Custom(func(t *rapid.T) netip.Addr {
+		return netip.AddrFrom4([4]byte{10, 0, rapid.ByteMax(1).Draw(t, "high"), rapid.Byte().Draw(t, "low")})
+	})
+
+	rapid.Check(t, func(t *rapid.T) {
+		network := netip.PrefixFrom(address.Draw(t, "network"), rapid.IntRange(0, 32).Draw(t, "bits")).Masked()
+		excluded := address.Draw(t, "excluded")
+		rest := without(excluded, []netip.Prefix{network})
+
+		for _, visitor := range []netip.Addr{excluded, excluded.Next(), address.Draw(t, "visitor")} {
+			got := slices.ContainsFunc(rest, func(p netip.Prefix) bool { return p.Contains(visitor) })
+
+			if want := network.Contains(visitor) && visitor != excluded; got != want {
+				t.Fatalf("%v contains %s: %t", rest, visitor, got)
+			}
+		}
+	})
+}
+
+// What nginx does with these directives is tested in test/jails.
+func TestRender_guardsEveryLocation(t *testing.T) {
+	doc := &apijail.Ingress{Spec: apijail.IngressSpec{
+		TrustedProxies:         []string{"10.9.0.0/31"},
+		ResponseHeaderModifier: apijail.HeaderModifier{Set: []apijail.Header{{Name: "A", Value: `\"; return 200; #`}}},
+		Access: []apijail.AccessRule{
+			{AllowedNetworks: []string{"10.9.0.0/31"}},
+			{Prefix: "/admin", BasicAuth: &apijail.BasicAuth{Secret: "team"}},
+		},
+	}}
+
+	s := newPlainSite("a", []string{"a.test"})
+	s.rules = must.Get(rulesOf(doc, map[string]string{"team": "ann:hash"}))
+	s.Routes = []route{{}, {Prefix: "/admin/api"}}
+	s.Relay = netip.MustParseAddr("10.9.0.1")
+
+	text, _ := render([]site{s}, 1)
+
+	for directive, want := range map[string]int{
+		"if ($ambiguous_path)":     3,
+		"if ($denied_":             3,
+		"auth_basic_user_file":     3,
+		"auth_request":             1,
+		"10.9.0.0/32":              3,
+		"10.9.0.0/31":              0,
+		"ann:hash":                 0,
+		`A "\\\"; return 200; #" `: 1,
+	} {
+		if got := strings.Count(string(text), directive); got != want {
+			t.Errorf("%s occurs %d times, want %d", directive, got, want)
+		}
+	}
+}
