@@ -37,6 +37,7 @@ type ServiceExtension struct {
 	Binds       []BindExtension   `json:"binds,omitempty" yaml:"binds,omitempty"`
 	AllowFrom   []string          `json:"allowFrom,omitempty" yaml:"allowFrom,omitempty"`
 	HostUsers   *bool             `json:"hostUsers,omitempty" yaml:"hostUsers,omitempty"`
+	AutoUpdate  *bool             `json:"autoUpdate,omitempty" yaml:"autoUpdate,omitempty"`
 }
 
 func (ServiceExtension) fields() []field {
@@ -50,6 +51,7 @@ func (ServiceExtension) fields() []field {
 		{Key: "binds", Description: "The bind directories that hold the service's data. Its updateTrial covers them."},
 		{Key: "allowFrom", Description: "Other applications that may connect to the service.", Schema: namesSchema()},
 		{Key: "hostUsers", Description: "With false, the service gets a user namespace."},
+		{Key: "autoUpdate", Description: "With false, keel compose update leaves the service as it is."},
 	}
 }
 

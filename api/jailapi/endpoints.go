@@ -33,6 +33,7 @@ func Endpoints() []Endpoint {
 		{Pattern: LockApplication, Callers: Local | Operator, Response: Streamed},
 
 		{Pattern: BeginRelease, Callers: Local, Response: Streamed},
+		{Pattern: BeginUnattendedRelease, Callers: Local, Response: LongRunning},
 		{Pattern: GetRelease, Callers: Local},
 		{Pattern: CompleteRelease, Callers: Local},
 		{Pattern: RollBackRelease, Callers: Local},

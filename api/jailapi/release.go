@@ -8,6 +8,9 @@ const (
 	// remains open. If the client closes the connection before it calls CompleteRelease, an automatic release is rolled
 	// back. Status 409 means that the Set repeats a release that was rolled back; pass ?retry=true to allow that.
 	BeginRelease = "POST /applications/{name}/release"
+	// BeginUnattendedRelease is like BeginRelease, but first takes a snapshot of the application's volumes, and fails if
+	// it cannot. The release is always automatic. Status 409 means that the Set has a version that was rolled back.
+	BeginUnattendedRelease = "POST /applications/{name}/release/unattended"
 	// GetRelease returns the latest Release of an application.
 	GetRelease = "GET /applications/{name}/release"
 	// CompleteRelease records that all documents of the latest release are stored. The response is the Release.
@@ -56,10 +59,16 @@ type Release struct {
 	Stopped []string `json:"stopped,omitempty" yaml:"stopped,omitempty"`
 	// Problems contains one sentence for each thing that a finished rollback could not restore.
 	Problems []string `json:"problems,omitempty" yaml:"problems,omitempty"`
+	// Snapshot names the snapshot that was taken before an unattended release, if the application has volumes.
+	Snapshot string `json:"snapshot,omitempty" yaml:"snapshot,omitempty"`
+	// Volumes lists the volumes in that snapshot.
+	Volumes []string `json:"volumes,omitempty" yaml:"volumes,omitempty"`
 }
 
 // A Rollback is the body of RollBackRelease.
 type Rollback struct {
 	// Failure says why the release has failed. It is empty if an operator asks for the rollback.
 	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
+	// Culprit is the jail whose new version has failed.
+	Culprit string `json:"culprit,omitempty" yaml:"culprit,omitempty"`
 }

@@ -38,7 +38,7 @@ type Snapshot struct {
 	// Name consists of the time in UTC and the cause, such as 20261226-170102-manual.
 	Name    string    `json:"name" yaml:"name"`
 	Created time.Time `json:"created" yaml:"created"`
-	Cause   string    `json:"cause" yaml:"cause"` // manual, before-restore, before-update or failed-update
+	Cause   string    `json:"cause" yaml:"cause"` // manual, before-restore, before-release, before-update or failed-update
 	Volumes []string  `json:"volumes" yaml:"volumes"`
 }
 

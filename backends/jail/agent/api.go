@@ -44,6 +44,7 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 	images := imageHandlers{manager: a.manager, images: a.images, drv: a.drv}
 	sets := setHandlers{manager: a.manager, images: a.images, nginx: a.ingresses.nginx}
 	applications := applicationHandlers{locks: new(application.Locks), releases: a.manager.Releases}
+	beginRelease := func(w http.ResponseWriter, r *http.Request) error { return applications.beginRelease(ctx, w, r) }
 	secrets := secretHandlers{secrets: a.manager.Secrets}
 	volumes := volumeHandlers{log: a.log, volumes: a.manager.Volumes, restrict: a.manager.Restrict()}
 	moves := moveHandlers{log: a.log, member: a.member, now: a.now}
@@ -78,10 +79,11 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.CheckSet:        sets.check,
 		jailapi.LockApplication: func(w http.ResponseWriter, r *http.Request) error { return applications.lock(ctx, w, r) },
 
-		jailapi.BeginRelease:    func(w http.ResponseWriter, r *http.Request) error { return applications.beginRelease(ctx, w, r) },
-		jailapi.GetRelease:      buffered(applications.getRelease),
-		jailapi.CompleteRelease: buffered(applications.completeRelease),
-		jailapi.RollBackRelease: buffered(applications.rollBack),
+		jailapi.BeginRelease:           beginRelease,
+		jailapi.BeginUnattendedRelease: beginRelease,
+		jailapi.GetRelease:             buffered(applications.getRelease),
+		jailapi.CompleteRelease:        buffered(applications.completeRelease),
+		jailapi.RollBackRelease:        buffered(applications.rollBack),
 
 		jailapi.GetImages:    buffered(images.list),
 		jailapi.DeleteImage:  buffered(images.remove),

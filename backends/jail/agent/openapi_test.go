@@ -56,10 +56,11 @@ var bodies = map[string]struct {
 	jailapi.CheckSet:        {jailapi.Set{}, map[string]any{"200": []jailapi.Verdict{}}},
 	jailapi.LockApplication: {nil, map[string]any{"200": nil}},
 
-	jailapi.BeginRelease:    {jailapi.Set{}, map[string]any{"200": jailapi.Release{}}},
-	jailapi.GetRelease:      {nil, map[string]any{"200": jailapi.Release{}}},
-	jailapi.CompleteRelease: {nil, map[string]any{"200": jailapi.Release{}}},
-	jailapi.RollBackRelease: {jailapi.Rollback{}, map[string]any{"200": jailapi.Release{}}},
+	jailapi.BeginRelease:           {jailapi.Set{}, map[string]any{"200": jailapi.Release{}}},
+	jailapi.BeginUnattendedRelease: {jailapi.Set{}, map[string]any{"200": jailapi.Release{}}},
+	jailapi.GetRelease:             {nil, map[string]any{"200": jailapi.Release{}}},
+	jailapi.CompleteRelease:        {nil, map[string]any{"200": jailapi.Release{}}},
+	jailapi.RollBackRelease:        {jailapi.Rollback{}, map[string]any{"200": jailapi.Release{}}},
 
 	jailapi.PutSecret:    {apijail.Secret{}, map[string]any{"200": jailapi.SecretChange{}}},
 	jailapi.DiffSecret:   {apijail.Secret{}, map[string]any{"200": jailapi.Comparison{}}},

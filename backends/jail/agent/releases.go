@@ -41,7 +41,14 @@ func (h applicationHandlers) beginRelease(ctx context.Context, w http.ResponseWr
 		return err
 	}
 
-	release, err := h.releases.Begin(r.Context(), name, set, r.URL.Query().Get("retry") == "true")
+	var release jailapi.Release
+
+	if r.Pattern == jailapi.BeginUnattendedRelease {
+		release, err = h.releases.BeginUnattended(r.Context(), name, set)
+	} else {
+		release, err = h.releases.Begin(r.Context(), name, set, r.URL.Query().Get("retry") == "true")
+	}
+
 	if err != nil {
 		return err
 	}
@@ -77,7 +84,7 @@ func (h applicationHandlers) rollBack(ctx context.Context, r request) (int, any,
 		return 0, nil, jailapi.Invalid.Errorf("the body is not a rollback: %v", err)
 	}
 
-	release, err := h.releases.RollBack(ctx, r.name, wanted.Failure)
+	release, err := h.releases.RollBack(ctx, r.name, wanted)
 
 	return http.StatusOK, release, err
 }

@@ -28,7 +28,7 @@ func Commands() []plugin.Command {
 		moveCommands(),
 		adminCommands(),
 		composeUpCommands(),
-		[]plugin.Command{composeRollbackCommand()},
+		[]plugin.Command{composeUpdateCommand(), composeRollbackCommand()},
 		composeInfoCommands(),
 		composeRemovalCommands(),
 		composeLifecycleCommands(),

@@ -38,7 +38,7 @@ type ProjectSettings struct {
 	Profiles    []string `flag:"profile" usage:"also use the services with this profile"`
 	AllowFiles  []string `flag:"allow-file" env:"KEEL_ALLOW_FILE" usage:"file or directory outside the project that secrets, configs and variables may come from"`
 	Grace       int      `flag:"timeout" short:"t" for:"compose-up|compose-down|compose-stop|compose-restart" usage:"seconds before a service is killed; -1 means its stop_grace_period"`
-	WaitTimeout int      `flag:"wait-timeout" for:"compose-up|compose-down|compose-rollback|compose-run|compose-start|compose-stop|compose-restart" usage:"seconds to wait for the services; 0 means no limit"`
+	WaitTimeout int      `flag:"wait-timeout" for:"compose-up|compose-down|compose-update|compose-rollback|compose-run|compose-start|compose-stop|compose-restart" usage:"seconds to wait for the services; 0 means no limit"`
 
 	NoColor bool `flag:"no-color" for:"compose-up|compose-logs" usage:"print no colours"`
 

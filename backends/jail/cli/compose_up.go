@@ -93,6 +93,7 @@ type upSettings struct {
 	Scale         []string `flag:"scale" usage:"SERVICE=NUMBER of replicas, instead of that in the file"`
 
 	keepsReplicas bool // never scale a service down; set by keel compose run
+	unattended    bool // set by keel compose update
 }
 
 func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
@@ -136,6 +137,12 @@ func (s *upSettings) deploy(ctx context.Context, p *project, request application
 	}
 	defer unlock()
 
+	if s.unattended {
+		if err := p.checkUnattended(ctx, request); err != nil {
+			return false, err
+		}
+	}
+
 	d, err := s.prepare(ctx, p, request)
 	if err != nil {
 		return false, err
@@ -144,6 +151,7 @@ func (s *upSettings) deploy(ctx context.Context, p *project, request application
 	if !p.isCluster() {
 		d.application = p.name
 		d.retry = s.Retry
+		d.unattended = s.unattended
 	}
 
 	return d.run(ctx), nil

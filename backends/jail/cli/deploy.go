@@ -41,6 +41,7 @@ type deployment struct {
 
 	application string // only set for a Compose application on a single host
 	retry       bool   // allow repeating a release that was rolled back
+	unattended  bool   // see jailapi.BeginUnattendedRelease
 	release     openRelease
 
 	// start starts a workload that the plan keeps unchanged.
@@ -208,6 +209,13 @@ func (d *deployment) run(ctx context.Context) bool {
 		d.refuse(nil)
 
 		return false
+	}
+
+	// Unlike keel compose up, an update that changes nothing does not run the jobs again.
+	if d.unattended && d.release.Number == 0 {
+		d.results.Add(drift.Result{Target: applicationID(d.application)})
+
+		return true
 	}
 
 	stages := []application.Stage{{Remove: d.plan.Remove, Store: d.plan.Store}}

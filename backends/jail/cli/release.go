@@ -141,6 +141,7 @@ type openRelease struct {
 
 	connection io.Closer // the agent rolls an incomplete release back once this is closed
 	failure    string    // describes the first guarded jail that has failed
+	culprit    string    // the name of that jail
 	isComplete bool
 }
 
@@ -167,7 +168,12 @@ func (d *deployment) beginRelease(ctx context.Context) error {
 		return nil
 	}
 
-	res, err := d.server.send(context.WithoutCancel(ctx), jailapi.BeginRelease, name, fmt.Sprint("?retry=", d.retry), set)
+	endpoint := jailapi.BeginRelease
+	if d.unattended {
+		endpoint = jailapi.BeginUnattendedRelease
+	}
+
+	res, err := d.server.send(context.WithoutCancel(ctx), endpoint, name, fmt.Sprint("?retry=", d.retry), set)
 	if err != nil {
 		return err
 	}
@@ -180,6 +186,10 @@ func (d *deployment) beginRelease(ctx context.Context) error {
 
 	if d.release.Number > 0 {
 		d.server.release = fmt.Sprintf("%s/%d", name, d.release.Number)
+	}
+
+	if snapshot := d.release.Snapshot; snapshot != "" {
+		_, _ = fmt.Fprintf(d.env.Out, "created snapshot %s of %s\n", snapshot, strings.Join(d.release.Volumes, ", "))
 	}
 
 	return nil
@@ -209,6 +219,7 @@ func (r *openRelease) noteResult(o application.Object, err error) {
 	if err != nil && r.failure == "" && o.Kind == apijail.Kind && slices.Contains(r.Guarded, o.Name) {
 		const maxLength = 500
 
+		r.culprit = o.Name
 		r.failure = document.Cut(o.Name+" has failed: "+report.OneLine(err), maxLength)
 	}
 }
@@ -236,7 +247,8 @@ func (d *deployment) endRelease(ctx context.Context) {
 
 	var err error
 	if release.failure != "" && ctx.Err() == nil {
-		_, err = d.server.call(ctx, jailapi.RollBackRelease, d.application, jailapi.Rollback{Failure: release.failure})
+		rollback := jailapi.Rollback{Failure: release.failure, Culprit: release.culprit}
+		_, err = d.server.call(ctx, jailapi.RollBackRelease, d.application, rollback)
 	}
 
 	_ = release.connection.Close() // nothing was written

@@ -168,6 +168,7 @@ func hostCases() []hostCase {
 		{line: "compose rm --force --stop --volumes db", loses: "jail/shop-db volume/$DB_CACHE"},
 
 		{line: "compose rollback", refused: true},
+		{line: "compose update", refused: true},
 		{line: "compose up --detach"},
 		{line: "compose up --detach --force-recreate"},
 		{line: "compose up --detach --remove-orphans", loses: "jail/shop-old"},

@@ -41,6 +41,13 @@ type release struct {
 	// Rejected is set if a rollback was due to the new versions, and not to an interruption.
 	Rejected bool `json:"rejected,omitempty"`
 
+	// Culprit is the jail whose new version has failed, if that is known.
+	Culprit string `json:"culprit,omitempty"`
+
+	// Snapshot and Volumes describe the snapshot from before an unattended release.
+	Snapshot string   `json:"snapshot,omitempty"`
+	Volumes  []string `json:"volumes,omitempty"`
+
 	Result rollbackResult `json:"result,omitzero"`
 }
 
@@ -137,6 +144,8 @@ func (r release) status() jailapi.Release {
 		Restored:  r.Result.Restored,
 		Stopped:   r.Result.Stopped,
 		Problems:  r.Result.Problems,
+		Snapshot:  r.Snapshot,
+		Volumes:   r.Volumes,
 	}
 
 	for _, name := range r.changedJails() {

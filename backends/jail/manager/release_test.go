@@ -72,7 +72,7 @@ func (l *live) latestRelease() jailapi.Release {
 func (l *live) rollBack(seconds time.Duration) {
 	l.Helper()
 
-	_, err := l.manager.Releases.RollBack(l.Context(), "shop", "")
+	_, err := l.manager.Releases.RollBack(l.Context(), "shop", jailapi.Rollback{})
 	l.do(err)
 	l.elapse(seconds * time.Second)
 }
@@ -335,7 +335,7 @@ func TestRollBack_runsNoJobAgain(t *testing.T) {
 		l.equal("failure", l.statusOf("web").FailedUpdate, "")
 		l.equal("restored", l.latestRelease().Restored, []string{"web"})
 
-		_, err := l.manager.Releases.RollBack(l.Context(), "shop", "")
+		_, err := l.manager.Releases.RollBack(l.Context(), "shop", jailapi.Rollback{})
 		l.says(err, "rolled back already")
 	})
 }
@@ -367,7 +367,7 @@ func TestRollBack_isRefusedWithoutThePreviousImage(t *testing.T) {
 		l.deploy(400, service("web", "/2"))
 		l.do(l.machine.Driver().Datasets.Destroy(l.Context(), pool+"/keel/base/unused"))
 
-		_, err := l.manager.Releases.RollBack(l.Context(), "shop", "")
+		_, err := l.manager.Releases.RollBack(l.Context(), "shop", jailapi.Rollback{})
 		l.says(err, "base/unused has been removed")
 		l.equal("state", l.latestRelease().State, jailapi.ReleaseStored)
 	})
@@ -378,7 +378,7 @@ func TestRollBack_isRefusedIfOnlyAJailWithDataHasChanged(t *testing.T) {
 		l.deploy(31, service("db", "/1", withVolumes("data")))
 		l.deploy(15, service("db", "/2", withVolumes("data")))
 
-		_, err := l.manager.Releases.RollBack(l.Context(), "shop", "")
+		_, err := l.manager.Releases.RollBack(l.Context(), "shop", jailapi.Rollback{})
 		l.says(err, "cannot roll back db")
 	})
 }

@@ -259,10 +259,12 @@ func (r *Releases) Abandon(ctx context.Context, application string, number int) 
 	}
 }
 
-// RollBack begins to return an application to its previous release. failure is the reason for the rollback, and is
+// RollBack begins to return an application to its previous release. wanted has the reason for the rollback, and is
 // empty if an operator has asked for it. An operator's rollback is refused if a previous image is missing, or if all
 // updated jails have data.
-func (r *Releases) RollBack(ctx context.Context, application, failure string) (none jailapi.Release, err error) {
+func (r *Releases) RollBack(ctx context.Context, application string, wanted jailapi.Rollback) (none jailapi.Release, err error) {
+	failure := wanted.Failure
+
 	datasets, err := r.manager.options.Driver.Datasets.List(ctx)
 	if err != nil && failure == "" {
 		return none, fmt.Errorf("look for the previous images: %w", err)
@@ -284,6 +286,8 @@ func (r *Releases) RollBack(ctx context.Context, application, failure string) (n
 	}
 
 	next := last.rollingBack(document.Printable(failure))
+	next.Culprit = wanted.Culprit
+
 	if failure != "" {
 		r.beginRollback(ctx, next)
 
@@ -344,6 +348,7 @@ func (r *Releases) noteFailure(ctx context.Context, failed Record, reason string
 	change := last.Changes[failed.name()]
 
 	if last.Automatic && !last.State.IsUndone() && change.Automatic && change.Version == failed.version() {
+		last.Culprit = failed.name()
 		r.beginRollback(ctx, last.rollingBack(fmt.Sprintf("%s has failed: %s", failed.name(), reason)))
 	}
 }

@@ -56,6 +56,12 @@ func reading(activity string) operation {
 	return operation{activity: activity, ignores: declared | fenced}
 }
 
+// beforeRelease takes the snapshot of an unattended update. It waits for a short operation, such as the snapshot of a
+// backup, because its next attempt is a day later.
+func beforeRelease() operation {
+	return operation{activity: "a snapshot", ignores: declared | fenced, awaits: claimed, timeout: moveClaimTimeout}
+}
+
 // backingUp is the start of a backup. Unlike reading, it heeds fenced, so that an obsolete copy cannot become the
 // latest backup.
 func backingUp() operation {

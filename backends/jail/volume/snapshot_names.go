@@ -13,6 +13,7 @@ import (
 const (
 	causeManual  = "manual"
 	causeRestore = "before-restore"
+	causeRelease = "before-release"
 	causeUpdate  = "before-update"
 	causeRevert  = "failed-update"
 

@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -87,6 +88,28 @@ func (s *Snapshots) Take(ctx context.Context, volume string, maxPause time.Durat
 	})
 
 	return taken, err
+}
+
+// TakeBeforeRelease captures the volumes of an application at one instant, for an unattended update. The jails may be
+// paused for as long as for a backup. It returns the zero value if there are no volumes.
+func (s *Snapshots) TakeBeforeRelease(ctx context.Context, volumes []string) (jailapi.Snapshot, error) {
+	var taken jailapi.Taken
+
+	volumes = slices.Compact(slices.Sorted(slices.Values(volumes)))
+	if len(volumes) == 0 {
+		return taken.Snapshot, nil
+	}
+
+	err := s.snapshots.with(ctx, beforeRelease(), volumes, func(ctx context.Context, _ *volumeClaim) (err error) {
+		taken, err = s.snapshots.take(ctx, causeRelease, volumes, s.store.BackupPause)
+		return err
+	})
+
+	if errors.Is(err, driver.ErrPauseExceeded) {
+		err = driver.ErrPauseExceeded.Withf("that needs a longer pause than %s: raise the agent's backup-max-pause", s.store.BackupPause)
+	}
+
+	return taken.Snapshot, err
 }
 
 // Delete destroys a snapshot of a volume, and returns its description. If the snapshot includes other volumes, it is

@@ -138,3 +138,19 @@ func (c *converter) visitorsRequest(service string) *apijail.HTTPGetAction {
 
 	return nil
 }
+
+// ExcludedFromUpdates returns the names of the services that have x-keel.autoUpdate: false.
+func ExcludedFromUpdates(project *types.Project) (names []string) {
+	c := converter{project: project}
+
+	for _, name := range sortedKeys(project.Services) {
+		var extension apijail.ServiceExtension
+		c.decodeExtension("", project.Services[name].Extensions, &extension) // Convert reports the problems
+
+		if extension.AutoUpdate != nil && !*extension.AutoUpdate {
+			names = append(names, name)
+		}
+	}
+
+	return names
+}

@@ -1,6 +1,8 @@
 package overview
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,6 +17,42 @@ import (
 // membersOf returns the Jails and Services of an application.
 func (f *fleet) membersOf(name string) application.Objects {
 	return f.workloads.Where(func(o application.Object) bool { return o.Application() == name })
+}
+
+// findReleases fetches the latest release of each application of a single host.
+func (f *fleet) findReleases(ctx context.Context) {
+	if f.IsCluster {
+		return
+	}
+
+	f.releases = map[string]jailapi.Release{}
+
+	for _, summary := range f.workloads.Summaries() {
+		var release jailapi.Release
+
+		// An application that was never updated has no release. After any other error, its jails still show a failure.
+		if f.Get(ctx, jailapi.GetRelease, summary.Name, &release) == nil {
+			f.releases[summary.Name] = release
+		}
+	}
+}
+
+// addReleaseProblem reports an unattended update that was rolled back, with the way to the data from before it.
+func (d diagnosis) addReleaseProblem(ps *ui.Problems, name string) {
+	release := d.fleet.releases[name]
+	if release.State != jailapi.ReleaseRolledBack || len(release.Volumes) == 0 {
+		return
+	}
+
+	ps.Add(ui.Problem{
+		State:   ui.Warning,
+		Title:   "Unattended update rolled back",
+		Objects: []ui.Ref{{Kind: applicationKind, Name: name}},
+		Cause:   "The update may have changed the data before it was rolled back: " + cmp.Or(release.Failure, "on request"),
+		Remedies: []ui.Remedy{d.fleet.keel(
+			"Only if the data is damaged, restore "+strings.Join(release.Volumes, ", ")+" without what was written since",
+			"volume", "restore", release.Volumes[0], release.Snapshot, "--yes")},
+	})
 }
 
 // applicationStatus returns the status cell of an application. The cell has the state of the jail that is worst off.
@@ -65,6 +103,7 @@ func (pg *pages) applicationPage(name string) (ui.Page, bool) {
 	})
 
 	var ps ui.Problems
+	pg.diagnosis.addReleaseProblem(&ps, name)
 	addEach(&ps, services, pg.diagnosis.addServiceProblems)
 	addEach(&ps, ingresses, pg.diagnosis.addIngressProblems)
 	addEach(&ps, volumes, pg.diagnosis.addVolumeProblems)

@@ -67,6 +67,7 @@ type fleet struct {
 	hasVolumes map[string]bool                 // by node
 	lastMove   map[string]clusterapi.Move      // by volume
 	halts      map[string]halt                 // by Service
+	releases   map[string]jailapi.Release      // by application; only on a single host
 }
 
 // Read fetches the statuses of all objects from a server.
@@ -93,6 +94,7 @@ func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 	f.indexMoves()
 	f.findVolumeUsers()
 	f.findHalts(ctx)
+	f.findReleases(ctx)
 
 	pg := &pages{fleet: f, diagnosis: diagnosis{fleet: f}}
 	pg.overview = pg.newOverview()

@@ -222,3 +222,19 @@ func TestProblems_anErrorHidesNoWarning(t *testing.T) {
 		}
 	}
 }
+
+func TestUnattendedUpdate_namesItsSnapshotAfterARollback(t *testing.T) {
+	for state, want := range map[jailapi.ReleaseState]string{
+		jailapi.ReleaseStored:     "[]",
+		jailapi.ReleaseRolledBack: "[Unattended update rolled back: keel volume restore shop-data 1-before-release --yes]",
+	} {
+		release := jailapi.Release{State: state, Snapshot: "1-before-release", Volumes: []string{"shop-data"}}
+
+		var ps ui.Problems
+		diagnosis{&fleet{releases: map[string]jailapi.Release{"shop": release}}}.addReleaseProblem(&ps, "shop")
+
+		if got := fmt.Sprint(summarize(ps.List)); got != want {
+			t.Errorf("%s: got %s", state, got)
+		}
+	}
+}

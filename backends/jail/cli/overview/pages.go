@@ -2,6 +2,7 @@ package overview
 
 import (
 	"context"
+	"maps"
 	"runtime"
 	"slices"
 	"strings"
@@ -33,6 +34,7 @@ func (pg *pages) newOverview() ui.Page {
 	pg.diagnosis.addDiskProblem(&ps, "", pg.fleet.disk)
 	pg.diagnosis.addStoreBackupProblem(&ps)
 	addEach(&ps, pg.fleet.nodes, pg.diagnosis.addNodeProblems)
+	addEach(&ps, slices.Sorted(maps.Keys(pg.fleet.releases)), pg.diagnosis.addReleaseProblem)
 	addEach(&ps, pg.fleet.services, pg.diagnosis.addServiceProblems)
 	addEach(&ps, pg.fleet.ingresses, pg.diagnosis.addIngressProblems)
 	addEach(&ps, pg.fleet.volumes, pg.diagnosis.addVolumeProblems)

@@ -27,6 +27,8 @@ type Request struct {
 	RemoveOrphans bool
 	// NoRecreate leaves the existing objects of services that are already deployed unchanged.
 	NoRecreate bool
+	// Keep is like NoRecreate, for only the named services.
+	Keep []string
 }
 
 // A Plan lists the objects that a deployment removes, stops, stores and prunes, in that order.
@@ -62,6 +64,8 @@ func NewPlan(request Request, existing Objects) (*Plan, error) {
 
 		if request.NoRecreate {
 			p.keepDeployed(members)
+		} else if len(request.Keep) > 0 {
+			p.keepDeployed(members.OfComponents(request.Keep...))
 		}
 
 		p.placeUndeclared(request, members)

@@ -1,0 +1,81 @@
+package manager
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/tlspu/keel/api/jailapi"
+)
+
+// BeginUnattended is like Begin, for a release that nobody watches. Such a release is always automatic, never retries a
+// version that was rejected, and only begins once the application's volumes are in a snapshot. The caller must hold the
+// application's lock.
+func (r *Releases) BeginUnattended(ctx context.Context, application string, set *jailapi.Set) (none jailapi.Release, err error) {
+	planner := releasePlanner{set: set, dryRun: r.manager.DryRun(set), members: r.manager.registry.membersOf(application)}
+
+	changes, err := planner.changes(ctx)
+	if err != nil {
+		return none, err
+	}
+
+	// Refuse before taking a snapshot. Nightly snapshots would otherwise expire the one from before the failure.
+	if err := r.checkUntried(application, changes); err != nil {
+		return none, err
+	}
+
+	var volumes []string
+	for _, member := range planner.members {
+		for _, name := range member.record.managedVolumes() {
+			if member.record.hasUsed(name) { // any other volume may not exist yet
+				volumes = append(volumes, name)
+			}
+		}
+	}
+
+	var snapshot jailapi.Snapshot
+
+	if len(changes) > 0 {
+		snapshot, err = r.manager.Volumes.Snapshots.TakeBeforeRelease(ctx, volumes)
+		if err != nil {
+			return none, fmt.Errorf("the update has not begun, because it needs a snapshot of the volumes: %w", err)
+		}
+	}
+
+	begun, err := r.Begin(ctx, application, set, false)
+	if err != nil || begun.Number == 0 {
+		return none, err
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	next := r.latest[application]
+	next.Automatic = true
+	next.Snapshot = snapshot.Name
+	next.Volumes = snapshot.Volumes
+
+	return next.status(), r.save(ctx, next)
+}
+
+// checkUntried returns an error if the changes include the version that made the latest release fail. If an operator
+// has rolled that release back, any of its versions may be the bad one.
+func (r *Releases) checkUntried(application string, changes map[string]jailChange) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	last := r.latest[application]
+
+	for _, name := range last.changedJails() {
+		version := last.Changes[name].Version
+		isSuspect := last.Rejected && (last.Culprit == "" || last.Culprit == name)
+
+		if isSuspect && version != "" && changes[name].Version == version {
+			return jailapi.Conflict.Errorf("this version of %s was rolled back in release %d (%s): "+
+				"wait for a newer image, or try this one again with keel compose up --retry",
+				name, last.Number, cmp.Or(last.Failure, "on request"))
+		}
+	}
+
+	return nil
+}

@@ -1,0 +1,107 @@
+package manager_test
+
+import (
+	"testing"
+	"time"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/memory"
+	"github.com/tlspu/keel/backends/jail/manager"
+)
+
+func database() *apijail.Jail { return service("db", "/1", withVolumes("data")) }
+
+// updateUnattended stores an unattended release unless the agent refuses it, and lets a minute pass.
+func (l *live) updateUnattended(jails ...*apijail.Jail) error {
+	l.Helper()
+
+	begun, err := l.manager.Releases.BeginUnattended(l.Context(), "shop", &jailapi.Set{Jails: jails})
+	if err != nil || begun.Number == 0 {
+		return err
+	}
+
+	for _, j := range jails {
+		_, err := l.manager.ApplyWith(l.Context(), j, manager.ApplyOptions{Start: true})
+		l.do(err)
+	}
+
+	_, err = l.manager.Releases.Complete(l.Context(), "shop")
+	l.elapse(time.Minute)
+
+	return err
+}
+
+func (l *live) snapshotsOfData() []jailapi.Snapshot {
+	l.Helper()
+
+	all, err := l.manager.Volumes.Snapshots.List(l.Context(), "data")
+	l.do(err)
+
+	return all
+}
+
+func TestUnattendedRelease_triesABadVersionOnce(t *testing.T) {
+	runLive(t, func(l *live) {
+		l.deploy(31, database(), service("web", "/1"), service("worker", "/1"))
+
+		l.do(l.updateUnattended(service("web", "/1"), service("worker", "/1")))
+		l.equal("snapshots without a change", len(l.snapshotsOfData()), 0)
+
+		l.do(l.updateUnattended(service("web", "/exit 3"), service("worker", "/2")))
+		l.restart()
+		l.elapse(time.Minute)
+		l.hasVersions("db=/1 web=/1 worker=/1")
+
+		l.says(l.updateUnattended(service("web", "/exit 3"), service("worker", "/3")), "this version of web was rolled back")
+		l.equal("snapshots", len(l.snapshotsOfData()), 1)
+		l.equal("the release's snapshot", l.latestRelease().Snapshot, l.snapshotsOfData()[0].Name)
+		l.equal("its volumes", l.latestRelease().Volumes, []string{"data"})
+
+		l.do(l.updateUnattended(service("web", "/3"), service("worker", "/2")))
+		l.hasVersions("db=/1 web=/3 worker=/2")
+
+		l.rollBack(60)
+		l.says(l.updateUnattended(service("web", "/4"), service("worker", "/2")), "this version of worker was rolled back")
+	})
+}
+
+func TestUnattendedRelease_triesAFailedTrialOnce(t *testing.T) {
+	onTrial := func(command string) *apijail.Jail {
+		return service("db", command, withVolumes("data"), func(s *apijail.Spec) {
+			s.Update = nil
+			s.UpdateTrial = &apijail.UpdateTrial{}
+		})
+	}
+
+	runLive(t, func(l *live) {
+		l.deploy(31, onTrial("/1"))
+		l.do(l.updateUnattended(onTrial("/exit 3")))
+		l.elapse(10 * time.Minute)
+
+		l.hasVersions("db=/1")
+		l.says(l.updateUnattended(onTrial("/exit 3")), "this version of db was rolled back")
+	})
+}
+
+func TestUnattendedRelease_needsItsSnapshot(t *testing.T) {
+	runLive(t, func(l *live) {
+		l.deploy(31, database(), service("web", "/1"))
+
+		l.machine.InjectFaults(func(op, _ string) memory.Fault {
+			if op == "take snapshot" {
+				return memory.Fault{Err: driver.ErrNoSpace}
+			}
+
+			return memory.Fault{}
+		})
+
+		l.says(l.updateUnattended(service("web", "/2")), "the update has not begun")
+		l.hasVersions("db=/1 web=/1")
+
+		l.machine.InjectFaults(nil)
+		l.do(l.updateUnattended(service("web", "/2")))
+		l.hasVersions("db=/1 web=/2")
+	})
+}
