@@ -16,6 +16,7 @@ const (
 	Forbidden       Reason = http.StatusForbidden             // the role does not allow the request
 	NotFound        Reason = http.StatusNotFound              // the object or the endpoint does not exist
 	Conflict        Reason = http.StatusConflict              // the state of the object does not allow the request
+	Gone            Reason = http.StatusGone                  // the caller is a node that has been removed from the cluster
 	TooLarge        Reason = http.StatusRequestEntityTooLarge // the request exceeds a size limit
 	Internal        Reason = http.StatusInternalServerError   // any failure without another reason
 	NotImplemented  Reason = http.StatusNotImplemented        // the endpoint is reserved

@@ -300,13 +300,17 @@ func (r *rented) destroy(victim int) {
 		r.formerControlPlaneReturns(r.nodes[0])
 	} else {
 		r.Log(r.operate(recovery))
+		r.must(r.nodes[victim].Reboot(r.Context()))
 	}
+
+	r.removedNodeStops(victim)
 
 	r.rent(victim)
 	r.nodes[victim].sh("TOKEN=" + r.operate("keel cluster token") + "\n" + r.guide("Replace the server"))
 	r.operate("keel cluster label " + name + " edge=true; keel rollout restart service/web; keel rollout status service/web")
 	r.await("test $(keel get ingresses | grep -c 'true.*node-1,node-2,node-3') = 2")
 	r.addNote(victim)
+	r.await("keel status")
 }
 
 func (r *rented) recoverControlPlane(on int) {
@@ -321,5 +325,13 @@ func (r *rented) formerControlPlaneReturns(former host) {
 	r.must(former.Reboot(r.Context()))
 	former.eventually("curl -s 127.0.0.1:7624/readyz | grep 'former control plane.*node-3'")
 	r.operate("test $(keel get nodes | grep -c Alive) = 2; keel cluster backups | tail -n 1 | grep node-3")
-	former.Off()
+}
+
+// removedNodeStops requires that a lost server which has booted again serves nothing, and switches it off.
+func (r *rented) removedNodeStops(victim int) {
+	returned := r.nodes[victim]
+
+	returned.eventually("journalctl -u keel-jail-agent | grep 'was removed from its cluster'; keel get jails >list; ! grep -e Running -e ingress list")
+	r.fails(visitAt(serverAddress(victim))+zonesAPI, "connect")
+	returned.Off()
 }

@@ -37,17 +37,22 @@ func (m *Member) sendHeartbeats(ctx context.Context) {
 	lastProblem := ""
 
 	for m.wakeHeartbeat.Wait(ctx, talk.pause()) == nil {
-		problem := report.OneLine(m.sendHeartbeat(ctx, talk))
+		err := m.sendHeartbeat(ctx, talk)
+
+		problem := report.OneLine(err)
 		if problem == lastProblem || ctx.Err() != nil {
 			continue
 		}
 
 		lastProblem = problem
 
-		if problem != "" {
-			m.Log.Warn("heartbeat failed; jails and services keep running", "err", problem)
-		} else {
+		switch {
+		case err == nil:
 			m.Log.Info("reconnected to the control plane")
+		case jailapi.ReasonOf(err) == jailapi.Gone:
+			m.Log.Warn("heartbeat refused", "err", problem)
+		default:
+			m.Log.Warn("heartbeat failed; jails and services keep running", "err", problem)
 		}
 	}
 }
@@ -88,6 +93,10 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *heartbeatState) error 
 	err := m.Client.Call(ctx, jailapi.PostHeartbeat, m.Name, beat, &update)
 	m.noteAnswer(err)
 
+	if jailapi.ReasonOf(err) == jailapi.Gone {
+		m.stopServing(current)
+	}
+
 	if err != nil {
 		if errors.As(err, new(*clusterapi.UnknownFieldError)) {
 			talk.updateErr = err
@@ -117,6 +126,17 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *heartbeatState) error 
 	}
 
 	return nil
+}
+
+// stopServing withdraws all assignments of a node that was removed from its cluster. The node then deletes the
+// cluster's jails and Ingresses, and keeps their volumes. It would otherwise accept writes that production never sees.
+func (m *Member) stopServing(current state) {
+	if assigned := current.Assignments; assigned == nil || len(assigned.Jails)+len(assigned.Ingresses) == 0 {
+		return
+	}
+
+	m.Log.Error("this node was removed from its cluster; deleting the cluster's jails and Ingresses, and keeping the volumes")
+	m.receive(clusterapi.Update{Store: current.Store, Servers: current.Servers, Assignments: new(clusterapi.Assignments)})
 }
 
 // renewCertificate renews the node's certificate when it is due, until ctx is done. It runs in its own goroutine,

@@ -140,3 +140,37 @@ func TestHeartbeat_dropsNoUnknownField(t *testing.T) {
 		t.Errorf("the node does not report the problem: %+v", beat.Report)
 	}
 }
+
+func TestHeartbeat_endsTheAssignmentsOnlyOfARemovedNode(t *testing.T) {
+	ca := must.Get(pki.NewCA(time.Now()))
+	serving := must.Get(ca.Issue(clusterapi.RoleControlPlane, clusterapi.ServerName, time.Now()))
+
+	for status, want := range map[int]int{http.StatusUnauthorized: 2, http.StatusNotFound: 2, http.StatusGone: 0} {
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
+		server.TLS = pki.ServerTLS(func() pki.Credentials { return serving })
+		server.StartTLS()
+		t.Cleanup(server.Close)
+
+		o := options(t)
+		o.Name = "a"
+		o.Manager = must.Get(manager.NewManager(t.Context(), simulatedHost(t)))
+		o.Client = clusterclient.New(clusterclient.Context{
+			Servers:     []string{server.Listener.Addr().String()},
+			Credentials: must.Get(ca.Issue(clusterapi.RoleNode, "a", time.Now())),
+		}, "", time.Minute)
+		t.Cleanup(o.Client.Close)
+
+		m := must.Get(New(o))
+		must.Do(m.receiveAndSave(t, clusterapi.Update{Assignments: &clusterapi.Assignments{
+			Jails:     map[string]clusterapi.Assignment{"db": {Generation: 1}},
+			Ingresses: map[string]clusterapi.IngressAssignment{"site": {Generation: 1}},
+		}}))
+
+		_ = m.sendHeartbeat(t.Context(), new(heartbeatState))
+		m.save(t.Context())
+
+		if saved := must.Get(New(o)).assignments(); len(saved.Jails)+len(saved.Ingresses) != want {
+			t.Errorf("after status %d, the node has %+v", status, saved)
+		}
+	}
+}

@@ -231,7 +231,7 @@ func (n Nodes) Remove(name string, discardVolumes bool) (changed bool, err error
 
 	n.state.FencedSubnets.Add(node)
 
-	if _, err := n.identities.Revoke(name); err != nil {
+	if err := n.identities.Remove(name); err != nil {
 		return false, err
 	}
 

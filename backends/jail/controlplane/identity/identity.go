@@ -25,6 +25,7 @@ type Registry struct {
 
 	mu         sync.RWMutex // held while changing identities, and while Authenticate reads it
 	identities map[string]clusterapi.Identity
+	removed    map[string]clusterapi.Identity // the removed nodes by key, because a new node may take the name
 }
 
 // NewRegistry returns a Registry with the stored tokens and identities. It writes its changes to the journal.
@@ -33,10 +34,12 @@ func NewRegistry(journal *state.Journal, records *state.Records) *Registry {
 		journal:    journal,
 		tokens:     map[string]state.TokenRecord{},
 		identities: map[string]clusterapi.Identity{},
+		removed:    map[string]clusterapi.Identity{},
 	}
 
 	maps.Copy(registry.tokens, records.Tokens)
 	maps.Copy(registry.identities, records.Identities)
+	maps.Copy(registry.removed, records.Removed)
 
 	return registry
 }
@@ -77,9 +80,32 @@ func (r *Registry) Authenticate(peer pki.Peer) error {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 
-	if r.identities[peer.Name] != presented {
+	_, wasRemoved := r.removed[presented.Key]
+
+	switch {
+	case r.identities[peer.Name] == presented:
+		return nil
+	case wasRemoved:
+		return jailapi.Gone.Errorf("node %s was removed from the cluster, and its key is revoked: join with a new token", peer.Name)
+	default:
 		return jailapi.Unauthenticated.Errorf("the client certificate is missing, expired or revoked: join with a new token")
 	}
+}
+
+// Remove revokes a node, and remembers its key, so that the node is told to stop serving if it ever returns. No other
+// refusal makes a node stop, because a control plane with an old store also refuses nodes that are in production.
+func (r *Registry) Remove(name string) error {
+	if _, err := r.Revoke(name); err != nil {
+		return err
+	}
+
+	identity := r.identities[name]
+
+	r.mu.Lock()
+	r.removed[identity.Key] = identity
+	r.mu.Unlock()
+
+	r.journal.Put(state.RemovedPrefix+identity.Key, identity)
 
 	return nil
 }

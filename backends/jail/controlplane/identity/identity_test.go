@@ -92,6 +92,24 @@ func TestAuthenticate(t *testing.T) {
 	}
 }
 
+func TestAuthenticate_tellsOnlyARemovedNodeToStop(t *testing.T) {
+	r := populated()
+	must.Do(r.Remove("a"))
+
+	replacement := identityOf("node", "replacement")
+	replacement.Name = "a"
+	r.Set(replacement)
+
+	r = nextTerm(r)
+
+	for key, want := range map[string]jailapi.Reason{"a": jailapi.Gone, "replacement": 0, "unknown": jailapi.Unauthenticated} {
+		expect(t, key, jailapi.ReasonOf(r.Authenticate(pki.Peer{Name: "a", Role: "node", Key: keyOf(key)})), want)
+	}
+
+	revoked := r.Authenticate(pki.Peer{Name: "stolen", Role: "node", Key: keyOf("stolen")})
+	expect(t, "revoked", jailapi.ReasonOf(revoked), jailapi.Unauthenticated)
+}
+
 func TestCheckJoin(t *testing.T) {
 	r := populated()
 

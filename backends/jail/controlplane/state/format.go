@@ -100,6 +100,8 @@ func (s schema) add(records *Records, key string, data []byte) error {
 		return addTo(s, &records.Secrets, key, data)
 	case IdentityPrefix:
 		return addTo(s, &records.Identities, key, data)
+	case RemovedPrefix:
+		return addTo(s, &records.Removed, key, data)
 	case TokenPrefix:
 		return addTo(s, &records.Tokens, key, data)
 	case ServingPrefix:

@@ -34,6 +34,7 @@ const (
 	SecretPrefix   = "secret/"
 	IdentityPrefix = "identity/"
 	TokenPrefix    = "token/"
+	RemovedPrefix  = "removed/"  // followed by the fingerprint of a removed node's key
 	ServingPrefix  = "serving/"  // followed by the name of a node
 	AccessPrefix   = "access/"   // followed by the name of a node
 	RevisionPrefix = "revision/" // followed by SERVICE/NUMBER
@@ -58,6 +59,7 @@ type Records struct {
 	Moves         map[string]MoveRecord
 	Secrets       map[string]SecretRecord
 	Identities    map[string]clusterapi.Identity
+	Removed       map[string]clusterapi.Identity
 	Tokens        map[string]TokenRecord
 	Serving       map[string]ServingRecord
 	Access        map[string]AccessRecord
