@@ -349,7 +349,7 @@ func (r *restoration) checkUnused(ctx context.Context) error {
 
 	current, err := r.store.metadata.Get(r.Volume)
 
-	isOutdated := current.ReplacedBy.Epoch != 0 || current.OtherWriter.Epoch != 0
+	isOutdated := current.ReplacedBy.Epoch != 0 || current.OtherWriter.Epoch >= max(1, current.Epoch)
 	isUnusable := errors.Is(err, metadata.ErrDamaged) || checkComplete(r.Volume, current) != nil
 	isPlaceholder := current.Unasked && r.isPlaceholder()
 

@@ -107,7 +107,13 @@ func (s *store) noteOtherWriter(ctx context.Context, volume string, listed []res
 	_, err := s.metadata.Update(ctx, volume, func(l *metadata.Volume) {
 		l.OtherWriter = metadata.OtherCopy{}
 
-		if other, found := l.History.OtherWriter(l.VolumeIdentity, listed); found {
+		// In a cluster, the control plane stops a superseded copy, so a last backup from that copy is harmless.
+		other, found := l.History.OtherWriter(l.VolumeIdentity, listed)
+		if !found && !l.Cluster {
+			other, found = l.History.ReturnedWriter(l.VolumeIdentity, l.Since, listed)
+		}
+
+		if found {
 			l.OtherWriter = metadata.OtherCopy{Epoch: other.Epoch, Host: document.Cut(other.Host, maxHostName), BackedUp: other.Created}
 		}
 	})

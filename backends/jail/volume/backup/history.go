@@ -111,6 +111,20 @@ func (h *History) OtherWriter(own jailapi.VolumeIdentity, listed []restic.Backup
 	return other, other.ID != ""
 }
 
+// ReturnedWriter returns the latest backup that a superseded copy of the volume has made after this copy took over at
+// the time since. Such a backup shows that a host which was given up for lost is running again.
+func (h *History) ReturnedWriter(own jailapi.VolumeIdentity, since time.Time, listed []restic.Backup) (other restic.Backup, found bool) {
+	for _, b := range listed {
+		isSuperseded := b.Series == own.ID && b.Epoch < own.Epoch && !h.has(b)
+
+		if isSuperseded && b.Created.After(since) && b.Created.After(other.Created) {
+			other = b
+		}
+	}
+
+	return other, other.ID != ""
+}
+
 // Trim limits the size of the history. Once there are more than 500 writers, it forgets the writers that have no backup
 // in listed. Until then it keeps them, because the volume may return to an earlier repository.
 func (h *History) Trim(listed []restic.Backup) {

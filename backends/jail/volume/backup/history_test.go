@@ -91,6 +91,32 @@ func TestConflict(t *testing.T) {
 	}
 }
 
+func TestReturnedWriter(t *testing.T) {
+	var h History
+	h.Add("own", start.Add(time.Hour))
+
+	later := start.Add(time.Minute)
+
+	for name, tt := range map[string]struct {
+		series, writer string
+		epoch          uint64
+		created        time.Time
+		want           bool
+	}{
+		"after the takeover":  {"id", "old", 1, later, true},
+		"before the takeover": {"id", "old", 1, start.Add(-time.Minute), false},
+		"an own ancestor":     {"id", "own", 1, later, false},
+		"another volume":      {"copy", "old", 1, later, false},
+	} {
+		var backup restic.Backup
+		backup.ID, backup.Series, backup.Writer, backup.Epoch, backup.Created = "1", tt.series, tt.writer, tt.epoch, tt.created
+
+		if _, got := h.ReturnedWriter(jailapi.VolumeIdentity{ID: "id", Epoch: 2}, start, []restic.Backup{backup}); got != tt.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
 func TestInherit_leavesWhatIsLaterOrMayBeVerified(t *testing.T) {
 	_, listed := hourly(0, 1, 2, 3, 4)
 	listed[2].Trusted = "1"

@@ -57,7 +57,7 @@ type Volume struct {
 	History backup.History `json:"history,omitzero"`
 }
 
-// An OtherCopy is another copy of the same volume, whose epoch is at least as high.
+// An OtherCopy is another copy of the same volume.
 type OtherCopy struct {
 	Epoch    uint64    `json:"epoch"`
 	Host     string    `json:"host"`
