@@ -67,6 +67,9 @@ type JailStatus struct {
 	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
 	// Advice describes something that works, but has a drawback. Unlike a Warning, Advice needs no action.
 	Advice string `json:"advice,omitempty" yaml:"advice,omitempty"`
+	// Refusals describes the connections of the jail that isolation has refused recently, and how to allow them. A
+	// refusal is not a problem in itself: a late answer to a client that has given up causes one too.
+	Refusals string `json:"refusals,omitempty" yaml:"refusals,omitempty"`
 	// FailedUpdate explains why the last update failed, and says whether the update was rolled back. The next apply
 	// clears this field.
 	FailedUpdate string `json:"failedUpdate,omitempty" yaml:"failedUpdate,omitempty"`

@@ -36,7 +36,7 @@ func getJails(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 			volumes[i] = v.Name
 		}
 
-		message := cmp.Or(jail.Cause(), jail.FailedUpdate, jail.Warning, jail.Limits.NotEnforced)
+		message := cmp.Or(jail.Cause(), jail.FailedUpdate, jail.Warning, jail.Refusals, jail.Limits.NotEnforced)
 
 		memory := string(jail.Limits.Memory)
 		if jail.Limits.SoftMemory {

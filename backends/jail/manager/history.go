@@ -18,7 +18,7 @@ type history struct {
 	restarts     int
 	blocked      string // see driver.Net.Blocked
 	portsBlocked bool
-	isolation    string // a warning about the jail's isolation rules, or ""
+	isolation    string // see jailapi.JailStatus.Refusals
 
 	// The remaining fields are used to evaluate a Rollout.
 	promoted           time.Time // when this version replaced its predecessor, or zero

@@ -189,7 +189,7 @@ func (t *target) status() jailapi.JailStatus {
 		s.Warning = report.JoinMessages(t.history.blocked, t.dnsWarning, t.rec.volumeWarning())
 	}
 
-	s.Warning = report.JoinMessages(s.Warning, t.history.isolation)
+	s.Refusals = t.history.isolation
 
 	copiesFiles := func(v apijail.Volume) bool { return v.Backup.IsSet() && v.Backup.Dump == nil }
 	if t.Driver.CopiesForSnapshots && slices.ContainsFunc(t.rec.Spec.Spec.Volumes, copiesFiles) {

@@ -65,7 +65,7 @@ func succeeded(e *jailapi.Exit) bool {
 }
 
 func jailMessage(j jailapi.JailStatus) string {
-	return cmp.Or(j.Cause(), j.FailedUpdate, j.Warning)
+	return cmp.Or(j.Cause(), j.FailedUpdate, j.Warning, j.Refusals)
 }
 
 func (pg *pages) jailTable(title string, jails []jailapi.JailStatus) ui.Table {
@@ -127,7 +127,7 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 
 	if state == ui.Failed {
 		cause := cmp.Or(j.Cause(), j.FailedUpdate, phase)
-		add(state, "Jail failing", report.JoinMessages(cause, j.Warning))
+		add(state, "Jail failing", report.JoinMessages(cause, j.Warning, j.Refusals))
 
 		return
 	}

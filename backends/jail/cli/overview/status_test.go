@@ -22,6 +22,7 @@ func TestJailStatus(t *testing.T) {
 		want ui.State
 	}{
 		"ready":                 {jailapi.JailStatus{Phase: jailapi.Running, Ready: true}, ui.OK},
+		"a refused connection":  {jailapi.JailStatus{Phase: jailapi.Running, Ready: true, Refusals: "to db"}, ui.OK},
 		"not ready":             {jailapi.JailStatus{Phase: jailapi.Running}, ui.Pending},
 		"ready with an error":   {jailapi.JailStatus{Phase: jailapi.Running, Ready: true, LastError: "disk full"}, ui.Failed},
 		"crash loop":            {jailapi.JailStatus{Phase: jailapi.BackOff}, ui.Failed},
