@@ -21,6 +21,9 @@ type Disk struct {
 	Size int64 `json:"size" yaml:"size"`
 	Free int64 `json:"free" yaml:"free"`
 
+	// LacksInodes is true if the file system has hardly any inodes left, so that new files fail despite free space.
+	LacksInodes bool `json:"lacksInodes,omitempty" yaml:"lacksInodes,omitempty"`
+
 	// LowSpace is the value of the agent's low-disk-space setting in bytes, or 0 if the default applies.
 	LowSpace int64 `json:"lowSpace,omitempty" yaml:"lowSpace,omitempty"`
 }

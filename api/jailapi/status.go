@@ -136,6 +136,8 @@ type Exit struct {
 	Code   *int       `json:"code" yaml:"code"`
 	At     *time.Time `json:"at,omitempty" yaml:"at,omitempty"`
 	Reason string     `json:"reason,omitempty" yaml:"reason,omitempty"` // OOMKilled, or empty
+	// RanSeconds is how long the command ran at most, or nil if that is unknown.
+	RanSeconds *int `json:"ranSeconds,omitempty" yaml:"ranSeconds,omitempty"`
 	// Output holds the last lines that the command wrote. It is empty if the spec has sensitive values.
 	Output string `json:"output,omitempty" yaml:"output,omitempty"`
 }

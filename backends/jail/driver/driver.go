@@ -61,6 +61,8 @@ type Driver struct {
 	// UnenforcedLimits names the limits that this host cannot enforce. Jails.SetLimits ignores them, and Jails.Limits
 	// reports them as 0.
 	UnenforcedLimits UnenforcedLimits
+	// LacksInodes returns the value of jailapi.Disk.LacksInodes. It is nil if the storage has no fixed number of inodes.
+	LacksInodes func() bool
 	// CopiesForSnapshots is true if a snapshot is a copy of the files, and so costs as much time and space.
 	CopiesForSnapshots bool
 	// NoIngress explains why the host cannot serve an Ingress. It is empty if the host can.

@@ -31,7 +31,7 @@ func (h *history) observe(j driver.Running, now time.Time, output func() string)
 	switch {
 	case !exited(j):
 	case h.lastExit == nil || !h.exitedRun.Equal(j.Started):
-		h.lastExit = &jailapi.Exit{Code: j.Exit}
+		h.lastExit = &jailapi.Exit{Code: j.Exit, RanSeconds: new(int(now.Sub(j.Started).Seconds()))}
 		h.exitedRun = j.Started
 
 		if j.Exit == nil || *j.Exit != 0 {

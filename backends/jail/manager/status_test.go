@@ -58,7 +58,7 @@ func TestStatus_lifecycle(t *testing.T) {
 	f.pass(time.Second)
 	phase(jailapi.Running)
 	f.equal("restarts", f.status().Restarts, 1)
-	f.equal("last exit", f.status().LastExit, &jailapi.Exit{Code: code(3), At: &ended})
+	f.equal("last exit", f.status().LastExit, &jailapi.Exit{Code: code(3), At: &ended, RanSeconds: new(1)})
 
 	f.machine.Fail("list jails", "", errors.New("no response"))
 	f.pass(time.Minute)
@@ -73,7 +73,7 @@ func TestStatus_lifecycle(t *testing.T) {
 	phase(jailapi.Stopped)
 	f.pass(0)
 	phase(jailapi.Stopped)
-	f.equal("last exit", f.status().LastExit, &jailapi.Exit{Code: code(0)})
+	f.equal("last exit", f.status().LastExit, &jailapi.Exit{Code: code(0), RanSeconds: new(120)})
 
 	f.machine.Fail("destroy jail", "keel-web", errors.New("broken"))
 	f.do(f.manager.RecordDelete(t.Context(), "web"))
@@ -96,7 +96,7 @@ func TestStatus_unknownExit(t *testing.T) {
 	f.pass(time.Millisecond)
 	f.pass(time.Second)
 	f.running("web", true)
-	f.equal("last exit", f.status().LastExit, &jailapi.Exit{At: &ended})
+	f.equal("last exit", f.status().LastExit, &jailapi.Exit{At: &ended, RanSeconds: new(0)})
 }
 
 func TestStatus_withoutLimits(t *testing.T) {

@@ -57,7 +57,10 @@ func (c *Catalog) Disk(ctx context.Context) (jailapi.Disk, error) {
 		return jailapi.Disk{}, err
 	}
 
-	return jailapi.Disk{Size: used + free, Free: free, LowSpace: c.store.LowDiskSpace}, nil
+	disk := jailapi.Disk{Size: used + free, Free: free, LowSpace: c.store.LowDiskSpace}
+	disk.LacksInodes = c.store.Driver.LacksInodes != nil && c.store.Driver.LacksInodes()
+
+	return disk, nil
 }
 
 // Delete destroys a volume with its data and its snapshots. It returns driver.ErrNotFound if there is no such volume,

@@ -26,7 +26,7 @@ func freeSpace(disk jailapi.Disk) ui.Cell {
 // addDiskProblem adds a problem if a node is low on disk space, with suggestions for what to free. On a single host,
 // node is empty.
 func (d diagnosis) addDiskProblem(ps *ui.Problems, node string, disk jailapi.Disk) {
-	if !disk.IsLow() || d.fleet.isUnreachable(node) {
+	if (!disk.IsLow() && !disk.LacksInodes) || d.fleet.isUnreachable(node) {
 		return
 	}
 
@@ -39,6 +39,13 @@ func (d diagnosis) addDiskProblem(ps *ui.Problems, node string, disk jailapi.Dis
 	if p.State == ui.Failed {
 		p.Title = "Disk full"
 		p.Cause += " Pulls and snapshots are refused, and jails may fail to write."
+	}
+
+	if disk.LacksInodes && p.State != ui.Failed {
+		p.State = ui.Failed
+		p.Title = "Disk out of inodes"
+		p.Cause = "The file system has hardly any inodes left, so jails and pulls may fail to create files. " +
+			"du --inodes shows where the files are."
 	}
 
 	prune := d.fleet.keel("Remove unused images", "image", "prune")

@@ -14,7 +14,7 @@ import (
 )
 
 // A jail is considered to be in a crash loop if it has been restarted at least crashLoopRestarts times, and was last
-// started less than crashLoopUptime ago.
+// started recently: at most crashLoopUptime ago.
 const (
 	crashLoopRestarts = 3
 	crashLoopUptime   = 10 * time.Minute
@@ -53,7 +53,14 @@ func phaseStatus(j jailapi.JailStatus) ui.Cell {
 // between its failures.
 func keepsCrashing(j jailapi.JailStatus, now time.Time) bool {
 	hasCrashed := j.LastExit != nil && !succeeded(j.LastExit)
-	isYoung := j.StartedAt != nil && now.Sub(*j.StartedAt) < crashLoopUptime
+
+	// A jail that has run much longer than it did before its last crash has been repaired.
+	proof := crashLoopUptime
+	if hasCrashed && j.LastExit.RanSeconds != nil {
+		proof = min(proof, 30*time.Second+3*time.Duration(*j.LastExit.RanSeconds)*time.Second)
+	}
+
+	isYoung := j.StartedAt != nil && now.Sub(*j.StartedAt) < proof
 
 	return hasCrashed && isYoung && j.Restarts >= crashLoopRestarts
 }

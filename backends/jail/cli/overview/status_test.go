@@ -53,3 +53,25 @@ func TestCertificateStatus(t *testing.T) {
 		}
 	}
 }
+
+func TestKeepsCrashing_endsOnceTheJailOutlivesItsCrashes(t *testing.T) {
+	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+
+	for ranSeconds, want := range map[int]bool{1: false, 120: true} {
+		exit := &jailapi.Exit{Code: new(1), RanSeconds: &ranSeconds}
+		jail := jailapi.JailStatus{Restarts: 5, LastExit: exit, StartedAt: new(now.Add(-time.Minute))}
+
+		if got := keepsCrashing(jail, now); got != want {
+			t.Errorf("a minute after a run of %d s: got %t", ranSeconds, got)
+		}
+	}
+}
+
+func TestDisk_withoutInodesIsAProblem(t *testing.T) {
+	var ps ui.Problems
+	diagnosis{new(fleet)}.addDiskProblem(&ps, "", jailapi.Disk{Size: 1 << 40, Free: 1 << 39, LacksInodes: true})
+
+	if len(ps.List) != 1 || ps.List[0].Title != "Disk out of inodes" {
+		t.Errorf("got %+v", ps.List)
+	}
+}

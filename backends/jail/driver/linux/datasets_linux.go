@@ -101,6 +101,14 @@ func (d datasets) Free(context.Context) (int64, error) {
 	return int64(st.Bavail) * st.Bsize, err
 }
 
+// lacksInodes reports whether less than a twentieth of the inodes are left, and fewer than a large image needs. btrfs
+// reports no inodes at all.
+func (d datasets) lacksInodes() bool {
+	var st unix.Statfs_t
+
+	return unix.Statfs(d.DataDir, &st) == nil && st.Ffree < min(st.Files/20, 100_000)
+}
+
 func (d datasets) Used(context.Context) (int64, error) {
 	var st unix.Statfs_t
 	err := unix.Statfs(d.DataDir, &st)

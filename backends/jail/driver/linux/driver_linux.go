@@ -104,6 +104,7 @@ func New(o Options) (driver.Driver, error) {
 		Beside:             datasets{s}.dir,
 		Pause:              jails{s}.whileFrozen,
 		CopiesForSnapshots: !volumefs.HasReflinks(s.DataDir),
+		LacksInodes:        datasets{s}.lacksInodes,
 		Maintain:           s.local.maintain,
 		CopyDirectory:      filework.Seed,
 		FindChanged:        filework.FindChanged,

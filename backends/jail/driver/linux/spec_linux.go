@@ -2,6 +2,7 @@ package linux
 
 import (
 	"errors"
+	"os"
 	"path"
 	"strings"
 
@@ -73,6 +74,7 @@ func process(accounts users, b bundle, c driver.Command, terminal bool) (*specs.
 		User:            specs.User{UID: uint32(u.Uid), GID: uint32(u.Gid), Umask: new(uint32(0o022))},
 		Capabilities:    capabilities(b.Sandbox),
 		NoNewPrivileges: b.Sandbox.NoNewPrivileges,
+		OOMScoreAdj:     unprotectedOOMScore(),
 	}
 	for _, gid := range append(u.Sgids, u.Gid) {
 		p.User.AdditionalGids = append(p.User.AdditionalGids, uint32(gid))
@@ -88,6 +90,17 @@ func process(accounts users, b bundle, c driver.Command, terminal bool) (*specs.
 	}
 
 	return p, nil
+}
+
+// unprotectedOOMScore returns the adjustment that keeps a jail from inheriting the agent's protection from the OOM
+// killer. It returns nil if the agent has no such protection, because lowering the score needs a privilege that an agent
+// in a container lacks.
+func unprotectedOOMScore() *int {
+	if own, _ := os.ReadFile("/proc/self/oom_score_adj"); strings.HasPrefix(string(own), "-") {
+		return new(0)
+	}
+
+	return nil
 }
 
 // runtimeSpec returns the OCI configuration of one container in a jail. The standard mounts and masked paths are
