@@ -254,6 +254,11 @@ func (p *provisionPlan) mount(ctx context.Context, v apijail.Volume) error {
 	}
 
 	if v.IsManaged() && !t.rec.hasUsed(v.Name) {
+		fill := func(dir string) error { return t.fillFromImage(ctx, v, dir) }
+		if err := t.workers.volumes.Admission.Seed(ctx, v.Name, fill); err != nil {
+			return err
+		}
+
 		next := t.rec
 		next.UsedVolumes = append(slices.Clip(next.UsedVolumes), v.Name)
 		if err := t.save(ctx, next); err != nil {

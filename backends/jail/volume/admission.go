@@ -203,6 +203,30 @@ func (a *Admission) Create(ctx context.Context, use Use, quota int64, fill func(
 	return err
 }
 
+// Seed calls fill for a volume that was imported from an empty archive, so that it starts like a volume that Create has
+// made. It does so at most once, and not if the volume has got any files since.
+func (a *Admission) Seed(ctx context.Context, volume string, fill func(dir string) error) error {
+	if current, err := a.store.metadata.Get(volume); err != nil || !current.Unseeded {
+		return err
+	}
+
+	claim, err := a.guard.acquire(ctx, creating(), volume)
+	if err != nil {
+		return err
+	}
+	defer claim.release()
+
+	if a.store.isBlank(ctx, volume) {
+		if err := a.store.withContent(ctx, Dataset(a.store.Pool, volume), fill); err != nil {
+			return err
+		}
+	}
+
+	_, err = a.store.metadata.Update(ctx, volume, func(l *metadata.Volume) { l.Unseeded = false })
+
+	return err
+}
+
 // PromoteEmpty allows a jail that is waiting for a missing volume to start with a new, empty volume instead. The
 // existing backups remain in the repository.
 func (a *Admission) PromoteEmpty(ctx context.Context, volume string) error {

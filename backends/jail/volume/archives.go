@@ -84,6 +84,11 @@ func (a *Archives) Import(ctx context.Context, volume string, replace bool, from
 
 	restore := func(ctx context.Context, claim *volumeClaim) (err error) {
 		restored.Kept, err = a.snapshots.importVolume(ctx, claim, metadata.New(a.store.Now()), replace, extract)
+
+		if isNew := err == nil && restored.Kept == ""; isNew && a.store.isBlank(ctx, volume) {
+			_, err = a.store.metadata.Update(ctx, volume, func(l *metadata.Volume) { l.Unseeded = true })
+		}
+
 		return err
 	}
 

@@ -194,6 +194,16 @@ func (s *store) hasContent(ctx context.Context, volume string) (has bool) {
 	return has
 }
 
+// isBlank reports whether a volume is known to contain no files.
+func (s *store) isBlank(ctx context.Context, volume string) (isBlank bool) {
+	err := s.withContent(ctx, Dataset(s.Pool, volume), func(dir string) (err error) {
+		_, isBlank, err = volumefs.PlaceOf(dir)
+		return err
+	})
+
+	return err == nil && isBlank
+}
+
 // checkComplete fails if a copy is not ready for use: the control plane has not completed its move or recovery, or a
 // backup still has to be loaded.
 func checkComplete(volume string, l metadata.Volume) error {

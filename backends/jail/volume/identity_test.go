@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -358,6 +359,36 @@ func TestAdmission_existingVolumes(t *testing.T) {
 
 			f.do(errorOf(f.Backups.Promote(f.ctx, "data", 0)))
 			f.equal("ID", f.copyOf("data").ID, before.ID)
+		},
+	}.run(t)
+}
+
+func TestSeed_fillsOnlyAnEmptyImportAndOnlyOnce(t *testing.T) {
+	countSeeds := func(f *fixture) (count int) {
+		for range 2 {
+			f.do(f.Admission.Seed(f.ctx, "new", func(string) error { count++; return nil }))
+		}
+
+		return count
+	}
+
+	importEmpty := func(f *fixture) {
+		f.do(errorOf(f.Archives.Import(f.ctx, "new", false, strings.NewReader(strings.Repeat("\x00", 10240)))))
+	}
+
+	scenarios{
+		"an empty import": func(f *fixture) {
+			importEmpty(f)
+			f.equal("seeds", countSeeds(f), 1)
+		},
+		"files were added by hand": func(f *fixture) {
+			importEmpty(f)
+			f.write("new", "rows")
+			f.equal("seeds", countSeeds(f), 0)
+		},
+		"a volume that a jail has created": func(f *fixture) {
+			f.do(f.Admission.Create(f.ctx, plainUse("new"), 0, fillNothing))
+			f.equal("seeds", countSeeds(f), 0)
 		},
 	}.run(t)
 }

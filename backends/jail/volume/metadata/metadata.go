@@ -45,6 +45,9 @@ type Volume struct {
 	// for earlier backups.
 	Unasked bool `json:"unasked,omitempty"`
 
+	// Unseeded is set if the volume was imported from an empty archive, and no jail has mounted it yet.
+	Unseeded bool `json:"unseeded,omitempty"`
+
 	// ReplacedBy is set if a control plane has made another copy the primary. No jail starts on this copy then.
 	ReplacedBy OtherCopy `json:"replacedBy,omitzero"`
 
