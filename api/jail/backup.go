@@ -72,12 +72,56 @@ func (Backup) fields() []field {
 // A Dump backs up the output of a command, such as pg_dump, in place of a volume's files. Restore is the command that
 // loads such a dump. Both run in the jail, with the user and environment of its main command.
 type Dump struct {
-	Command []string `json:"command" yaml:"command"`
-	Restore []string `json:"restore" yaml:"restore"`
+	Database string   `json:"database,omitempty" yaml:"database,omitempty"`
+	Command  []string `json:"command,omitempty" yaml:"command,omitempty"`
+	Restore  []string `json:"restore,omitempty" yaml:"restore,omitempty"`
+}
+
+// databaseDumps returns the commands for each value of Dump.Database. They read the variables with which the official
+// images are configured.
+func databaseDumps() map[string]Dump {
+	const (
+		postgres = `user=${POSTGRES_USER:-postgres}; `
+
+		// A new server already has the superuser, so its statements before the first database must be skipped.
+		withoutSuperuser = `sed -E "1,/^.connect/{/^(CREATE ROLE|DROP ROLE IF EXISTS) \"?$user\"?;/d;}"`
+
+		mariadb = `export MYSQL_PWD="${MARIADB_PASSWORD:-$MYSQL_PASSWORD}"; ` +
+			`set -- -h 127.0.0.1 -u "${MARIADB_USER:-${MYSQL_USER:?}}" "${MARIADB_DATABASE:-${MYSQL_DATABASE:?}}"; `
+	)
+
+	shell := func(script string) []string { return []string{"sh", "-c", script} }
+
+	return map[string]Dump{
+		"postgres": {
+			Command: shell(postgres + `exec pg_dumpall -U "$user" --clean --if-exists`),
+			Restore: shell(postgres + withoutSuperuser + ` | psql -U "$user" -d postgres -q -v ON_ERROR_STOP=1`),
+		},
+		"mariadb": {
+			Command: shell(mariadb + `exec mariadb-dump --single-transaction --routines --events "$@"`),
+			Restore: shell(mariadb + `exec mariadb "$@"`),
+		},
+	}
+}
+
+// Commands returns a Dump whose Command and Restore are set, even if d only names a Database.
+func (d Dump) Commands() Dump {
+	if d.Database != "" {
+		return databaseDumps()[d.Database]
+	}
+
+	return d
 }
 
 func (Dump) fields() []field {
 	return []field{
+		{
+			Key: "database",
+			Description: "In place of command and restore: postgres dumps all databases and roles as POSTGRES_USER, " +
+				"and mariadb dumps only MARIADB_DATABASE, as MARIADB_USER.",
+			Since:  1,
+			Schema: Schema{"enum": []string{"postgres", "mariadb"}},
+		},
 		{
 			Key:         "command",
 			Description: "Writes all data of the volume to standard output, and exits with 0 only if that is complete.",
@@ -217,8 +261,14 @@ func (vv volumeValidator) backup(at document.Path, v Volume) {
 	vv.check(BadPeriod, at.Key("verifyEvery"), v.Backup.VerifyEvery, err)
 
 	if dump := v.Backup.Dump; dump != nil {
-		vv.require(isCommand(dump.Command), at.Key("dump").Key("command"), "", "must name a program")
-		vv.require(isCommand(dump.Restore), at.Key("dump").Key("restore"), "", "must name a program")
+		if dump.Database == "" {
+			vv.require(isCommand(dump.Command), at.Key("dump").Key("command"), "", "must name a program")
+			vv.require(isCommand(dump.Restore), at.Key("dump").Key("restore"), "", "must name a program")
+		} else {
+			vv.require(dump.Commands().Command != nil, at.Key("dump").Key("database"), dump.Database, "must be postgres or mariadb")
+			vv.require(dump.Command == nil && dump.Restore == nil, at.Key("dump"), "", "must have either database, or command and restore")
+		}
+
 		vv.require(!v.ReadOnly, at.Key("dump"), "", "could not be restored into a readOnly volume")
 	}
 

@@ -142,6 +142,9 @@ func rulesAcrossFields(t reflect.Type) Schema {
 	case reflect.TypeFor[TLS]():
 		set := Schema{"type": "string", "minLength": 1}
 		return Schema{"oneOf": []Schema{has("email", set), allOf(has("certificate", set), has("key", set))}}
+	case reflect.TypeFor[Dump]():
+		command := Schema{"type": "array", "minItems": 1}
+		return Schema{"oneOf": []Schema{has("database", matching(".+")), allOf(has("command", command), has("restore", command))}}
 	case reflect.TypeFor[Volume]():
 		return Schema{"not": allOf(has("size", sizeSchema()), has("hostPath", absolutePath()))}
 	}

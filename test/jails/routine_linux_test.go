@@ -107,7 +107,8 @@ func testStagingCopy(node host) {
 func testNewCredentials(node host) {
 	for edit, cause := range map[string]string{
 		"s/example-key/wrong-key/": "(?i)backup/notes-data.*access key",
-		"s/--if-exists/--typo/":    "backup/notes-data.*unrecognized option",
+
+		"'s/database: postgres/command: [pg_dumpall, --typo], restore: [psql]/'": "backup/notes-data.*unrecognized option",
 	} {
 		node.fails("cd notes; sed -i.good "+edit+" compose.override.yaml; keel compose up --wait db", cause)
 		node.fails("cd notes; keel compose up --wait db", cause)

@@ -305,7 +305,7 @@ func (r *backupRun) storeDump(ctx context.Context, u *upload) error {
 		err := r.store.keepingErrors(ctx, u.Volume, func(stderr io.Writer) error {
 			var said lastOutput
 
-			err := r.store.Jails.Exec(ctx, u.Jail, u.Dump.Command, command.Streams{Out: out, Err: io.MultiWriter(stderr, &said)})
+			err := r.store.Jails.Exec(ctx, u.Jail, u.Dump.Commands().Command, command.Streams{Out: out, Err: io.MultiWriter(stderr, &said)})
 			if cause := said.cause(u.Sensitive); err != nil && cause != "" {
 				return fmt.Errorf("%w: %s", err, cause)
 			}

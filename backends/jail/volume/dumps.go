@@ -39,7 +39,7 @@ func (s backupSource) loadDump(ctx context.Context, backup restic.Backup, dir st
 	feed := func(temporary Copy) error {
 		return s.repository.ReadDump(ctx, backup, func(ctx context.Context, dump io.Reader) error {
 			return s.store.keepingErrors(ctx, declared.Volume, func(stderr io.Writer) error {
-				return temporary.Exec(ctx, declared.Dump.Restore, command.Streams{In: dump, Out: io.Discard, Err: stderr})
+				return temporary.Exec(ctx, declared.Dump.Commands().Restore, command.Streams{In: dump, Out: io.Discard, Err: stderr})
 			})
 		})
 	}

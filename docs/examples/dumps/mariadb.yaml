@@ -17,12 +17,7 @@ spec:
         every: 1h
         verifyEvery: 24h
         keep: {last: 48, daily: 14, monthly: 6}
-        dump:
-          command:
-            - sh
-            - -c
-            - MYSQL_PWD=$MARIADB_PASSWORD exec mariadb-dump -h 127.0.0.1 -u app --single-transaction --routines --events app
-          restore: [sh, -c, MYSQL_PWD=$MARIADB_PASSWORD exec mariadb -h 127.0.0.1 -u app app]
+        dump: {database: mariadb}
   # TCP, because the server that initializes the volume has only a socket.
   readinessProbe:
     exec: {command: [sh, -c, MYSQL_PWD=$MARIADB_PASSWORD exec mariadb -h 127.0.0.1 -u app -e 'do 1']}

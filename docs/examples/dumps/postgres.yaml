@@ -15,13 +15,7 @@ spec:
         every: 1h
         verifyEvery: 24h
         keep: {last: 48, daily: 14, monthly: 6}
-        dump:
-          command: [pg_dumpall, --clean, --if-exists]
-          # A new server already has the role postgres.
-          restore:
-            - sh
-            - -c
-            - sed -E '1,/^.connect/{/^(CREATE ROLE|DROP ROLE IF EXISTS) postgres;$/d}' | psql -q -v ON_ERROR_STOP=1
+        dump: {database: postgres}
   # TCP, because the server that initializes the volume has only a socket.
   readinessProbe:
     exec: {command: [pg_isready, --host, 127.0.0.1]}
