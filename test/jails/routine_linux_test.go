@@ -1,6 +1,7 @@
 package jails
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -21,6 +22,11 @@ func pushPostgresWithDumps(peer host, network *machine.Switch) {
 	peer.must(err)
 
 	pushLayers(peer, network, "library/postgres:15.8", images["postgres"].config, server, tools)
+
+	// The tests have only one version of PostgreSQL. This image stands in for the next by using another directory.
+	next := images["postgres"].config
+	next.Env = append(slices.Clone(next.Env), "PGDATA=/var/lib/postgresql/data/16")
+	pushLayers(peer, network, "library/postgres:16.4", next, server, tools)
 }
 
 func inDatabase(project, statement string) string {
@@ -83,11 +89,40 @@ func TestRoutine(t *testing.T) {
 	testOneFileBack(node)
 	node.prints(identity, "^"+pid+"$")
 
+	node.sh(node.routine("Upgrade PostgreSQL"))
+	node.prints(inDatabase("notes", "show data_directory"), "/16$")
+
 	t.Log("production starts after the drill, even without its repository")
 	network.Cut(t, peer.Host)
 	node.must(node.Reboot(t.Context()))
 	node.eventually("keel status")
 	node.prints(inDatabase("notes", "table rows"), "^1\n2$")
+}
+
+// TestRoutine_newDisk first forgets the shutdown, and then follows the guide. The state directory of a test host is a
+// mount point, so the test mounts the new disk over it, instead of editing fstab and rebooting.
+func TestRoutine_newDisk(t *testing.T) {
+	t.Parallel()
+
+	node := boot(t)
+	node.sh("systemctl enable --now keel-jail-agent; keel image import base/busybox /images/busybox.tar.gz")
+
+	t.Log("an ordinary user can write to a volume from an empty archive")
+	node.sh("tar -cf empty.tar -T /dev/null; keel volume import blank empty.tar")
+	node.sh(node.declare("writer", "exec sleep 1d", "user: '1000'", "stopGracePeriod: 0s", "volumes: [{name: blank, mountPath: /blank}]") + " --wait")
+	node.sh("keel exec writer -- sh -c 'echo 1 >/blank/rows'")
+	node.prints("keel exec writer -- cat /proc/self/oom_score_adj /proc/1/oom_score_adj", "^[^-]+$")
+
+	node.sh("systemctl stop keel-jail-agent; mkdir /mnt/new /root/copy; cp -ax /var/db/keel/. copy")
+	node.fails("mount -t tmpfs new /var/db/keel; cp -a copy/. /var/db/keel; timeout 20 keel jail-agent", "still write to the old one")
+	node.sh("umount /var/db/keel; systemctl start keel-jail-agent")
+	node.eventually("keel exec writer -- sh -c 'echo 2 >>/blank/rows'")
+
+	copying, _, _ := strings.Cut(node.commands(routineGuide, "Move to a new disk"), "mv /var/db/keel")
+	node.sh("mount -t tmpfs new /mnt/new\n" + copying + "mount --bind /mnt/new /var/db/keel; systemctl start keel-jail-agent")
+
+	node.eventually("keel exec writer -- sh -c 'echo 3 >>/blank/rows'")
+	node.prints("cat /mnt/new/data/volumes+blank/fs/rows", "^1\n2\n3$")
 }
 
 func testStagingCopy(node host) {

@@ -191,8 +191,11 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 		}
 	}
 
+	var runDir *host.Tree // only for the linux driver
+
 	if s.Driver == "linux" {
-		if err := a.lockLinuxHost(ctx); err != nil {
+		runDir, err = a.lockLinuxHost(ctx)
+		if err != nil {
 			return err
 		}
 
@@ -219,6 +222,12 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 
 	if err := a.openDriver(ctx, open, s, state, dir); err != nil {
 		return err
+	}
+
+	if runDir != nil {
+		if err := checkStateDisk(ctx, runDir, dir, a.drv.Jails); err != nil {
+			return err
+		}
 	}
 
 	if err := a.openImages(s, dir); err != nil {
@@ -327,15 +336,16 @@ func realPaths(paths ...string) (resolved []string) {
 
 // lockLinuxHost takes a host-wide lock, so that only one agent uses the linux driver. The lock of the state directory
 // is not enough, because agents with different state directories would still share bridges, cgroups and the firewall.
-func (a *agent) lockLinuxHost(ctx context.Context) error {
+// It returns the driver's run directory.
+func (a *agent) lockLinuxHost(ctx context.Context) (*host.Tree, error) {
 	_, tree, unlock, err := openState(ctx, linux.RunDir)
 	if err != nil {
-		return fmt.Errorf("only one agent per host can use the linux driver: %w", err)
+		return nil, fmt.Errorf("only one agent per host can use the linux driver: %w", err)
 	}
 
 	a.close = append(a.close, unlock, func() { _ = tree.Close() })
 
-	return nil
+	return tree, nil
 }
 
 // openMember sets up the parts of the agent that only a cluster node needs.
