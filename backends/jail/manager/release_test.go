@@ -455,6 +455,27 @@ func TestRelease_isPrivateAndEndsWithItsApplication(t *testing.T) {
 	})
 }
 
+func TestRelease_thatIsDamagedEndsWithItsApplicationToo(t *testing.T) {
+	runLive(t, func(l *live) {
+		file := l.dir + "/shop.release.json"
+
+		l.deploy(31, service("web", "/1"))
+		l.do(os.WriteFile(file, []byte(`{"old secrets`), 0o600))
+		l.restart()
+		l.elapse(2 * time.Minute)
+
+		_, err := os.Stat(file)
+		l.do(err)
+
+		_, err = l.manager.Delete(l.Context(), "web")
+		l.do(err)
+		l.elapse(2 * time.Minute)
+
+		_, err = os.Stat(file)
+		l.equal("is gone", os.IsNotExist(err), true)
+	})
+}
+
 func TestRelease_survivesAReboot(t *testing.T) {
 	for after := time.Duration(0); after < 13*time.Second; after += 2300 * time.Millisecond {
 		runSite(t, func(s *site) {

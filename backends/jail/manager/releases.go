@@ -155,7 +155,7 @@ func (r *Releases) beginRollback(ctx context.Context, next release) {
 
 // forget removes the release of an application, if there is one. The caller must hold r.mu.
 func (r *Releases) forget(application string) error {
-	if _, exists := r.latest[application]; !exists {
+	if _, exists := r.latest[application]; !exists && r.unreadable[application] == nil {
 		return nil
 	}
 
@@ -164,6 +164,7 @@ func (r *Releases) forget(application string) error {
 	}
 
 	delete(r.latest, application)
+	delete(r.unreadable, application)
 
 	return nil
 }
@@ -434,6 +435,16 @@ func (r *Releases) forgetDeleted() error {
 
 		if !isOneOff(e.record.Spec) {
 			inUse[e.record.Spec.Metadata.Application()] = true
+		}
+	}
+
+	for application := range r.unreadable {
+		if inUse[application] {
+			continue
+		}
+
+		if err := r.forget(application); err != nil {
+			return err
 		}
 	}
 
