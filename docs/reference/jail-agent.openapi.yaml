@@ -73,6 +73,9 @@ components:
                     type: boolean
                 record:
                     $ref: '#/components/schemas/Record'
+                refusals:
+                    description: 'Refusals describes the connections of the jail that isolation has refused recently, and how to allow them. A refusal is not a problem in itself: a late answer to a client that has given up causes one too.'
+                    type: string
                 restarts:
                     description: Restarts is the number of times that the command was restarted since ObservedSince.
                     type: integer
@@ -231,13 +234,13 @@ components:
                     items:
                         type: string
                     type: array
+                database:
+                    type: string
                 restore:
                     items:
                         type: string
                     type: array
-            required:
-                - command
-                - restore
+            required: []
             type: object
         EnvVar:
             properties:
@@ -308,6 +311,9 @@ components:
                 output:
                     description: Output holds the last lines that the command wrote. It is empty if the spec has sensitive values.
                     type: string
+                ranSeconds:
+                    description: RanSeconds is how long the command ran at most, or nil if that is unknown.
+                    type: integer
                 reason:
                     description: OOMKilled, or empty
                     type: string
@@ -394,6 +400,9 @@ components:
             properties:
                 free:
                     type: integer
+                lacksInodes:
+                    description: LacksInodes is true if the file system has hardly any inodes left, so that new files fail despite free space.
+                    type: boolean
                 lowSpace:
                     description: LowSpace is the value of the agent's low-disk-space setting in bytes, or 0 if the default applies.
                     type: integer
@@ -521,6 +530,9 @@ components:
                     type: boolean
                 record:
                     $ref: '#/components/schemas/Record'
+                refusals:
+                    description: 'Refusals describes the connections of the jail that isolation has refused recently, and how to allow them. A refusal is not a problem in itself: a late answer to a client that has given up causes one too.'
+                    type: string
                 restarts:
                     description: Restarts is the number of times that the command was restarted since ObservedSince.
                     type: integer
@@ -798,6 +810,9 @@ components:
                     items:
                         type: string
                     type: array
+                snapshot:
+                    description: Snapshot names the snapshot that was taken before an unattended release, if the application has volumes.
+                    type: string
                 state:
                     type: string
                 stateful:
@@ -807,6 +822,11 @@ components:
                     type: array
                 stopped:
                     description: Stopped lists the jails that the release has added, and that its rollback has stopped.
+                    items:
+                        type: string
+                    type: array
+                volumes:
+                    description: Volumes lists the volumes in that snapshot.
                     items:
                         type: string
                     type: array
@@ -867,6 +887,9 @@ components:
         Rollback:
             description: A Rollback is the body of RollBackRelease.
             properties:
+                culprit:
+                    description: Culprit is the jail whose new version has failed.
+                    type: string
                 failure:
                     description: Failure says why the release has failed. It is empty if an operator asks for the rollback.
                     type: string
@@ -1053,7 +1076,7 @@ components:
             description: A Snapshot is the state of one or more volumes at one instant.
             properties:
                 cause:
-                    description: manual, before-restore, before-update or failed-update
+                    description: manual, before-restore, before-release, before-update or failed-update
                     type: string
                 created:
                     format: date-time
@@ -1223,7 +1246,7 @@ components:
             description: 'Taken is the response to TakeSnapshot: the new snapshot, and how long the jails were paused for it.'
             properties:
                 cause:
-                    description: manual, before-restore, before-update or failed-update
+                    description: manual, before-restore, before-release, before-update or failed-update
                     type: string
                 created:
                     format: date-time
@@ -1574,6 +1597,44 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: RollBackRelease begins to roll back the latest release
+    /applications/{name}/release/unattended:
+        post:
+            description: BeginUnattendedRelease is like BeginRelease, but first takes a snapshot of the application's volumes, and fails if it cannot. The release is always automatic. Status 409 means that the Set has a version that was rolled back.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/Set'
+                    application/yaml:
+                        schema:
+                            $ref: '#/components/schemas/Set'
+                required: true
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Release'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Release'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: BeginUnattendedRelease is like BeginRelease, but first takes a snapshot of the application's volumes, and fails if it cannot
     /host:
         get:
             description: ""

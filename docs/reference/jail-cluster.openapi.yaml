@@ -216,6 +216,8 @@ components:
                     type:
                         - array
                         - "null"
+                database:
+                    type: string
                 restore:
                     items:
                         type: string
