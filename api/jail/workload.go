@@ -606,7 +606,7 @@ func (sv specValidator) process(at document.Path, s *Spec) {
 
 	for i, file := range s.Files {
 		size += len(file.Path) + len(file.Content)
-		sv.file(at.Key("files").Item(i), file, s.Files[:i], s.Volumes)
+		sv.file(at.Key("files").Item(i), file, s.Files[:i], s.Mounts())
 	}
 
 	tooLarge := fmt.Sprintf("has more than %d KiB in env and files: move large files to a volume", maxInline>>10)
