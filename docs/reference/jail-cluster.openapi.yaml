@@ -216,6 +216,8 @@ components:
                     type:
                         - array
                         - "null"
+                database:
+                    type: string
                 restore:
                     items:
                         type: string
@@ -376,6 +378,12 @@ components:
                     type: string
                 passive:
                     type: boolean
+                passwords:
+                    additionalProperties:
+                        type: string
+                    type:
+                        - object
+                        - "null"
                 withheld:
                     type: string
             type: object

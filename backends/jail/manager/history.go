@@ -18,7 +18,7 @@ type history struct {
 	restarts     int
 	blocked      string // see driver.Net.Blocked
 	portsBlocked bool
-	isolation    string // a warning about the jail's isolation rules, or ""
+	isolation    string // see jailapi.JailStatus.Refusals
 
 	// The remaining fields are used to evaluate a Rollout.
 	promoted           time.Time // when this version replaced its predecessor, or zero
@@ -31,7 +31,7 @@ func (h *history) observe(j driver.Running, now time.Time, output func() string)
 	switch {
 	case !exited(j):
 	case h.lastExit == nil || !h.exitedRun.Equal(j.Started):
-		h.lastExit = &jailapi.Exit{Code: j.Exit}
+		h.lastExit = &jailapi.Exit{Code: j.Exit, RanSeconds: new(int(now.Sub(j.Started).Seconds()))}
 		h.exitedRun = j.Started
 
 		if j.Exit == nil || *j.Exit != 0 {

@@ -72,7 +72,7 @@ func (l *live) latestRelease() jailapi.Release {
 func (l *live) rollBack(seconds time.Duration) {
 	l.Helper()
 
-	_, err := l.manager.Releases.RollBack(l.Context(), "shop", "")
+	_, err := l.manager.Releases.RollBack(l.Context(), "shop", jailapi.Rollback{})
 	l.do(err)
 	l.elapse(seconds * time.Second)
 }
@@ -335,7 +335,7 @@ func TestRollBack_runsNoJobAgain(t *testing.T) {
 		l.equal("failure", l.statusOf("web").FailedUpdate, "")
 		l.equal("restored", l.latestRelease().Restored, []string{"web"})
 
-		_, err := l.manager.Releases.RollBack(l.Context(), "shop", "")
+		_, err := l.manager.Releases.RollBack(l.Context(), "shop", jailapi.Rollback{})
 		l.says(err, "rolled back already")
 	})
 }
@@ -367,7 +367,7 @@ func TestRollBack_isRefusedWithoutThePreviousImage(t *testing.T) {
 		l.deploy(400, service("web", "/2"))
 		l.do(l.machine.Driver().Datasets.Destroy(l.Context(), pool+"/keel/base/unused"))
 
-		_, err := l.manager.Releases.RollBack(l.Context(), "shop", "")
+		_, err := l.manager.Releases.RollBack(l.Context(), "shop", jailapi.Rollback{})
 		l.says(err, "base/unused has been removed")
 		l.equal("state", l.latestRelease().State, jailapi.ReleaseStored)
 	})
@@ -378,7 +378,7 @@ func TestRollBack_isRefusedIfOnlyAJailWithDataHasChanged(t *testing.T) {
 		l.deploy(31, service("db", "/1", withVolumes("data")))
 		l.deploy(15, service("db", "/2", withVolumes("data")))
 
-		_, err := l.manager.Releases.RollBack(l.Context(), "shop", "")
+		_, err := l.manager.Releases.RollBack(l.Context(), "shop", jailapi.Rollback{})
 		l.says(err, "cannot roll back db")
 	})
 }
@@ -455,6 +455,27 @@ func TestRelease_isPrivateAndEndsWithItsApplication(t *testing.T) {
 	})
 }
 
+func TestRelease_thatIsDamagedEndsWithItsApplicationToo(t *testing.T) {
+	runLive(t, func(l *live) {
+		file := l.dir + "/shop.release.json"
+
+		l.deploy(31, service("web", "/1"))
+		l.do(os.WriteFile(file, []byte(`{"old secrets`), 0o600))
+		l.restart()
+		l.elapse(2 * time.Minute)
+
+		_, err := os.Stat(file)
+		l.do(err)
+
+		_, err = l.manager.Delete(l.Context(), "web")
+		l.do(err)
+		l.elapse(2 * time.Minute)
+
+		_, err = os.Stat(file)
+		l.equal("is gone", os.IsNotExist(err), true)
+	})
+}
+
 func TestRelease_survivesAReboot(t *testing.T) {
 	for after := time.Duration(0); after < 13*time.Second; after += 2300 * time.Millisecond {
 		runSite(t, func(s *site) {
@@ -474,4 +495,21 @@ func TestRelease_survivesAReboot(t *testing.T) {
 			s.equal("web runs", running[driver.JailName("web")].Alive, true)
 		})
 	}
+}
+
+func (i *ingressList) UsersOfSecret(string) ([]string, error) {
+	return []string{"ingress/shop"}, nil
+}
+
+func TestSecret_staysUsableForItsIngress(t *testing.T) {
+	runLiveAfter(t, func(f *fixture) { f.ingresses = new(ingressList) }, func(l *live) {
+		doc := secretDoc(map[string]string{"ann": "hunter2"})
+
+		_, err := l.manager.Secrets.Apply(l.Context(), doc)
+		l.do(err)
+
+		_, err = l.manager.Secrets.Apply(l.Context(), secretDoc(map[string]string{"ann": ""}))
+		l.says(err, "ingress/shop would break")
+		l.says(l.manager.Secrets.Delete(doc.Metadata.Name), "change ingress/shop first")
+	})
 }

@@ -21,6 +21,9 @@ type IngressStore interface {
 	// OfApplication returns the Ingresses of an application.
 	OfApplication(application string) ([]*apijail.Ingress, error)
 
+	// UsersOfSecret returns the IDs of the Ingresses that take their passwords from a Secret, such as ingress/shop.
+	UsersOfSecret(name string) ([]string, error)
+
 	// Restore replaces all Ingresses of an application in one step.
 	Restore(ctx context.Context, application string, docs []*apijail.Ingress) error
 }
@@ -152,7 +155,7 @@ func (r *Releases) beginRollback(ctx context.Context, next release) {
 
 // forget removes the release of an application, if there is one. The caller must hold r.mu.
 func (r *Releases) forget(application string) error {
-	if _, exists := r.latest[application]; !exists {
+	if _, exists := r.latest[application]; !exists && r.unreadable[application] == nil {
 		return nil
 	}
 
@@ -161,6 +164,7 @@ func (r *Releases) forget(application string) error {
 	}
 
 	delete(r.latest, application)
+	delete(r.unreadable, application)
 
 	return nil
 }
@@ -256,10 +260,12 @@ func (r *Releases) Abandon(ctx context.Context, application string, number int) 
 	}
 }
 
-// RollBack begins to return an application to its previous release. failure is the reason for the rollback, and is
+// RollBack begins to return an application to its previous release. wanted has the reason for the rollback, and is
 // empty if an operator has asked for it. An operator's rollback is refused if a previous image is missing, or if all
 // updated jails have data.
-func (r *Releases) RollBack(ctx context.Context, application, failure string) (none jailapi.Release, err error) {
+func (r *Releases) RollBack(ctx context.Context, application string, wanted jailapi.Rollback) (none jailapi.Release, err error) {
+	failure := wanted.Failure
+
 	datasets, err := r.manager.options.Driver.Datasets.List(ctx)
 	if err != nil && failure == "" {
 		return none, fmt.Errorf("look for the previous images: %w", err)
@@ -282,6 +288,8 @@ func (r *Releases) RollBack(ctx context.Context, application, failure string) (n
 	}
 
 	next := last.rollingBack(document.Printable(failure))
+	next.Culprit = wanted.Culprit
+
 	if failure != "" {
 		r.beginRollback(ctx, next)
 
@@ -342,6 +350,7 @@ func (r *Releases) noteFailure(ctx context.Context, failed Record, reason string
 	change := last.Changes[failed.name()]
 
 	if last.Automatic && !last.State.IsUndone() && change.Automatic && change.Version == failed.version() {
+		last.Culprit = failed.name()
 		r.beginRollback(ctx, last.rollingBack(fmt.Sprintf("%s has failed: %s", failed.name(), reason)))
 	}
 }
@@ -427,6 +436,16 @@ func (r *Releases) forgetDeleted() error {
 
 		if !isOneOff(e.record.Spec) {
 			inUse[e.record.Spec.Metadata.Application()] = true
+		}
+	}
+
+	for application := range r.unreadable {
+		if inUse[application] {
+			continue
+		}
+
+		if err := r.forget(application); err != nil {
+			return err
 		}
 	}
 

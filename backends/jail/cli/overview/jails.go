@@ -14,7 +14,7 @@ import (
 )
 
 // A jail is considered to be in a crash loop if it has been restarted at least crashLoopRestarts times, and was last
-// started less than crashLoopUptime ago.
+// started recently: at most crashLoopUptime ago.
 const (
 	crashLoopRestarts = 3
 	crashLoopUptime   = 10 * time.Minute
@@ -53,7 +53,14 @@ func phaseStatus(j jailapi.JailStatus) ui.Cell {
 // between its failures.
 func keepsCrashing(j jailapi.JailStatus, now time.Time) bool {
 	hasCrashed := j.LastExit != nil && !succeeded(j.LastExit)
-	isYoung := j.StartedAt != nil && now.Sub(*j.StartedAt) < crashLoopUptime
+
+	// A jail that has run much longer than it did before its last crash has been repaired.
+	proof := crashLoopUptime
+	if hasCrashed && j.LastExit.RanSeconds != nil {
+		proof = min(proof, 30*time.Second+3*time.Duration(*j.LastExit.RanSeconds)*time.Second)
+	}
+
+	isYoung := j.StartedAt != nil && now.Sub(*j.StartedAt) < proof
 
 	return hasCrashed && isYoung && j.Restarts >= crashLoopRestarts
 }
@@ -65,7 +72,7 @@ func succeeded(e *jailapi.Exit) bool {
 }
 
 func jailMessage(j jailapi.JailStatus) string {
-	return cmp.Or(j.Cause(), j.FailedUpdate, j.Warning)
+	return cmp.Or(j.Cause(), j.FailedUpdate, j.Warning, j.Refusals)
 }
 
 func (pg *pages) jailTable(title string, jails []jailapi.JailStatus) ui.Table {
@@ -127,7 +134,7 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 
 	if state == ui.Failed {
 		cause := cmp.Or(j.Cause(), j.FailedUpdate, phase)
-		add(state, "Jail failing", report.JoinMessages(cause, j.Warning))
+		add(state, "Jail failing", report.JoinMessages(cause, j.Warning, j.Refusals))
 
 		return
 	}

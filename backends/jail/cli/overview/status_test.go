@@ -22,6 +22,7 @@ func TestJailStatus(t *testing.T) {
 		want ui.State
 	}{
 		"ready":                 {jailapi.JailStatus{Phase: jailapi.Running, Ready: true}, ui.OK},
+		"a refused connection":  {jailapi.JailStatus{Phase: jailapi.Running, Ready: true, Refusals: "to db"}, ui.OK},
 		"not ready":             {jailapi.JailStatus{Phase: jailapi.Running}, ui.Pending},
 		"ready with an error":   {jailapi.JailStatus{Phase: jailapi.Running, Ready: true, LastError: "disk full"}, ui.Failed},
 		"crash loop":            {jailapi.JailStatus{Phase: jailapi.BackOff}, ui.Failed},
@@ -50,5 +51,27 @@ func TestCertificateStatus(t *testing.T) {
 		if got := certificateStatus(ingress, now); !cmp.Equal(got, want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
+	}
+}
+
+func TestKeepsCrashing_endsOnceTheJailOutlivesItsCrashes(t *testing.T) {
+	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+
+	for ranSeconds, want := range map[int]bool{1: false, 120: true} {
+		exit := &jailapi.Exit{Code: new(1), RanSeconds: &ranSeconds}
+		jail := jailapi.JailStatus{Restarts: 5, LastExit: exit, StartedAt: new(now.Add(-time.Minute))}
+
+		if got := keepsCrashing(jail, now); got != want {
+			t.Errorf("a minute after a run of %d s: got %t", ranSeconds, got)
+		}
+	}
+}
+
+func TestDisk_withoutInodesIsAProblem(t *testing.T) {
+	var ps ui.Problems
+	diagnosis{new(fleet)}.addDiskProblem(&ps, "", jailapi.Disk{Size: 1 << 40, Free: 1 << 39, LacksInodes: true})
+
+	if len(ps.List) != 1 || ps.List[0].Title != "Disk out of inodes" {
+		t.Errorf("got %+v", ps.List)
 	}
 }

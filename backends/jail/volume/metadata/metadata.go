@@ -45,6 +45,9 @@ type Volume struct {
 	// for earlier backups.
 	Unasked bool `json:"unasked,omitempty"`
 
+	// Unseeded is set if the volume was imported from an empty archive, and no jail has mounted it yet.
+	Unseeded bool `json:"unseeded,omitempty"`
+
 	// ReplacedBy is set if a control plane has made another copy the primary. No jail starts on this copy then.
 	ReplacedBy OtherCopy `json:"replacedBy,omitzero"`
 
@@ -57,7 +60,7 @@ type Volume struct {
 	History backup.History `json:"history,omitzero"`
 }
 
-// An OtherCopy is another copy of the same volume, whose epoch is at least as high.
+// An OtherCopy is another copy of the same volume.
 type OtherCopy struct {
 	Epoch    uint64    `json:"epoch"`
 	Host     string    `json:"host"`
