@@ -169,7 +169,7 @@ func TestSoakCluster(t *testing.T) {
 	c.fails("ip address add 10.78.0.9/32 dev lo; ip route add "+db+" via 192.0.2.13; curl -m 1 --interface 10.78.0.9 "+db+":8080/row", "imed out|Timeout")
 	c.nodes[2].prints("keel exec db-0 -- grep -c 09004E0A /proc/net/tcp /proc/net/tcp6 | grep -v :0 || echo none", "^none$") // no half-open connection
 
-	c.underLoad(func() { c.sh(asOperator + c.commands(clusterGuide, "Update it")) })
+	c.underLoad(func() { c.sh(asOperator + c.commands(clusterGuide, "Update a service")) })
 	c.loseNode()
 
 	c.sh("systemctl stop keel-controlplane")
@@ -212,7 +212,7 @@ func TestSoakCluster_highAvailability(t *testing.T) {
 	c.write(operatorContext, leader().sh("cat "+operatorContext))
 	c.deploy("192.0.2.11:7620,192.0.2.12:7620,192.0.2.13:7620")
 	c.underLoad(func() {
-		c.sh(asOperator + strings.ReplaceAll(c.commands(clusterGuide, "Update it"), "--wait", ""))
+		c.sh(asOperator + strings.ReplaceAll(c.commands(clusterGuide, "Update a service"), "--wait", ""))
 		leader().sh("systemctl kill --kill-whom main -s KILL keel-controlplane")
 		paused := leader()
 		paused.sh("systemctl kill --kill-whom main -s STOP keel-controlplane")

@@ -32,10 +32,10 @@ func (o *observed) secretOnOneHost() {
 
 	node := o.nodes[0]
 	node.sh(node.commands(secretsGuide, "Create a Secret"))
-	node.prints(node.commands(secretsGuide, "Use it"), "shop +password,token +jail/till")
+	node.prints(node.commands(secretsGuide, "Use a Secret"), "shop +password,token +jail/till")
 	node.prints(show, "^first-hunter2 first-hunter2 600 nobody$")
 
-	node.sh(node.commands(secretsGuide, "Change it"))
+	node.sh(node.commands(secretsGuide, "Change a Secret"))
 	node.prints(show, "^second-hunter2 second-hunter2 600 nobody$")
 
 	node.sh("keel get jails till -o yaml >shown; journalctl -u keel-jail-agent >>shown; ! grep hunter2 shown")

@@ -203,7 +203,7 @@ func (o *observed) tagThatHasMoved() {
 	o.prints(variable, "^nginx:second$")
 
 	o.push("nginx:third", "nginx:moving")
-	o.operate(o.commands(clusterGuide, "Restart it"))
+	o.operate(o.commands(clusterGuide, "Restart a service"))
 	o.prints(variable, "^nginx:third$")
 
 	o.operate(o.commands(clusterGuide, "Undo an update"))
