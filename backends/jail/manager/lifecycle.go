@@ -16,10 +16,13 @@ func (m *Manager) Stop(ctx context.Context, name string) (drift.Result, error) {
 	return m.control(ctx, name, Record.stopped)
 }
 
-// Start starts a jail that was stopped, has failed or has finished.
+// Start starts a jail that was stopped, has failed or has finished. It leaves the job of a rejected release alone, so
+// that an application can be started after its data was restored, without repeating the migration that damaged it.
 func (m *Manager) Start(ctx context.Context, name string) (drift.Result, error) {
+	isRejected := m.Releases.isRejectedJob(name)
+
 	return m.control(ctx, name, func(r Record) Record {
-		if r.Phase.keepsStopped() || r.Phase == Finished {
+		if !isRejected && (r.Phase.keepsStopped() || r.Phase == Finished) {
 			return r.in(Restarting)
 		}
 
@@ -27,8 +30,13 @@ func (m *Manager) Start(ctx context.Context, name string) (drift.Result, error) 
 	})
 }
 
-// Restart stops a jail gracefully, if it is running, and starts it.
+// Restart stops a jail gracefully, if it is running, and starts it. It refuses the job of a rejected release.
 func (m *Manager) Restart(ctx context.Context, name string) (drift.Result, error) {
+	if m.Releases.isRejectedJob(name) {
+		return drift.Result{}, jailapi.Conflict.Errorf("job %s was not run again, because its version belongs to a "+
+			"release that was rolled back: deploy another version, or run keel compose up --retry", name)
+	}
+
 	return m.control(ctx, name, func(r Record) Record { return r.in(Restarting) })
 }
 

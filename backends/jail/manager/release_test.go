@@ -340,6 +340,24 @@ func TestRollBack_runsNoJobAgain(t *testing.T) {
 	})
 }
 
+func TestRollBack_keepsTheRejectedJobFromRunningAgain(t *testing.T) {
+	runLive(t, func(l *live) {
+		l.deploy(40, service("migrate", "/exit 0", asJob), service("web", "/1", afterJob("migrate")))
+		l.deploy(400, service("migrate", "/exit 0 after 1s", asJob), service("web", "/2", afterJob("migrate")))
+		l.rollBack(15)
+
+		result, err := l.manager.Start(l.Context(), "migrate")
+		l.equal("error of start", err, nil)
+		l.equal("started", result.Changed, false)
+
+		_, err = l.manager.Restart(l.Context(), "migrate")
+		l.says(err, "rolled back")
+
+		_, err = l.manager.Restart(l.Context(), "web")
+		l.equal("error of restart", err, nil)
+	})
+}
+
 func TestRollBack_neverReturnsToTheRejectedVersion(t *testing.T) {
 	runLive(t, func(l *live) {
 		l.deploy(31, service("web", "/exit 3 after 50s", policy(apijail.Never)))

@@ -355,6 +355,23 @@ func (r *Releases) noteFailure(ctx context.Context, failed Record, reason string
 	}
 }
 
+// isRejectedJob reports whether a jail is a job that still has the version of a rejected release. A rollback does not
+// restore the previous version of a job, because that would run it.
+func (r *Releases) isRejectedJob(name string) bool {
+	current, _ := r.manager.registry.get(name)
+	if current.record.Spec == nil {
+		return false
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	last := r.latest[current.record.Spec.Metadata.Application()]
+	change := last.Changes[name]
+
+	return last.Rejected && change.IsJob && change.Version == current.record.version()
+}
+
 // previousImages returns the digests of the images that a rollback would need.
 func (r *Releases) previousImages() (digests []string) {
 	r.mu.Lock()
