@@ -133,8 +133,8 @@ func ParseAddress(s string) (netip.Addr, error) {
 	return a, nil
 }
 
-// literalAddress is like address, but gives a specific message for localhost. Debian resolves that name to only one
-// address family, so the user must write ::1, 127.0.0.1 or both.
+// literalAddress accepts the same values as the function address, but gives a specific message for localhost. Debian
+// resolves that name to only one address family, so the user must write ::1, 127.0.0.1 or both.
 func literalAddress() kind {
 	k := address()
 	check := k.check
@@ -207,7 +207,7 @@ func prefixes() schema {
 }
 
 // canonical returns the canonical form of an address or prefix, such as fd00::1 for FD00:0::1. Any other text is
-// normalized as a name, with lower.
+// treated as a name, and converted to lower case without trailing dots.
 func canonical(s string) string {
 	s = strings.TrimSpace(s)
 	if a, err := ParseAddress(s); err == nil {
@@ -258,8 +258,8 @@ func splitEndpoint(s string) (host, port string, ok bool) {
 	return host, port, err != nil && IsDomain(host)
 }
 
-// httpsURL accepts an https URL that matches expression and has no user or password. Messages never quote the URL,
-// because the URL itself may be a credential.
+// httpsURL accepts an https URL that matches the regular expression and has no user or password. Messages never quote
+// the URL, because the URL itself may be a credential.
 func httpsURL(expression, msg string) kind {
 	k := matching(expression, msg)
 	check := k.check

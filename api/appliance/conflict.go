@@ -150,7 +150,8 @@ func (val *validator) channels() {
 	}
 }
 
-// appliance validates the sections overlays and firewall, as far as is possible without the appliance's manifests.
+// appliance checks that the other settings allow what the sections "overlays" and "firewall" declare. It makes only the
+// checks that do not need the appliance's manifests.
 func (val *validator) appliance() {
 	advanced := val.spec.Text("installation", "mode") == "cloud_advanced"
 

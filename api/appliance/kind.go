@@ -43,7 +43,7 @@ type kind struct {
 	secretRef bool
 }
 
-// normalizedBy sets the normalization function of k.
+// normalizedBy returns the given kind with a function that normalizes its values before they are compared.
 func normalizedBy(form func(string) string, k kind) kind {
 	k.normalize = form
 	return k
@@ -91,11 +91,11 @@ func nonEmpty(k kind) kind {
 	return k
 }
 
-// records accepts a list of mappings. by names the field that identifies an item. If by is empty, the whole list is
-// compared as one value.
+// records accepts a list of mappings. The argument names the field that identifies an item. If that name is empty, the
+// whole list is compared as one value.
 func records(by string) kind { return kind{records: true, key: by} }
 
-// section accepts a mapping whose keys have their own rows.
+// section accepts a mapping whose keys have their own rows in the field table.
 func section() kind { return kind{} }
 
 func anything() kind {
@@ -178,7 +178,8 @@ func enum(words ...string) kind {
 	}
 }
 
-// matching accepts a string that matches the regular expression as a whole. msg is the message for any other value.
+// matching accepts a string that matches the regular expression as a whole. Any other value is rejected with the given
+// message.
 func matching(expression, msg string) kind {
 	expression = "^(?:" + expression + ")$"
 	compiled := sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
@@ -188,8 +189,8 @@ func matching(expression, msg string) kind {
 	return text(shape, msg, func(s string) bool { return compiled().MatchString(s) })
 }
 
-// text accepts a string for which ok returns true. Messages never quote the value, which
-// may be a misplaced secret.
+// text accepts a string that passes the given test function. Messages never quote the value, which may be a misplaced
+// secret.
 func text(s schema, msg string, ok func(string) bool) kind {
 	return kind{
 		schema: s,
@@ -206,14 +207,14 @@ func text(s schema, msg string, ok func(string) bool) kind {
 	}
 }
 
-// skipOr accepts k or the keyword "skip".
+// skipOr accepts the keyword "skip", or a value of the given kind.
 func skipOr(k kind, msg string) kind {
 	k = either(matching("[Ss][Kk][Ii][Pp]", msg), k)
 	k.normalize = lower
 	return k
 }
 
-// either accepts a value that k or other accepts. If both reject the value, the message is the one from k.
+// either accepts a value of one of the two kinds. If both kinds reject the value, the first kind's message is shown.
 func either(k, other kind) kind {
 	return kind{
 		secretRef: other.secretRef,
@@ -227,7 +228,8 @@ func either(k, other kind) kind {
 	}
 }
 
-// secret accepts a secret reference: {file: PATH} or, if generate is set, {generate: true}. file validates PATH.
+// secret accepts a reference to a secret, written as {file: PATH}. The file argument validates PATH. If the generate
+// argument is true, {generate: true} is accepted too.
 func secret(file kind, generate bool) kind {
 	path := maps.Clone(file.schema)
 	path["description"] = "The path of the file that contains the secret. The file must be accessible only to its owner."

@@ -56,8 +56,8 @@ func escapeBreaks(n *yaml.Node) {
 	}
 }
 
-// put stores value at a path below at, and creates the missing parents. at is a mapping or a list of mappings, and n is
-// the corresponding node of the schema tree.
+// put stores a value at a path below the given YAML node, and creates the missing parents. The YAML node must be a
+// mapping or a list of mappings. The argument n is the corresponding node of the schema tree.
 func put(at *yaml.Node, n *node, path []string, value any) error {
 	sub := child(at, n, path[0])
 	if len(path) == 1 {
@@ -75,8 +75,8 @@ func put(at *yaml.Node, n *node, path []string, value any) error {
 	return put(sub, next, path[1:], value)
 }
 
-// child returns the value of the key name in the mapping at. If at is a list of mappings, child returns the item whose
-// identifying key has the value name. A missing key or item is added.
+// child returns the value of the named key in a YAML mapping. In a list of mappings, it returns the item that the name
+// identifies. A missing key or item is added.
 func child(at *yaml.Node, n *node, name string) *yaml.Node {
 	if at.Kind == yaml.SequenceNode {
 		i := slices.IndexFunc(at.Content, func(item *yaml.Node) bool { return item.Content[1].Value == name })

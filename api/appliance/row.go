@@ -14,7 +14,8 @@ type row struct {
 	reasons []reason
 }
 
-// field returns a row of the field table. The keys in path are separated by dots, as in users.*.shell.
+// field returns a row for the table of all spec fields (see the function table). The keys in the path are separated by
+// dots, as in users.*.shell.
 func field(path string, k kind, reasons ...reason) row {
 	return row{path: strings.Split(path, "."), kind: k, reasons: reasons}
 }
@@ -43,7 +44,8 @@ func (r reason) collapse() reason {
 	return r
 }
 
-// ifReference returns a reason that applies if the value at path is a secret reference, such as {file: PATH}.
+// ifReference returns a reason not to compare a field with the host. The reason applies if the value at the path is a
+// secret reference, such as {file: PATH}.
 func ifReference(path ...string) reason {
 	return reason{
 		collapsed: true,
@@ -56,7 +58,8 @@ func ifReference(path ...string) reason {
 	}
 }
 
-// whileOff returns a reason that applies unless the section at the path feature has "enabled: true".
+// whileOff returns a reason not to compare a field with the host. The reason applies unless the section at the given
+// path has "enabled: true".
 func whileOff(feature ...string) reason {
 	return reason{why: func(s *Spec) string {
 		enabled := s.Get(append(slices.Clip(feature), "enabled")...)
@@ -73,7 +76,8 @@ func whileOff(feature ...string) reason {
 	}}
 }
 
-// unlessRole returns a reason that applies unless database.server.role is the given role.
+// unlessRole returns a reason not to compare a field with the host. The reason applies unless database.server.role is
+// the given role.
 func unlessRole(role string) reason {
 	return reason{why: func(s *Spec) string {
 		declared, _ := scalar(s.Get("database", "server", "role")).(string)
@@ -86,8 +90,8 @@ func unlessRole(role string) reason {
 	}}
 }
 
-// onPair returns a reason that applies if appliance.vip is set, which makes the appliance one of a pair of nodes. Use
-// it for fields whose values change when the pair fails over.
+// onPair returns a reason not to compare a field with the host. The reason applies if appliance.vip is set, which makes
+// the appliance one of a pair of nodes. Use it for fields whose values change when the pair fails over.
 func onPair() reason {
 	return reason{why: func(s *Spec) string {
 		if v := s.Get("appliance", "vip"); v == nil || v.IsNull() {
@@ -125,8 +129,8 @@ func (s *Spec) Field(path []string) Field {
 	return f
 }
 
-// Display returns a value without the parts that may be secret, such as the command option of an SSH key. It does not
-// apply Withhold, which the caller must check.
+// Display returns a value without the parts that may be secret, such as the command option of an SSH key. It ignores
+// Field.Withhold, so the caller must check that field first.
 func (f Field) Display(value any) any {
 	list, ok := value.([]string)
 	if !ok || f.kind.item == nil || f.kind.item.display == nil {
@@ -179,7 +183,8 @@ func tree() *node {
 	return top
 }
 
-// get returns the child for a key, or else the child "*". It returns nil if neither exists, or if n is nil.
+// get returns the child for a key. If the key has no child of its own, get returns the wildcard child "*". It returns
+// nil if neither exists, or if n is nil.
 func (n *node) get(name string) *node {
 	if n == nil {
 		return nil

@@ -184,8 +184,8 @@ func (s *Spec) Entries() []Entry {
 	return list
 }
 
-// entries appends an Entry for each value in v, which is at path. n is nil if the field table has no row for path, as
-// inside a value of preseed.
+// entries appends an Entry for each value in v, and takes the path of v as an argument. The receiver is nil if the
+// field table has no row for that path, as inside a value of the section "preseed".
 func (n *node) entries(to []Entry, path document.Path, v *document.Value) []Entry {
 	switch {
 	case v.IsNull() || (v.Kind == document.Mapping && len(v.Entries) == 0):
@@ -207,9 +207,9 @@ func (n *node) entries(to []Entry, path document.Path, v *document.Value) []Entr
 	return append(to, last...)
 }
 
-// defaults returns an Entry for each field that has a default and that the mapping v omits. The caller puts first
-// before the declared values and last after them. A default belongs to first if all earlier fields of the mapping in
-// the field table have defaults too.
+// defaults returns an Entry for each field that the mapping omits and that has a default. The caller puts the first
+// list before the declared values, and the second list after them. The first list ends where the field table reaches a
+// field without a default.
 func (n *node) defaults(path document.Path, v *document.Value) (first, last []Entry) {
 	if n == nil {
 		return nil, nil

@@ -50,7 +50,7 @@ func (val *validator) fail(path document.Path, v *document.Value, format string,
 	})
 }
 
-// value validates v, the value at path, against the schema node n. v must not be null.
+// value validates the value at a path against a node of the schema tree. The value must not be null.
 func (val *validator) value(n *node, path document.Path, v *document.Value) {
 	k := n.kind
 	isEmptyMapping := v.Kind == document.Mapping && len(v.Entries) == 0

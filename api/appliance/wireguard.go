@@ -122,8 +122,8 @@ func (val *validator) device() string {
 	return cmp.Or(val.spec.Text("network", "overlay", "wireguard", "interface"), "wg0")
 }
 
-// checkOverlayPrefix checks that a network of the overlay is in a private range, and overlaps none of the networks in
-// outside.
+// checkOverlayPrefix checks that a network of the overlay is in a private range, and overlaps none of the given
+// networks outside the overlay.
 func (val *validator) checkOverlayPrefix(path document.Path, v *document.Value, outside networks) {
 	p, err := netip.ParsePrefix(textOf(v))
 	if err != nil {

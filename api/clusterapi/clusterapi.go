@@ -35,7 +35,8 @@ const SubnetBits = 24
 // Domain is the DNS zone of services.
 const Domain = "svc.keel"
 
-// DNSAddress returns the address at which every node serves DNS to its jails.
+// DNSAddress returns the address at which every node serves DNS to its jails. It is the first usable address of the
+// network for services.
 func DNSAddress(services netip.Prefix) netip.Addr { return services.Addr().Next() }
 
 // A TokenRequest requests a single-use join token.
@@ -110,12 +111,12 @@ type Resources struct {
 	Memory int64 `json:"memory"`
 }
 
-// Plus returns the sum of r and other.
+// Plus returns the sum of r and the given resources.
 func (r Resources) Plus(other Resources) Resources {
 	return Resources{CPU: r.CPU + other.CPU, Memory: r.Memory + other.Memory}
 }
 
-// Minus returns r minus other. The result may be negative.
+// Minus subtracts the given resources from r. The result may be negative.
 func (r Resources) Minus(other Resources) Resources {
 	return Resources{CPU: r.CPU - other.CPU, Memory: r.Memory - other.Memory}
 }
@@ -286,7 +287,8 @@ type Port struct {
 // and nodes do not serve its VIP.
 func (e Endpoints) Headless() bool { return e.VIP.Port() == 0 && len(e.OtherPorts) == 0 }
 
-// Ports returns all ports of the service, beginning with the port in VIP unless that port is 0.
+// Ports returns all ports of the service, beginning with the port of its virtual address (VIP). That port is left out
+// if it is 0.
 func (e Endpoints) Ports() []Port {
 	if e.VIP.Port() == 0 {
 		return e.OtherPorts

@@ -24,15 +24,15 @@ type Delta struct {
 	LeftGroups map[string][]netip.Addr `json:"leftGroups,omitempty"`
 }
 
-// Since returns the delta from base to r.
+// Since returns a delta: a Report that holds only what has changed since the base report.
 func (r Report) Since(base *Report) *Report {
 	r.Delta = new(Delta)
 	r.Jails, r.Delta.Removed = diff(base.Jails, r.Jails, deepEqual)
 	return &r
 }
 
-// Merge applies the delta r to base, and returns the complete report. It does not modify base. If r is not a delta,
-// Merge ignores base.
+// Merge applies a delta (see [Report.Since]) to the base report, and returns the complete report. It does not modify
+// the base. If the receiver is already a complete report, Merge ignores the base.
 func (r Report) Merge(base *Report) *Report {
 	if r.Delta != nil {
 		r.Jails = merge(base.Jails, r.Jails, r.Delta.Removed)
@@ -42,14 +42,14 @@ func (r Report) Merge(base *Report) *Report {
 	return &r
 }
 
-// Since returns the delta from base to a.
+// Since returns a delta, which holds only what has changed since the base assignments.
 func (a Assignments) Since(base *Assignments) *Assignments {
 	a.Delta = new(Delta)
 	a.Jails, a.Delta.Removed = diff(base.Jails, a.Jails, sameAssignment)
 	return &a
 }
 
-// Merge applies the delta a to base, and returns the complete assignments. See [Report.Merge].
+// Merge applies a delta to the base assignments, and returns the complete assignments. See [Report.Merge].
 func (a Assignments) Merge(base *Assignments) *Assignments {
 	if a.Delta != nil {
 		a.Jails = merge(base.Jails, a.Jails, a.Delta.Removed)
@@ -59,7 +59,7 @@ func (a Assignments) Merge(base *Assignments) *Assignments {
 	return &a
 }
 
-// Since returns the delta from base to n.
+// Since returns a delta, which holds only what has changed since the base network.
 func (n Network) Since(base *Network) *Network {
 	n.Delta = &Delta{RemovedReplicas: map[string][]netip.AddrPort{}, Addresses: map[string]map[int]netip.Addr{}}
 	n.Routes, n.Delta.RemovedRoutes = diff(base.Routes, n.Routes, func(a, b NodeRoute) bool { return a == b })
@@ -82,7 +82,7 @@ func (n Network) Since(base *Network) *Network {
 	return &n
 }
 
-// Merge applies the delta n to base, and returns the complete network. See [Report.Merge].
+// Merge applies a delta to the base network, and returns the complete network. See [Report.Merge].
 func (n Network) Merge(base *Network) *Network {
 	if n.Delta == nil {
 		return &n
@@ -105,7 +105,7 @@ func (n Network) Merge(base *Network) *Network {
 	return &n
 }
 
-// Equal reports whether e and other have the same settings, and the same addresses in the same order.
+// Equal reports whether two Endpoints have the same settings, and the same addresses in the same order.
 func (e Endpoints) Equal(other Endpoints) bool {
 	sameService := e.VIP == other.VIP && e.Kernel == other.Kernel && e.Access.Equal(other.Access) &&
 		equal(e.OtherPorts, other.OtherPorts) && equal(e.Aliases, other.Aliases)
@@ -175,8 +175,8 @@ func AddressList(byIndex map[int]netip.Addr) (list []netip.Addr) {
 	return list
 }
 
-// subtract returns the elements of a that are not in b. Each element of b cancels at most one element of a. Both slices
-// must be sorted.
+// subtract returns the elements of the first slice that are not in the second. Each element of the second slice cancels
+// at most one element of the first. Both slices must be sorted.
 func subtract[T interface{ Compare(T) int }](a, b []T) (rest []T) {
 	for _, address := range a {
 		i, found := slices.BinarySearchFunc(b, address, T.Compare)

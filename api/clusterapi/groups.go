@@ -17,7 +17,8 @@ type Group struct {
 	Addresses []netip.Addr `json:"addresses"` // in ascending order
 }
 
-// GroupKey returns the key in [Network.Groups] of the group with the given Access.
+// GroupKey returns the key under which [Network.Groups] lists the jails that have the given network rules. The key is a
+// hash of those rules.
 func GroupKey(access jail.Access) string {
 	data, _ := json.Marshal(access) // cannot fail for plain data
 	sum := sha256.Sum256(data)
@@ -25,8 +26,8 @@ func GroupKey(access jail.Access) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// groupsSince computes the delta from base to groups. joined contains the changed groups with only their added
-// addresses, and left contains the addresses that were removed from each group.
+// groupsSince compares the current groups with the base groups. The first result holds each changed group with only the
+// addresses that were added to it. The second result holds the addresses that were removed from each group.
 func groupsSince(base, groups map[string]Group) (joined map[string]Group, left map[string][]netip.Addr) {
 	joined, gone := diff(base, groups, func(a, b Group) bool { return equal(a.Addresses, b.Addresses) })
 	left = map[string][]netip.Addr{}

@@ -76,7 +76,7 @@ const (
 )
 
 // StoreBackupFailure reports whether the backups of the control plane's own store are currently failing. If they are,
-// it also returns the event that recorded the failure. events must be sorted oldest first.
+// it also returns the event that recorded the failure. The events must be sorted oldest first.
 func StoreBackupFailure(events []Event) (_ Event, isFailing bool) {
 	for _, e := range slices.Backward(events) {
 		if e.Reason == StoreBackupFailed || e.Reason == StoreBackupResumed {

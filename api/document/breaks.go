@@ -62,8 +62,8 @@ func endsInCR(text []byte) (lines []bool) {
 	return lines
 }
 
-// checkBlocks rejects a block scalar in n with a line that ends in CR LF, because YAML would silently drop the CR. crs
-// is the result of endsInCR.
+// checkBlocks rejects a block scalar in n with a line that ends in CR LF, because YAML would silently drop the CR. The
+// crs argument is the result of endsInCR.
 func checkBlocks(crs []bool, n *yaml.Node) error {
 	if n.Kind == yaml.ScalarNode && n.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0 {
 		first := min(n.Line, len(crs))
@@ -90,8 +90,8 @@ var (
 	errorLine     = regexp.MustCompile(`^line (\d+): `)
 )
 
-// explain rewrites an error of the YAML parser to be clearer and to suggest a fix. The result never quotes text, which
-// may contain a Secret.
+// explain rewrites an error of the YAML parser to be clearer and to suggest a fix. The result never quotes the input,
+// which may contain a Secret.
 func explain(err error, text []byte) error {
 	message := strings.TrimPrefix(err.Error(), "yaml: ")
 	message = unknownAnchor.ReplaceAllString(message,

@@ -44,8 +44,8 @@ type Ignored struct{}
 // error, with the reason from the field's "refuse" tag.
 type Refused struct{}
 
-// Decode decodes v into the struct that into points to, and returns all problems. Valid fields are set even if other
-// fields have problems.
+// Decode decodes v into a struct, which is passed as a pointer, and returns all problems. Valid fields are set even if
+// other fields have problems.
 func (d Decoder) Decode(v *Value, into any) Problems {
 	r := reader{Decoder: d}
 	r.value(v, reflect.ValueOf(into).Elem(), make(Path, 0, usualDepth))
@@ -326,7 +326,7 @@ func (r *reader) known(key string, fields []field) string {
 	return list
 }
 
-// keys calls each for every entry of a mapping. If v is not a mapping, it reports a problem and returns false.
+// keys calls a function for every entry of a mapping. If v is not a mapping, it reports a problem and returns false.
 func (r *reader) keys(v *Value, path Path, each func(k, value *Value)) bool {
 	if v.Kind != Mapping {
 		r.fail(v, WrongType, path, "must be a mapping of keys to values")
@@ -345,8 +345,8 @@ func (r *reader) keys(v *Value, path Path, each func(k, value *Value)) bool {
 	return true
 }
 
-// eachKey calls each for the entries of a mapping in order. It skips repeated keys and keys that are not scalars, and
-// reports them to fail, which may be nil.
+// eachKey calls a function for every entry of a mapping, in order. It skips repeated keys and keys that are not
+// scalars. It reports the skipped keys to the fail callback, unless that callback is nil.
 func eachKey(v *Value, path Path, fail func(*Value, Code, Path, string), each func(k, value *Value)) {
 	if fail == nil {
 		fail = func(*Value, Code, Path, string) {}

@@ -49,7 +49,7 @@ func plainDocument(part []byte) []byte {
 	return slices.Concat(part[:at], escapeJSON(start), part[at+len(start):])
 }
 
-// escapeJSON does the rewriting for plainJSON. text must be valid JSON.
+// escapeJSON does the rewriting for plainJSON. The text must be valid JSON.
 func escapeJSON(text []byte) []byte {
 	plain := make([]byte, 0, len(text))
 	for len(text) > 0 {

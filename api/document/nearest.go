@@ -2,21 +2,21 @@ package document
 
 import "slices"
 
-// Nearest returns the entry of names that name is probably a misspelling of, or "". Up to a third of the letters,
-// plus one, may differ.
+// Nearest returns the known name that the user probably meant by a misspelled name, or "". Up to a third of the
+// letters, plus one, may differ.
 func Nearest(name string, names []string) string {
 	return nearest(name, names, len(name)/3+2)
 }
 
-// Typo returns the entry of names that differs from name by at most two letters, or "". It ignores entries of one or
-// two letters, because many unrelated words are that close to them.
+// Typo returns the known name that differs from the given name by at most two letters, or "". It ignores entries of one
+// or two letters, because many unrelated words are that close to them.
 func Typo(name string, names []string) string {
 	long := slices.DeleteFunc(slices.Clone(names), func(candidate string) bool { return len(candidate) <= 2 })
 	return nearest(name, long, 3)
 }
 
-// nearest returns the entry of names with the smallest edit distance from name, or "" if no distance is below least. In
-// a tie, the first entry wins.
+// nearest returns the known name with the smallest edit distance from the given name. In a tie, the first one wins. It
+// returns "" unless that distance is below the limit in the last argument.
 func nearest(name string, names []string, least int) string {
 	best := ""
 	for _, candidate := range names {
@@ -29,8 +29,8 @@ func nearest(name string, names []string, least int) string {
 	return best
 }
 
-// distance returns the number of edits that turn a into b. An edit inserts, deletes or replaces a letter, or swaps two
-// adjacent letters.
+// distance returns the number of edits that turn one string into the other. An edit inserts, deletes or replaces a
+// letter, or swaps two adjacent letters.
 func distance(a, b string) int {
 	before := make([]int, len(b)+1)
 	last := make([]int, len(b)+1)

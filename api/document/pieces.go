@@ -16,8 +16,8 @@ type piece struct {
 	linesBefore int
 }
 
-// cut splits a text at "---" lines into pieces that are longer than size, except for the last piece. YAML does not
-// allow that line inside a scalar, so it can be found without parsing.
+// cut splits a text at "---" lines. Every piece but the last is longer than the given size. YAML does not allow such a
+// line inside a scalar, so cut can find the lines without parsing.
 func cut(text []byte, size int) (pieces []piece) {
 	lines := 0
 

@@ -96,8 +96,8 @@ func (ps Problems) Err() error {
 	return errors.Join(errs...)
 }
 
-// Locate combines the problems from decoding v (read) with the problems from validating the decoded struct (problems),
-// and adds the position in the file to each validation problem.
+// Locate combines two lists of problems: those from decoding v, and those from validating the decoded struct. It adds
+// the position in the file to each validation problem.
 //
 // It omits validation problems for values that could not be decoded. For example, a port that "must be a whole number"
 // is not also reported as out of range.

@@ -73,8 +73,8 @@ func (v *Value) IsString() bool {
 }
 
 // Scalar returns the Go value of a scalar under the core schema of YAML 1.2: nil, string, bool, int64 or float64. Dates
-// are returned as strings, and so are numbers that fit neither int64 nor a finite float64. ok is false if Tag is
-// unknown, or Text is not valid for Tag.
+// are returned as strings, and so are numbers that fit neither int64 nor a finite float64. The result ok is false if
+// Tag is unknown, or Text is not valid for Tag.
 func (v *Value) Scalar() (value any, ok bool) {
 	switch v.Tag {
 	case "!!null":
@@ -164,7 +164,7 @@ func (p Path) String() string {
 	return b.String()
 }
 
-// below reports whether p is other or a path below it.
+// below reports whether p equals the other path, or lies below it.
 func (p Path) below(other Path) bool {
 	return len(p) >= len(other) && slices.Equal(p[:len(other)], other)
 }

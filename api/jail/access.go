@@ -108,7 +108,7 @@ func (v networkValidator) access(at document.Path, s *Spec) {
 		"cannot be published from internal networks: add a network that is not internal")
 }
 
-// accessSize checks that the Access of a document does not exceed maxAccessSize.
+// accessSize checks that a document's application name and network rules together do not exceed maxAccessSize.
 func (v networkValidator) accessSize(at document.Path, access Access) {
 	v.require(!access.IsOversized(), at, "",
 		"lists more than 8 KiB of network and application names: use fewer or shorter names")

@@ -105,7 +105,8 @@ func databaseDumps() map[string]Dump {
 	}
 }
 
-// Commands returns a Dump whose Command and Restore are set, even if d only names a Database.
+// Commands returns a Dump that has both its dump command and its restore command. If d only names a Database, the
+// result has the standard commands for that database.
 func (d Dump) Commands() Dump {
 	if d.Database != "" {
 		return databaseDumps()[d.Database]
@@ -186,10 +187,11 @@ func (r Retention) String() string {
 // IsSet reports whether the volume is backed up.
 func (b Backup) IsSet() bool { return b != Backup{} }
 
-// Interval parses Every.
+// Interval returns the time between two backups, which it parses from the field Every.
 func (b Backup) Interval() (time.Duration, error) { return parseBackupInterval(b.Every) }
 
-// VerifyInterval parses VerifyEvery. The interval is 0 if VerifyEvery is empty.
+// VerifyInterval returns the time between two verifications, which it parses from the field VerifyEvery. It returns 0
+// if that field is empty.
 func (b Backup) VerifyInterval() (time.Duration, error) {
 	if b.VerifyEvery == "" {
 		return 0, nil
@@ -209,8 +211,8 @@ func parseBackupInterval(text string) (time.Duration, error) {
 	return interval, nil
 }
 
-// WithBackupsOf returns a copy of the spec in which each volume has the backup settings of the volume with the same
-// name in other. A volume that other does not declare keeps its own settings.
+// WithBackupsOf returns a copy of s that takes its backup settings from another spec. Volumes are matched by name. A
+// volume that the other spec does not declare keeps its own settings.
 func (s Spec) WithBackupsOf(other Spec) Spec {
 	s.Volumes = slices.Clone(s.Volumes)
 

@@ -64,9 +64,9 @@ func (sv specValidator) dependencies(list document.Path, all []Dependency) {
 	}
 }
 
-// FindCycle checks whether the workload called name would wait for itself if it had the given dependencies. It returns
-// the cycle as a chain that begins and ends with name, such as [web db web], or nil if there is no such cycle.
-// dependenciesOf must return the dependencies of any other workload.
+// FindCycle checks whether the named workload would wait for itself if it had the given dependencies. It returns the
+// cycle as a chain that begins and ends with that workload, such as [web db web], or nil if there is none. The callback
+// must return the dependencies of any other workload.
 func FindCycle(name string, dependencies []Dependency, dependenciesOf func(name string) []Dependency) []string {
 	visited := map[string]bool{}
 

@@ -70,9 +70,9 @@ type member struct {
 	required bool
 }
 
-// members returns the fields of a struct type in declaration order, except for fields of type document.Refused. A
-// member without its own Change inherits parent. If the type's fields method does not describe a field, the member has
-// only a Key, and a test fails.
+// members returns the fields of a struct type in declaration order, except for fields of type document.Refused. A field
+// that declares no Change of its own inherits the parent's Change. The type's fields method must describe every field.
+// Otherwise the member has only a Key, and a test fails.
 func members(t reflect.Type, parent Change) []member {
 	var descriptions []field
 	if value, ok := reflect.Zero(t).Interface().(described); ok {
@@ -155,8 +155,8 @@ func isSet(value reflect.Value) bool {
 	return !value.IsZero()
 }
 
-// setFields yields the path and the description of each field that is set in root, including nested fields. A field is
-// yielded before the fields nested in it.
+// setFields yields the path and the description of each field that is set in the given struct, including nested fields.
+// A field is yielded before the fields nested in it.
 func setFields(root described) iter.Seq2[document.Path, field] {
 	return func(yield func(document.Path, field) bool) {
 		yieldSetFields(nil, reflect.ValueOf(root), yield)

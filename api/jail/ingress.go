@@ -158,7 +158,8 @@ func (IngressSpec) fields() []field {
 	}
 }
 
-// RequiredCapability is like [Spec.RequiredCapability].
+// RequiredCapability returns the lowest CapabilityVersion that an agent needs to understand this Ingress, and the first
+// field that requires it. See [Spec.RequiredCapability].
 func (s IngressSpec) RequiredCapability() (version int, field string) {
 	return requiredCapability(s)
 }
@@ -173,7 +174,7 @@ func (s *IngressSpec) Hosts() []string {
 	return hosts
 }
 
-// CheckHostsAgainst returns an error if i and other declare the same host. If both have the same name, they are
+// CheckHostsAgainst returns an error if two Ingresses declare the same host. If both have the same name, they are
 // versions of one Ingress, and do not conflict.
 func (i *Ingress) CheckHostsAgainst(other *Ingress) error {
 	hosts := i.Spec.Hosts()

@@ -217,7 +217,7 @@ func ParseNetwork(text string) (netip.Prefix, error) {
 	}
 }
 
-// rules checks the fields that decide what happens to a request before and after it reaches a backend.
+// rules validates the trusted proxies, response headers, access rules and redirects of an Ingress.
 func (v ingressValidator) rules(at document.Path, s *IngressSpec) {
 	headers := s.ResponseHeaderModifier
 

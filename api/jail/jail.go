@@ -30,7 +30,8 @@ func (Jail) fields() []field {
 	return documentFields(Kind, "An isolated workload on a FreeBSD or Linux host.")
 }
 
-// documentFields describes the top-level fields of a document. spec is the description of the spec field.
+// documentFields describes the top-level fields of a document. The last argument is the description of the field
+// "spec".
 func documentFields(kind, spec string) []field {
 	return append(headFields(kind), field{Key: "spec", Description: spec})
 }

@@ -47,8 +47,8 @@ func (s *Spec) Mounts() []Volume {
 	return mounts
 }
 
-// InsertVolume returns a copy of volumes that also contains added. The new volume is inserted before any volume that is
-// mounted inside it, or otherwise at the end.
+// InsertVolume returns a copy of the list with one more volume. If other volumes are mounted inside the new volume, it
+// is inserted before them. Otherwise it is appended.
 func InsertVolume(volumes []Volume, added Volume) []Volume {
 	at := slices.IndexFunc(volumes, func(v Volume) bool { return within(v.MountPath, added.MountPath) })
 	if at < 0 {

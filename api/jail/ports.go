@@ -70,7 +70,7 @@ func (s *ServiceSpec) MainPort() int {
 }
 
 // CheckBackendPort returns an error unless port is one of the Service's TCP ports, which an Ingress can use as a
-// backend. service is the name of the Service, for the error message.
+// backend. The name of the Service is only used in the error message.
 func (s *ServiceSpec) CheckBackendPort(service string, port int) error {
 	ports := s.TCPPorts()
 	switch {

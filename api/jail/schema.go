@@ -40,8 +40,8 @@ func Schemas() map[string]Schema {
 	return all
 }
 
-// objectSchema returns the schema of a struct type. If inTemplate is true, the schema omits the fields that the
-// template of a Service must not set.
+// objectSchema returns the schema of a struct type. If the inTemplate argument is true, the schema omits the fields
+// that the template of a Service must not set.
 func objectSchema(t reflect.Type, inTemplate bool) Schema {
 	properties := Schema{}
 	required := []string{}
@@ -122,7 +122,8 @@ func typeSchema(t reflect.Type) Schema {
 	}
 }
 
-// rulesAcrossFields returns the keywords that relate the fields of a struct to each other.
+// rulesAcrossFields returns the JSON Schema rules that involve several fields of a struct. For example, a Service must
+// not set both "port" and "ports".
 func rulesAcrossFields(t reflect.Type) Schema {
 	switch t {
 	case reflect.TypeFor[Spec]():

@@ -175,8 +175,9 @@ func (SecretRef) fields() []field {
 // LoginKey is the key of a Secret that holds registry logins, in the format of Docker's config.json.
 const LoginKey = ".dockerconfigjson"
 
-// valueSource checks the valueFrom of an environment variable or a file. source may be nil. key and value are the name
-// and the content of the literal field ("value" or "content"), which must be empty if source is set.
+// valueSource checks the valueFrom field of an environment variable or a file. The source is nil if that field is not
+// set. The last two arguments are the name and the content of the literal field, which is "value" or "content". The
+// literal field must be empty if there is a source.
 func (sv specValidator) valueSource(at document.Path, source *ValueSource, key, value string) {
 	if source == nil {
 		return

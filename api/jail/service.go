@@ -285,9 +285,9 @@ func (s *Service) Replica(index int) Jail {
 	return Jail{APIVersion: APIVersion, Kind: Kind, Metadata: metadata, Spec: spec}
 }
 
-// SplitReplicaName splits the name of a replica, such as web-0, into the name of the service and the index. ok is false
-// if the name does not have that form, as with web and web-01. It does not check that the replica exists, or that the
-// index is in range.
+// SplitReplicaName splits the name of a replica, such as web-0, into the name of the service and the index. The result
+// ok is false if the name does not have that form, as with web and web-01. It does not check that the replica exists,
+// or that the index is in range.
 func SplitReplicaName(name string) (service string, index int, ok bool) {
 	dash := strings.LastIndexByte(name, '-')
 	suffix := name[dash+1:]

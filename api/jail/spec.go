@@ -599,8 +599,8 @@ func (sv specValidator) resources(at document.Path, r Resources) {
 	sv.require(inRange, at.Key("pids"), fmt.Sprint(pids), fmt.Sprintf("must be from %d to %d", minPIDs, maxPIDs))
 }
 
-// newWorkload checks the rules that only apply when a user's document is read. written is the spec as the user wrote
-// it. These rules are not part of Validate, so that adding a rule does not make stored records unreadable.
+// newWorkload checks the rules that only apply when a user's document is read. The last argument is the spec as the
+// user wrote it. These rules are not part of Validate, so that adding a rule does not make stored records unreadable.
 func (sv specValidator) newWorkload(at document.Path, s *Spec, written *document.Value) {
 	sv.valuesAreGiven(at.Key("env"), written.Get("env"), "value")
 	sv.valuesAreGiven(at.Key("files"), written.Get("files"), "content")

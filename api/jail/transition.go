@@ -12,8 +12,8 @@ import (
 // RecreateHint is the advice that Keel gives to a user who tries to change an immutable field.
 const RecreateHint = "use keel apply --recreate, which replaces the root file system and keeps the volumes"
 
-// Transition returns an error if a jail cannot be changed from old to next without being recreated. The error joins one
-// *ImmutableError for each changed field that is immutable, and a final error with the RecreateHint.
+// Transition returns an error if a jail cannot be changed from the old document to the new one without being recreated.
+// The error joins one *ImmutableError for each immutable field that has changed. It ends with the RecreateHint.
 func Transition(old, next *Jail) error {
 	var errs []error
 	for _, d := range differences(old.Spec, next.Spec) {
@@ -73,8 +73,8 @@ func structDifferences(old, next reflect.Value, parent Change) []difference {
 	return all
 }
 
-// changes returns the effects of changing the member's value from old to next. The result is empty if the values are
-// equivalent.
+// changes returns what Keel must do when the field gets a new value, such as restarting the command. The result is
+// empty if the old and the new value are equivalent.
 func (m member) changes(old, next reflect.Value) []Change {
 	if m.nested() == nil {
 		return m.plainChanges(old, next)

@@ -54,7 +54,7 @@ func (t UpdateTrial) MinReady() time.Duration {
 	return time.Duration(cmp.Or(t.MinReadySeconds, defaultTrialMinReady)) * time.Second
 }
 
-// updateTrial checks the updateTrial field of s. spec is the path of s in the document.
+// updateTrial checks the updateTrial field of s. The first argument is the path of s in the document.
 func (sv specValidator) updateTrial(spec document.Path, s *Spec) {
 	trial := s.UpdateTrial
 	if trial == nil {

@@ -83,7 +83,8 @@ func (u *Update) MinReady() time.Duration {
 	return time.Duration(cmp.Or(u.MinReadySeconds, DefaultMinReadySeconds)) * time.Second
 }
 
-// ProgressDeadline returns ProgressDeadlineSeconds, or its default.
+// ProgressDeadline returns how long an update waits for the new version to become ready: ProgressDeadlineSeconds, or
+// its default.
 func (u *Update) ProgressDeadline() time.Duration {
 	return time.Duration(cmp.Or(u.ProgressDeadlineSeconds, DefaultProgressDeadlineSeconds)) * time.Second
 }
@@ -95,7 +96,7 @@ func (u *Update) RollsBack() bool { return u != nil && u.AutoRollback }
 // Order to StartFirst. The Update may be nil.
 func (u *Update) SharesVolumes() bool { return u != nil && u.Order == StartFirst }
 
-// Request returns HTTPGet, or nil if the Update is nil.
+// Request returns the HTTP request that checks a new version (the field HTTPGet). It returns nil if the Update is nil.
 func (u *Update) Request() *HTTPGetAction {
 	if u == nil {
 		return nil

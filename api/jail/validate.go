@@ -95,7 +95,7 @@ const (
 	digits = "0123456789"
 )
 
-// only reports whether every character of s is in set.
+// only reports whether a string consists only of characters from the given set.
 func only(s, set string) bool {
 	return strings.IndexFunc(s, func(r rune) bool { return !strings.ContainsRune(set, r) }) < 0
 }
@@ -254,7 +254,7 @@ func checkHostPath(p string) error {
 // IsPlainPath reports whether a path consists only of ASCII letters, digits, slashes, hyphens, dots and underscores.
 func IsPlainPath(p string) bool { return only(p, lower+strings.ToUpper(lower)+digits+"/-._") }
 
-// within reports whether path is dir or below it.
+// within reports whether a path is the given directory or lies below it.
 func within(path, dir string) bool {
 	return path == dir || strings.HasPrefix(path, dir+"/")
 }

@@ -25,8 +25,8 @@ type EnvVar struct {
 	ValueFrom *ValueSource `json:"valueFrom,omitempty" yaml:"valueFrom,omitempty"`
 }
 
-// MarshalYAML writes the value key even if the value is empty, unless ValueFrom is set. Otherwise the output could not
-// be read back, because a document must contain either value or valueFrom.
+// MarshalYAML writes the key "value" even if the value is empty, unless ValueFrom is set. Otherwise the output could
+// not be read back, because a document must contain either value or valueFrom.
 func (e EnvVar) MarshalYAML() (any, error) {
 	type plain EnvVar
 
@@ -90,7 +90,7 @@ type File struct {
 	ValueFrom *ValueSource `json:"valueFrom,omitempty" yaml:"valueFrom,omitempty"`
 }
 
-// MarshalYAML writes the content key even if the content is empty, for the same reason as [EnvVar.MarshalYAML].
+// MarshalYAML writes the key "content" even if the content is empty, for the same reason as [EnvVar.MarshalYAML].
 func (f File) MarshalYAML() (any, error) {
 	type plain File
 
@@ -573,7 +573,7 @@ func parameters() map[string]parameter {
 	}
 }
 
-// require records a problem with the code document.Invalid, unless ok is true.
+// require records a problem with the code document.Invalid, unless the given condition is true.
 func (v *validator) require(ok bool, at document.Path, value, reason string) {
 	if !ok {
 		v.fail(document.Invalid, at, value, reason)

@@ -7,7 +7,7 @@ import (
 )
 
 // Endpoints returns the table of all endpoints. Agents and control planes serve only these endpoints, and refuse any
-// caller that an endpoint's row does not allow.
+// caller that the endpoint's entry in the table does not allow.
 func Endpoints() []Endpoint {
 	const readers = Operator | Viewer
 
@@ -153,8 +153,8 @@ func (e Endpoint) Allows(callers Callers) bool {
 	return allowed&callers != 0
 }
 
-// HeaderTimeout returns how long a client should wait for the response headers. The result is 0, which means no limit,
-// for a [LongRunning] endpoint, and usual for all others.
+// HeaderTimeout returns how long a client should wait for the response headers. For a [LongRunning] endpoint it returns
+// 0, which means no limit. For all other endpoints it returns the given timeout.
 func (e Endpoint) HeaderTimeout(usual time.Duration) time.Duration {
 	if e.Response == LongRunning {
 		return 0

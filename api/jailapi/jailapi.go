@@ -96,8 +96,8 @@ const (
 // duration, which overrides the jail's stopGracePeriod for this request only.
 const Grace = "grace"
 
-// Expand returns the HTTP method and the path for an endpoint's pattern, with name in place of {name}. If the pattern
-// contains no {name}, name is ignored.
+// Expand returns the HTTP method and the path for an endpoint's pattern, with the given name in place of {name}. The
+// name is ignored if the pattern has no such placeholder.
 func Expand(pattern, name string) (method, path string) {
 	method, path, _ = strings.Cut(pattern, " ")
 	return method, strings.Replace(path, "{name}", url.PathEscape(name), 1)

@@ -38,7 +38,7 @@ const (
 	ReleaseRolledBack  ReleaseState = "RolledBack"  // the rollback has ended; it succeeded if Problems is empty
 )
 
-// IsUndone reports whether a rollback has begun or ended.
+// IsUndone reports whether the release is being rolled back, or has been rolled back.
 func (s ReleaseState) IsUndone() bool { return s == ReleaseRollingBack || s == ReleaseRolledBack }
 
 // A Release is one change of an application on a single host. Its lists hold the names of jails.

@@ -23,8 +23,8 @@ type VolumeIdentity struct {
 // Text formats the ID and the epoch for a message.
 func (i VolumeIdentity) Text() string { return fmt.Sprintf("%.8s at epoch %d", i.ID, i.Epoch) }
 
-// HigherEpoch returns the higher of a known epoch and one that a node or a backup claims. It ignores a claim that is
-// implausibly far ahead, which could exhaust the range of epochs.
+// HigherEpoch returns the higher of two epochs of a volume: the known one, and one that a node or a backup claims. It
+// ignores a claim that is more than 2^40 ahead, because such claims could make the counter overflow.
 func HigherEpoch(known, claimed uint64) uint64 {
 	const maxLead = 1 << 40
 
@@ -72,7 +72,8 @@ type NodeCopy struct {
 	InUse bool   `json:"inUse" yaml:"inUse"` // true if a jail on that node declares the volume
 }
 
-// UseText describes, for use in a message, on which node the copy is and when a jail last used it.
+// UseText returns text for a message. The text says which node holds this copy of a volume, and when a jail last used
+// the copy.
 func (c NodeCopy) UseText() string {
 	switch {
 	case c.InUse:

@@ -83,8 +83,8 @@ type Ref struct {
 	RestartService string `json:"restartService"`
 }
 
-// ParseRef parses and validates the value of RefAnnotation. It ignores unknown fields, such as destPath from 5-Spot's
-// older controllers. The error wraps a *FieldError for each invalid field.
+// ParseRef parses and validates the value of RefAnnotation. It ignores unknown fields, such as destPath from older
+// controllers of the 5-Spot project. The error wraps a *FieldError for each invalid field.
 func ParseRef(text string) (Ref, error) {
 	var r Ref
 	if err := parse(text, r.fields()); err != nil {
@@ -101,7 +101,7 @@ func (r Ref) Validate() error { return join(r.Invalid()) }
 // Invalid returns an error for each invalid field.
 func (r Ref) Invalid() []*FieldError { return invalid(r.fields()) }
 
-// String returns the value of RefAnnotation, byte for byte as 5-Spot writes it.
+// String returns the value of RefAnnotation, byte for byte as the controller of the 5-Spot project writes it.
 func (r Ref) String() string { return compact(r) }
 
 func (r *Ref) fields() []field {
@@ -249,7 +249,7 @@ func hashField(value *string) field {
 	}
 }
 
-// compactRecord encodes v like compact, and adds formatVersion as the first key.
+// compactRecord returns v as JSON on one line, with "formatVersion" as the first key.
 func compactRecord(v any) string {
 	members := strings.TrimPrefix(compact(v), "{")
 

@@ -87,8 +87,8 @@ func quote(s string) string {
 // maxText is the maximum length of an annotation in bytes. A valid annotation without unknown fields is much shorter.
 const maxText = 16 << 10
 
-// parseRecord is like parse, for an object that also has the key formatVersion. It checks the version first, because a
-// newer record may have other fields and limits, and must not be reported as malformed.
+// parseRecord is like the function parse, for an object that also has the key formatVersion. It checks the version
+// first, because a newer record may have other fields and limits, and must not be reported as malformed.
 func parseRecord(text string, fields []field) error {
 	var header struct {
 		Version int `json:"formatVersion"`
@@ -112,7 +112,7 @@ func parseRecord(text string, fields []field) error {
 	return nil
 }
 
-// parse reads the JSON object in text into fields, and checks their rules. Each field must be present as a string.
+// parse reads a JSON object into the given fields, and checks their rules. Each field must be present as a string.
 // Names are case-sensitive, unlike in json.Unmarshal. Other members of the object are ignored.
 func parse(text string, fields []field) error {
 	given, err := readObject(text)

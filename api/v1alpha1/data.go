@@ -24,7 +24,7 @@ type Data struct {
 // Key identifies the object as "Kind namespace/name".
 func (d *Data) Key() string { return d.Kind + " " + d.Namespace + "/" + d.Name }
 
-// Key returns the key of the referenced object. kind is ConfigMapKind or SecretKind.
+// Key returns the key of the referenced object. The kind must be ConfigMapKind or SecretKind.
 func (r DataRef) Key(kind string) string {
 	return (&Data{Kind: kind, Namespace: r.Namespace, Name: r.Name}).Key()
 }
@@ -129,8 +129,8 @@ func (d *dataReader) metadata(f dataFile) {
 	}
 }
 
-// values copies the entries of the field name, such as "data", to d.Values. If encoded is set, it decodes them from
-// base64.
+// values copies the entries of the named field, such as "data", to d.Values. If the encoded argument is true, it
+// decodes them from base64.
 func (d *dataReader) values(name string, values map[string]string, encoded bool) {
 	for key, value := range values {
 		at := document.Path{name, key}

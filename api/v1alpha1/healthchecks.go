@@ -55,9 +55,11 @@ func (r *Rollout) Skips(check string) bool {
 	return slices.Contains(r.SkipChecks, name)
 }
 
-// CheckSettings returns, as one string, the settings that an operator edits to get past a failed health check:
-// SkipChecks, and whether a reboot is allowed. Like Retry, these settings are part of the revision, so editing them
-// makes the nodes try failed content again. The result is empty for the default settings.
+// CheckSettings returns two settings as one string: SkipChecks, and whether a reboot is allowed. The result is empty if
+// both have their defaults.
+//
+// An operator edits these settings to get past a failed health check. Like Retry, they are part of the revision, so an
+// edit makes the nodes try the failed update again.
 func (r *Rollout) CheckSettings() string {
 	terms := slices.Sorted(slices.Values(r.SkipChecks))
 	if r.Disruption == DisruptionReboot {

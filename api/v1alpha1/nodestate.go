@@ -197,8 +197,8 @@ type NodeRollout struct {
 	History []RevisionRecord `json:"history"`
 }
 
-// Concerns reports whether the report is about the given revision. That includes the case that the same content has
-// since got a new revision ID; see FirstRevision.
+// Concerns reports whether this status of a node is about the given revision. The same content can get a new revision
+// ID, so Concerns also accepts the ID under which the node first saw the content (FirstRevision).
 func (r NodeRollout) Concerns(revision string) bool {
 	return r.UpdateRevision == revision || r.FirstRevision == revision
 }
@@ -219,8 +219,8 @@ type RevisionRecord struct {
 	Time metav1.Time `json:"time"`
 }
 
-// OpenSlot returns spec.slot and true if the agent can still accept that slot: it is neither revoked nor already
-// accepted.
+// OpenSlot returns the slot that waits for the agent to accept it. A slot is the controller's permission for the node
+// to update. OpenSlot returns false if there is no slot, or if the slot is revoked or already accepted.
 func (s *NodeState) OpenSlot() (SlotSpec, bool) {
 	g := s.Spec.Slot
 	if g != nil && !g.Revoked && g.ID > s.Status.AcceptedSlotID {
@@ -230,8 +230,9 @@ func (s *NodeState) OpenSlot() (SlotSpec, bool) {
 	return SlotSpec{}, false
 }
 
-// AcceptedSlot returns the last slot that the agent has accepted for the named NodeConfig, or a slot with the ID 0 if
-// there is none. The slot comes from the spec, which only the controller writes, so an agent cannot forge it.
+// AcceptedSlot returns the last slot (a permission to update) that the agent has accepted for the named NodeConfig. If
+// there is none, the result has the ID 0. The slot comes from the spec, which only the controller writes, so an agent
+// cannot forge it.
 func (s *NodeState) AcceptedSlot(name string) SlotSpec {
 	g := s.Spec.Slot
 	accepted := g != nil && !g.Revoked && g.ID <= s.Status.AcceptedSlotID

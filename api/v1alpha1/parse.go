@@ -83,7 +83,7 @@ func (f *file[_]) typeMeta() metav1.TypeMeta {
 	return metav1.TypeMeta{APIVersion: f.APIVersion, Kind: f.Kind}
 }
 
-// validate checks apiVersion and kind, and returns problems with any new problems added.
+// validate checks apiVersion and kind. It appends any problems to the given list, and returns that list.
 func (f *file[_]) validate(kind string, problems document.Problems) document.Problems {
 	if f.APIVersion != GroupVersion.String() {
 		problems.Add(document.Path{"apiVersion"}, "must be %s", GroupVersion)

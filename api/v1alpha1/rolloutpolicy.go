@@ -172,8 +172,8 @@ type Prunable struct {
 }
 
 // Tombstone returns an empty NodeConfig that stands in for a deleted NodeConfig while the nodes are pruned. The
-// tombstone is not stored on the API server: the agents and the controller each build it from their own records.
-// rollout may be nil.
+// tombstone is not stored on the API server: the agents and the controller each build it from their own records. The
+// rollout argument may be nil.
 func Tombstone(name string, uid types.UID, rollout *Rollout) *NodeConfig {
 	if rollout == nil {
 		rollout = &Rollout{}

@@ -59,12 +59,12 @@ type SlotRevision struct {
 	Revision string `json:"revision"`
 }
 
-// Revisions returns all revisions of the slot, in order.
+// Revisions returns all revisions that the slot allows the node to apply, in order.
 func (s SlotSpec) Revisions() []SlotRevision {
 	return append([]SlotRevision{{NodeConfig: s.NodeConfig, Revision: s.Revision}}, s.With...)
 }
 
-// RevisionOf returns the revision of the named NodeConfig that the slot covers, or "".
+// RevisionOf returns the revision of the named NodeConfig that the slot allows the node to apply, or "".
 func (s SlotSpec) RevisionOf(name string) string {
 	if s.NodeConfig == name {
 		return s.Revision

@@ -56,8 +56,8 @@ func atMost(ps *document.Problems, at document.Path, count, limit int) bool {
 	return count <= limit
 }
 
-// checkUnits reports invalid units and units that are already in seen, and adds units
-// to seen.
+// checkUnits reports systemd units that are invalid or listed twice. The seen map holds the units of earlier lists, and
+// checkUnits adds the units of this list to it.
 func checkUnits(ps *document.Problems, at document.Path, units []string, seen map[string]bool) {
 	for i, unit := range units {
 		switch {

@@ -42,8 +42,8 @@ const (
 	maxRefresh     = 24 * time.Hour
 )
 
-// pending reports whether t is still in the future. It ignores a time that is more than limit ahead, because such a
-// time must have been saved while the clock was wrong.
+// pending reports whether the given time is still in the future. It returns false for a time that is further ahead than
+// the limit, because such a time must have been saved while the clock was wrong.
 func (c *certificate) pending(t time.Time, limit time.Duration) bool {
 	left := t.Sub(c.Now())
 	return left > 0 && left <= limit
@@ -53,14 +53,15 @@ func sorted(names []string) []string { return slices.Sorted(slices.Values(names)
 
 func (c *certificate) current() bool { return c.fits(c.pair) }
 
-// fits reports whether pair, which may be nil, is for the requested hosts, and has the configured CA and key version.
-// With Passive, only the hosts matter, because the host that orders chooses the CA.
+// fits reports whether a certificate is for the requested hosts, and has the configured CA and key version. It returns
+// false for nil. If the request is Passive, only the hosts matter, because another machine orders the certificate and
+// chooses the CA.
 func (c *certificate) fits(pair *Pair) bool {
 	return pair != nil && pair.HasHosts(c.Hosts) && (c.Passive || bytes.HasPrefix(pair.PEM, c.header()))
 }
 
-// status returns the current Status. LastError is err if that is not nil, or else the error of the last order, or else
-// the error of the last attempt to remove TXT records.
+// status returns the current Status. Its LastError is the first of these errors that exists: the given error, the error
+// of the last order, and the error of the last attempt to remove TXT records.
 func (c *certificate) status(err error) Status {
 	status := Status{Pair: c.pair, Current: c.current()}
 
@@ -183,8 +184,8 @@ func (c *certificate) removeIfExpired() error {
 	return nil
 }
 
-// renewalTime returns when the certificate should be renewed. That is a time in the window that the CA suggests.
-// Without usable advice, it is the start of the last third of the certificate's lifetime.
+// renewalTime returns when the certificate should be renewed. If the CA has suggested a usable window for the renewal,
+// the time lies in that window. Otherwise it is the start of the last third of the certificate's lifetime.
 func (c *certificate) renewalTime(ctx context.Context) time.Time {
 	leaf := c.pair.Leaf
 	if serial := leaf.SerialNumber.String(); serial != c.state.Serial {

@@ -101,5 +101,5 @@ func (s *httpSolver) Wait(ctx context.Context, _ acme.Challenge) error {
 	}
 }
 
-// CleanUp does nothing. certificate.order withdraws all challenges when the order has ended.
+// CleanUp does nothing, because certificate.order withdraws all challenges when the order has ended.
 func (*httpSolver) CleanUp(context.Context, acme.Challenge) error { return nil }

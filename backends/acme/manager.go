@@ -123,7 +123,7 @@ func NewManager(o Options) *Manager {
 }
 
 // Sync sets the wanted certificates, and returns their status without waiting for the network. Orders and renewals
-// continue in the background until ctx is done. The keys of wanted must be DNS labels.
+// continue in the background until ctx is done. The keys of the map name the certificates, and must be DNS labels.
 //
 // A certificate that is no longer wanted is kept until it expires, so that requesting it again needs no new order. Sync
 // is not safe for concurrent use.

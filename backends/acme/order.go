@@ -204,5 +204,5 @@ func (s *solver) Wait(ctx context.Context, challenge acme.Challenge) error {
 	return s.err
 }
 
-// CleanUp does nothing. removeRecords removes the TXT records instead, because it also runs after a crash.
+// CleanUp does nothing. The TXT records are removed by removeRecords instead, which also runs after a crash.
 func (*solver) CleanUp(context.Context, acme.Challenge) error { return nil }

@@ -85,9 +85,9 @@ func (m *Manager) write(ctx context.Context, name string, data []byte) error {
 	return err
 }
 
-// load reads NAME.pem and NAME.json. It treats a damaged file as missing, so the file is replaced later. A read error
-// or a newer format is returned and stops all work on the certificate, but a certificate that was already loaded is
-// still served.
+// load reads the certificate from NAME.pem and its state from NAME.json. It treats a damaged file as missing, so the
+// file is replaced later. It returns an error if a file cannot be read or has a newer format. That error stops all work
+// on the certificate, but a certificate that was already loaded is still served.
 func (c *certificate) load() error {
 	data, err := c.Files.Read(c.name+".pem", maxFile)
 	if err != nil && !host.IsMissing(err) {

@@ -168,9 +168,9 @@ func (s *checkSettings) writeMetrics(ctx context.Context, env plugin.Env, files 
 	return nil
 }
 
-// reportOnce sends a warning that lists the findings not reported before, or a recovery message once all findings are
-// resolved. Messages name the fields, but never contain their values. The findings are recorded as reported only if
-// sending did not fail, so the next run retries a failed notification.
+// reportOnce notifies the user of findings that no earlier run has reported. Once all findings are resolved, it sends a
+// recovery message. Messages name the fields, but never contain their values. If sending fails, the findings are not
+// recorded as reported, so the next run tries again.
 func reportOnce(ctx context.Context, env plugin.Env, files *host.View, findings []string) error {
 	var reported reportedRecord
 

@@ -92,7 +92,8 @@ func (s *inspectSettings) run(ctx context.Context, env plugin.Env) error {
 	return nil
 }
 
-// destination returns the format of the generated spec and the file to write it to. file is "" for standard output.
+// destination returns the format of the generated spec and the file to write it to. The file name is "" for standard
+// output.
 //
 // --output selects the format, as in every command. Existing appliance scripts pass a file name to --output instead, so
 // a value with a dot or a slash, such as instance.yaml, is treated as --output-file.
@@ -155,7 +156,7 @@ func writeOutput(ctx context.Context, w io.Writer, file string, text []byte) err
 	return nil
 }
 
-// An inspection holds a generated spec and the readings it was built from.
+// An inspection is the result of keel inspect: the generated spec, and the values from the host that it was built from.
 type inspection struct {
 	document []byte
 	spec     *apispec.Spec
@@ -274,7 +275,8 @@ func checkDerived(ctx context.Context, insp observe.Inspector) error {
 	return nil
 }
 
-// omit removes all readings of the given sections, and reports the first section as not inferred because of cause.
+// omit leaves the given sections out of the generated spec, by removing their readings. The first section is reported
+// as "not inferred", with the given error as the reason.
 func (i *inspection) omit(cause error, sections ...string) {
 	i.readings = slices.DeleteFunc(i.readings, func(r observe.Reading) bool {
 		return slices.Contains(sections, r.Path[0])
@@ -284,9 +286,10 @@ func (i *inspection) omit(cause error, sections ...string) {
 	i.readings = append(i.readings, observe.Unreadable(problem, sections[0]))
 }
 
-// drop replaces the readings that caused a validation problem with one that says "not inferred". An example is a host
-// name that the kernel accepts but the schema does not. If a list item is invalid, the whole list is dropped. If the
-// problem's path has no readings, those of its nearest parent are dropped. drop reports whether it removed any reading.
+// drop removes the readings that made the generated spec invalid, and reports whether it found any. An example is a
+// host name that the kernel accepts but the schema does not. The field is then reported as "not inferred". If a list
+// item is invalid, the whole list is dropped. If the invalid field has no readings, the readings of its nearest parent
+// are dropped.
 func (i *inspection) drop(p document.Problem) bool {
 	at := drift.Path(p.Path)
 	item := slices.IndexFunc(at, func(name string) bool { return strings.HasPrefix(name, "[") })

@@ -79,8 +79,8 @@ func Commands() []plugin.Command {
 	return append(commands, manifestCommands()...)
 }
 
-// validate checks each document without accessing a host or the secret files, and returns one error, or nil, per
-// document. The error carries exit code 2 for an unreadable document and 3 for an invalid one.
+// validate checks each document without accessing a host or the secret files, and returns one entry per document, which
+// is nil if the document is valid. The error carries exit code 2 for an unreadable document and 3 for an invalid one.
 func validate(_ context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	errs := make([]error, len(docs))
 	for i, doc := range docs {
@@ -105,8 +105,8 @@ func parse(env plugin.Env, doc plugin.Doc) (*apispec.Spec, error) {
 	return spec, report.Invalid(spec.Validate().Err())
 }
 
-// instanceTargets calls build for the first usable spec in docs, and returns its targets. A host has only one instance
-// spec, so every other document becomes a target that fails and says why.
+// instanceTargets returns the targets that the callback builds for the first usable spec among the documents. A host
+// has only one instance spec, so every other document becomes a target that fails and says why.
 func instanceTargets(env plugin.Env, docs []plugin.Doc, build func(*apispec.Spec) ([]drift.Target, error)) []drift.Target {
 	var all []drift.Target
 	first := ""

@@ -35,7 +35,8 @@ func (s *manifestSettings) Host() (root, execMode string) { return s.Root, "" }
 // A manifestAction implements a subcommand of keel manifest.
 type manifestAction func(*manifestSettings, context.Context, plugin.Env, manifest.Catalog) error
 
-// withCatalog returns the Run function of a command that calls action with the host's manifests.
+// withCatalog returns the Run function for a subcommand of keel manifest. That function passes the host's manifests to
+// the given action.
 func withCatalog(action manifestAction) func(context.Context, plugin.Env, any) error {
 	return func(ctx context.Context, env plugin.Env, settings any) error {
 		if len(env.Args) > 1 {
@@ -82,9 +83,9 @@ that Keel derives from the manifests.`,
 	}}
 }
 
-// load returns the manifests that arg selects. arg is a file if it contains a slash or ends in .yaml, and otherwise the
-// name of an installed manifest. An empty arg selects all installed manifests. Valid manifests are returned in found,
-// and the error of each invalid one in errs.
+// load returns the manifests that a command-line argument selects. The argument is a file if it contains a slash or
+// ends in .yaml, and otherwise the name of an installed manifest. An empty argument selects all installed manifests.
+// The results are the valid manifests, and an error for each invalid one.
 func (s *manifestSettings) load(
 	ctx context.Context,
 	c manifest.Catalog,

@@ -117,7 +117,7 @@ func (s *notifySettings) run(ctx context.Context, env plugin.Env) error {
 
 // repeatOutsideSandbox runs this command again in a transient systemd unit. On Debian 13, Monit's unit hides /root and
 // /home, so a process that Monit starts cannot read secret files there. The new process does not inherit MONIT_SERVICE,
-// which prevents it from repeating itself again.
+// so it does not start yet another unit.
 func repeatOutsideSandbox(ctx context.Context, env plugin.Env) error {
 	c := command.Cmd{Argv: []string{
 		"systemd-run", "--quiet", "--pipe", "--collect", "--property=ExitType=cgroup", "--property=RuntimeMaxSec=30s",

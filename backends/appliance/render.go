@@ -52,7 +52,8 @@ masked. Nothing is written.`,
 // A resolver returns the value of a secret reference.
 type resolver func(reference *document.Value) (string, error)
 
-// renderConf returns the content of inithooks.conf. If resolve is nil, secrets are masked.
+// renderConf returns the content of inithooks.conf, which holds the first-boot variables. If the resolver is nil,
+// secrets are masked.
 func (s *specSettings) renderConf(env plugin.Env, spec *apispec.Spec, files *host.View, resolve resolver) (string, error) {
 	insp := observe.Inspector{Root: env.Root, Files: files}
 	container, problem := insp.Exists(network.ContainerMarker)
@@ -77,8 +78,8 @@ type bootSettings struct {
 	notes   []string // warnings about values the file cannot hold
 }
 
-// firstBoot converts a spec to first-boot variables. It omits the network variables if the container's host manages the
-// network, which is the default in a container unless network.managed_by is "file".
+// firstBoot converts a spec to first-boot variables. It omits the network variables if the machine that hosts the
+// container manages the network. In a container, that is assumed unless network.managed_by is "file".
 func firstBoot(spec *apispec.Spec, container bool, resolve resolver) *bootSettings {
 	b := &bootSettings{spec: spec, resolve: resolve}
 	b.copy("HOSTNAME", "instance", "hostname")
@@ -224,7 +225,8 @@ func (b *bootSettings) lastBlock(family string) (method string, block document.P
 }
 
 // servers distributes the declared name servers over IP_DNS1, IP_DNS2, IP6_DNS1 and IP6_DNS2, and adds a warning for
-// each server that does not fit. method4 and method6 are the methods of the two address families.
+// each server that does not fit. The last two arguments are the configuration methods for IPv4 and IPv6, such as
+// "static".
 //
 // If only one family is static, inithooks reads only the two variables of that family. These variables then get the
 // first IPv4 server and the first IPv6 server, if the spec declares both kinds.
@@ -285,8 +287,8 @@ func (b *bootSettings) nameservers() (servers []string) {
 	return servers
 }
 
-// bothFamiliesFirst returns all with the first IPv4 server and the first IPv6 server moved to the front. The order is
-// otherwise unchanged.
+// bothFamiliesFirst returns the list of name servers with the first IPv4 server and the first IPv6 server moved to the
+// front. The order is otherwise unchanged.
 func bothFamiliesFirst(all, of4, of6 []string) []string {
 	var first, rest []string
 	for _, server := range all {

@@ -87,8 +87,8 @@ func checkSecret(files *host.View, uid int, file string) error {
 	return nil
 }
 
-// checkPeers returns an error if a WireGuard peer in the spec has this host's own public key. file holds the host's
-// private key. The check is skipped if that key is unreadable or malformed.
+// checkPeers returns an error if a WireGuard peer in the spec has this host's own public key. The given file holds the
+// host's private key. The check is skipped if that key is unreadable or malformed.
 func checkPeers(spec *apispec.Spec, files *host.View, file string) error {
 	text, err := files.Read(file, 1<<10)
 	if err != nil {

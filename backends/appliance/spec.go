@@ -29,9 +29,9 @@ func defaultSpecSettings() specSettings {
 // Host implements plugin.HostSettings.
 func (s *specSettings) Host() (root, execMode string) { return s.Root, "" }
 
-// withSpec loads and validates the spec, then calls do with the spec and a read-only view of the host. If secrets is
-// true, the secret files are validated too. If the spec does not exist, withSpec says so on standard error and returns
-// nil without calling do.
+// withSpec loads and validates the spec, and passes it to the callback with a read-only view of the host. If the
+// secrets argument is true, the secret files are validated too. If the spec does not exist, withSpec says so on
+// standard error, skips the callback and returns nil.
 func (s *specSettings) withSpec(
 	ctx context.Context,
 	env plugin.Env,

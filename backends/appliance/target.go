@@ -170,9 +170,9 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, nil
 }
 
-// amend adjusts the declared state as the readings request. A reading whose value is a drift.Skip excludes the declared
-// field from the comparison, such as the default WireGuard port if neither the spec nor the host sets a port. A reading
-// with an Expected value may add a declared field; see expects.
+// amend adjusts the declared state according to what was read from the host. A reading whose value is a drift.Skip
+// excludes its field from the comparison. An example is the WireGuard port, if neither the spec nor the host sets one.
+// A reading with an Expected value may add a declared field; see target.expects.
 func (t *target) amend(declared drift.State, readings []observe.Reading) drift.State {
 	for _, r := range readings {
 		if skip, waived := r.Value.(drift.Skip); waived {
@@ -257,7 +257,8 @@ func (t *target) observedField(reading observe.Reading) drift.Field {
 	return field
 }
 
-// mentions reports whether one of the readings is for path, or reports path or one of its parents as unknown.
+// mentions reports whether the readings say anything about a field. They do if one of them is for that field, or marks
+// a parent of the field as unknown.
 func mentions(readings []observe.Reading, path drift.Path) bool {
 	return slices.ContainsFunc(readings, func(r observe.Reading) bool {
 		if _, unknown := r.Value.(drift.Unknown); unknown {
@@ -281,8 +282,8 @@ func isText(value any) bool {
 	})
 }
 
-// normalize converts the value of entry to the form in which it is compared, and sets entry.Display to the form in
-// which it is printed.
+// normalize converts a field's value to the form in which it is compared, and sets its Display to the form in which it
+// is printed.
 func normalize(field apispec.Field, entry drift.Field) drift.Field {
 	entry.Value = drift.Canon(entry.Value)
 	entry.Display = field.Display(entry.Value)

@@ -19,8 +19,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// An Applier builds the targets that apply NodeConfigs to one host. It holds what they share: the open root file
-// system, the handlers' cache and the claims.
+// An Applier builds the targets that apply NodeConfigs to one host. It holds what the targets share: the open root file
+// system, the handlers' cache, and the registry of which NodeConfig manages what (Claims).
 type Applier struct {
 	env  plugin.Env
 	Tree *host.Tree
@@ -67,13 +67,14 @@ func OpenApplier(env plugin.Env) (*Applier, error) {
 	return a, nil
 }
 
-// BeginPass drops the cached observations of the last pass, and the forecast of its changes if it was a dry run.
+// BeginPass prepares for a new pass over the NodeConfigs. It drops the cached observations of the previous pass. If
+// that pass was a dry run, it also drops the changes that the dry run predicted.
 func (a *Applier) BeginPass() {
 	a.Handlers.Forget()
 	a.forecast.Reset()
 }
 
-// Recording returns a copy of a whose targets report their changes to recorder.
+// Recording returns a copy of the Applier. The copy's targets report their changes to the given recorder.
 func (a *Applier) Recording(recorder host.Recorder) *Applier {
 	with := *a
 	with.Handlers = a.Handlers.WithUndo(recorder)
@@ -109,14 +110,15 @@ func (a *Applier) Journal(file string) restart.Journal {
 // name.
 const OrphanPrefix = "restart/"
 
-// OrphanTarget returns a target that completes the restarts of a deleted or unreadable
-// NodeConfig. name is the journal's file name without Suffix.
+// OrphanTarget returns a target that completes the pending restarts of a deleted or unreadable NodeConfig. Pass the
+// file name of its restart journal, without Suffix.
 func (a *Applier) OrphanTarget(name string) drift.Planner {
 	id := OrphanPrefix + name
 	return a.pending(id, name+Suffix, true).Leftover(id) // its NodeConfig may have been sensitive
 }
 
-// pending returns the pending restarts in the journal with the given file name. Notes are attributed to the target id.
+// pending returns the service restarts that the named journal file lists as still to be done. Any notes for the user
+// are reported under the given target ID.
 func (a *Applier) pending(id, file string, sensitive bool) restart.Pending {
 	pending := restart.Pending{
 		Verifier:   a.verifier(sensitive),
@@ -138,8 +140,8 @@ func (a *Applier) pending(id, file string, sensitive bool) restart.Pending {
 	return pending
 }
 
-// verifier returns the Verifier for a target. For a sensitive target, the Verifier includes no unit's log in its
-// errors.
+// verifier returns the Verifier that checks a target's restarted services. If the target may hold secrets, the
+// Verifier's errors do not quote the log of any unit.
 func (a *Applier) verifier(sensitive bool) systemd.Verifier {
 	v := a.Verifier
 	if sensitive {
@@ -152,8 +154,8 @@ func (a *Applier) verifier(sensitive bool) systemd.Verifier {
 // AgentState is the default directory for status files.
 const AgentState = "/var/lib/keel/node-agent"
 
-// unclaimed returns those of the files that a purge may remove: neither a current document nor a list in the inventory
-// claims them.
+// unclaimed returns those of the given files that a purge may remove. A file qualifies if no current document claims
+// it, and no NodeConfig's inventory lists it.
 func (a *Applier) unclaimed(files []string) (free []string, unknown error) {
 	free, unknown = a.unclaimedByDocuments(files)
 	if len(free) == 0 || unknown != nil {
@@ -168,8 +170,9 @@ func (a *Applier) unclaimed(files []string) (free []string, unknown error) {
 	return all.Unclaimed(free)
 }
 
-// unclaimedByDocuments wraps claims.Registry.Unclaimed. On a host with an agent, the CLI refuses to purge. It then also
-// excludes the files that the agent has claimed, so that its error lists only files that could be removed.
+// unclaimedByDocuments returns those of the given files that no current document claims; see claims.Registry.Unclaimed.
+// If an agent manages the host, the CLI must not purge, and gets an error too. The result then also omits the files
+// that the agent claims, so that the user is told only about files that could be removed.
 func (a *Applier) unclaimedByDocuments(files []string) (free []string, unknown error) {
 	if !a.cli {
 		return a.Claims.Unclaimed(files)
@@ -186,8 +189,8 @@ func (a *Applier) unclaimedByDocuments(files []string) (free []string, unknown e
 	return free, unknown
 }
 
-// checkSoleManager returns an error if the host may have NodeConfigs besides the CLI's
-// documents.
+// checkSoleManager returns an error if the host may have NodeConfigs that the CLI does not know. That is so if an agent
+// manages the host, or if some input could not be read.
 func (a *Applier) checkSoleManager() error {
 	_, err := a.Tree.Lstat(claims.File)
 	switch {

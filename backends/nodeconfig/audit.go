@@ -53,8 +53,8 @@ func (r *Run) planAudit(ctx context.Context, found drift.Report) (p plan, _ erro
 	return p, e
 }
 
-// Writable returns a copy of c that is not suspended, in Audit mode or ReadOnly. None of these may stop an update that
-// has already begun.
+// Writable returns a copy of the Config whose runs may change the host. It lifts suspension, Audit mode and ReadOnly,
+// because none of these may stop an update that has already begun.
 func (c *Config) Writable() *Config {
 	with := *c
 	with.Suspend = false

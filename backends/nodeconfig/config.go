@@ -89,8 +89,8 @@ func New(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler
 // typo is the error for an unknown parameter that resembles a known one.
 const typo = "unknown parameter; write %s"
 
-// newConfig is like New, but typo is the format of the error for a misspelled parameter. If typo is empty, misspelled
-// parameters are accepted where the handler is lenient.
+// newConfig is like New, but also takes the format string for the error about a misspelled parameter. If that string is
+// empty, handlers that ignore unknown parameters accept misspelled ones too.
 func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler], typo string) *Config {
 	nc := doc.NodeConfig
 	c := &Config{
@@ -190,7 +190,7 @@ func (c *Config) Pack() {
 	c.Digest = "sha256:" + hex.EncodeToString(sum[:])
 }
 
-// depends reports whether a spec may differ between nodes.
+// depends reports whether a spec may have a different result on different nodes.
 func depends(spec v1alpha1.NodeConfigSpec) bool {
 	templates := slices.ContainsFunc(slices.Concat(spec.Services, spec.Reload), v1alpha1.IsTemplate)
 	for _, r := range spec.AllResources() {
@@ -246,7 +246,8 @@ func validateSpec(problems *document.Problems, spec describedSpec) {
 	}
 }
 
-// checkTemplates compiles the templates of a resource. They may refer only to the ConfigMaps and Secrets in listed.
+// checkTemplates compiles the templates of a resource, and records their errors. A template may refer only to the
+// ConfigMaps and Secrets in the given data.
 func checkTemplates(problems *document.Problems, r describedResource, listed template.Data) {
 	if len(r.Items) > 0 {
 		listed.Item = &r.Items[0]
@@ -259,8 +260,8 @@ func checkTemplates(problems *document.Problems, r describedResource, listed tem
 	}
 }
 
-// checkParams adds the errors from a handler's Validate to problems. A handler.ParamError is reported at its parameter,
-// and any other error at params.
+// checkParams records the errors from a handler's Validate method as problems of the document. A handler.ParamError is
+// reported at its parameter, and any other error at the key "params".
 func checkParams(problems *document.Problems, at document.Path, err error) {
 	if several, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, err := range several.Unwrap() {
@@ -315,7 +316,8 @@ func (c *Config) Idle() string {
 	return ""
 }
 
-// WithError returns a copy of c that is invalid because of err, and has c as its last valid version.
+// WithError returns a copy of the Config that is invalid because of the given error. The copy remembers the original as
+// its last valid version.
 func (c *Config) WithError(err error) *Config {
 	bad := *c
 	bad.Err = err
@@ -346,9 +348,9 @@ func (c *Config) Unpack() (v1alpha1.NodeConfigSpec, error) {
 	return spec, nil
 }
 
-// checkTypos rejects an unknown parameter that is within two letters of a known parameter that is not set. Otherwise
-// the typo would be ignored, and the known parameter would get its default. It also rejects "state", which is Ansible's
-// name for what handlers call "ensure" or "active".
+// checkTypos rejects an unknown parameter that looks like a misspelling: it differs by at most two letters from a known
+// parameter that the spec omits. Otherwise the typo would be ignored, and the known parameter would get its default. It
+// also rejects "state", which is Ansible's name for what handlers call "ensure" or "active".
 func checkTypos(problems *document.Problems, spec v1alpha1.NodeConfigSpec, unknown, known []string, typo string) {
 	known = slices.DeleteFunc(known, func(name string) bool {
 		_, given := spec.Params[name]
@@ -411,7 +413,7 @@ func unknownParams(h handler.Handler, params map[string]string) (unknown, known 
 	return unknown, known
 }
 
-// Warn logs the unknown parameters that a lenient handler ignores.
+// Warn logs a document's unknown parameters, for handlers that ignore such parameters instead of rejecting them.
 func Warn(log *slog.Logger, source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler]) {
 	spec := doc.NodeConfig.Spec
 	h, _ := handlers.Lookup(spec.Type)
@@ -429,7 +431,7 @@ func Warn(log *slog.Logger, source string, doc v1alpha1.Document, handlers *plug
 }
 
 // MarkDuplicates replaces every config that shares its name with another document by an invalid copy. None of them is
-// applied, because Keel cannot know which one is right. Entries of configs may be nil.
+// applied, because Keel cannot know which one is right. The slice may contain nil entries.
 func MarkDuplicates(configs []*Config) {
 	first := make(map[string]int, len(configs))
 	for i, c := range configs {

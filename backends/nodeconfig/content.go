@@ -24,7 +24,7 @@ const (
 )
 
 // ReadContentFiles replaces the parameters contentFile and templateFile of each file resource with the parameter
-// content, so that the rest of Keel sees an ordinary document. dir is the directory of the document's file.
+// content, so that the rest of Keel sees an ordinary document. Pass the directory that contains the document's file.
 // ReadContentFiles returns the paths that it has tried to read, and stores its errors in doc.Err.
 //
 // A document from a pipe or an API server has no directory. Its parameters are not replaced, and the file handler then

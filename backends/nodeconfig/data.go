@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A DataDocument is a ConfigMap or Secret from a document. If the document is invalid, Err is
-// set and Data is the last valid content, if known.
+// A DataDocument holds a ConfigMap or Secret that Keel has read from its input, for use in templates. If the input is
+// invalid, Err is set and Data is the last valid content, if known.
 type DataDocument struct {
 	source string // where the document came from, for messages
 	Data   *v1alpha1.Data
@@ -22,7 +22,7 @@ type DataDocument struct {
 	Err    error
 }
 
-// NewDataDocument reads the ConfigMap or Secret of a document.
+// NewDataDocument extracts the ConfigMap or Secret from a parsed input document.
 func NewDataDocument(source string, doc v1alpha1.Document) *DataDocument {
 	d := &DataDocument{source: source, Data: doc.Data, Valid: doc.Err == nil, Err: doc.Err}
 	d.Sum = drift.NewSecret(packed(doc.Data.Values))
@@ -98,8 +98,8 @@ func (ds Dataset) Find(key string) (*v1alpha1.Data, error) {
 	return found[0].Data, nil
 }
 
-// FindIn is like Find, but returns an error for a missing object if some input was unreadable (readErr is set) or a
-// document has no name. The object may be defined in that input.
+// FindIn is like Find, but returns an error if it is not certain that a missing object does not exist. The object may
+// be defined in input that could not be read (pass that error as readErr), or in a document without a name.
 func (ds Dataset) FindIn(key string, readErr error) (*v1alpha1.Data, error) {
 	data, err := ds.Find(key)
 	if data != nil || err != nil {

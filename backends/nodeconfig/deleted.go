@@ -22,8 +22,8 @@ func (c *Config) isKataConfig() bool { return strings.HasPrefix(c.Name, v1alpha1
 // prunesOnDeletion reports whether deleting the NodeConfig now would prune it.
 func (c *Config) prunesOnDeletion() bool { return c.prune && !c.Suspend && !c.Audit }
 
-// leave turns c into a NodeConfig that declares nothing, so that its run prunes everything in list. It is used when the
-// NodeConfig was deleted, or no longer selects the node.
+// leave changes the Config so that it declares nothing. Its run then prunes every object in the given inventory list.
+// This is used when the NodeConfig was deleted, or no longer selects the node.
 func (c *Config) leave(list *inventory.List) {
 	c.Leaving = true
 	c.Excluded = false
@@ -43,7 +43,8 @@ func (c *Config) leave(list *inventory.List) {
 
 func (a *Applier) inventory() *inventory.Store { return inventory.Open(a.Tree, a.Handlers) }
 
-// inventoryOf returns the list of a NodeConfig, or nil if it has never been applied to the host.
+// inventoryOf returns the inventory list of the named NodeConfig, or nil if the NodeConfig has never been applied to
+// the host.
 func (a *Applier) inventoryOf(name string) (*inventory.List, error) {
 	list, err := a.inventory().Load(FileName(name))
 	if err != nil || list.Name == "" {
@@ -60,8 +61,8 @@ func (a *Applier) Inventories() ([]*inventory.List, error) {
 	return slices.DeleteFunc(lists, func(list *inventory.List) bool { return list.Owner.Source != a.Source }), err
 }
 
-// RecordPruneOptOut records in the inventory that a NodeConfig must not be pruned when it is deleted, if c no longer
-// asks for that. A successful run would record it too, but the NodeConfig may be deleted before any run succeeds.
+// RecordPruneOptOut updates the inventory if a NodeConfig has turned pruning off, so that deleting the NodeConfig
+// prunes nothing. A successful run would record this too, but the NodeConfig may be deleted before any run succeeds.
 func (a *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
 	if c.prunesOnDeletion() {
 		return nil
@@ -78,8 +79,8 @@ func (a *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
 	return a.inventory().Save(ctx, FileName(c.Name), list)
 }
 
-// Tombstone returns the Config that prunes a deleted NodeConfig. If needsSlot is set, the Config has a rollout even if
-// the NodeConfig had none.
+// Tombstone returns a Config that stands in for a deleted NodeConfig and prunes its objects. If needsSlot is true, the
+// Config has a rollout even if the NodeConfig had none, so the node must wait for its turn.
 func Tombstone(list *inventory.List, needsSlot bool) *Config {
 	nc := v1alpha1.Tombstone(list.Name, list.Owner.UID, list.Owner.Rollout)
 
@@ -105,9 +106,9 @@ func Tombstone(list *inventory.List, needsSlot bool) *Config {
 	return c
 }
 
-// deletedFromFolders returns a Tombstone for each NodeConfig that keel apply once found in one of the given folders, and
-// that is no longer among the given NodeConfigs. Like an agent, the tombstone prunes only if the NodeConfig asked for
-// that. Otherwise it reports the objects as orphaned.
+// deletedFromFolders returns a Tombstone for each NodeConfig that was deleted from a folder that is being applied. Such
+// a NodeConfig was in the folder at an earlier keel apply, but is not among the given ones. The tombstone prunes only
+// if the NodeConfig asked for pruning, as with an agent. Otherwise it reports the objects as orphaned.
 func (a *Applier) deletedFromFolders(ctx context.Context, given []*Config) (tombstones []*Config) {
 	folders := map[string]bool{}
 	isGiven := make(map[string]bool, len(given))
@@ -173,8 +174,8 @@ func (a *Applier) Release(ctx context.Context, list *inventory.List) (labels []s
 	return nil, a.RemoveInventory(ctx, list.Name)
 }
 
-// PartlyPruned returns the names of the deleted NodeConfigs whose lists contain only objects that pruning has kept.
-// Such lists no longer have an Owner.Source; see RemoveInventory.
+// PartlyPruned returns the names of the deleted NodeConfigs that were pruned, except for some objects that had to stay
+// on the host. Their inventory lists contain only those objects, and have no Owner.Source; see RemoveInventory.
 func (a *Applier) PartlyPruned() (names []string, _ error) {
 	lists, err := a.inventory().Lists()
 
@@ -202,8 +203,8 @@ func (a *Applier) storedInventorySync(name string) *inventorySync {
 	return a.inventorySync(name, &Config{Name: name}, v1alpha1.NodeConfigSpec{})
 }
 
-// RemoveInventory removes the list of a NodeConfig. If pruning has kept objects, it instead reduces the list to their
-// entries, without an owner.
+// RemoveInventory removes the inventory list of a NodeConfig. If pruning had to leave some objects on the host, the
+// list is kept instead. It then contains only those objects, and has no owner.
 func (a *Applier) RemoveInventory(ctx context.Context, name string) error {
 	list, err := a.inventoryOf(name)
 	if list == nil {

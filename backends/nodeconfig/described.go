@@ -46,7 +46,7 @@ func describeResource(r v1alpha1.Resource, handlers *plugin.Registry[handler.Han
 	return describedResource{Resource: r, handler: h, typeErr: err, described: handler.Describe(h, r.Params)}
 }
 
-// claims returns the claims of each resource. partial is true if some are unknown.
+// claims returns the claims of each resource. The second result is true if some claims are unknown.
 func (s describedSpec) claims() (lists [][]handler.Claim, partial bool) {
 	for _, r := range s.all {
 		var list []handler.Claim
@@ -64,8 +64,8 @@ func (s describedSpec) claims() (lists [][]handler.Claim, partial bool) {
 }
 
 // declarations returns the state that a spec declares for each claim, which lets NodeConfigs share the claim. It
-// returns nil if secret is set, and omits resources whose parameters contain templates. The caller must leave the
-// values from Secrets unrendered, so that those resources are omitted too.
+// returns nil if the argument is true, and omits resources whose parameters contain templates. The caller must leave
+// the values from Secrets unrendered, so that those resources are omitted too.
 func (s describedSpec) declarations(secret bool) claims.Declarations {
 	if secret {
 		return nil

@@ -59,8 +59,8 @@ func (s *inventorySync) wasSensitive() bool {
 	return slices.ContainsFunc(s.list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
 }
 
-// IsEnforced reports whether the last agent that ran on a host managed the NodeConfig d. It also returns true if the
-// agent's claims cannot be read.
+// IsEnforced reports whether the last agent that ran on a host managed the given NodeConfig. It also returns true if
+// the agent's claims cannot be read.
 func IsEnforced(files *host.View, d *history.Document) bool {
 	agent := claims.NewRegistry(files)
 	return agent.Load() != nil || agent.Has(d.Name)

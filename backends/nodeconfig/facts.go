@@ -16,9 +16,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// CollectFacts merges the facts of the host with the facts in a file. Both sources are optional. If file is empty,
-// CollectFacts reads the host's own facts.DefaultFile, if that exists. For Node facts the file takes precedence, and for
-// all other facts the host does. overridden lists the facts in the file that were ignored.
+// CollectFacts merges the facts of the host with the facts in a file. Both sources are optional. If no file is named,
+// it reads the host's own facts.DefaultFile, if that exists. For Node facts the file takes precedence, and for all
+// other facts the host does. The second result lists the facts in the file that were ignored.
 func CollectFacts(ctx context.Context, files *host.View, file string) (f facts.Facts, overridden []string, err error) {
 	f = facts.Empty()
 	if files != nil {

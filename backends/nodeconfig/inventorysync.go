@@ -147,8 +147,9 @@ func (s *inventorySync) spec(e inventory.Entry) (handler.Spec, error) {
 	}, err
 }
 
-// next returns the list to store: the entries that are no longer declared, marked as Left, followed by the declared
-// objects. applied is set after a successful run. Until then, the declared objects keep their stored Digest and Secret.
+// next returns the inventory list to store. The list starts with the entries that are no longer declared, marked as
+// Left, and continues with the declared objects. Pass true after a successful run. Until then, the declared objects
+// keep their stored Digest and Secret.
 func (s *inventorySync) next(applied bool) *inventory.List {
 	next := &inventory.List{Name: s.config.Name, Owner: s.owner()}
 
@@ -201,8 +202,8 @@ func (s *inventorySync) owner() inventory.Owner {
 	return owner
 }
 
-// cliOwner returns the owner of a list that only the CLI has written. The NodeConfig keeps its recorded folder when the
-// user applies only one file or one subfolder of that folder.
+// cliOwner returns the Owner settings for an inventory list that only the CLI has written. If the user applies only one
+// file or subfolder of the folder that the list records, the recorded folder is kept.
 func (s *inventorySync) cliOwner() inventory.Owner {
 	owner := inventory.Owner{Folder: s.config.folder, Rollout: s.config.Rollout, AllowLockout: s.config.AllowLockout}
 
@@ -300,8 +301,9 @@ func (s *inventorySync) listedIn(lists []*inventory.List, id string) string {
 	return ""
 }
 
-// tolerate turns an error from updating the inventory into a note, unless the NodeConfig asks for pruning and so
-// depends on the inventory. Otherwise a full disk would prevent the very change that frees space.
+// tolerate turns an error from updating the inventory into a note for the user. Otherwise a full disk would prevent the
+// very change that frees space. The error is returned if the NodeConfig asks for pruning, because pruning depends on
+// the inventory.
 func (s *inventorySync) tolerate(err error) error {
 	if err == nil {
 		return nil

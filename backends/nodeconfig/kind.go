@@ -145,9 +145,10 @@ func (d documents) id(i int) string {
 	return c.Name
 }
 
-// conflicts returns the conflict of each document, or nil. If the NodeConfigs have not been resolved for one host, it
-// is unknown which of them meet on a host. conflicts then checks each selector in turn, together with the NodeConfigs
-// that certainly select the same hosts. So NodeConfigs for "role: web" and "role: db" may manage the same file.
+// conflicts returns an error for each document that conflicts with another one, and nil for the others. Pass true if
+// the NodeConfigs have been resolved for one host. Otherwise it is unknown which of them apply to the same host. Each
+// selector is then checked in turn, together with the NodeConfigs that certainly select the same hosts. So NodeConfigs
+// for "role: web" and "role: db" may manage the same file.
 func (d documents) conflicts(areResolved bool) []error {
 	errs := make([]error, len(d.configs))
 	checked := map[string]bool{}
@@ -172,7 +173,7 @@ func (d documents) conflicts(areResolved bool) []error {
 	return errs
 }
 
-// covers reports whether the selector wide certainly matches every host that the selector narrow matches.
+// covers reports whether the first selector certainly matches every host that the second selector matches.
 func covers(wide, narrow *metav1.LabelSelector) bool {
 	wide = cmp.Or(wide, new(metav1.LabelSelector))
 	narrow = cmp.Or(narrow, new(metav1.LabelSelector))
@@ -182,7 +183,7 @@ func covers(wide, narrow *metav1.LabelSelector) bool {
 	return hasSameExpressions && labels.SelectorFromValidatedSet(wide.MatchLabels).Matches(labels.Set(narrow.MatchLabels))
 }
 
-// claim adds the claims of the included NodeConfigs to the registry.
+// claim adds to the registry the claims of the NodeConfigs that the callback accepts.
 func (d documents) claim(registry *claims.Registry, includes func(*Config) bool) {
 	entries := make([]claims.Entry, 0, len(d.configs))
 
@@ -209,9 +210,10 @@ func (d documents) resolve(in Inputs, env plugin.Env) {
 	}
 }
 
-// targets returns a target for every NodeConfig, for every invalid ConfigMap or Secret, and for every NodeConfig that
-// was deleted from a given folder. A read-only command also gets targets for the objects that pruning has kept. The
-// targets share one Applier, whose Tree remains open because the targets use it.
+// targets returns the targets for the documents of a CLI command. There is one for every NodeConfig, every invalid
+// ConfigMap or Secret, and every NodeConfig that was deleted from a given folder. A read-only command also gets targets
+// for the objects that pruning had to leave on the host. The targets share one Applier, whose Tree remains open because
+// the targets use it.
 func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Target, error) {
 	a, err := OpenApplier(env)
 	if err != nil {

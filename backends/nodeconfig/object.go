@@ -19,7 +19,8 @@ type object struct {
 	described handler.Object
 }
 
-// objects returns the objects that a resource of c manages. It omits objects that nothing identifies.
+// objects returns the objects that one of the NodeConfig's resources manages. It omits objects for which no inventory
+// ID can be derived.
 func (c *Config) objects(r describedResource) (objects []object) {
 	for _, described := range r.described.Objects {
 		o := object{handler: r.handler, described: described}
@@ -56,7 +57,8 @@ func digestOf(handlerName string, params map[string]string) string {
 	return hex.EncodeToString(handler.Digest(texts...)[:16])
 }
 
-// identify sets the ID, the label and the traits. It returns false if nothing identifies the object.
+// identify sets the object's inventory ID, its label for messages and, for a script, the Traits by which it is
+// recognized. It returns false if no ID can be derived.
 func (o *object) identify(c *Config) bool {
 	o.ID = inventory.IDOf(o.Claim)
 	o.Label = redactor{values: c.Hidden}.text(o.Claim.String())

@@ -95,9 +95,9 @@ func (r *Run) observeResources(ctx context.Context) (declared, observed drift.St
 	return declared, observed, nil
 }
 
-// observe observes one resource. If followsChange is set, neither an error nor an obstacle (a note or an unknown value)
-// blocks the plan, because the earlier change may remove the cause. If the cause remains, the resource's own step fails
-// later.
+// observe compares one resource with the host. Pass true for followsChange if another change will be made before this
+// resource is applied. That change may fix what is wrong now, so errors, notes and unknown values then do not block the
+// plan. If the cause remains, the resource's own step fails later.
 func (r *resource) observe(
 	ctx context.Context,
 	earlier *forecast.Forecast,
@@ -136,9 +136,9 @@ func (r *resource) observe(
 	}
 }
 
-// foresee adjusts an observation for a read-only command, in which the earlier steps are only forecast and the real
-// host is unchanged. It removes the obstacles that those steps would resolve. If the resource is in sync now, foresee
-// adds the drift that the steps would cause, or returns an error if they would create an obstacle.
+// foresee adjusts an observation in a read-only command, as if the earlier steps had really run. It removes the notes
+// and unknown values that those steps would resolve. If the resource is in sync now, it adds the drift that the steps
+// would cause. It returns an error if the steps would block such a resource.
 func (r *resource) foresee(ctx context.Context, earlier *forecast.Forecast, declared, observed drift.State) error {
 	switch found := drift.Compare(declared, observed); {
 	case found.InSync():
@@ -167,7 +167,8 @@ func provisional(observed drift.State) drift.State {
 	return observed
 }
 
-// notCompared returns the declared side of a NodeConfig or a resource that does not apply to the host.
+// notCompared returns the declared state for a NodeConfig or a resource that does not apply to the host. That state
+// only gives the reason why nothing is compared.
 func notCompared(reason string) drift.State {
 	return drift.State{{Path: drift.Path{"spec"}, Value: drift.Skip{Reason: reason}}}
 }

@@ -117,9 +117,9 @@ func (s *inventorySync) wasNeverChanged(e inventory.Entry) bool {
 	return found
 }
 
-// successorLists returns the lists of the NodeConfigs that may declare an object that this NodeConfig no longer
-// declares. It skips the other lists: every NodeConfig may call it in every pass, so reading all lists would make a
-// pass quadratic.
+// successorLists returns the inventory lists of the NodeConfigs that may have taken over an object from this one. It
+// does not read the other lists. Every NodeConfig may call it in every pass, so reading all lists would take quadratic
+// time.
 func (s *inventorySync) successorLists() []*inventory.List {
 	var ids []handler.Claim
 	for _, e := range s.left() {
@@ -216,11 +216,12 @@ func (o keptObjects) Observe(context.Context) (declared, observed drift.State, e
 	return o.fields, nil, nil
 }
 
-// Plan is never called, because kept objects are not drift.
+// Plan returns no steps. It is never called, because objects that pruning has left on the host are not drift.
 func (o keptObjects) Plan(context.Context, drift.Report) ([]drift.Step, error) { return nil, nil }
 
-// keptObjects returns a keptObjects target for each NodeConfig that is not among the given ones, and of which only kept
-// objects remain. Such a NodeConfig has no document to pass to keel diff, so every diff of the host includes it.
+// keptObjects returns targets that report the objects that pruning has left on the host. There is one target for each
+// NodeConfig that is not among the given ones and has only such objects left. The user has no document to pass to keel
+// diff for such a NodeConfig, so every diff of the host includes it.
 func (a *Applier) keptObjects(ctx context.Context, given []*Config) (targets []drift.Target) {
 	isGiven := make(map[string]bool, len(given))
 

@@ -178,9 +178,9 @@ func (d decider) decide(ctx context.Context, e inventory.Entry) (result decision
 
 // leave returns the Restoration that passes an object to its successor. Usually that changes nothing on the host.
 //
-// The exception is a command that watches a file that pruning has restored, because the command's effect still reflects
-// the pruned file. If a NodeConfig declares the same script, the script runs once more. Otherwise the effect is
-// reported as kept.
+// The exception is a command that watches a file, if pruning has restored that file. The command's effect then still
+// reflects the file's old content. If a NodeConfig declares the same script, the script runs once more. Otherwise the
+// effect is reported as kept.
 func (d decider) leave(e inventory.Entry, o *inventory.Object, to successor) *inventory.Restoration {
 	restoration := o.LeaveTo(e.Label, to.id)
 
@@ -200,8 +200,9 @@ func (d decider) leave(e inventory.Entry, o *inventory.Object, to successor) *in
 	return restoration
 }
 
-// unclaimedOrOwn returns those of the files that pruning e may change, which are the files that no NodeConfig claims.
-// If e is a part of a file, that file may be changed even though other NodeConfigs share it.
+// unclaimedOrOwn returns those of the given files that may be changed to prune the entry. Normally these are the files
+// that no NodeConfig claims. If the entry is a part of a file, that file may be changed even though other NodeConfigs
+// share it.
 func (d decider) unclaimedOrOwn(e inventory.Entry, files []string) ([]string, error) {
 	free, err := d.owners.Unclaimed(files)
 	if e.Claim.IsPart() && !e.IsArchive() && len(files) == 1 {
@@ -211,9 +212,9 @@ func (d decider) unclaimedOrOwn(e inventory.Entry, files []string) ([]string, er
 	return free, err
 }
 
-// successorOfPart looks for a declared part of the same file that refers to the same content as e under another claim;
-// see handler.Editor.Overlaps. A part that Keel has already changed is not a successor, because the two parts then have
-// separate edits.
+// successorOfPart looks for a successor for an entry that is a part of a file, such as a line or a key. The successor
+// is a declared part that covers the same content under another claim; see handler.Editor.Overlaps. A part that Keel
+// has already changed is not a successor, because the two parts then have separate edits.
 func (d decider) successorOfPart(ctx context.Context, e inventory.Entry, o *inventory.Object) (successor, error) {
 	spec, err := d.inv.spec(e)
 

@@ -10,7 +10,8 @@ import (
 )
 
 // A plan holds the steps of a Run, which are carried out in the order of the struct's fields. The whole run is planned
-// in advance, because the lockout guard and a dry run must know every step before the first one changes anything.
+// in advance, because two things must know every step before the first change: a dry run, and the check that
+// administrators can still log in.
 type plan struct {
 	// journal records the restarts that the changes will require.
 	journal []drift.Step
@@ -22,8 +23,9 @@ type plan struct {
 	afterRestart stage // empty unless the list has a resource of type restart
 }
 
-// A stage holds the resources before or after the restart. Before the restart, it starts at the first resource with
-// drift. After the restart, it includes resources without drift from the start, because the restart may affect them.
+// A stage holds the resources that are applied before the services restart, or those that are applied afterwards. The
+// first stage skips the leading resources that have no drift. The second stage includes them, because the restart may
+// affect them.
 type stage struct {
 	resources []plannedResource
 	verify    *drift.Step // nil for the short form, and if the stage was not planned
@@ -152,9 +154,9 @@ func (r *Run) planStage(ctx context.Context, found drift.Report, first, end int)
 	return s, nil
 }
 
-// resourceStep turns the step that a handler has planned into the step that applies the resource. In a list, the new
-// step is named after the resource, and calls Run.ensure. In the short form, the step keeps its text and calls the
-// handler directly.
+// resourceStep turns the step that a handler has planned into the step that applies the resource. With spec.resources,
+// the new step is named after the resource, and calls Run.ensure. With a single resource in spec.type, the step keeps
+// its text and calls the handler directly.
 func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
 	ensure := step.Do
 
@@ -214,8 +216,8 @@ func (r *Run) planPruning(ctx context.Context, p *plan, journal *restart.Plan) e
 	return nil
 }
 
-// asChange gives a step the Field that all changes of the run share, so that a failure of the step skips all later
-// steps. It also makes the step notify the claims registry when it has changed the host.
+// asChange marks a step as a change to the host. All such steps share one Field, so if one fails, the later ones are
+// skipped. The step also notifies the claims registry when it has changed the host.
 func (r *Run) asChange(step drift.Step) drift.Step {
 	do := step.Do
 

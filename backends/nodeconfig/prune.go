@@ -22,9 +22,9 @@ import (
 
 // prunes reports whether an entry that is no longer declared is to be pruned.
 //
-// An entry is not pruned if it may belong to a resource whose when is false. A when that asks about the host may be
-// false only because the resource was applied. Pruning would make it true again, and the runs would alternate between
-// applying and pruning.
+// An entry is not pruned if it may belong to a resource whose "when" condition is false. A condition that asks about
+// the host may be false only because the resource was applied. Pruning would make it true again, and the runs would
+// alternate between applying and pruning.
 func (s *inventorySync) prunes(e inventory.Entry) bool {
 	mayDeclare := func(r v1alpha1.Resource) bool { return s.mayDeclare(r, e) }
 	isOpen := e.Kept == "" || e.Pruned
@@ -32,9 +32,9 @@ func (s *inventorySync) prunes(e inventory.Entry) bool {
 	return s.prune && isOpen && !slices.ContainsFunc(s.skipped, mayDeclare)
 }
 
-// mayDeclare reports whether an entry could belong to r, a resource whose when is false. The answer is not exact,
-// because the templates of r are not rendered, and because a default name such as file[2] changes when a resource
-// moves.
+// mayDeclare reports whether an entry could belong to a resource that is skipped because its "when" condition is false.
+// The answer is not exact, for two reasons. The templates of a skipped resource are not rendered, and a default name
+// such as file[2] changes when a resource moves.
 func (s *inventorySync) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
 	if !hasDefaultName(r.Name, r.Type) && baseName(r.Name) == baseName(e.Resource) {
 		return true
@@ -146,7 +146,8 @@ func (p pruner) belongTogether(a, b inventory.Entry) bool {
 	return handler.HasStates(h) && a.PruneTogether && b.PruneTogether && a.Handler == b.Handler && slices.Equal(a.Files, b.Files)
 }
 
-// plan returns the step that prunes a group. followsPruning is set if another group is pruned before this one.
+// plan returns the step that prunes a group of entries. Pass true for followsPruning if another group is pruned before
+// this one.
 func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPruning bool) (drift.Step, error) {
 	h, _ := p.inv.applier.env.Handlers.Lookup(group[0].Handler)
 
@@ -214,9 +215,9 @@ func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPrunin
 	}, nil
 }
 
-// titleOf returns the title for a pruning step that keeps some of its objects, or "" if it keeps none. The decisions
-// are made before any step runs. An account that is still in use may therefore be freed by earlier pruning, and the
-// title allows for that.
+// titleOf returns the title for a pruning step that leaves some of its objects on the host, or "" if it leaves none.
+// The decisions are made before any step runs, so an earlier pruning step may still free an account that is now in use.
+// The title then says "unless it is still in use".
 func titleOf(decisions []decision, followsPruning bool) string {
 	var pruned, kept []string
 
@@ -273,8 +274,8 @@ func (p pruner) try(ctx context.Context, e inventory.Entry, effects []drift.Effe
 	return nil
 }
 
-// A LossError reports that pruning was refused because it would destroy data, such as a user's password, although the
-// object may only have moved to a NodeConfig that was not given.
+// A LossError reports that pruning was refused because it would destroy data, such as a user's password. The object may
+// still be wanted: it may have moved to a NodeConfig that was not passed to this command.
 type LossError struct {
 	Label    string
 	Loss     string   // see handler.Preview
@@ -310,8 +311,8 @@ func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decisio
 	return decisions, preview, err
 }
 
-// decide returns a decision for each entry, and the NodeConfigs in owners.notGiven. It fails unless the claims of all
-// NodeConfigs are known.
+// decide returns what pruning would do with each entry. It also returns the NodeConfigs that are known only from the
+// inventory, because their documents were not given. It fails unless the claims of all NodeConfigs are known.
 func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []decision, notGiven []string, err error) {
 	d, err := p.inv.decider()
 	if err != nil {
@@ -337,9 +338,10 @@ func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []deci
 	return all, d.owners.notGiven, nil
 }
 
-// configuresKeptPackage reports whether e may protect a service that pruning cannot remove, for example with a
-// password. That is so if e is a file that a service reads, and the packages that were declared before e must stay
-// because other packages need them. A file that grants access is always pruned.
+// configuresKeptPackage reports whether an entry may configure a service that pruning cannot remove. Pruning the entry
+// could leave that service running unprotected, for example without its password. It returns true if the entry is a
+// file that a service reads, and the packages declared before the entry must stay because other packages need them. A
+// file that grants access is always pruned.
 func (p pruner) configuresKeptPackage(ctx context.Context, d decider, e inventory.Entry) bool {
 	if file := e.Claim.Location(); file == "" || len(e.Units.All()) == 0 || accounts.IsAccessFile(file) {
 		return false

@@ -116,8 +116,8 @@ func runPrune(ctx context.Context, env plugin.Env, s *pruneSettings) (err error)
 	return errors.Join(pruneErr, err)
 }
 
-// locked takes the host lock, reads the list of the named NodeConfig again, and calls f with it. It does nothing if the
-// list no longer exists.
+// locked takes the host lock, reads the inventory list of the named NodeConfig again, and passes it to the callback. It
+// does nothing if the list no longer exists.
 func (a *Applier) locked(ctx context.Context, change *transaction.Transaction, name string, f func(*inventory.List) error) error {
 	unlock, err := change.Lock(ctx)
 	if err != nil {

@@ -57,8 +57,8 @@ func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) 
 	return &resolved
 }
 
-// exclude completes a Config whose selector does not match the node, by dropping its claims. If the NodeConfig asks for
-// pruning and has a list on the host, the Config prunes that list. a may be nil.
+// exclude drops the claims of a Config whose selector does not match the node. If the NodeConfig asks for pruning and
+// was applied to this host before, the Config then prunes its objects. The Applier may be nil.
 func (c *Config) exclude(a *Applier) error {
 	c.claims = nil
 	c.partial = false
@@ -212,7 +212,7 @@ func (rd *renderer) fail(err error) {
 	}
 }
 
-// condition evaluates When, and reports whether the resource applies to this node.
+// condition evaluates the resource's "when" template, and reports whether the resource applies to this node.
 func (rd *renderer) condition(run *template.Run) bool {
 	if rd.When == "" {
 		return true
@@ -350,7 +350,7 @@ func (rd *renderer) validate(h handler.Handler) {
 	}
 }
 
-// checkExposure rejects Secrets in the parameters that plans and messages show. shown holds the parameters with the
+// checkExposure rejects Secret data in the parameters that appear in plans and messages. Pass the parameters with the
 // unrendered templates in place of the secret values.
 func (rd *renderer) checkExposure(d handler.Describer, shown map[string]string) {
 	for _, p := range d.Params() {

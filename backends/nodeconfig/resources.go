@@ -11,7 +11,7 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// skipped reports whether the when of a rendered resource is false.
+// skipped reports whether the "when" condition of a rendered resource is false.
 func skipped(r v1alpha1.Resource) bool { return r.When == "false" }
 
 func hasTemplates(params map[string]string) bool {
@@ -129,8 +129,9 @@ func checkRelations(problems *document.Problems, spec describedSpec) {
 	}
 }
 
-// checkBarriers validates the resources of type restart. There may be only one, in spec.resources and without when or
-// items, and the NodeConfig must have units to restart.
+// checkBarriers validates the resources of type restart, which mark the point at which services restart. There may be
+// only one. It must be in spec.resources, and must not set "when" or "items". The NodeConfig must have units to
+// restart.
 func checkBarriers(problems *document.Problems, spec describedSpec) {
 	seen := false
 

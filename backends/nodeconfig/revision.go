@@ -55,7 +55,7 @@ type storedResource struct {
 	When   []byte            `json:"when,omitempty"`
 }
 
-// content returns the part of c that a Revision stores. spec is the unpacked spec of c.
+// content returns the part of the Config that a Revision stores. Pass the result of Unpack.
 func (c *Config) content(spec v1alpha1.NodeConfigSpec) revisionContent {
 	content := revisionContent{
 		Type:            spec.Type,
@@ -183,8 +183,8 @@ func revisionID(uid types.UID, r *v1alpha1.Rollout, inputs string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// At returns a copy of c that applies the stored revision r instead of its own spec. The copy keeps the identity and
-// the claims of c, and is valid even if c is not.
+// At returns a copy of the Config that applies a stored revision instead of its own spec. The copy keeps the identity
+// and the claims of the original, and is valid even if the original is not.
 func (c *Config) At(r *Revision) (*Config, error) {
 	content := r.Content
 
@@ -213,8 +213,8 @@ func (c *Config) At(r *Revision) (*Config, error) {
 	return &at, nil
 }
 
-// Retaining returns a copy of c that also holds the claims of r, an older revision that is still enforced on the host.
-// r may be nil.
+// Retaining returns a copy of the Config that also holds the claims of an older revision, which is still enforced on
+// the host. The revision may be nil.
 func (c *Config) Retaining(r *Revision, handlers *plugin.Registry[handler.Handler]) *Config {
 	if r == nil || len(r.Claims) == 0 || slices.Equal(r.Claims, c.claims) {
 		return c
@@ -239,14 +239,14 @@ func (c *Config) Retaining(r *Revision, handlers *plugin.Registry[handler.Handle
 // Sensitive reports whether a resolved Config may hold secrets.
 func (c *Config) Sensitive() bool { return c.sensitive }
 
-// Journals returns the files in which a run of a NodeConfig records unfinished work: the restart journal and the
-// triggers.
+// Journals returns the files in which a run of a NodeConfig records unfinished work. One lists the pending service
+// restarts, and the other the resources that must run because a watched resource has changed.
 func Journals(name string) []string {
 	return []string{path.Join(JournalDir, FileName(name)), path.Join(triggerDir, FileName(name))}
 }
 
-// checkRollout rejects, in a NodeConfig with spec.rollout, the resources that could change a host without a new
-// revision, such as a package at the latest version.
+// checkRollout validates a NodeConfig that has spec.rollout. It rejects resources that could change a host without a
+// new revision, such as a package at the latest version.
 func checkRollout(problems *document.Problems, spec describedSpec) {
 	if spec.Rollout == nil {
 		return

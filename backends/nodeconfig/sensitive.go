@@ -15,8 +15,9 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// sensitive wraps the target of each resource of a sensitive NodeConfig, and redacts any secret that the handler leaks
-// into fields, steps or errors. It is a wrapper so that no caller can reach the handler without passing the filter.
+// sensitive wraps the target of each resource in a NodeConfig that may hold secrets. It redacts any secret that the
+// handler leaks into fields, steps or errors. It is a wrapper so that no caller can reach the handler without passing
+// the filter.
 type sensitive struct {
 	drift.Planner
 	redactor
@@ -48,8 +49,8 @@ func (s sensitive) Texts(ctx context.Context) drift.Texts {
 	return drift.Texts{Withheld: drift.TextsOf(ctx, s.Planner).Withheld}
 }
 
-// state returns a redacted copy of a state. The fields whose paths are in secret get values that can be compared but
-// not printed.
+// state returns a redacted copy of a state. The map holds the paths of the secret fields. Those fields get values that
+// can be compared but not printed.
 func (s sensitive) state(state drift.State, secret map[string]bool) drift.State {
 	shown := make(drift.State, len(state))
 	for i, field := range state {

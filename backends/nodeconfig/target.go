@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// Target returns the Run for a NodeConfig with the rendered content c. If c is invalid or in conflict according to
-// a.Claims, the Run always fails.
+// Target returns the Run that applies a rendered NodeConfig. The Run always fails if the NodeConfig is invalid, or if
+// it has lost a conflict with another one in Applier.Claims.
 func (a *Applier) Target(id string, c *Config) *Run {
 	r := &Run{id: id, applier: a, config: c}
 	r.unresolved = r.resolve()
@@ -99,8 +99,8 @@ func (r *Run) resolveResources(spec v1alpha1.NodeConfigSpec) (files []string, _ 
 	return files, nil
 }
 
-// resolveRestarts sets r.restarts. files are the files that the resources write before the restart. The units and the
-// files of the objects to prune are included too.
+// resolveRestarts works out which services the run may restart, and sets r.restarts. Pass the files that the resources
+// write before the restart. It adds the units and the files of the objects that are to be pruned.
 func (r *Run) resolveRestarts(spec v1alpha1.NodeConfigSpec, files []string) {
 	pending := r.applier.pending(r.id, FileName(r.config.Name), r.config.sensitive)
 	pending.DeclaresReload = len(spec.Reload) > 0 && slices.ContainsFunc(r.resources, (*resource).setsExecReload)
@@ -122,7 +122,7 @@ func (r *Run) resolveRestarts(spec v1alpha1.NodeConfigSpec, files []string) {
 	}
 }
 
-// A resource is one entry of spec.resources, or the only resource of the short form.
+// A resource is one entry of spec.resources, or the single resource that spec.type and spec.params describe.
 type resource struct {
 	run       *Run
 	name      string // empty in the short form
@@ -192,8 +192,8 @@ func (r *Run) newResource(entry describedResource) *resource {
 	return res
 }
 
-// targetIf returns the resource's target, with handler.Request.Triggered set to triggered. For a sensitive NodeConfig,
-// the target redacts secrets.
+// targetIf returns the resource's target. Pass true if a resource that it watches has changed; see
+// handler.Request.Triggered. If the NodeConfig may hold secrets, the target redacts them.
 func (r *resource) targetIf(triggered bool) drift.Planner {
 	if !triggered && r.target != nil {
 		return r.target

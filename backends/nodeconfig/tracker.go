@@ -90,8 +90,8 @@ func (s *inventorySync) change(ctx context.Context, req handler.Request, o objec
 	})
 }
 
-// failure returns the inventory's error if that must stop the change, which is only the case if the NodeConfig asks for
-// pruning. Otherwise Done reports the error as a note.
+// failure returns the error from updating the inventory, but only if the NodeConfig asks for pruning. That error then
+// stops the change. Without pruning, the change continues and Done reports the error as a note.
 func (t *tracking) failure() error {
 	if t.inv.prune {
 		return t.inv.tolerate(t.err)
@@ -126,8 +126,9 @@ func (t *tracking) Done(ctx context.Context, changed bool, failure error) error 
 	return t.inv.tolerate(t.err)
 }
 
-// HasOutdatedRecords implements drift.Reconciler. It reports whether the stored list differs from the list after a
-// successful run. If it does not, Run.record will not write the list, so the note about orphaned objects is given here.
+// HasOutdatedRecords implements drift.Reconciler. It reports whether a successful run would change the stored inventory
+// list. If not, it also tells the user about orphaned objects. Run.record normally does that, but only when it writes
+// the list.
 func (r *Run) HasOutdatedRecords(ctx context.Context) bool {
 	s := r.inventory
 	if r.unresolved != nil || s.loadErr != nil {

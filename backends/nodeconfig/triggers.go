@@ -15,8 +15,8 @@ import (
 // triggerDir holds the triggers of all NodeConfigs, below the host's root.
 const triggerDir = "/var/lib/keel/triggers"
 
-// triggers is the durable list of a NodeConfig's resources that must run because a resource
-// that they watch has changed. It is written before the change, so a crash cannot lose a run.
+// triggers is the on-disk list of resources that still have to run because a watched resource has changed. Each
+// NodeConfig has its own list. The list is written before the change, so a crash cannot lose a run.
 type triggers struct {
 	tree      *host.Tree
 	path      string
@@ -83,9 +83,9 @@ func (t triggers) fire(ctx context.Context, watched string) error {
 	return t.save(ctx, union(pending, followers))
 }
 
-// settle updates the triggers after the named resource was reconciled. pending is the list from before that. If the
-// resource has not changed, settle withdraws the triggers that were fired for it. If it has succeeded, the resource
-// itself is no longer pending.
+// settle updates the list after the named resource was reconciled. Pass the names that were pending before that. The
+// resource's watchers stay pending only if the resource has changed, or if they were pending already. If the resource
+// has succeeded, it is no longer pending itself.
 func (t triggers) settle(ctx context.Context, name string, pending []string, result drift.Result) error {
 	followers := t.followers(name)
 

@@ -153,8 +153,9 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 	return run.finish(ctx)
 }
 
-// recordPass stores the outcome for keel status, if the documents came from a folder and may concern this host. A
-// folder declares the state of the host, whereas a single file may be an experiment that the user has given up.
+// recordPass stores the outcome for keel status, if the documents came from a folder and may concern this host. Only a
+// folder is taken to declare the state of the host. A single file may be just an experiment, so its outcome is not
+// stored.
 func (run *applyRun) recordPass(ctx context.Context, docs []document) {
 	at := slices.IndexFunc(docs, func(d document) bool { return d.doc.Folder != "" })
 	if at < 0 || run.tree == nil || run.DryRun {

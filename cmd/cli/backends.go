@@ -18,7 +18,7 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// candidate is one backend's implementation of a command.
+// candidate is one backend's implementation of a command that several backends may offer.
 type candidate struct {
 	backend string
 	title   string
@@ -168,7 +168,7 @@ func (a *app) commandEnv(log *slog.Logger, settings any) (plugin.Env, error) {
 	return a.withHost(env, config.RootFlag(settings, root), root, execMode, false)
 }
 
-// useLine returns the usage line of a command with the given plugin.Command.Args.
+// useLine returns the usage line of a command from its name and its plugin.Command.Args.
 func useLine(name, args string) string {
 	switch {
 	case args == "":
@@ -180,9 +180,9 @@ func useLine(name, args string) string {
 	}
 }
 
-// checkArgs returns the validator for a command's positional arguments. description is plugin.Command.Args. If it is
-// empty, the command accepts no arguments. The argument "-" is only accepted if the description offers it, as in
-// "FILE|-".
+// checkArgs returns the validator for a command's positional arguments. The description is the command's
+// plugin.Command.Args. If it is empty, the command accepts no arguments. The argument "-" is only accepted if the
+// description offers it, as in "FILE|-".
 func checkArgs(description string) cobra.PositionalArgs {
 	if description == "" {
 		return noArgs
@@ -243,8 +243,9 @@ func defaultBackend(candidates []candidate) string {
 	return candidates[0].backend
 }
 
-// selectBackend returns the implementation that --backend selects. Without that flag, it returns the implied backend or
-// else the default. After an error it still returns a candidate, so that --help works.
+// selectBackend returns the implementation that --backend selects. Without that flag, it returns the backend that
+// impliedBackend infers, or the default backend if none is inferred. After an error it still returns a candidate, so
+// that --help works.
 func (a *app) selectBackend(candidates []candidate) (candidate, error) {
 	defaultName := defaultBackend(candidates)
 	if defaultName == "" {
@@ -321,7 +322,7 @@ func flagsInEnvironment(command string) (flags []string) {
 	return flags
 }
 
-// hasFlag reports whether arg, such as --socket=PATH, is a long flag of this candidate's command.
+// hasFlag reports whether an argument, such as --socket=PATH, is a long flag of this candidate's command.
 func (c candidate) hasFlag(arg string) bool {
 	name, isFlag := strings.CutPrefix(arg, "--")
 	name, _, _ = strings.Cut(name, "=")

@@ -209,8 +209,8 @@ func subcommands(cmd *cobra.Command) []string {
 	return names
 }
 
-// withSettings adds a flag to cmd for each field of the settings structs, and makes cmd call run. Before the call, it
-// fills the structs from the given section of the settings file, the environment and the flags.
+// withSettings adds a flag to cmd for each field of the settings structs, and makes cmd call the given function. Before
+// the call, it fills the structs from the given section of the settings file, the environment and the flags.
 func (a *app) withSettings(
 	cmd *cobra.Command,
 	section string,
@@ -238,7 +238,8 @@ func (a *app) withSettings(
 // section returns the name of a subcommand's section in the settings file, such as "spec-apply" for "spec apply".
 func section(name string) string { return strings.ReplaceAll(name, " ", "-") }
 
-// load resolves the settings of cmd, and records the requested output format and the bindings in a.
+// load resolves the settings of cmd, and records the requested output format and the settings that every document must
+// honor (see config.Binding).
 func (a *app) load(ctx context.Context, cmd *cobra.Command, section string, settings []config.Setting) error {
 	loader := config.Loader{Log: a.log()}
 	err := loader.Load(ctx, cmd, section, settings)

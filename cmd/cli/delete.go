@@ -69,7 +69,7 @@ type deleter struct {
 	settings map[string]any // the settings of each kind, by name
 }
 
-// declaredObjects returns the objects that the documents in files declare.
+// declaredObjects returns the objects that the documents in the given files declare.
 func (d deleter) declaredObjects(ctx context.Context, files []string) ([]object, error) {
 	docs, err := d.app.documents().read(ctx, files)
 	if err != nil {
@@ -111,8 +111,8 @@ func (d deleter) namedObjects(ctx context.Context, args []string) ([]object, err
 	return objects, nil
 }
 
-// findObject searches all kinds for the object with a name, and fails if more than one kind has such an object. It also
-// fails if a query fails, because that kind could have a second object with the name.
+// findObject searches all kinds for the object with the given name, and fails if more than one kind has such an object.
+// It also fails if a query fails, because that kind could have a second object with the name.
 func (d deleter) findObject(ctx context.Context, name string) (object, error) {
 	env := d.app.env(d.app.log())
 	var found []object

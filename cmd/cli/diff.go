@@ -80,8 +80,8 @@ with -f does not exist, the exit code is always 2.`,
 	}, append([]any{s}, structs...)...)
 }
 
-// diff runs keel diff. It compares the documents, or else the instance spec, with the observed state, and prints the
-// result.
+// diff runs keel diff. It compares the given documents with the observed state, and prints the result. If no documents
+// are given, it compares the instance spec.
 func (a *app) diff(ctx context.Context, s *diffSettings) error {
 	env, err := a.withHost(a.env(a.log()), "root", s.Root, s.ExecMode, true)
 	if err != nil {

@@ -185,7 +185,7 @@ func (r documentReader) openDirectory(ctx context.Context, name, absolute string
 	return slices.Concat(found...), ctx.Err()
 }
 
-// readSpec reads path as an instance spec. It returns nil if the file does not exist.
+// readSpec reads a file as an instance spec. It returns nil if the file does not exist.
 func (r documentReader) readSpec(ctx context.Context, path string) ([]document, error) {
 	if _, err := r.kinds.Lookup(instanceKind); err != nil {
 		return nil, usagef("no documents specified: use -f")
@@ -241,15 +241,16 @@ func (k documentKinds) of(d document) (plugin.Kind, error) {
 	return k.Lookup(d.kind)
 }
 
-// batch holds the documents of one kind. indexes contains their positions in the input.
+// batch holds the documents of one kind, and their positions in the input.
 type batch struct {
 	kind    plugin.Kind
 	docs    []plugin.Doc
 	indexes []int
 }
 
-// validate validates the documents of a batch. The list has one entry for each document, which is nil if the document
-// is valid. The second result is an error if the validation itself failed, for example because ctx was cancelled.
+// validate validates the documents of a batch. The returned list has one entry for each document, which is nil if the
+// document is valid. The second result is an error if the validation itself failed, for example because ctx was
+// cancelled.
 func (b batch) validate(ctx context.Context, env plugin.Env) ([]error, error) {
 	errs, err := localfile.Await(ctx, func() ([]error, error) {
 		return b.kind.Validate(ctx, env, b.docs), ctx.Err()
@@ -301,8 +302,8 @@ func split(source string, data []byte) ([]document, error) {
 	return docs, nil
 }
 
-// detectKind returns a document in which only the kind is set, or the error if v has no valid kind. A mapping with
-// "version: 1" and without a kind is an Instance.
+// detectKind finds the kind of a parsed value. In the returned document, only the kind is set, or only the error if
+// there is no valid kind. A mapping with "version: 1" and without a kind is an Instance.
 func detectKind(v *apidoc.Value) document {
 	if v.Kind != apidoc.Mapping {
 		return document{err: fmt.Errorf("line %d: top level must be a mapping", v.Line), code: report.ExitUnreadable}

@@ -57,8 +57,9 @@ func (a *app) env(log *slog.Logger) plugin.Env {
 	}
 }
 
-// withHost returns env with access to the host whose file system is at root. flag is the name of the flag that has set
-// root, for error messages. If readOnly is set, only commands that are marked as queries may run.
+// withHost returns a copy of an Env with access to the host at the given root directory. The flag argument names the
+// flag that has set that directory, for error messages. If readOnly is set, only commands that are marked as queries
+// may run.
 func (a *app) withHost(env plugin.Env, flag, root, execMode string, readOnly bool) (plugin.Env, error) {
 	if root == "" {
 		return env, usagef("--%s is empty: specify the host's root directory, or /", flag)

@@ -45,7 +45,7 @@ func isSilent(err error) bool {
 	return errors.As(err, &exit) && exit.Err == nil
 }
 
-// exitWith adds an exit code to err; nil stays nil.
+// exitWith adds an exit code to an error. It returns nil if the error is nil.
 func exitWith(code int, err error) error {
 	if err == nil {
 		return nil

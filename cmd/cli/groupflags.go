@@ -10,9 +10,9 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// withLongGroupFlags returns args with the short flags between a group and its subcommand replaced by their long forms.
-// For example, keel compose -f FILE up becomes keel compose --file FILE up. This is necessary because cobra passes all
-// flags to the subcommand, where the same letter may mean something else.
+// withLongGroupFlags rewrites a command line. It replaces each short flag between a command group and its subcommand
+// with the long form. For example, keel compose -f FILE up becomes keel compose --file FILE up. This is necessary
+// because cobra passes all flags to the subcommand, where the same letter may mean something else.
 func withLongGroupFlags(root *cobra.Command, backends []plugin.Backend, args []string) []string {
 	cmd, _, err := root.Find(args)
 	if err != nil || !cmd.HasParent() {

@@ -39,8 +39,8 @@ func addFormatFlag(cmd *cobra.Command) *formatFlag {
 	return &format
 }
 
-// listing makes cmd call list and print the result. It prints the rows as a table, or the entries as JSON if the user
-// gives -o json.
+// listing makes a command call the given list function and print the result. It prints the rows as a table, or the
+// entries as JSON if the user gives -o json.
 func (a *app) listing(cmd *cobra.Command, list func() (entries any, rows [][]string)) *cobra.Command {
 	format := addFormatFlag(cmd)
 

@@ -90,8 +90,8 @@ Use -o yaml or -o json to print the complete objects.`,
 	return a.withSettings(cmd, "get", run, append([]any{s}, structs...)...)
 }
 
-// find looks for the object with a name in each kind that has documents, and returns the first match. It skips a kind
-// whose query fails, as the query for Services does on a single host.
+// find looks for the object with the given name in each kind that has documents, and returns the first match. It skips
+// a kind whose query fails, as the query for Services does on a single host.
 func (o objectKinds) find(
 	ctx context.Context, env plugin.Env, kindSettings map[string]any, name string,
 ) (found plugin.Listing, exists bool) {
@@ -110,8 +110,8 @@ func (o objectKinds) find(
 	return plugin.Listing{}, false
 }
 
-// printListing prints the result of keel get as YAML, as JSON or as a table. Only the format wide includes the columns
-// in found.Wide.
+// printListing prints the result of keel get as YAML, as JSON or as a table. Only -o wide includes the columns in
+// found.Wide.
 func (a *app) printListing(found plugin.Listing, form string) error {
 	switch form {
 	case formatYAML:
@@ -160,8 +160,9 @@ func hasName(name string) func(plugin.Kind) bool {
 	}
 }
 
-// parse parses the arguments [KIND] [NAME...], and returns the kind and the first name. The default kind is o[0], so o
-// must not be empty. A single argument that is not a kind is taken as the name of an object of the default kind.
+// parse parses the arguments [KIND] [NAME...], and returns the kind and the first name. The default kind is the first
+// in the list, so the list must not be empty. A single argument that is not a kind is taken as the name of an object of
+// the default kind.
 func (o objectKinds) parse(args []string) (kind plugin.Kind, name string, err error) {
 	if len(args) == 0 {
 		return o[0], "", nil
@@ -198,7 +199,7 @@ func splitRefs(args []string) []string {
 	return split
 }
 
-// declared returns the objects that documents declare.
+// declared returns the objects that the given documents declare.
 func (o objectKinds) declared(docs []document) []object {
 	objects := make([]object, len(docs))
 
@@ -264,8 +265,8 @@ func (a *app) completeObjects(kinds objectKinds, settings map[string]any, struct
 // completionTimeout bounds the requests made for shell completion.
 const completionTimeout = 2 * time.Second
 
-// completion returns a shell completion function that offers the values from find, and no file names. The function
-// loads the command's settings into structs before it calls find.
+// completion returns a shell completion function that offers the values from the given callback, and no file names.
+// Before it runs the callback, the function loads the command's settings into the given structs.
 func (a *app) completion(find func(ctx context.Context, args []string) []string, structs ...any) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)

@@ -188,8 +188,8 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 	b.report(ctx, r)
 }
 
-// report records the final result of a target. If the target was refused because of a lockout, report postpones it for
-// one more try instead.
+// report records the final result of a target. If the target was refused because it could lock the user out of the
+// host, it is first postponed for one more try.
 func (b *batchRun) report(ctx context.Context, r drift.Result) {
 	t := b.all[r.Target]
 
@@ -256,8 +256,8 @@ func (b *batchRun) rejectReadOnly(r drift.Result) drift.Result {
 	return r
 }
 
-// notStarted records a target that was skipped because of a shutdown signal. If the target was blocked, reason says
-// why, and the target is recorded as failed.
+// notStarted records a target that was skipped because of a shutdown signal. If the target was waiting for something,
+// the caller passes the reason, and the target is recorded as failed.
 func (run *applyRun) notStarted(id, reason string) {
 	if reason != "" {
 		run.results.Add(drift.Result{Target: id, Err: fmt.Errorf("interrupted while waiting: %s", reason)})

@@ -114,8 +114,8 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 	return silentExit(code)
 }
 
-// validateDocuments lets each kind validate its documents, and stores the errors in docs. kindSettings holds the
-// settings of each kind, by name.
+// validateDocuments lets each kind validate its documents, and stores the errors in the documents. The last argument
+// holds the settings of each kind, by name.
 func (a *app) validateDocuments(ctx context.Context, docs []document, kindSettings map[string]any) error {
 	env := a.env(a.log())
 	env.Note = a.warn

@@ -65,7 +65,8 @@ type Files interface {
 	Read(path string, max int64) ([]byte, error)
 }
 
-// Load reads the source's file from each directory in which it exists. It returns an error if it exists in none.
+// Load reads the passwd or group file from each directory that has one. It returns an error if no directory has the
+// file.
 func (s Source) Load(files Files) (List, error) {
 	var names, texts []string
 	var missing error
@@ -171,8 +172,8 @@ func (l List) Entries() iter.Seq[[]string] {
 	}
 }
 
-// Compat reports whether there are NIS compat lines, which include accounts of another
-// source.
+// Compat reports whether the list has NIS compat lines, such as "+@staff". These lines import accounts from a directory
+// service.
 func (l List) Compat() bool {
 	return strings.HasPrefix(l.text, "+") || strings.Contains(l.text, "\n+")
 }
@@ -211,8 +212,8 @@ var (
 	groupLine = regexp.MustCompile(`^[\w.$][\w.$@-]*:[^:]*:[0-9]+:[\t -9;-~]*$`)
 )
 
-// Irregular returns the user names that occur in malformed lines. libc versions differ in how they read those lines, so
-// Entries may be wrong about these users. A group line that is commented out is treated as malformed, because
+// Irregular returns the user names that occur in malformed lines. Versions of libc differ in how they read those lines,
+// so Entries may be wrong about these users. A group line that is commented out is treated as malformed, because
 // initgroups(3) in glibc 2.36 still grants that group.
 func (l List) Irregular() map[string]bool {
 	names := map[string]bool{}

@@ -26,10 +26,10 @@ var (
 // IsAccessFile reports whether a file lists who may log in or become root, such as sudoers.
 func IsAccessFile(file string) bool { return grantingFile.MatchString(file) }
 
-// Grants reports whether changing the text of a file from current to next may give someone access or privileges. That
-// is the case if next adds a line to a file such as sudoers, adds a setting such as AllowUsers to sshd_config, or
-// removes a setting such as DenyUsers. A new public SSH key is a grant in any file, because sshd can be configured to
-// read any file.
+// Grants reports whether replacing the text of a file may give someone access or privileges. That is the case if the
+// new text adds a line to a file such as sudoers. In sshd_config, it is the case if the new text adds a setting such as
+// AllowUsers, or removes one such as DenyUsers. A new public SSH key is a grant in any file, because sshd can be
+// configured to read any file.
 func Grants(file, current, next string) bool {
 	present := map[string]bool{}
 	for line := range strings.Lines(current) {
@@ -64,7 +64,7 @@ func lineGrants(file, line string) bool {
 	return IsAccessFile(file) || opensSSHD || (isKey && key.Complete())
 }
 
-// hasLineBeginning reports whether a line of text begins with the whole words of start.
+// hasLineBeginning reports whether any line of a text begins with the given words. Only whole words match.
 func hasLineBeginning(text, start string) bool {
 	want := strings.Fields(start)
 

@@ -7,15 +7,16 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// InHome splits a path that begins in a user's home directory. For "~deploy/.ssh", it returns "deploy" and ".ssh". ok
-// is false for any other form of path.
+// InHome splits a path that begins in a user's home directory. For "~deploy/.ssh", it returns "deploy" and ".ssh". The
+// result ok is false for any other form of path.
 func InHome(name string) (user, rest string, ok bool) {
 	user, rest, ok = strings.Cut(strings.TrimPrefix(name, "~"), "/")
 	return user, rest, ok && user != "" && name[0] == '~'
 }
 
 // Home returns the home directory of a user. For a user who does not exist yet, it returns the directory that useradd
-// would choose. If files is nil, or together with an error, it returns the usual directory: /home/USER, or /root.
+// would choose. If the files argument is nil, it returns the usual directory: /home/USER, or /root. It also returns
+// that directory with any error.
 func Home(files *host.View, user string) (home string, err error) {
 	home = path.Join("/home", user)
 	if user == "root" {

@@ -22,8 +22,8 @@ type Key struct {
 
 var keyKind = regexp.MustCompile(`^(ssh|rsa-sha2|ecdsa|sk-ssh|sk-ecdsa|webauthn-sk)-[A-Za-z0-9@.-]+$`)
 
-// ParseKey parses a line of authorized_keys as sshd does, so options may contain whitespace inside quotes. ok is false
-// if the line has no key type followed by a key.
+// ParseKey parses a line of authorized_keys as sshd does, so options may contain whitespace inside quotes. The result
+// ok is false if the line has no key type followed by a key.
 func ParseKey(line string) (k Key, ok bool) {
 	k.Line = strings.TrimLeft(strings.TrimRight(line, " \t\r\n"), " \t")
 
@@ -140,8 +140,8 @@ func (k Key) ValidOptions() bool {
 // so accepts February 31.
 var expiryTime = regexp.MustCompile(`^\d{4}(0[1-9]|1[0-2])(0[1-9]|[12]\d|3[01])(([01]\d|2[0-3])[0-5]\d([0-5]\d|6[01])?)?z?$`)
 
-// validOptionValue reports whether sshd accepts the value of an option that keyOption has matched. name and value must
-// be in lower case.
+// validOptionValue reports whether sshd accepts the value of an option that keyOption has matched. The name and the
+// value must be in lower case.
 func validOptionValue(name, value string) bool {
 	switch name {
 	case "from":
@@ -156,8 +156,8 @@ func validOptionValue(name, value string) bool {
 	return true
 }
 
-// invalidSource reports whether one entry makes sshd reject the whole list of a from option. That happens for an empty
-// entry, and for a network whose prefix length does not fit its address, such as 10.0.0.1/8.
+// invalidSource reports whether one entry makes sshd reject the whole list in a key's from= option. That happens for an
+// empty entry, and for a network whose prefix length does not fit its address, such as 10.0.0.1/8.
 func invalidSource(entry string) bool {
 	entry = strings.TrimPrefix(entry, "!")
 	address, length, _ := strings.Cut(entry, "/")

@@ -18,9 +18,9 @@ func IsComment(line string) bool {
 	return line == "" || line[0] == '#'
 }
 
-// MergeKeys edits the text of an authorized_keys file so that it has exactly the keys in want. It keeps comments, and
-// the lines that already have a wanted key with the wanted options. found describes each key of the original text by
-// its fingerprint.
+// MergeKeys edits the text of an authorized_keys file so that it has exactly the wanted keys. It keeps comments, and
+// the lines that already have a wanted key with the wanted options. The second result describes each key of the
+// original text by its fingerprint.
 func MergeKeys(text string, want []Key) (next string, found []string) {
 	missing := slices.Clone(want)
 	var b strings.Builder

@@ -80,7 +80,7 @@ func shadowPassword(fields []string) Password {
 	return p
 }
 
-// lapse returns Password.Lapses for an entry of shadow(5).
+// lapse returns the time from which the password's age prevents a login (Password.Lapses), given an entry of shadow(5).
 func lapse(fields []string, usable bool) time.Time {
 	changed, ages := seconds(fields[2])
 	maximum, hasMaximum := seconds(fields[4])

@@ -216,9 +216,9 @@ func (s sshdSetting) applies(user string) (possibly, certainly bool) {
 	return true, certainly
 }
 
-// effective returns the arguments of a keyword for a user, or fallback if the keyword is not set. The first value wins,
-// and Match blocks take precedence over global settings. It returns an error if the value cannot be parsed, depends on
-// the connection, or is unset and has no fallback.
+// effective returns the arguments of a keyword for a user, or the fallback if the keyword is not set. The first value
+// wins, and Match blocks take precedence over global settings. It returns an error if the value cannot be parsed,
+// depends on the connection, or is unset and has no fallback.
 func (c SSHDConfig) effective(user, keyword string, fallback ...string) ([]string, error) {
 	var conditional, global [][]string
 	for _, s := range c.settings {

@@ -160,8 +160,8 @@ func parseSSHDArguments(args []string) sshdCommandLine {
 	return line
 }
 
-// StartedWith returns an error if a running sshd has different -f or -o arguments than the service would start it with
-// now. title is the process title of that sshd.
+// StartedWith checks that a running sshd uses the service's current configuration. It reads the -f and -o arguments
+// from the given process title. It returns an error if the service would now start sshd with different ones.
 func (c SSHDConfig) StartedWith(title string) error {
 	title, _, _ = strings.Cut(title, " [listener]")
 	running := parseSSHDArguments(strings.Fields(title))

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// CheckLogin returns an error if sshd's login policy may reject a user who has a valid key. groups must include the
+// CheckLogin returns an error if sshd's login policy may reject a user who has a valid key. The groups must include the
 // primary group. An AllowUsers entry that admits the user only from some hosts, such as alice@10.*, is sufficient.
 func (c SSHDConfig) CheckLogin(user string, uid int, groups []string) error {
 	listsUser := func(patterns []string) bool {
@@ -61,8 +61,8 @@ func (c SSHDConfig) CheckLogin(user string, uid int, groups []string) error {
 }
 
 // candidates returns every value that a keyword can have for a user, depending on the connection. Values in Match
-// blocks replace the global ones. If cumulative is set, repeated settings are combined, as for AllowUsers; otherwise
-// the first wins. A value that cannot be parsed is nil.
+// blocks replace the global ones. If the cumulative argument is true, repeated settings are combined, as for
+// AllowUsers; otherwise the first wins. A value that cannot be parsed is nil.
 func (c SSHDConfig) candidates(user, keyword string, cumulative bool) (values [][]string) {
 	var global, matched []string
 
@@ -142,7 +142,7 @@ func (c SSHDConfig) CheckAccount(user string, password Password, now time.Time) 
 	return nil
 }
 
-// RejectsLocked reports whether users whose password usermod has locked cannot log in with a key either.
+// RejectsLocked reports whether locking a user's password with usermod also makes sshd refuse the user's keys.
 func (c SSHDConfig) RejectsLocked() bool {
 	return !c.isFreeBSD && len(c.settings) > 0 && !strings.EqualFold(cmp.Or(c.Values("UsePAM")...), "yes")
 }
@@ -213,8 +213,9 @@ func (s sshdSetting) forGroups(groups []string) (sshdSetting, bool) {
 	return s, true
 }
 
-// Confines reports whether ForceCommand or ChrootDirectory possibly denies a user a shell on the host, and whether it
-// certainly does. A forced command is not always certain, because it can be a wrapper that starts the shell.
+// Confines reports whether ForceCommand or ChrootDirectory denies a user a shell on the host. The first result is true
+// if that is possible, and the second if it is certain. A forced command can leave a doubt, because it may be a wrapper
+// that starts the shell.
 func (c SSHDConfig) Confines(user string) (possibly, certainly bool) {
 	command, commandErr := c.effective(user, "ForceCommand", "none")
 	root, rootErr := c.effective(user, "ChrootDirectory", "none")

@@ -39,7 +39,7 @@ var (
 	sshdWord = regexp.MustCompile(`(?:[^ \t"']|"[^"]*"|'[^']*')+`)
 )
 
-// splitSSHD returns the keyword and arguments of a line. args is nil if they are unparsable.
+// splitSSHD returns the keyword and arguments of a line. The arguments are nil if they cannot be parsed.
 func splitSSHD(line string) (name string, args []string) {
 	match := sshdLine.FindStringSubmatch(line)
 	if match == nil {

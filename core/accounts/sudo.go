@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Sudoers holds the rules of sudoers(5) that allow every command.
+// Sudoers holds those rules of sudoers(5) that let a user run every command. Other rules are left out.
 type Sudoers struct {
 	rules          []sudoRule
 	aliases        map[string][]string // by kind and name, as in "User_Alias ADMINS"
@@ -170,8 +170,9 @@ func (s Sudoers) isFor(rule sudoRule, user string, groups []string) bool {
 	})
 }
 
-// lists reports whether a sudoers list of users or hosts includes the one that matches recognizes. It expands aliases
-// of the given kind. The last matching item wins, and excludes if it is negated.
+// lists reports whether a sudoers list includes a certain user or host. The callback says whether a single item names
+// that user or host. Aliases of the given kind are expanded. The last matching item decides, and a negated item
+// excludes.
 func (s Sudoers) lists(items []string, aliasKind string, matches func(item string) bool) (listed bool) {
 	names := func(item string) bool { return item == "ALL" || matches(item) }
 

@@ -7,9 +7,9 @@ import (
 	"sync"
 )
 
-// Cache is a Runner that caches the output of queries. Any other command clears the cache, so results are never older
-// than the last change. Identical concurrent queries run once, and errors are not cached. It is safe for concurrent
-// use.
+// Cache is a Runner that caches the output of queries, which are commands that change nothing. Any other command clears
+// the cache, so results are never older than the last change. Identical concurrent queries run once, and errors are not
+// cached. It is safe for concurrent use.
 type Cache struct {
 	next Runner
 

@@ -13,8 +13,8 @@ import (
 const maxPipeSize = 1 << 20
 
 // capture connects pipes to a child that has not started yet, and copies the child's output to stdout and stderr. Call
-// finish once the child has exited, or has failed to start. finish waits for the remaining output, and reports whether
-// a background process still holds a pipe open.
+// the returned function once the child has exited, or has failed to start. That function waits for the remaining
+// output, and reports whether a background process still holds a pipe open.
 //
 // The copying of os/exec is not used, because it drops the output that it has not read within WaitDelay. A caller could
 // then mistake a truncated list for a complete one.
@@ -102,7 +102,7 @@ func (r pendingReader) Read(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// A drainReader limits the total time spent waiting for data.
+// A drainReader is a reader that limits the total time that all its reads may wait for data.
 type drainReader struct {
 	from *os.File
 	left time.Duration

@@ -65,15 +65,15 @@ func (e *ExitError) Error() string {
 	return text
 }
 
-// DiagnosedError replaces the text of a command's error with the cause that the caller found in the command's output. A
-// status shows only Cause, so Cause must be understandable by itself, and must be the same on every retry.
+// DiagnosedError replaces the text of a command's error with the cause that the caller found in the command's output.
+// Status reports show only Cause, so Cause must be understandable by itself, and must be the same on every retry.
 type DiagnosedError struct {
 	Cause string
 	Err   error
 }
 
-// Diagnosed wraps err in a DiagnosedError. The cause is the last lines of output, followed by summary in parentheses,
-// or only summary if there is no output.
+// Diagnosed wraps err in a DiagnosedError. The cause consists of the last lines of the output, followed by the summary
+// in parentheses. If there is no output, the cause is only the summary.
 func Diagnosed(err error, output, summary string) error {
 	if lines := lastLines(output, maxErrorOutput); lines != "" {
 		summary = lines + " (" + summary + ")"

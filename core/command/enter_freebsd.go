@@ -3,7 +3,7 @@ package command
 // canEnter reports whether this system has namespaces.
 const canEnter = false
 
-// enter returns an error: there are no namespaces.
+// enter always returns an error, because FreeBSD has no namespaces to enter.
 func enter(process string, _ func() error) error {
 	return &EntryError{
 		Into:   "the namespaces of " + process,

@@ -11,7 +11,7 @@ import (
 // canEnter reports whether this system has namespaces.
 const canEnter = true
 
-// A namespace of the host that commands run in.
+// A namespace is one of the Linux namespaces of the host, such as mnt, which Keel enters to run a command.
 type namespace struct {
 	name string // in /proc/PID/ns
 	flag int
@@ -42,9 +42,9 @@ func isIn(process string) bool {
 	return true
 }
 
-// enter calls start in the namespaces of a process, which is given by its directory in /proc. start then opens paths
-// and creates child processes as that process would. It runs on a thread of its own, so other goroutines are not
-// affected. An *EntryError means that start was not called.
+// enter calls a function in the namespaces of a process, which is given by its directory in /proc. The function then
+// opens paths and creates child processes as that process would. It runs on a thread of its own, so other goroutines
+// are not affected. An *EntryError means that the function was not called.
 func enter(process string, start func() error) error {
 	done := make(chan error, 1)
 	go func() {
@@ -64,7 +64,7 @@ func enter(process string, start func() error) error {
 	return <-done
 }
 
-// startInside moves this thread into the namespaces and calls start.
+// startInside moves this thread into the namespaces of a process, and then calls the given function.
 func startInside(process string, start func() error) error {
 	refused := func(name string, err error) error {
 		return &EntryError{Into: "the " + name + " namespace of " + process, Reason: err.Error() + ": " + privileges}

@@ -93,8 +93,8 @@ func (e Exec) run(ctx context.Context, c Cmd) ([]byte, error) {
 	return e.runUntil(ctx, deadline, c)
 }
 
-// runUntil runs c as a child process, and kills the child when deadline is done. deadline is derived from ctx. If ctx
-// is done too, the error reports a cancellation, and otherwise a timeout.
+// runUntil runs c as a child process, and kills the child when the deadline context is done. That context must be
+// derived from ctx. The error reports a cancellation if ctx is done too, and otherwise a timeout.
 func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	// The error is not wrapped, so that callers do not mistake a missing /dev/null for a missing command.
 	null, err := os.Open(os.DevNull)
@@ -159,8 +159,8 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	return result(c, err, stdout, stderr)
 }
 
-// connectOutput connects the child's output to stdout and stderr, as capture does. For a command that starts daemons,
-// it uses a relay instead, which sends all output to stderr.
+// connectOutput connects the child's output to stdout and stderr, as the function capture does. For a command that
+// starts daemons, it uses a helper process instead (see relay), which sends all output to stderr.
 func connectOutput(c Cmd, child *exec.Cmd, stdout, stderr io.Writer) (finish func() (isHeld bool), err error) {
 	if !c.Daemons {
 		return capture(child, stdout, stderr)
@@ -204,7 +204,7 @@ func exitCode(s *os.ProcessState) int {
 }
 
 // prepare returns the child process for c, which inherits neither the environment nor the working directory of this
-// process. start sets the program's path later.
+// process. Exec.start sets the program's path later.
 func prepare(c Cmd) *exec.Cmd {
 	return &exec.Cmd{
 		Args:        c.Argv,
@@ -215,7 +215,7 @@ func prepare(c Cmd) *exec.Cmd {
 	}
 }
 
-// start looks up the program and starts it where e runs commands.
+// start looks up the program, and starts it in the root or namespaces that the Exec is set up for.
 func (e Exec) start(child *exec.Cmd) error {
 	switch {
 	case e.process != "":
@@ -238,8 +238,9 @@ func startHere(child *exec.Cmd) error {
 	return child.Start()
 }
 
-// startInRoot starts the child in a chroot at e.root. If that fails with ENOENT, the system does not say whether the
-// root or the program is missing. So startInRoot checks both first, and does not wrap later errors.
+// startInRoot starts the child in a chroot at e.root. It first checks that the root and the program exist, because
+// ENOENT would not say which of them is missing. It does not wrap later errors, so that callers do not mistake them for
+// a missing program.
 func (e Exec) startInRoot(child *exec.Cmd) error {
 	refused := func(why string) error {
 		return &EntryError{Into: "root " + e.root, Reason: why}
@@ -270,7 +271,7 @@ func (e Exec) startInRoot(child *exec.Cmd) error {
 	return nil
 }
 
-// environment returns the default environment plus added.
+// environment returns the default environment plus the given variables.
 func environment(added []string) []string {
 	return append([]string{"PATH=" + systemPath, "HOME=/", "LANG=C", "LC_ALL=C"}, added...)
 }
@@ -291,9 +292,9 @@ func timeoutError(c Cmd) error {
 	return fmt.Errorf("run %s: timed out after %s: %w", c, timeout(c), context.DeadlineExceeded)
 }
 
-// killWhenDone kills the process group when ctx is done, unless exited is closed first. If grace is positive, the group
-// first gets TERM, and that much time to exit. The returned channel receives whether the group was killed, once no more
-// signals will be sent.
+// killWhenDone kills the process group when ctx is done, unless the exited channel is closed first. If the grace period
+// is positive, the group first gets SIGTERM, and that much time to exit. When no more signals will be sent, the
+// returned channel receives whether the group was killed.
 func killWhenDone(ctx context.Context, group int, grace time.Duration, exited <-chan struct{}) <-chan bool {
 	killed := make(chan bool, 1)
 	go func() {

@@ -25,9 +25,9 @@ func searchPath(env []string) string {
 	return path
 }
 
-// lookPath searches the directories in path for the program name. It searches below root, or below this thread's root
-// if root is empty, and skips relative directories. A name with a slash is used as a path, and its existence is checked
-// only if root is set. The error wraps fs.ErrNotExist only if the command is certainly missing.
+// lookPath searches for a program in the directories of a PATH value, and skips relative directories. It searches below
+// the given root, or below this thread's root if none is given. A name with a slash is used as a path, and is checked
+// for existence only if a root is given. The error wraps fs.ErrNotExist only if the command is certainly missing.
 func lookPath(root, name, path string) (string, error) {
 	if strings.Contains(name, "/") {
 		if root == "" {

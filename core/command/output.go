@@ -2,8 +2,8 @@ package command
 
 import "bytes"
 
-// head is a writer that keeps the first max bytes and discards the rest. When it discards data, it sets over, and calls
-// full unless that is nil.
+// A head is a writer that keeps the first bytes up to a limit, and discards the rest. When it discards data, it sets
+// its over flag and calls its optional full callback.
 type head struct {
 	max  int
 	full func()
@@ -26,7 +26,7 @@ func (h *head) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// tail keeps the last max bytes written to it.
+// A tail is a writer that keeps only the last bytes, up to a limit.
 type tail struct {
 	max  int
 	kept []byte

@@ -17,10 +17,11 @@ const (
 	Nsenter = "nsenter"
 )
 
-// At returns the Runner for the machine at root. mode is auto, direct, chroot or nsenter. Auto means direct for "/",
-// nsenter if PID 1 is visible and its root is this root, and chroot otherwise. Direct is refused unless root is this
-// process's root, and nsenter unless it is the root of PID 1, because a command for one machine must never run on
-// another.
+// At returns the Runner for the machine at the given root. The mode is "auto", "direct", "chroot" or "nsenter". Auto
+// selects direct for "/". It selects nsenter if PID 1 is visible and has the given root, and otherwise chroot.
+//
+// A command for one machine must never run on another. So direct works only for this process's own root, and nsenter
+// only for the root of PID 1.
 //
 // At itself fails only for an unknown mode or an invalid root. If the mode does not work here, such as chroot for a
 // user other than root, each command fails with an *EntryError. So a caller that runs no commands needs no working
@@ -85,7 +86,8 @@ func (r rootRunner) Run(ctx context.Context, c Cmd) ([]byte, error) {
 	return e.Run(ctx, c)
 }
 
-// exec returns the Exec for a clean absolute root, or an *EntryError.
+// exec returns the Exec that runs commands in a root with the given mode. The root must be a clean absolute path. If
+// the mode does not work there, the error is an *EntryError.
 func (p platform) exec(root, mode string) (Exec, error) {
 	refused := func(format string, args ...any) (Exec, error) {
 		return Exec{}, &EntryError{Into: "root " + root, Reason: fmt.Sprintf(format, args...)}
@@ -130,7 +132,7 @@ func (p platform) exec(root, mode string) (Exec, error) {
 	return Exec{root: root}, nil
 }
 
-// sameFile compares device and inode after following symlinks.
+// sameFile reports whether two paths lead to the same device and inode. It follows symlinks.
 func sameFile(a, b string) (bool, error) {
 	one, err := os.Stat(a)
 	if err != nil {

@@ -110,11 +110,12 @@ func unitName(name string) string {
 	return name + ".service"
 }
 
-// unitArgv returns the systemd-run command line for c. systemd enforces the timeout, so the timeout applies even if
-// keel dies.
+// unitArgv returns the systemd-run command line for c. The timeout is enforced by systemd, so it applies even if Keel
+// dies.
 //
-// mark is a unique syslog identifier for the journal entries of this run. Other fields cannot identify them: journald
-// looks those up by unit name, and would also attach them to the backlog of the unit's previous command.
+// The mark argument is a unique syslog identifier, by which Keel finds the journal entries of this run. The unit's own
+// fields would not do: journald looks them up by unit name, so it would also attach them to late output of the unit's
+// previous command.
 func unitArgv(c Cmd, unit, mark string) []string {
 	argv := []string{
 		"systemd-run", "--wait", "--collect", "--unit=" + unit,
@@ -175,8 +176,8 @@ func (t transient) checkIdle(ctx context.Context, c Cmd, unit string) error {
 	return fmt.Errorf("run %s: %w", c, &RunningError{Unit: unit})
 }
 
-// output returns the last lines that the command with this mark wrote to the journal, to explain its failure. It
-// returns "" if the journal cannot be read.
+// output returns the last lines that the command with this syslog identifier wrote to the journal, to explain its
+// failure. It returns "" if the journal cannot be read.
 func (t transient) output(ctx context.Context, mark string) string {
 	// Flush the last lines to the journal. Old versions of journalctl lack --sync.
 	_, _ = t(context.WithoutCancel(ctx), Cmd{Argv: []string{"journalctl", "--sync"}, Query: true, Timeout: syncTimeout})

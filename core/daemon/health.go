@@ -31,8 +31,8 @@ func writeProbe(w http.ResponseWriter, err error) {
 	_, _ = fmt.Fprintln(w, text) // the client may be gone
 }
 
-// Health holds the state that the liveness and readiness probes report. The zero value is neither alive nor ready.
-// Anyone who can reach the server can read its errors. It is safe for concurrent use.
+// Health holds the state that the liveness and readiness probes report. The zero value is neither alive nor ready. The
+// probes show its errors to anyone who can reach the server. It is safe for concurrent use.
 type Health struct {
 	mu     sync.Mutex
 	last   time.Time
@@ -81,8 +81,8 @@ func (h *Health) Alive(now time.Time) error {
 	return nil
 }
 
-// SetReady records whether the agent can manage the node, and the current problem, if any. A reason other than nil
-// fails the readiness probe even if ready is true.
+// SetReady records whether the agent can manage the node, and the current problem, if any. If a problem is given, the
+// readiness probe fails even if the first argument is true.
 func (h *Health) SetReady(ready bool, reason error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -91,8 +91,8 @@ func (h *Health) SetReady(ready bool, reason error) {
 	h.reason = reason
 }
 
-// Ready returns the reason from SetReady, for example that the agent does not know whether its data is current. It also
-// returns an error while the agent cannot manage the node yet.
+// Ready returns nil if the readiness probe should pass. Otherwise it returns the problem that was passed to SetReady,
+// or an error that says that the agent cannot manage the node yet.
 func (h *Health) Ready() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -28,7 +28,7 @@ var ErrAddress = errors.New("invalid address: use :PORT or HOST:PORT, such as :8
 // DefaultMaxConnections is enough for probes and metrics.
 const DefaultMaxConnections = 64
 
-// limits protect a server that everybody in the cluster can reach.
+// limits holds the bounds that protect a server from overload, because everybody in the cluster can reach it.
 type limits struct {
 	header  time.Duration
 	read    time.Duration
@@ -74,8 +74,8 @@ type endpoint struct {
 // New returns a Server without addresses. Call Listen or Add, and then Serve or Close.
 func New(log *slog.Logger) *Server { return &Server{log: log, limits: defaults()} }
 
-// Add serves h on l and takes ownership of l. setting names the listener in logs and errors. Add does not limit
-// connections, so use it only for a listener that untrusted clients cannot reach.
+// Add serves h on l and takes ownership of l. The setting argument names the listener in logs and errors. Add does not
+// limit connections, so use it only for a listener that untrusted clients cannot reach.
 func (s *Server) Add(setting string, l net.Listener, h http.Handler) {
 	s.endpoints = append(s.endpoints, endpoint{setting: setting, listener: l, handler: h})
 }
@@ -228,9 +228,9 @@ func (s *Server) shutDown(ctx context.Context, servers []*http.Server) {
 	stopping.Wait()
 }
 
-// Run serves requests while work runs. The context of work is cancelled when ctx is, or
-// when a listener fails, because a daemon must not keep running without its probes. Run
-// returns once both have stopped.
+// Run serves requests while the given function runs. The function's context is cancelled when ctx is done. It is also
+// cancelled when a listener fails, because a daemon must not keep running without its health probes. Run returns once
+// both the server and the function have stopped.
 func (s *Server) Run(ctx context.Context, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -28,7 +28,7 @@ type Record struct {
 	Value string `json:"value"`
 }
 
-// Relative returns the name without its zone, or "" for the apex.
+// Relative returns the name without its zone, or "" if the name is the zone itself.
 func (r Record) Relative() string {
 	return strings.TrimSuffix(strings.TrimSuffix(r.Name, r.Zone), ".")
 }
@@ -48,8 +48,8 @@ type Factory func(context.Context, Settings) (Provider, error)
 // Settings are the variables of a provider, including its credentials.
 type Settings map[string]string
 
-// Load returns the environment variables that start with the provider's name, such as ACME_DNS_
-// for acme-dns. If file is not empty, its NAME=VALUE lines are added and take precedence.
+// Load returns the environment variables that start with the provider's name, such as ACME_DNS_ for acme-dns. If a file
+// is named, its NAME=VALUE lines are added and take precedence.
 func Load(ctx context.Context, provider, file string) (Settings, error) {
 	settings := Settings{}
 	prefix := strings.ToUpper(strings.ReplaceAll(provider, "-", "_")) + "_"

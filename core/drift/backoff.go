@@ -17,15 +17,15 @@ type BackoffState struct {
 	Up    time.Time     `json:"up"`    // since when the target has been seen running; zero if it is not running
 }
 
-// Started returns the state after a start at now. It does not matter whether the start
+// Started returns the new state after the target was started at the given time. It does not matter whether the start
 // succeeded: a process that started may still fail.
 func (b Backoff) Started(s BackoffState, now time.Time) BackoffState {
 	delay := min(max(s.Delay, b.Min), b.Max)
 	return BackoffState{Delay: min(2*delay, b.Max), Until: now.Add(delay)}
 }
 
-// Seen returns the state after the target was observed at now, running or not. It resets the delay once the target has
-// run for Reset. If the clock went back, that period starts again.
+// Seen returns the new state after the target was observed at the given time, running or not. It resets the delay once
+// the target has run for the duration b.Reset. If the clock went back, that period starts again.
 func (b Backoff) Seen(s BackoffState, running bool, now time.Time) BackoffState {
 	switch {
 	case !running:
@@ -39,8 +39,7 @@ func (b Backoff) Seen(s BackoffState, running bool, now time.Time) BackoffState 
 	return s
 }
 
-// Ready reports whether a start is allowed at now. If the clock went back, the wait is
-// still at most Max.
+// Ready reports whether a start is allowed at the given time. If the clock went back, the wait is still at most b.Max.
 func (b Backoff) Ready(s BackoffState, now time.Time) bool {
 	return !now.Before(s.Until) || s.Until.Sub(now) > b.Max
 }

@@ -67,14 +67,15 @@ func (r Report) without(paths []Path) Report {
 	return slices.DeleteFunc(slices.Clone(r), func(f Finding) bool { return slices.ContainsFunc(paths, f.Path.overlaps) })
 }
 
-// InSync reports whether every declared field is the same or is not compared.
+// InSync reports whether every declared field matches its observed value. Fields that are not compared are ignored.
 func (r Report) InSync() bool { return r.Count(Drift)+r.Count(Unreadable) == 0 }
 
 // Compare compares the declared with the observed state, and returns a verdict for each field. It has no side effects.
 //
-// A declared field that was not observed is unknown, never same or drift. An observed Unknown also applies to all
-// fields below it that have no value of their own. If several Unknowns apply, the one with the longest path is used. A
-// declared Skip also applies to all observed fields below it. Undeclared fields are omitted if they are nil or Unknown.
+// A declared field that was not observed gets the verdict "unknown", never "same" or "drift". An observed Unknown also
+// applies to all fields below it that have no value of their own. If several Unknowns apply, the one with the longest
+// path is used. A declared Skip also applies to all observed fields below it. Undeclared fields are omitted if they are
+// nil or Unknown.
 func Compare(declared, observed State) Report {
 	seen := make(map[string]Field, len(observed)) // allocated here, so that a small map stays on the stack
 	index(seen, observed)
@@ -181,8 +182,8 @@ func inheritedUnknown(p Path, seen map[string]Field) Unknown {
 	return Unknown{Bug, "not observed"}
 }
 
-// undeclared returns the finding for an observed field that is not declared. ok is false if the report should omit the
-// field.
+// undeclared returns the finding for an observed field that is not declared. The second result is false if the report
+// should omit the field.
 func undeclared(field Field) (f Finding, ok bool) {
 	f = Finding{Path: field.Path, Verdict: NotDeclared, Observed: field.display()}
 	switch observed := field.Value.(type) {
@@ -211,7 +212,7 @@ func covered(prefixes []Path, p Path) bool {
 	return false
 }
 
-// index adds each observed field to seen, in canonical form and keyed by its path. If a path was observed twice, a
+// index adds each observed field to the map, in canonical form and keyed by its path. If a path was observed twice, a
 // value takes precedence over an Unknown, and the reasons of two Unknowns are joined. Two different values become an
 // Unknown, because the observation contradicts itself.
 func index(seen map[string]Field, observed State) {

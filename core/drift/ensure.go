@@ -55,16 +55,17 @@ func Check(ctx context.Context, t Target) Result {
 	return res
 }
 
-// CheckAll calls Check for each target, on up to parallel goroutines but at least one. The results are in the order of
-// ts.
+// CheckAll calls Check for each target, and returns the results in the order of the targets. The last argument limits
+// the number of goroutines; at least one is used.
 func CheckAll(ctx context.Context, ts []Target, parallel int) []Result {
 	results := make([]Result, len(ts))
 	Parallel(len(ts), parallel, func(i int) { results[i] = Check(ctx, ts[i]) })
 	return results
 }
 
-// Undone checks the targets that have succeeded earlier in a pass once more, and returns a failure for each that has
-// drifted since. For example, installing a package may upgrade another package that an earlier target has pinned.
+// Undone detects targets whose state a later target of the same pass has changed. It checks the given successful
+// targets again, and returns a failure for each that has drifted. For example, installing a package may upgrade another
+// package that an earlier target has pinned.
 func Undone(ctx context.Context, succeeded []Target) (failed []Result) {
 	for _, t := range succeeded {
 		Forget(t)
@@ -85,8 +86,8 @@ func Undone(ctx context.Context, succeeded []Target) (failed []Result) {
 	return failed
 }
 
-// Parallel calls f(0) to f(n-1) on up to parallel goroutines, but at least one. It returns when all calls have
-// returned.
+// Parallel calls f(0) to f(n-1), and returns when all calls have returned. The second argument limits the number of
+// goroutines; at least one is used.
 func Parallel(n, parallel int, f func(i int)) {
 	var taken atomic.Int64
 	takeIndex := func() int { return int(taken.Add(1)) - 1 }
@@ -115,7 +116,7 @@ func start(ctx context.Context, t Planner, o Options) *Reconciliation {
 	return &Reconciliation{target: t, options: o, res: Result{Target: t.ID(), Before: before, Err: err}}
 }
 
-// complete performs the rest of the run after start, and returns the Result.
+// complete performs the rest of a run after the first observation, and returns the Result.
 func (r *Reconciliation) complete(ctx context.Context) Result {
 	r.res.Err = recoverPanic(func() error {
 		if reconciler, ok := r.target.(Reconciler); ok {

@@ -89,8 +89,8 @@ func runError(r Report, outcomes []Outcome) error {
 	return join(errs)
 }
 
-// remainingDrift returns the error for a field that still differs after the steps. It returns nil if the difference is
-// already explained by a step that failed, was skipped or undone, or is only a Note.
+// remainingDrift returns the error for a field that still differs after the steps. It returns nil if one of the steps
+// already explains the difference: a step that failed, was skipped, was undone, or has only a Note.
 func remainingDrift(f Finding, outcomes []Outcome) error {
 	var lastWrite *Outcome
 	for i, o := range outcomes {

@@ -228,7 +228,7 @@ func (l *Loop) pass(ctx context.Context) {
 	}
 }
 
-// A run is one run of a target that was taken from the schedule.
+// A run holds the state of one target's execution, from when the loop takes it from the schedule until it ends.
 type run struct {
 	entry   *entry
 	trigger Trigger
@@ -237,7 +237,7 @@ type run struct {
 	took    time.Duration
 }
 
-// timed calls f with the Deadline of a run, and adds the duration of the call to r.took.
+// timed calls f with a context that is limited by Loop.Deadline, and adds the duration of the call to r.took.
 func (l *Loop) timed(ctx context.Context, r *run, f func(context.Context)) {
 	if l.Deadline > 0 {
 		var cancel context.CancelFunc

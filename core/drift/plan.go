@@ -33,9 +33,9 @@ func Forget(t Target) {
 // A Planner is a Target that can plan the steps that correct its drift. Ensure calls Plan if a declared field has
 // drifted or is unknown. Plan itself changes nothing.
 //
-// The Writes of some step must cover each such field. If that step has Do, the field must match its declaration
-// afterwards. If the step has Note, the field is reported without an error. If the step has Refuse, or if no step
-// covers the field, the run fails.
+// Each such field must be covered by the Writes list of some step. If that step has a Do function, the field must match
+// its declaration afterwards. If the step has a Note, the field is reported without an error. If the step has Refuse
+// set, or if no step covers the field, the run fails.
 type Planner interface {
 	Target
 	Plan(ctx context.Context, r Report) ([]Step, error)
@@ -107,13 +107,13 @@ type Outcome struct {
 // Failed reports whether the step was refused or returned an error.
 func (o Outcome) Failed() bool { return o.Refused != "" || o.Err != nil }
 
-// A Hook is called before and after each step that is tried, for output and for crash tests. Before the step, o is nil,
-// and an error keeps the step from running and becomes the step's error. After the step, o is the outcome, and an error
-// is ignored.
+// A Hook is called before and after each step that is tried, for output and for crash tests. Before the step, the
+// outcome is nil. An error from that call keeps the step from running, and becomes the step's error. After the step,
+// the hook receives the outcome, and its error is ignored.
 type Hook func(ctx context.Context, i int, s Step, o *Outcome) error
 
-// Wait is the error by which a target asks to be run again at Until, for example because dpkg is busy. It is not a
-// failure unless the target is still waiting after the duration GiveUp; 0 means no limit.
+// Wait is an error with which a target asks to be run again later, for example because dpkg is busy. Until is the time
+// of the next run. Waiting becomes a failure only once it has lasted for the duration in GiveUp; 0 means no limit.
 type Wait struct {
 	Until  time.Time
 	Reason string

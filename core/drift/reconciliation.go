@@ -54,9 +54,9 @@ func (r *Reconciliation) IsDryRun() bool { return r.options.DryRun }
 // Observed returns the result of the observation with which every run begins.
 func (r *Reconciliation) Observed() (found Report, err error) { return r.res.Before, r.res.Err }
 
-// Change takes the lock, observes again, and calls apply if the target still has drift. The function apply makes a
-// plan, and passes its steps to Admit and then to Do. If the steps succeed but uncover more drift, Change calls apply
-// again, at most three times in all.
+// Change takes the lock, observes the target again, and calls the apply callback if there is still drift. The callback
+// makes a plan, and passes its steps to Admit and then to Do. If the steps succeed but uncover more drift, Change calls
+// the callback again, at most three times in all.
 //
 // Change returns an error only if the run must end at once, for example because the Supervisor has rolled it back.
 func (r *Reconciliation) Change(ctx context.Context, apply func(found Report) error) error {
@@ -77,7 +77,7 @@ func (r *Reconciliation) Change(ctx context.Context, apply func(found Report) er
 	})
 }
 
-// round calls apply once. It reports whether another round may help.
+// round calls the apply callback once. It reports whether another round may help.
 func (r *Reconciliation) round(ctx context.Context, apply func(Report) error) (more bool) {
 	before := r.res.Last()
 
@@ -98,7 +98,7 @@ func (r *Reconciliation) round(ctx context.Context, apply func(Report) error) (m
 	return !r.res.Last().without(later).InSync() && !reflect.DeepEqual(before, r.res.Last())
 }
 
-// plan returns the admitted plan of the target.
+// plan asks the target for its steps, and passes them to Admit. It returns an error if the Supervisor refuses them.
 func (r *Reconciliation) plan(ctx context.Context, found Report) ([]Step, error) {
 	steps, err := r.target.Plan(ctx, found)
 	if err != nil {
@@ -236,8 +236,8 @@ func (r *Reconciliation) Preview(ctx context.Context, found Report) error {
 	return runError(found, r.res.Steps)
 }
 
-// Locked takes the lock and calls part through the Supervisor. Like Change, it returns an error only if the run must
-// end at once.
+// Locked takes the lock, and runs the given function under the Supervisor, which may roll its changes back. Like
+// Change, Locked returns an error only if the run must end at once.
 func (r *Reconciliation) Locked(ctx context.Context, part func()) error {
 	onlySkips := r.waits && ctx.Err() != nil // a cancelled run only lists its deferred steps as not started
 
@@ -298,7 +298,7 @@ func (r *Reconciliation) record(ctx context.Context, mustObserve bool) (changed 
 	return changed
 }
 
-// filter returns the steps whose Deferred has the given value.
+// filter returns either the deferred steps or the other steps, as the flag says.
 func filter(steps []Step, deferred bool) []Step {
 	return slices.DeleteFunc(slices.Clone(steps), func(s Step) bool { return s.Deferred != deferred })
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// run runs steps in order, and appends their outcomes to r.outcomes. If a step fails, run skips the later steps with
-// the same Field, and undoes the earlier ones among the given steps. Steps with another Field still run.
+// run runs steps in order, and appends their outcomes to r.outcomes. If a step fails, the later steps with the same
+// Step.Field are skipped. The earlier steps with that Field are undone, if they belong to this call. Steps with another
+// Field still run.
 //
 // A panic becomes the error of its step, and nothing is undone. Once ctx is done, run starts no further step and undoes
 // nothing, because the next run will observe what was already done.
@@ -87,7 +88,8 @@ func (o *Outcome) verify(ctx context.Context) {
 }
 
 // refusal returns the reason why a step must not run, or "". A step is refused if it has Refuse set, or if it writes a
-// field that is unknown or has a note. The error is for a step that does not have exactly one of Do, Note and Refuse.
+// field that is unknown or has a note. An error means that the step is invalid: it must have exactly one of Do, Note
+// and Refuse.
 func refusal(report Report, s Step) (refused string, err error) {
 	kinds := 0
 	for _, set := range []bool{s.Do != nil, s.Note != "", s.Refuse != ""} {
@@ -126,8 +128,8 @@ func refusal(report Report, s Step) (refused string, err error) {
 // touches reports whether step s writes the field p or a part of it.
 func touches(s Step, p Path) bool { return slices.ContainsFunc(s.Writes, p.overlaps) }
 
-// undo reverts the steps that have the same Field as the last outcome, which is the failed one. It reverts the newest
-// step first. If the step failed with a panic, undo reverts nothing.
+// undo is called after a step has failed, with that step's outcome last in the list. It reverts the steps that have the
+// same Step.Field, newest first. If the step failed with a panic, undo reverts nothing.
 func undo(ctx context.Context, outcomes []Outcome) {
 	failed := outcomes[len(outcomes)-1]
 	if _, panicked := errors.AsType[*Panic](failed.Err); panicked {

@@ -65,9 +65,9 @@ type entry struct {
 	retry   BackoffState
 }
 
-// Put adds or replaces a target, which is due after delay. If the target was already due earlier, Put keeps the earlier
-// time, so that repeated edits cannot postpone the run. Put resets the target's Wait and backoff. A target that is
-// running becomes due again.
+// Put adds or replaces a target, and makes it due after the given delay. If the target was already due earlier, Put
+// keeps the earlier time, so that repeated edits cannot postpone the run. Put resets the target's Wait and backoff. A
+// target that is running becomes due again.
 func (s *Schedule) Put(i Item, now time.Time, delay time.Duration) {
 	s.tick(now)
 
@@ -186,8 +186,8 @@ func (s *Schedule) tick(now time.Time) {
 	s.last = now
 }
 
-// take dequeues the targets that are due, ordered by rank and ID. The caller must pass
-// each to complete or requeue.
+// take dequeues the targets that are due, ordered by rank and ID. The caller must pass each of them to
+// Schedule.complete or Schedule.requeue.
 func (s *Schedule) take(now time.Time) (due []*entry) {
 	s.tick(now)
 
@@ -199,24 +199,25 @@ func (s *Schedule) take(now time.Time) (due []*entry) {
 	return due
 }
 
-// holds reports whether an entry that take has returned must still run. That is not the case if the target has since
-// been removed, replaced or requested.
+// holds reports whether a dequeued entry must still run. That is not the case if the target has since been removed,
+// replaced or requested again.
 func (s *Schedule) holds(e *entry) bool {
 	return s.entries[e.item.ID] == e && e.index < 0
 }
 
-// requeue puts an entry back into the queue that was taken but did not run.
+// requeue puts an entry back into the queue, after it was dequeued but did not run.
 func (s *Schedule) requeue(e *entry) {
 	if s.holds(e) {
 		heap.Push(&s.queue, e)
 	}
 }
 
-// complete schedules the next run of an entry whose run ended at now with err. If the target was removed, replaced or
-// requested during the run, that takes precedence. final is Loop.Final.
+// complete schedules an entry's next run, given the error and the end time of its last run. If the target was removed,
+// replaced or requested during the run, that takes precedence. The callback is Loop.Final: errors that it accepts are
+// not retried before the normal interval.
 //
-// complete returns the error to report. That is err, except that a Wait becomes a plain error once the target has
-// waited for Wait.GiveUp.
+// The result is the error to report, which is normally the run's own error. But a Wait becomes a plain error once the
+// target has waited for Wait.GiveUp.
 func (s *Schedule) complete(e *entry, err error, final func(error) bool, now time.Time) error {
 	s.tick(now)
 

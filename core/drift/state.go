@@ -87,8 +87,8 @@ const (
 	Bug         = "bug"         // a bug in Keel
 )
 
-// Unknown is the placeholder, in an observed State, for a field or a group of fields that could not be read. Reason
-// is shown to the operator; Kind is one of the constants above.
+// Unknown is the placeholder, in an observed State, for a field or a group of fields that could not be read. Reason is
+// shown to the operator. Kind classifies the cause, such as Malformed or Bug.
 type Unknown struct {
 	Kind   string
 	Reason string
@@ -108,8 +108,8 @@ type Skip struct {
 // place of the value.
 type Mismatch struct{ Description string }
 
-// UnknownFrom returns the Unknown for a failed observation. err must not be nil. If err matches none of the kinds, the
-// kind is Malformed.
+// UnknownFrom converts the error of a failed observation to an Unknown. The error must not be nil. If it matches none
+// of the known kinds, the kind is Malformed.
 func UnknownFrom(err error) Unknown {
 	u := Unknown{Kind: Malformed, Reason: err.Error()}
 	switch {

@@ -49,7 +49,7 @@ type Claim struct {
 	In string `json:"in,omitempty"`
 }
 
-// Path returns a claim of KindPath.
+// Path returns a claim on the path itself (KindPath). A symlink at that path is not followed.
 func Path(name string) Claim { return Claim{Kind: KindPath, Name: name} }
 
 // File returns a claim of KindFile.
@@ -58,8 +58,8 @@ func File(name string) Claim { return Claim{Kind: KindFile, Name: name} }
 // Shared returns a claim of KindShared.
 func Shared(name string) Claim { return Claim{Kind: KindShared, Name: name} }
 
-// Part returns a claim on a part of a file. If file is empty, the claim has no name either, which marks it as not known
-// yet.
+// Part returns a claim on a part of a file. If the file's path is empty, the claim gets no name either. Such a claim
+// stands for an object that is not known yet.
 func Part(file string, kind Kind, name string) Claim {
 	if file == "" {
 		return Claim{Kind: kind}
@@ -87,7 +87,8 @@ func (c Claim) Location() string {
 	return c.In
 }
 
-// Short returns the claim for a message, without In: "/etc/motd", "package curl" or "key a.b".
+// Short formats the claim for a message, such as "/etc/motd", "package curl" or "key a.b". It does not name the file
+// that contains a part.
 func (c Claim) Short() string {
 	if c.IsFile() {
 		return c.Name
@@ -108,8 +109,9 @@ func (c Claim) String() string {
 	}
 }
 
-// ManifestFormat returns the format of the manifest that a claim of KindArchive names. In the manifest, the key "files"
-// holds an object whose keys are the relative paths of the protected files.
+// ManifestFormat returns the format of an archive's manifest, the file that lists what was unpacked. A claim of
+// KindArchive names such a manifest. Under the key "files", the manifest has an object whose keys are the relative
+// paths of the unpacked files.
 func ManifestFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 64 << 20}
 }

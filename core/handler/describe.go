@@ -10,9 +10,9 @@ type Describer interface {
 	Describe(params map[string]string) Resource
 }
 
-// Param describes one parameter, for help, docs, warnings and keel explain. Kind is one
-// of string, text, bool, int, duration, mode, path, user, list, enum:a|b|c, file. A parameter of the kind file names a
-// content file, and is replaced with that content before the handler runs.
+// Param describes one parameter, for help, docs, warnings and keel explain. Kind is one of string, text, bool, int,
+// duration, mode, path, user, list, enum:a|b|c, file. A parameter of the kind "file" holds the name of a file. Keel
+// replaces the name with the file's content before the handler runs.
 type Param struct {
 	Name     string
 	Kind     string
@@ -90,8 +90,8 @@ type Object struct {
 }
 
 // A Script describes a shell script that a resource runs, whose effect Keel cannot observe. Keel identifies a script by
-// the name of its resource, so a script with Undo needs a named resource. A script is not pruned while another declared
-// script shares one of its Traits.
+// the name of its resource, so a script with Undo needs a named resource. When a script is no longer declared, Keel
+// does not prune it if a declared script looks like an edited or moved version of it (see Traits).
 type Script struct {
 	Text string
 	// Undo is the script that reverts the effect. It may be empty.
@@ -144,7 +144,8 @@ func Describe(h Handler, params map[string]string) Resource {
 	return r
 }
 
-// Claims returns the claims of all objects. The claims on parts of a file are preceded by a shared claim on that file.
+// Claims returns the claims of all objects. If objects claim parts of a file, the list first has a shared claim on that
+// file.
 func (r Resource) Claims() (claims []Claim) {
 	shared := ""
 
@@ -167,5 +168,5 @@ func (r Resource) Claims() (claims []Claim) {
 	return claims
 }
 
-// Claims is Resource.Claims for one object.
+// Claims returns the claims of one object, in the same form as Resource.Claims.
 func (o Object) Claims() []Claim { return Manages(o).Claims() }

@@ -66,8 +66,8 @@ type Request struct {
 // HidesOutput reports whether errors and fields must not show what a command prints.
 func (r Request) HidesOutput() bool { return r.Sensitive || r.WithholdOutput }
 
-// CheckIdle returns a *command.RunningError while a transient unit from an earlier,
-// killed run is still active. The host's state is unknown until it exits.
+// CheckIdle returns a *command.RunningError while the named transient systemd unit is still active. An earlier Keel
+// process may have started the unit and then been killed. The host's state is unknown until the unit exits.
 func (r Request) CheckIdle(ctx context.Context, unit string) error {
 	unit += ".service"
 	if _, err := r.Files.Lstat("/run/systemd/transient/" + unit); host.IsMissing(err) {

@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Below returns a copy of state with name prepended to each path, for a handler that manages a list of items. If name
-// is empty, state is returned unchanged.
+// Below returns a copy of the state in which each field is nested below the given name. Use it in a handler that
+// manages a list of items. If the name is empty, the state is returned unchanged.
 func Below(name string, state drift.State) drift.State {
 	if name == "" {
 		return state
@@ -25,8 +25,9 @@ func Below(name string, state drift.State) drift.State {
 	return below
 }
 
-// Replace returns a copy of params without the given keys, and with the non-empty entries of with added. If params has
-// an entry of with under a key that is not removed, the value in params is kept. with must not be nil.
+// Replace returns a copy of the parameters without the given keys, and adds the entries of the second map. It skips
+// added entries that are empty. An added entry never overwrites a parameter that remains. The second map must not be
+// nil.
 func Replace(params, with map[string]string, keys ...string) map[string]string {
 	replaced := maps.Clone(with)
 	maps.DeleteFunc(replaced, func(_, value string) bool { return value == "" })
@@ -40,7 +41,7 @@ func Replace(params, with map[string]string, keys ...string) map[string]string {
 	return replaced
 }
 
-// EnsureEach calls ensure for each item, and stops at the first error. A *RebootRequiredError is the exception:
+// EnsureEach calls a function for each item, and stops at the first error. A *RebootRequiredError is the exception:
 // EnsureEach continues, and returns that error at the end.
 func EnsureEach[T any](items []T, ensure func(T) (bool, error)) (changed bool, err error) {
 	var reboot error

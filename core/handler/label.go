@@ -97,8 +97,8 @@ type relabeling struct {
 
 var wouldRelabel = regexp.MustCompile(`(?m)^Would relabel (.+) from (\S+) to (\S+)$`)
 
-// wrongLabels returns the resource's files whose label differs from the policy. It asks restorecon, which ignores the
-// types that the policy lets users choose.
+// wrongLabels returns the resource's files whose label differs from the policy. It asks restorecon, which accepts any
+// SELinux type that the policy marks as customizable.
 func (t *target) wrongLabels(ctx context.Context, run command.Runner) (wrong []relabeling, err error) {
 	files := t.ownFiles()
 	if len(files) == 0 {

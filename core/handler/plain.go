@@ -14,8 +14,9 @@ type Plain interface {
 	Ensure(ctx context.Context, root string, params map[string]string) (changed bool, err error)
 }
 
-// Adapt turns p into a Handler, which is also a Describer if p is one. The Handler has a single field, "applied", which
-// is unknown until Ensure has succeeded in the same run. As a result, every run that may change the host calls Ensure.
+// Adapt turns a Plain handler into a Handler. If the Plain handler is a Describer, so is the result. The Handler has a
+// single field, "applied", which is unknown until Ensure has succeeded in the same run. As a result, every run that may
+// change the host calls Ensure.
 func Adapt(p Plain) Handler {
 	if d, ok := p.(Describer); ok {
 		return struct {

@@ -81,8 +81,9 @@ type Checker interface {
 	Check(ctx context.Context, c Call, validator, path string) error
 }
 
-// Validate checks the intended content of a file by running validator on a private copy. It does nothing if h is not a
-// Checker or validator is empty. A dry run may call Validate, because it writes only to /run.
+// Validate checks the intended content of a file by running the validator command on a private copy. It does nothing if
+// the handler is not a Checker, or if the command is empty. A dry run may call Validate, because it writes only to
+// /run.
 func (c Call) Validate(ctx context.Context, h Handler, validator, file string, content []byte) error {
 	checker, ok := h.(Checker)
 	if !ok || validator == "" {
@@ -119,7 +120,8 @@ type Editor interface {
 	Overlaps(req Request, own, other Claim, lines []string) (bool, error)
 }
 
-// A Superseder is a Describer whose setting in the running system can also come from files that it does not manage.
+// A Superseder is a Describer for a setting that other files can also provide, such as a sysctl that another file in
+// sysctl.d sets too.
 type Superseder interface {
 	// IsSuperseded reports whether such a file now asks for the same setting as the parameters did. If so, pruning does
 	// not change the running system. By the time of the call, the object's own files are already restored.
@@ -145,7 +147,7 @@ type Tracker interface {
 	Track(ctx context.Context, req Request) (Tracking, error)
 }
 
-// A Tracking records, for a Tracker, the changes that one call of Handler.Ensure makes.
+// A Tracking records the changes that one call of Handler.Ensure makes. It belongs to a Tracker.
 type Tracking interface {
 	host.Recorder
 
@@ -153,9 +155,9 @@ type Tracking interface {
 	Done(ctx context.Context, changed bool, failure error) error
 }
 
-// ensureTracked calls the handler's Ensure, and reports its changes to the Tracker. If the resource has several objects
-// and the handler captures no states, it calls Ensure once for each object. Otherwise a recorded change could not be
-// attributed to its object.
+// ensureTracked calls the handler's Ensure, and reports its changes to the Tracker. Each recorded change must be
+// attributed to one object. So if the resource has several objects, and the handler cannot capture their states,
+// ensureTracked calls Ensure once for each object.
 func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 	if t.spec.Tracker == nil {
 		return t.spec.Handler.Ensure(ctx, t.call(ctx, nil))
@@ -191,10 +193,11 @@ func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 	})
 }
 
-// Request returns the Request with which the handler of s observes the machine.
+// Request returns the read-only access with which a resource's handler observes the machine.
 func (e *Executor) Request(s Spec) Request { return e.target(s).request() }
 
-// Call returns the Call with which the handler of s prunes an object. Call ForgetQueries after a change.
+// Call returns the write access with which a resource's handler prunes an object. After a change, the caller must call
+// ForgetQueries.
 func (e *Executor) Call(ctx context.Context, s Spec) Call {
 	c := e.target(s).call(ctx, nil)
 	c.prunes = true

@@ -69,7 +69,7 @@ func (t *target) subject() string {
 	return t.spec.Subject
 }
 
-// A Command is a change that a program makes, together with its reversal.
+// A Command describes a change that is made by running a program, and how to undo that change.
 type Command struct {
 	// Do is the command that makes the change. RecordCommand only stores it. Keel runs it later, if the change was
 	// pruned or undone and that is reverted in turn. By then all files are in place again.

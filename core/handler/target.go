@@ -44,15 +44,16 @@ func NewExecutor(root string, tree *host.Tree, run command.Runner) *Executor {
 	}
 }
 
-// Forget drops cached observations. Call it when a pass begins and after others may
+// Forget drops cached observations. Call it at the start of each reconciliation pass, and whenever another process may
 // have changed the machine.
 func (e *Executor) Forget() {
 	e.cache.Forget()
 	e.tree.Forget()
 }
 
-// ForgetQueries drops only the cached results of commands. That is enough while the machine's lock is held, because
-// taking the lock already drops the Tree's cache if another process has held the lock in between.
+// ForgetQueries drops the cached results of commands, but keeps the cache of files. That is enough while the machine's
+// lock is held. If another process has held the lock in between, taking the lock has already dropped the cache of
+// files.
 func (e *Executor) ForgetQueries() { e.cache.Forget() }
 
 // Query returns a Runner for queries. It caches results until something changes.
@@ -143,8 +144,8 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, err
 }
 
-// Texts implements drift.Texter with the handler's preview of a file. It withholds the texts if the parameters are
-// sensitive.
+// Texts implements drift.Texter. It returns a file's current and declared content, from the handler's preview. It
+// withholds the texts if the parameters are sensitive.
 func (t *target) Texts(ctx context.Context) drift.Texts {
 	h, ok := t.spec.Handler.(Previewer)
 	isInFile := func(o Object) bool { return o.ID.Location() != "" }
@@ -222,7 +223,8 @@ func (t *target) ensure(ctx context.Context, irreversible bool) (bool, error) {
 	return changed, err
 }
 
-// call returns the Call that gives the handler write access to the machine for one change. tracking may be nil.
+// call returns the Call that gives the handler write access to the machine for one change. The tracking argument may be
+// nil.
 func (t *target) call(ctx context.Context, tracking Tracking) Call {
 	c := Call{
 		Request: t.request(),
@@ -290,8 +292,9 @@ func text(s Spec, r drift.Report) string {
 	return verb + " " + differingSubject(s, described, r) + " (" + strings.Join(fields, ", ") + ")"
 }
 
-// differingSubject is like subject. But if the resource has several objects whose fields are nested below their names,
-// such as a list of packages, it names the first object that differs.
+// differingSubject returns the name to show for a resource that has drifted. If the resource has several objects, such
+// as a list of packages, it names the first object that differs. Otherwise it returns the same name as the function
+// subject.
 func differingSubject(s Spec, described Resource, r drift.Report) string {
 	for _, o := range described.Objects {
 		differs := func(f drift.Finding) bool {

@@ -37,8 +37,8 @@ func (e *ParamError) Error() string { return e.Key + ": " + e.Err.Error() }
 
 func (e *ParamError) Unwrap() error { return e.Err }
 
-// Get returns the value of a parameter. ok is false if the parameter is not set, or if Raw is set and the value is a
-// template.
+// Get returns the value of a parameter. The result ok is false if the parameter is not set, or if Raw is set and the
+// value is a template.
 func (v *Values) Get(key string) (value string, ok bool) {
 	value, ok = v.Params[key]
 	if !ok || (v.Raw && strings.Contains(value, "{{")) {
@@ -108,8 +108,8 @@ func (v *Values) Path(key string) string {
 	return value
 }
 
-// Duration reads a parameter that must be a positive duration of at most limit. It returns fallback if the parameter is
-// not set.
+// Duration reads a parameter that must be a positive duration that does not exceed the limit. It returns the fallback
+// if the parameter is not set.
 func (v *Values) Duration(key string, fallback, limit time.Duration) time.Duration {
 	value, ok := v.Get(key)
 	if !ok {

@@ -10,7 +10,7 @@ import (
 // An acl is a POSIX access ACL; nil means none.
 type acl []aclEntry
 
-// An aclEntry grants permissions (the three bits rwx) to the user or group that tag and id identify.
+// An aclEntry grants permissions (the three bits rwx) to one user or group. The tag and id fields say which.
 type aclEntry struct {
 	tag  uint16
 	perm uint16

@@ -60,8 +60,8 @@ type Attr struct {
 	mounted bool       // allow a directory on which something is mounted
 }
 
-// valid returns an error if a mode in a has more than permission bits. For a directory, Mode may also have the setgid
-// and sticky bits.
+// valid returns an error if one of the requested modes has more than permission bits. For a directory, Mode may also
+// have the setgid and sticky bits.
 func (a Attr) valid(directory bool) error {
 	modes := []fs.FileMode{a.Fresh, a.Parents}
 	if a.Mode != nil && directory {
@@ -96,7 +96,8 @@ func (f *file) readACL() (err error) {
 // special are the mode bits other than permissions.
 const special = fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
 
-// resolvedAttr is an Attr resolved for one file. An ID of -1 or a nil mode means unchanged.
+// resolvedAttr is the owner, group and mode to give one particular file. An ID of -1 or a nil mode means "leave
+// unchanged".
 type resolvedAttr struct {
 	uid  int
 	gid  int
@@ -105,7 +106,8 @@ type resolvedAttr struct {
 	keepSpecial bool
 }
 
-// resolveAttr returns the owner and mode that a requests for the existing file old, or for a new file if old is nil.
+// resolveAttr returns the owner and mode that the attributes request for a file. Pass the existing file, or nil for a
+// new file.
 func (v *View) resolveAttr(a Attr, old *file) resolvedAttr {
 	resolved := resolvedAttr{uid: -1, gid: -1, mode: a.Mode, keepSpecial: a.KeepSpecial}
 	switch {
@@ -127,7 +129,7 @@ func (v *View) resolveAttr(a Attr, old *file) resolvedAttr {
 	return resolved
 }
 
-// differs reports whether the owner or the mode of f differs from a.
+// differs reports whether the file's owner or mode differs from the requested one.
 func (a resolvedAttr) differs(f *file) bool {
 	mode := f.info.mode & (fs.ModePerm | special)
 	if a.keepsSpecialBits(f) && a.mode != nil {
@@ -179,8 +181,8 @@ func (a resolvedAttr) apply(f *file) (changed bool, err error) {
 	return true, syncFD(f.fd)
 }
 
-// setAccess sets a file's ACL, or removes the ACL if a is nil, and then sets the mode. If there is an ACL, it decides
-// the permission bits, and mode contributes only the set-id and sticky bits.
+// setAccess sets a file's ACL and then its mode. A nil ACL removes the file's ACL. If there is an ACL, it decides the
+// permission bits, and the mode contributes only the set-id and sticky bits.
 func setAccess(fd int, a acl, mode fs.FileMode) error {
 	if err := setACL(fd, a); err != nil {
 		return fmt.Errorf("set ACL: %w", err)

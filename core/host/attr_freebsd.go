@@ -154,8 +154,8 @@ const (
 	sfNoUnlink  = 0x100000
 )
 
-// immutableFlag describes the file flag that prevents changes to name in the directory dir, or returns "" if there is
-// none. If replaced is set, it also reports the flags that only prevent removing or replacing the file.
+// immutableFlag describes the file flag that prevents changes to the named file in a directory, or returns "" if there
+// is none. If the last argument is true, it also reports flags that only prevent removing or replacing the file.
 func immutableFlag(dir int, name string, replaced bool) string {
 	var st unix.Stat_t
 	if err := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {

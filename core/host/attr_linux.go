@@ -21,7 +21,7 @@ func aclOf(fd int) (acl, error) {
 	return aclBy(func(buf []byte) (int, error) { return unix.Fgetxattr(fd, accessACL, buf) })
 }
 
-// aclAt returns the ACL of name in the directory dir, or nil. It reads the ACL through /proc, because that needs no
+// aclAt returns the ACL of the named file in a directory, or nil. It reads the ACL through /proc, because that needs no
 // read permission for the file. If /proc is not mounted, it opens the file instead.
 func aclAt(dir int, name string) (acl, error) {
 	path := fmt.Sprintf("/proc/self/fd/%d/%s", dir, name)
@@ -51,7 +51,8 @@ func aclBy(get func([]byte) (int, error)) (acl, error) {
 	return parseACL(value)
 }
 
-// attrBy reads an extended attribute of unknown size, by calling get with a larger buffer until the value fits.
+// attrBy reads an extended attribute of unknown size. It calls the given function with ever larger buffers until the
+// value fits.
 func attrBy(get func([]byte) (int, error)) ([]byte, error) {
 	for size := 256; ; size *= 4 {
 		buf := make([]byte, size)
@@ -62,8 +63,8 @@ func attrBy(get func([]byte) (int, error)) ([]byte, error) {
 	}
 }
 
-// setACL sets an open file's ACL, which also sets the file's permission bits. If a is nil, setACL removes the ACL, such
-// as one that a new file has inherited from its directory.
+// setACL sets an open file's ACL, which also sets the file's permission bits. A nil ACL removes the file's ACL, such as
+// one that a new file has inherited from its directory.
 func setACL(fd int, a acl) error {
 	if a != nil {
 		return retryEINTR(func() error { return unix.Fsetxattr(fd, accessACL, a.encode(), 0) })
@@ -209,8 +210,8 @@ func mountOf(fd int) uint64 {
 
 const statxFlags = unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT
 
-// immutableFlag describes the file attribute that prevents changing or replacing name in the directory dir. It returns
-// "" if there is none.
+// immutableFlag describes the file attribute that prevents changing or replacing the named file in a directory. It
+// returns "" if there is none.
 func immutableFlag(dir int, name string, _ bool) string {
 	var st unix.Statx_t
 	if err := unix.Statx(dir, name, statxFlags, unix.STATX_TYPE, &st); err != nil {

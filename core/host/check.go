@@ -85,7 +85,7 @@ func (t *Tree) Check(ctx context.Context, name string, content io.Reader, f func
 	return nil
 }
 
-// copyTo copies content to name in the directory dir.
+// copyTo copies the content to the named file in an open directory.
 func copyTo(ctx context.Context, dir int, name string, content io.Reader) error {
 	to, err := openat(dir, name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_NOFOLLOW, 0o600)
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// seekable returns r as an io.ReadSeeker, together with its current position. ok is false if r cannot seek.
+// seekable returns the reader as an io.ReadSeeker, together with its current position. The last result is false if the
+// reader cannot seek.
 func seekable(r io.Reader) (s io.ReadSeeker, start int64, ok bool) {
 	s, ok = r.(io.ReadSeeker)
 	if !ok {
@@ -21,8 +22,8 @@ func seekable(r io.Reader) (s io.ReadSeeker, start int64, ok bool) {
 	return s, start, err == nil // an *os.File for a pipe has a Seek method, but the call fails
 }
 
-// sameAs reports whether the old file's content equals the content of r from the offset start. It then rewinds r to
-// start.
+// sameAs reports whether the existing file's content equals the reader's content from the given offset on. It then
+// rewinds the reader to that offset.
 func (w *write) sameAs(r io.ReadSeeker, start int64) (bool, error) {
 	end, err := r.Seek(0, io.SeekEnd)
 	if err != nil {

@@ -79,8 +79,8 @@ func (d *Draft) Mkdir(dir string) Fingerprint {
 	return state
 }
 
-// Resolve returns name with all symlinks resolved, taking staged changes into account. A symlink in the last component
-// is resolved only if last is Follow.
+// Resolve returns a path with all symlinks resolved, taking staged changes into account. A symlink in the last
+// component is resolved only if the Link argument is Follow.
 func (d *Draft) Resolve(name string, last Link) string {
 	const maxLinks = 40
 
@@ -110,7 +110,7 @@ func (d *Draft) Resolve(name string, last Link) string {
 	return resolved
 }
 
-// link records name as visited, and returns its target if it is a symlink. Otherwise it returns "".
+// link records a path as visited. It returns the target if the path is a symlink, and otherwise "".
 func (d *Draft) link(name string) string {
 	if _, visited := d.links[name]; !visited {
 		d.links[name] = ""
@@ -212,8 +212,8 @@ func (d *Draft) Visited() []string { return slices.Sorted(maps.Keys(d.links)) }
 // Listed returns the directories whose entries the draft has listed so far.
 func (d *Draft) Listed() []string { return slices.Sorted(maps.Keys(d.listed)) }
 
-// DependsOn reports whether a change to name could alter a result that d has already returned. name must contain no
-// symlinks.
+// DependsOn reports whether a change to the given path could alter a result that the draft has already returned. The
+// path must contain no symlinks.
 func (d *Draft) DependsOn(name string) bool {
 	_, visited := d.links[name]
 	return visited || d.listed[path.Dir(name)]

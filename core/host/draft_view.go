@@ -24,8 +24,8 @@ func (d *Draft) View() *View {
 	return &view
 }
 
-// IsDrafted reports whether v is the View of a Draft that has staged a change to name, or to a directory or symlink on
-// the way to name.
+// IsDrafted reports whether this is the View of a Draft that has staged a change to the given path. A staged change to
+// a directory or a symlink on the way to the path counts too.
 func (v *View) IsDrafted(name string) bool {
 	if v.draft == nil {
 		return false
@@ -37,8 +37,8 @@ func (v *View) IsDrafted(name string) bool {
 	return v.draft.stagedVisits > before
 }
 
-// StageUnknown records that name may change in a way that cannot be predicted. This includes everything below name, and
-// its missing parent directories. Reading any of those paths makes the draft uncertain.
+// StageUnknown records that a path may change in a way that cannot be predicted. This includes everything below the
+// path, and its missing parent directories. Reading any of those makes the draft uncertain (see IsUncertain).
 func (d *Draft) StageUnknown(name string) {
 	for _, last := range []Link{Replace, Follow} {
 		top := d.Resolve(name, last)
@@ -58,8 +58,8 @@ func (d *Draft) IsUncertain() bool {
 	return d.hasGuessed || slices.ContainsFunc(d.unknown, d.DependsOn)
 }
 
-// doubt returns err, which comes from the real host. Unless err is nil or reports a missing file, doubt marks the draft
-// as uncertain, because a staged owner or mode might remove the cause of the error.
+// doubt takes an error from reading the real host, and returns it unchanged. It marks the draft as uncertain, because a
+// staged owner or mode might remove the cause of the error. It does not do so for nil or for a missing file.
 func (d *Draft) doubt(err error) error {
 	d.hasGuessed = d.hasGuessed || (err != nil && !IsMissing(err))
 	return err
@@ -87,8 +87,8 @@ func (v *View) loadDrafted(name string, follow bool, limit int64) (Info, []byte,
 	return info, content, err
 }
 
-// readDrafted reads a file through the draft. It applies the ownership rule as Read does, because a later error about
-// the content might quote another user's file.
+// readDrafted reads a file through the draft. It applies the ownership rule as Read does. Otherwise a user could
+// redirect the path to someone else's file, and a later error message might quote that file's content.
 func (v *View) readDrafted(name string, limit int64) ([]byte, error) {
 	d := v.draft
 
@@ -118,8 +118,8 @@ func (d *Draft) readlink(name string) (string, error) {
 	return "", err
 }
 
-// canChange returns an error if name could not be changed once the staged changes are made. check runs the same test on
-// the real host, for the resolved path.
+// canChange returns an error if a path could not be changed once the staged changes are made. The callback runs the
+// same test on the real host, and receives the resolved path.
 func (d *Draft) canChange(name string, last Link, check func(host *View, resolved string) error) error {
 	resolved := d.Resolve(name, last)
 

@@ -58,8 +58,8 @@ func (v *View) checkFixed(name string, whileMounted bool) error {
 	return nil
 }
 
-// lookUp walks a path only to find out who can replace its components. The result is in the loose and stickyEntries
-// fields of the walk. A missing path is not an error.
+// lookUp walks a path only to find out who can replace its components. The result is in walk.loose and
+// walk.stickyEntries. A missing path is not an error.
 func (v *View) lookUp(name string, mounts map[string]int) (*walk, error) {
 	name = strings.TrimRight(name, "/")
 	base := path.Base(name)
@@ -86,7 +86,7 @@ func (v *View) lookUp(name string, mounts map[string]int) (*walk, error) {
 	return w, err
 }
 
-// lookUp predicts the result of View.lookUp, using the staged owners and modes of the directories above name.
+// lookUp predicts the result of View.lookUp, using the staged owners and modes of the path's parent directories.
 func (d *Draft) lookUp(name string) (*walk, error) {
 	name = d.Resolve(name, Follow)
 
@@ -115,8 +115,8 @@ func (v *View) mountOwners() map[string]int {
 	return owners
 }
 
-// A looseError reports that a path is not fixed. It names the untrusted user or group that can replace an entry on the
-// way, and the directory of that entry.
+// A looseError reports that an untrusted user or group could redirect a path; see CheckFixed. It names that user or
+// group, and the directory in which they can replace an entry.
 type looseError struct {
 	who writer
 	dir string
@@ -132,8 +132,8 @@ func (e *looseError) Error() string {
 
 func (e *looseError) Is(target error) bool { return e.isMissing && target == fs.ErrNotExist }
 
-// noteLookup records in w.loose the first component of the path that an untrusted user could replace. entry describes
-// what the walk has found under name in its current directory, and is nil if the name is missing.
+// noteLookup records in w.loose the first component of the path that an untrusted user could replace. Pass the name
+// that the walk has looked up in its current directory, and the file found there, or nil if there is none.
 func (w *walk) noteLookup(name string, entry *Info) {
 	switch dir := w.here(); {
 	case w.loose != nil:

@@ -76,8 +76,8 @@ func fstabFields(line string) (fields [4]string) {
 	return fields
 }
 
-// CheckFstab compares the current text of fstab with the next one. It returns an error if next adds an entry with a
-// path that an untrusted user could redirect. Entries that remain or are removed are not checked. The error never
+// CheckFstab compares the current text of fstab with a new text. It returns an error if the new text adds an entry with
+// a path that an untrusted user could redirect. Entries that remain or are removed are not checked. The error never
 // quotes mount options, because they can hold passwords.
 func (v *View) CheckFstab(now, next string) error {
 	entries := map[[4]string]bool{}

@@ -7,11 +7,11 @@ import (
 	"slices"
 )
 
-// Load returns the attributes and the content of a file in one call, so that info is certain to describe the file that
-// content was read from. It follows a symlink in the last component only if follow is set.
+// Load returns the attributes and the content of a file in one call, so that both are certain to come from the same
+// file. It follows a symlink in the last component only if the follow argument is true.
 //
-// content is nil unless the file is a regular file of at most max bytes. For an empty file, content is empty but not
-// nil.
+// The content is nil unless the file is a regular file of at most max bytes. For an empty file, the content is empty
+// but not nil.
 func (v *View) Load(name string, follow bool, max int64) (info Info, content []byte, err error) {
 	if v.IsDrafted(name) {
 		return v.loadDrafted(name, follow, max)

@@ -37,7 +37,8 @@ func (e *LockedError) Unwrap() error { return e.Cause }
 
 // Lock takes the host lock for one run. If another process holds the lock, Lock waits until ctx is done, and then
 // returns a *LockedError. It tries once even if the deadline of ctx has already passed. After 2 s it reports the wait
-// as a note (see WithNotes). who identifies this process to others and must not contain secrets.
+// as a note (see WithNotes). The string argument describes this process to others that wait for the lock, and must not
+// contain secrets.
 //
 // The lock is a flock on run/keel/lock below the root. The kernel releases it when its holder dies, so a leftover lock
 // file blocks nobody. The lock is not re-entrant, not even within a process: take it around a run, never in handlers or
@@ -141,7 +142,7 @@ func (t *Tree) tryLockPath(dir string) (fd int, holder string, err error) {
 	return lockOpen(fd, func(int) string { return "" })
 }
 
-// await calls try until it returns a locked descriptor or ctx is done.
+// await repeats an attempt to take a lock, until the attempt returns a locked descriptor or ctx is done.
 func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holder string, err error)) (fd int, err error) {
 	poll := time.NewTicker(lockPoll)
 	defer poll.Stop()
@@ -171,7 +172,7 @@ func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holde
 
 // recoverLock removes the temporary files that a killed holder of the lock may have left. It cleans Keel's own
 // directory at once. If the last holder was not this process, it also calls Forget, so that other directories are
-// cleaned when this run uses them. text is what this process is about to write to the lock file.
+// cleaned when this run uses them. The text argument is what this process is about to write to the lock file.
 func (t *Tree) recoverLock(ctx context.Context, dir directory, fd int, text string) {
 	if last := holderIn(fd); last != text {
 		t.Forget()
@@ -180,8 +181,8 @@ func (t *Tree) recoverLock(ctx context.Context, dir directory, fd int, text stri
 	_ = t.sweeper.sweep(dir, true) // after an error, the next Lock tries again
 }
 
-// tryLock tries once to take the lock file in an open directory. If another process holds the lock, fd is -1 and holder
-// is the text of the lock file.
+// tryLock tries once to take the lock file in an open directory. If another process holds the lock, it returns the
+// descriptor -1 and the text of the lock file, which describes that process.
 func tryLock(dir int) (fd int, holder string, err error) {
 	if info, err := lstatat(dir, "lock"); err == nil && info.mode.Type() != 0 {
 		return -1, "", fmt.Errorf("is %s, not a regular file: remove it, then run again", info.Kind())

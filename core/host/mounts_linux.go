@@ -21,8 +21,8 @@ type mountedNames struct {
 
 func (m *mountedNames) forget() { m.names.Store(nil) }
 
-// stale is like staleBindMounts, but returns "" at once if no mount has this base name. It fills the cache at the first
-// call after forget, and so misses names that were mounted later.
+// stale is like staleBindMounts, but returns "" at once if no mount has this base name. It reads the mounted names only
+// once after the cache was cleared, and so misses names that were mounted later.
 func (m *mountedNames) stale(ctx context.Context, d directory, name string) string {
 	names := m.names.Load()
 	if names == nil {
@@ -51,9 +51,9 @@ func readMountedNames(ctx context.Context) map[string]bool {
 	return names
 }
 
-// staleBindMounts describes the bind mounts that still show the previous file after a rename has replaced name in the
-// directory d. For example, a container that mounts the single file still reads the old content. staleBindMounts checks
-// the mounts of all visible processes, and returns "" if it finds none.
+// staleBindMounts describes the bind mounts that still show the previous file, after a rename has replaced the named
+// file in a directory. For example, a container that mounts the single file still reads the old content. The function
+// checks the mounts of all visible processes, and returns "" if it finds none.
 func staleBindMounts(ctx context.Context, d directory, name string) string {
 	self, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {

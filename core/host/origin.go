@@ -55,7 +55,7 @@ type inode struct {
 
 func (m Mark) inode() inode { return inode{number: m.Inode, born: m.Born} }
 
-// mark returns the Mark of an open file or directory. depth is the number of components in its path.
+// mark returns the Mark of an open file or directory. The depth is the number of components in its path.
 func (w *walk) mark(fd, depth int) (Mark, error) {
 	info, err := fstat(fd, ".")
 	if err != nil {
@@ -82,7 +82,7 @@ func (e *dirEntry) markDirectory() (Mark, error) { return e.w.mark(e.dir.fd, len
 
 func (e *dirEntry) markFile(f *file) (Mark, error) { return e.w.mark(f.fd, len(e.w.names)+1) }
 
-// origin returns the Origin for a change to the entry. f is the open file or directory, or nil.
+// origin returns the Origin for a change to the entry. Pass the open file or directory, or nil if none is open.
 func (e *dirEntry) origin(f *file, c change) (o *Origin, err error) {
 	o = &Origin{Removed: c.removal}
 
@@ -102,16 +102,18 @@ func (e *dirEntry) origin(f *file, c change) (o *Origin, err error) {
 	return o, err
 }
 
-// needsProof reports whether a revert must verify that the present file is the earlier one. That is unnecessary if no
-// untrusted user could rename either file, or if the only such user owns both, because a swap then harms nobody else.
+// needsProof reports whether a revert must verify that the file now at a path is the file that Keel changed. No proof
+// is needed if no untrusted user could rename either file. Nor is it needed if the only such user owns both files,
+// because a swap then harms nobody else.
 func needsProof(earlier, now Mark) bool {
 	return slices.ContainsFunc(slices.Concat(earlier.Renamers, now.Renamers), func(uid int) bool {
 		return uid != earlier.UID || uid != now.UID
 	})
 }
 
-// standsFor reports whether a revert may treat the present file as the earlier one: no proof is needed, it is the same
-// inode, or the revert itself has recreated the file (see noteSuccessor).
+// standsFor reports whether a revert may treat the file now at a path as the file that Keel changed. It may if both
+// have the same inode, if the revert itself has recreated the file (see noteSuccessor), or if a swap would be harmless
+// (see needsProof).
 func (v *View) standsFor(now, earlier Mark) bool {
 	if !needsProof(earlier, now) || now.inode() == earlier.inode() {
 		return true
@@ -145,11 +147,12 @@ func (e *dirEntry) checkDirectory(o *Origin) error {
 	return fmt.Errorf("%s is not the directory in which Keel made the change: %w", path.Dir(e.path), ErrSwapped)
 }
 
-// checkFile returns an error unless the open file or directory is the one whose earlier state s describes, or is a
-// regular file with the same content.
+// checkFile returns an error unless the open file or directory is the recorded one. A regular file with the recorded
+// content is accepted too.
 //
-// Only a change of the owner or the mode in place needs this check. Replacing or removing a name does no more than the
-// directory's writers could do themselves.
+// Only changing an owner or a mode in place needs this check, because a user could swap in another file to have Keel
+// change its permissions. Replacing or removing a name is harmless: whoever can write to the directory could do that
+// anyway.
 func (e *dirEntry) checkFile(f *file, s *FileState) error {
 	if s.Origin == nil {
 		return nil
@@ -170,8 +173,9 @@ func (e *dirEntry) checkFile(f *file, s *FileState) error {
 	return fmt.Errorf("it is not the same file that Keel changed: %w", ErrSwapped)
 }
 
-// checkReaders keeps the revert of an edit from leaking the lines that the edit removed from a private file. It returns
-// an error if f is not the file that was edited, and users can read f who could not read that file.
+// checkReaders keeps the revert of an edit from leaking secrets. The revert puts back the lines that the edit removed
+// from a private file, and a user could have swapped that file for one that they can read. So checkReaders returns an
+// error if the open file is not the edited one, and has readers that the edited file did not have.
 func (e *dirEntry) checkReaders(f *file, o *Origin) error {
 	if o == nil || o.File.Inode == 0 {
 		return nil
@@ -196,8 +200,8 @@ func (e *dirEntry) checkReaders(f *file, o *Origin) error {
 	return fmt.Errorf("it is readable by users who could not read the file that Keel edited: %w", ErrSwapped)
 }
 
-// CheckRestore predicts whether UndoLog.Restore would fail with ErrSwapped for the state s. It returns that error, or
-// nil.
+// CheckRestore predicts whether UndoLog.Restore would fail with ErrSwapped when it restores the given state. It returns
+// that error, or nil.
 func (d *Draft) CheckRestore(s *FileState) error {
 	return d.checkOrigin(string(s.Path), Replace, s.Origin, func(e *dirEntry, f *file) error {
 		inPlace := (s.OnlyMetadata() || s.Mode.IsDir()) && f.info.mode.Type() == s.Mode.Type()
@@ -215,8 +219,9 @@ func (d *Draft) CheckEdit(name string, o *Origin) error {
 	return d.checkOrigin(name, Follow, o, func(e *dirEntry, f *file) error { return e.checkReaders(f, o) })
 }
 
-// checkOrigin compares the directory of name with o, and then calls checkFile if name is a file or directory. It
-// returns only errors that wrap ErrSwapped. The revert itself reports all others.
+// checkOrigin verifies that a path is still in the directory that the Origin describes. If the path is a file or a
+// directory, it then opens it and passes it to the callback. It returns only errors that wrap ErrSwapped, because the
+// revert itself reports all others.
 func (d *Draft) checkOrigin(name string, last Link, o *Origin, checkFile func(*dirEntry, *file) error) error {
 	if o == nil {
 		return nil
@@ -245,15 +250,15 @@ func (d *Draft) checkOrigin(name string, last Link, o *Origin, checkFile func(*d
 	return err
 }
 
-// isRecreated reports whether f is an empty directory at the path of one that the change removed. The revert accepts
-// such a directory, because an interrupted revert may have created it.
+// isRecreated reports whether the file is an empty directory at a path where the change had removed a directory. The
+// revert accepts such a directory, because an interrupted revert may have created it.
 func (o *Origin) isRecreated(f *file) bool {
 	return o != nil && o.Removed && f.info.IsDir() && isEmptyDir(f.fd)
 }
 
-// noteSuccessor records that f, which the revert has created, replaces the file or directory that o describes.
-// standsFor then accepts the new inode, so that older records of that path, and of the files below it, can be reverted
-// too.
+// noteSuccessor records that the revert has created the given file or directory to replace the one that the Origin
+// describes. From then on, standsFor accepts the new inode. Older records of that path, and of the files below it, can
+// then be reverted too.
 func (e *dirEntry) noteSuccessor(f *file, o *Origin) error {
 	if o == nil {
 		return nil

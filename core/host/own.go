@@ -39,8 +39,9 @@ func (t *Tree) Foreign() *Tree {
 	return &with
 }
 
-// notOwn returns errOwn if name, in the walk's current directory, is one of Keel's own directories or lies within one.
-// It compares inodes, so symlinks and mounts cannot bypass it. there identifies the existing file at name, or is zero.
+// notOwn returns errOwn if the named entry of the walk's current directory is one of Keel's own directories, or lies
+// within one. It compares inodes, so symlinks and mounts cannot bypass it. The second argument identifies the entry's
+// existing file, and is zero if there is none.
 //
 // Hard links to Keel's files need no check, because Put replaces a file with several hard links instead of writing to
 // it.

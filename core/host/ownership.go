@@ -13,9 +13,9 @@ import (
 // path through that directory may lead to a different file than the administrator meant. Each check here blocks one way
 // to exploit that.
 
-// Inspecting returns a View that shows what another program would find. Unlike v, it reads files in a directory of root
-// below a user's directory, such as a ~/.ssh that root owns. Writing there is still refused. Closing v also closes the
-// result.
+// Inspecting returns a View that shows what another program would find. Unlike a normal View, it reads files in a
+// root-owned directory below a user's directory, such as a ~/.ssh that root owns. Writing there is still refused.
+// Closing the original View also closes the result.
 func (v *View) Inspecting() *View {
 	with := *v
 	with.inspects = true
@@ -23,8 +23,9 @@ func (v *View) Inspecting() *View {
 	return &with
 }
 
-// Purging returns a stricter View, for removing whatever files a directory contains. It refuses every directory of root
-// that another user could have renamed. Closing v also closes the result.
+// Purging returns a stricter View, for removing whatever files a directory contains. It refuses every root-owned
+// directory that another user could have renamed. Otherwise that user could move such a directory into place to have
+// Keel delete its files. Closing the original View also closes the result.
 func (v *View) Purging() *View {
 	with := *v
 	with.purges = true
@@ -43,9 +44,9 @@ func (t *Tree) Purging() *Tree {
 // mayUse returns an error if the walk is in a directory owned by root that an untrusted user could have renamed to this
 // path.
 //
-// Below a user's own directory, every directory of root is refused. In a directory that root shares with others, such
-// as a web root with mode 2775, subdirectories of root are normal. There, only subdirectories that those others cannot
-// list or enter are refused.
+// Below a user's own directory, every root-owned directory is refused. But root-owned subdirectories are normal in a
+// directory that root shares with other users, such as a web root with mode 2775. There, mayUse refuses only the
+// subdirectories that those users cannot list or enter.
 func (w *walk) mayUse() error {
 	for _, wr := range w.writers() {
 		if w.at.uid == 0 && wr.kind == owningUser && !w.isInstaller(wr) {
@@ -60,19 +61,19 @@ func (w *walk) mayUse() error {
 	})
 }
 
-// mayUseTree replaces mayUse for a change to the whole tree below top. Renaming files within that tree gains a user
-// nothing. But a user could have renamed a private directory of root to the path of the tree itself, and mayUseTree
-// refuses that.
+// mayUseTree replaces mayUse for a change to a whole directory tree, whose top directory is given. A user gains nothing
+// by renaming files within that tree, because all of them are changed anyway. But a user could have renamed one of
+// root's private directories to the path of the tree itself, and mayUseTree refuses that.
 func (w *walk) mayUseTree(top string) error {
 	return w.checkRootsDirectories(strings.Count(top, "/"), level.isClosedTo)
 }
 
-// suspects returns the writers who could exploit a change of attributes in the walk's current directory. top is
-// Attr.WholeTree, and may be empty.
+// suspects returns the untrusted users and groups that could exploit a change of attributes in the walk's current
+// directory, by renaming another file into place. The argument is Attr.WholeTree, and may be empty.
 //
-// If the change covers a whole tree, renaming within that tree gains nothing. But a writer of a directory above the
-// tree could have moved a private file from there into the tree, or renamed a directory of root to the path of the
-// tree.
+// If the change covers a whole tree, renaming within that tree gains nothing. But someone who can write to a directory
+// above the tree could have moved a private file from there into the tree. They could also have renamed a root-owned
+// directory to the path of the tree.
 func (w *walk) suspects(top string) (suspects []writer) {
 	depth := strings.Count(top, "/")
 
@@ -89,16 +90,16 @@ func (w *walk) suspects(top string) (suspects []writer) {
 	return slices.DeleteFunc(suspects, w.isInstaller)
 }
 
-// isInstaller reports whether the writer is a system account that owns a directory on a path below /etc. Such an
-// account may have directories of root below its own, because installers such as Kubespray give /etc/kubernetes to a
-// system account, and keep the subdirectory ssl for root.
+// isInstaller reports whether the writer is a system account that owns a directory on a path below /etc. Root-owned
+// directories are allowed below such an account's directory. Installers such as Kubespray need that: they give
+// /etc/kubernetes to a system account, and keep the subdirectory ssl for root.
 func (w *walk) isInstaller(wr writer) bool {
 	return wr.kind == owningUser && wr.id < firstLoginID && strings.HasPrefix(w.path(), "/etc/")
 }
 
-// checkRootsDirectories examines the directories on the walk's path that root owns, and that a writer could have
-// renamed but cannot write to. It returns an error for the first one that isRefused selects. It ignores directories
-// deeper than maxDepth.
+// checkRootsDirectories looks for root-owned directories on the walk's path that an untrusted user could have renamed,
+// but cannot write to. It asks the callback about each, and returns an error for the first one that the callback
+// refuses. It ignores directories deeper than maxDepth.
 func (w *walk) checkRootsDirectories(maxDepth int, isRefused func(level, writer) bool) error {
 	var above []writer
 
@@ -135,8 +136,8 @@ func (e *dirEntry) openContent() (*file, error) {
 	return e.open()
 }
 
-// CheckOwners predicts whether the ownership rule would refuse a change to name once the draft's changes are made. It
-// returns that error, or nil. It does not consider ACLs.
+// CheckOwners predicts whether the ownership rule (see View) would refuse a change to the given path once the draft's
+// changes are made. It returns that error, or nil. It does not consider ACLs.
 func (d *Draft) CheckOwners(name string, last Link) error {
 	for link := path.Clean(name); link != path.Dir(link); link = path.Dir(link) {
 		at := d.Resolve(link, Replace)
@@ -193,8 +194,8 @@ func (d *Draft) walkTo(dir string) (*walk, error) {
 	return w, nil
 }
 
-// pass checks that the walk may enter the subdirectory name of its current directory, and then adds the subdirectory to
-// the walk's path. access is the subdirectory's ACL, or nil.
+// pass checks that the walk may enter the named subdirectory of its current directory, and then adds the subdirectory
+// to the walk's path. The ACL argument belongs to the subdirectory, and may be nil.
 func (w *walk) pass(child Info, access acl, name string) error {
 	if err := w.mayEnter(w.at, child, name); err != nil {
 		return err
@@ -212,10 +213,10 @@ func (w *walk) pass(child Info, access acl, name string) error {
 	return nil
 }
 
-// mayEnter returns an error if the untrusted owner of parent could have moved child there from elsewhere. rename(2)
-// moves a directory to another parent only with write permission on that directory. So a user cannot have moved another
-// owner's directory, unless everyone may write to it, or the owner shares it through a group. Only the first case is
-// refused.
+// mayEnter returns an error if a parent directory belongs to an untrusted user who could have moved the subdirectory
+// there from elsewhere. Moving a directory to another parent requires write permission on the moved directory; see
+// rename(2). So a user can move another owner's directory only if everyone may write to it, or if the owner shares it
+// through a group. Only the first case is refused.
 func (w *walk) mayEnter(parent directory, child Info, name string) error {
 	everyoneWrites := child.mode&0o002 != 0
 	if w.view.trusts(parent.uid) || parent.uid == child.UID || !everyoneWrites {
@@ -232,11 +233,11 @@ type followedLink struct {
 	writers []writer
 }
 
-// check returns an error if a writer could be using the symlink to lead Keel to someone else's files. The walk w has
-// followed the symlink to path.
+// check returns an error if an untrusted user could be using the symlink to lead Keel to someone else's files. The
+// arguments describe the destination that the walk has reached through the symlink.
 //
-// If the writer owns the symlink or a directory above it, the writer must own the destination too. Any other writer,
-// such as a group, must be able to write to the destination or to a directory above the destination.
+// If that user owns the symlink or a directory above it, the user must own the destination too. Anyone else who could
+// have renamed the symlink, such as a group, must be able to write to the destination or to a directory above it.
 func (l followedLink) check(w *walk, path string, destination Info) error {
 	for _, wr := range l.writers {
 		isShared := wr.kind != owningUser && (wr.has(0o2, destination) || slices.Contains(w.writers(), wr))
@@ -252,12 +253,12 @@ func (l followedLink) check(w *walk, path string, destination Info) error {
 	return nil
 }
 
-// checkHere is check for a symlink that leads to the walk's current directory.
+// checkHere calls followedLink.check for a symlink that leads to the walk's current directory.
 func (l followedLink) checkHere(w *walk) error { return l.check(w, w.path(), Info{UID: w.at.uid}) }
 
-// mayOpenUp returns an error if the wanted owner, group or mode would open f to more users, and one of the writers
-// cannot read f now. That writer could have renamed another owner's private file to this path, so that Keel grants
-// access to it. An empty directory is accepted.
+// mayOpenUp keeps a user from gaining access to another owner's private file by renaming it to a path that Keel
+// manages. It returns an error if the new owner, group or mode would open the file to more users, and one of the given
+// writers cannot read the file now. An empty directory is accepted.
 func (e *dirEntry) mayOpenUp(f *file, wanted resolvedAttr, writers []writer) error {
 	mode := f.info.mode
 	if wanted.mode != nil {

@@ -71,8 +71,8 @@ func (v *View) paths(e *dirEntry) (paths []string, err error) {
 	return paths, nil
 }
 
-// origin returns the device of an open directory, and the directory's path within that file system, both in the
-// notation of mountinfo. dev is empty if the directory's mount is not listed in mounts.
+// origin returns the device of an open directory, and the directory's path within that file system. Both are in the
+// notation of mountinfo. The device is empty if the given mountinfo text does not list the directory's mount.
 func origin(mounts string, fd int) (dev, root string) {
 	id := strconv.FormatUint(mountOf(fd), 10)
 	for line := range strings.Lines(mounts) {
@@ -100,7 +100,8 @@ func pathOf(fd int) string {
 	return strings.TrimSuffix(escaped(path), "/")
 }
 
-// below returns the part of path after dir. ok is false unless path is dir or lies within dir.
+// below returns the rest of a path after the given directory. The second result is false unless the path is that
+// directory or lies within it.
 func below(path, dir string) (rest string, ok bool) {
 	rest, ok = strings.CutPrefix(path, strings.TrimSuffix(dir, "/"))
 	return rest, ok && (rest == "" || rest[0] == '/')

@@ -138,8 +138,8 @@ func (v *View) fixable(path string, a Attr) (*correction, error) {
 	return fix, nil
 }
 
-// resolve computes c.wanted from a, and reports whether the file's attributes differ. It returns an error if they
-// differ but must not be changed.
+// resolve stores the requested owner and mode in c.wanted, and reports whether the file's attributes differ from them.
+// It returns an error if they differ but must not be changed.
 func (c *correction) resolve(a Attr) (isNeeded bool, err error) {
 	if err := c.file.readACL(); err != nil {
 		return false, err

@@ -25,18 +25,18 @@ import (
 // in this order, syncs the file, renames it, and syncs the directory. Whenever Keel is killed, path has the whole old
 // or the whole new content. At no time do others have more access than requested.
 //
-// A replaced file keeps its owner, group, ACL, user.* attributes and labels of SELinux and SMACK, unless a says
-// otherwise. A mode in a sets the owning group's permissions; named users and groups in the ACL keep theirs. Set-id
-// bits, capabilities, IMA and EVM attributes certified the old content, so Put drops them and reports that in a note. A
-// note also reports hard links that keep the old content. A new file does not inherit an ACL from its directory. On
-// FreeBSD a file with an ACL is an error.
+// A replaced file keeps its owner, group, ACL, user.* attributes and labels of SELinux and SMACK, unless the Attr says
+// otherwise. Attr.Mode sets the owning group's permissions; named users and groups in the ACL keep theirs. Set-id bits,
+// capabilities, IMA and EVM attributes certified the old content, so Put drops them and reports that in a note. A note
+// also reports hard links that keep the old content. A new file does not inherit an ACL from its directory. On FreeBSD
+// a file with an ACL is an error.
 //
 // Put replaces only regular files, and symlinks if a.Last is Replace. If a.Last is Follow and the symlink's destination
 // is missing, Put creates the file there, but no directories and nothing below /dev.
 //
 // The first Put in a directory since Forget removes the temporary files that killed runs have left there. After an
-// error before the rename, the old file is intact and nothing new is left behind. changed is correct even after an
-// error. ctx can cancel Put until the rename.
+// error before the rename, the old file is intact and nothing new is left behind. The boolean result is correct even
+// after an error. The context can cancel Put until the rename.
 func (t *Tree) Put(ctx context.Context, path string, r io.Reader, a Attr) (changed bool, err error) {
 	changed, err = t.put(ctx, path, r, a)
 	return changed, pathError("write", path, err)
@@ -80,8 +80,8 @@ type write struct {
 	meaning resolvedAttr
 }
 
-// prepare resolves path, opens the existing file and returns the state for one Put. It returns an error if the entry
-// must not be replaced. mkdir creates a missing parent.
+// prepare resolves the path, opens the existing file and returns the state for one Put. It returns an error if the
+// entry must not be replaced. The mkdir callback creates a missing parent directory.
 func (v *View) prepare(path string, a Attr, mkdir func(w *walk, name string) error) (*write, error) {
 	p, err := v.locate(path, a, mkdir)
 	if err != nil {
@@ -195,8 +195,8 @@ func (w *write) needs() need {
 	return fixing
 }
 
-// fix sets the owner and mode of a file whose content already matches. done is false if that cannot be done in place,
-// so that the caller must write a new file.
+// fix sets the owner and mode of a file whose content already matches. The first result is false if that cannot be done
+// in place. The caller must then write a new file.
 func (w *write) fix(t *Tree) (done, changed bool, err error) {
 	if n := w.needs(); n != fixing {
 		return n == nothing, false, nil
@@ -227,7 +227,7 @@ func (t *Tree) fixInPlace(f *file, a resolvedAttr, path string) (changed bool, e
 	return changed, err
 }
 
-// tempDir returns the directory for the temporary file; done closes it.
+// tempDir returns the directory for the temporary file, and a function that closes it.
 func (w *write) tempDir() (f directory, done func(), err error) {
 	name := w.attr.Temp
 	if name == "" {
@@ -407,9 +407,9 @@ func (w *write) access() (acl, fs.FileMode) {
 	return w.old.acl.with(mode), mode
 }
 
-// noteLosses reports in notes what the new file lacks compared with the old one, and which hard links and mounts still
-// show the old content. That may mean reading the mounts of every container on the host, so noteLosses does nothing if
-// the Tree has no receiver for notes, or for Keel's own files.
+// noteLosses emits notes about what the new file lacks compared with the old one. It also reports the hard links and
+// mounts that still show the old content. That may mean reading the mounts of every container on the host. So
+// noteLosses does nothing for Keel's own files, or if nobody receives the notes (see WithNotes).
 func (w *write) noteLosses(ctx context.Context, t *Tree, left []string) {
 	if w.old == nil || t.notes == nil || OwnPath(w.entry.path) {
 		return

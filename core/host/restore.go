@@ -94,11 +94,11 @@ func (t *Tree) restoreDirectory(path string) (made bool, err error) {
 	return t.mkdir(path, 0o700)
 }
 
-// RevertEdit undoes an edit, which turned before into after, in the text current. It works line by line, and keeps the
-// changes that others have made since.
+// RevertEdit undoes an edit in the current text of a file. The edit is given as the texts before and after it.
+// RevertEdit works line by line, and keeps the changes that others have made since.
 //
-// It removes a line only while current has more copies of that line than before had, and inserts a line only while
-// current has fewer. So reverting the same edit twice changes nothing more.
+// It removes a line only while the current text has more copies of that line than the text before the edit. It inserts
+// a line only while the current text has fewer. So reverting the same edit twice changes nothing more.
 func RevertEdit(before, after, current string) string {
 	original := terminatedLines(before)
 	edited := terminatedLines(after)
@@ -150,8 +150,8 @@ func RevertEdit(before, after, current string) string {
 	return strings.Join(inserted, "")
 }
 
-// lineChanges returns the operations that turn a into b. The diff takes quadratic time, so for long texts lineChanges
-// treats everything between the first and the last difference as one replacement.
+// lineChanges returns the operations that turn the first list of lines into the second. The diff takes quadratic time,
+// so for long texts lineChanges treats everything between the first and the last difference as one replacement.
 func lineChanges(a, b []string) []difflib.OpCode {
 	const maxSearched = 10_000 // lines
 
@@ -187,7 +187,7 @@ func terminatedLines(text string) (lines []string) {
 	return lines
 }
 
-// surplusLines returns how many more copies of each line there are in lines than in base.
+// surplusLines returns, for each line, how many more copies the first list has than the second.
 func surplusLines(lines, base []string) map[string]int {
 	surplus := map[string]int{}
 	for _, line := range lines {
@@ -200,8 +200,8 @@ func surplusLines(lines, base []string) map[string]int {
 	return surplus
 }
 
-// positionsIn maps each line of earlier to its index in now. A line that was removed maps to the index where it would
-// be. One more element maps the end of earlier.
+// positionsIn returns, for each line of the old text, its index in the current text. A removed line gets the index
+// where it would be. The result has one extra element, for the end of the old text.
 func positionsIn(now, earlier []string) []int {
 	position := make([]int, len(earlier)+1)
 	for _, op := range lineChanges(earlier, now) {
@@ -213,8 +213,8 @@ func positionsIn(now, earlier []string) []int {
 	return position
 }
 
-// restoreMetadata restores the owner, the mode and the attributes. isNewDirectory is set if the revert has just created
-// the directory.
+// restoreMetadata restores a file's owner, mode and extended attributes. The flag says whether the revert has just
+// created the path as a directory.
 func (t *Tree) restoreMetadata(s *FileState, isNewDirectory bool) error {
 	p, err := t.walk(string(s.Path), walkOptions{})
 	if err != nil {

@@ -26,9 +26,9 @@ type route struct {
 // remembered, until Forget.
 func (v *View) RememberRoutes() { v.routesEverywhere = true }
 
-// routeTo returns the key under which the route to file is cached: the file's directory, relative to the root. ok is
-// false unless the view remembers this route and the path is clean and absolute. Only for such a path is the directory
-// certain to be the walk's last step before the file.
+// routeTo returns the key under which the route to a file is cached: the file's directory, relative to the root. The
+// second result is false if the view does not remember routes for this file. It is also false unless the path is clean
+// and absolute, because only then is the directory certain to be the walk's last step before the file.
 func (v *View) routeTo(file string) (dir string, ok bool) {
 	remembers := v.routesEverywhere || OwnPath(file)
 	if !remembers || !path.IsAbs(file) || path.Clean(file) != file {
@@ -41,7 +41,7 @@ func (v *View) routeTo(file string) (dir string, ok bool) {
 	return dir, dir != ""
 }
 
-// followRoute moves a new walk directly to the directory of file, if a route is cached and still leads to the same
+// followRoute moves a new walk directly to the given file's directory, if a route is cached and still leads to the same
 // directory. It returns the part of the path that is left to walk.
 func (w *walk) followRoute(file string) (rest string) {
 	dir, ok := w.view.routeTo(file)
@@ -75,7 +75,7 @@ func (w *walk) followRoute(file string) (rest string) {
 	return path.Base(file)
 }
 
-// rememberRoute records the route of a walk that has reached file.
+// rememberRoute caches the route of a walk that has reached the given file.
 func (w *walk) rememberRoute(file string) {
 	if w.tookRoute || len(w.links) > 0 || len(w.levels) > 0 {
 		return
@@ -86,14 +86,15 @@ func (w *walk) rememberRoute(file string) {
 	}
 }
 
-// lacks reports, with one system call, that file is certainly missing. This is a shortcut for Keel's records, most of
-// which do not exist. lacks returns false if only a full walk can decide, for example behind a symlink.
+// lacks reports whether a file is certainly missing, using only one system call. This is a shortcut for Keel's own
+// record files, most of which do not exist. The result is false if only a full walk can decide, for example behind a
+// symlink.
 //
 // It skips the ownership rule, because a user who could move a directory on the way could also remove the file.
 func (v *View) lacks(file string) bool { return errors.Is(v.probe(file), unix.ENOENT) }
 
-// IsDirect reports, with one system call, that no component of a path is a symlink, including the last. It returns
-// false if only a full walk can decide, for example without RememberRoutes.
+// IsDirect reports whether a path is certainly free of symlinks, including its last component. It uses only one system
+// call. It returns false if only a full walk can decide, for example without RememberRoutes.
 func (v *View) IsDirect(file string) bool { return meansNoSymlink(v.probe(file)) }
 
 func meansNoSymlink(err error) bool {

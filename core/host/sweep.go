@@ -17,8 +17,9 @@ type sweeper struct {
 	swept map[fileID]bool // directories without leftovers
 }
 
-// Forget clears the View's caches: the directories known to have no leftovers, the routes and the mounts. Call it
-// before each pass. Lock calls it if another process has held the lock in the meantime.
+// Forget clears the View's caches: which directories have no abandoned temporary files, which paths have been checked,
+// and which files are mounted. Call it before each pass. Lock calls it if another process has held the lock in the
+// meantime.
 func (v *View) Forget() {
 	v.routes.Clear()
 	v.mounted.forget()
@@ -28,11 +29,11 @@ func (v *View) Forget() {
 	v.sweeper.swept = nil
 }
 
-// Leftovers counts the temporary files that killed runs have left in the directory where Put would create the temporary
-// file for path. It changes nothing. It ignores the files of a running Put, and files that cannot be removed or listed.
-// A missing directory has none.
+// Leftovers counts the temporary files that killed runs have left behind. It looks in the directory where Put would
+// create its temporary file for the given path, and changes nothing. It ignores the files of a running Put, and files
+// that cannot be removed or listed. A missing directory has none.
 //
-// Pass info from Stat, Lstat or Load to save a walk, or else the zero value.
+// To save a walk, pass the path's Info from Stat, Lstat or Load. If you have none, pass the zero value.
 func (v *View) Leftovers(path string, last Link, info Info) (n int, err error) {
 	if v.draft != nil || v.sweeper.isClean(info.dir) {
 		return 0, nil
@@ -82,7 +83,8 @@ func (v *View) withParent(path string, last Link, f func(d directory) error) err
 	return f(p.dir)
 }
 
-// sweep removes the leftovers in a directory. If deep is set, it also removes leftover directories that are not empty.
+// sweep removes the abandoned temporary files in a directory. With the deep flag, it also removes abandoned temporary
+// directories that are not empty.
 func (s *sweeper) sweep(d directory, deep bool) error {
 	_, err := s.scan(d, true, deep)
 	return err
@@ -95,8 +97,8 @@ func (s *sweeper) isClean(dir fileID) bool {
 	return s.swept[dir]
 }
 
-// scan counts the leftovers in a directory, and removes them if remove is set. Afterwards it caches the directory as
-// clean, unless it has found leftovers without removing them.
+// scan counts the abandoned temporary files in a directory. With the remove flag, it also removes them. If it found
+// none or was asked to remove them, it then caches the directory as clean.
 func (s *sweeper) scan(d directory, remove, deep bool) (n int, err error) {
 	if s.isClean(d.id) {
 		return 0, nil
@@ -154,8 +156,8 @@ func tempsIn(fd int) (temps []string, err error) {
 	return temps, errors.Join(err, dir.Close())
 }
 
-// leftover reports whether the temporary file name is abandoned, which means that no process has locked it. If remove
-// is set, leftover also removes the file. After any error, it keeps the file and returns false.
+// leftover reports whether the named temporary file is abandoned, which means that no process has locked it. With the
+// remove flag, it also removes the file. After any error, it keeps the file and returns false.
 func (d directory) leftover(name string, remove, deep bool) bool {
 	info, err := lstatat(d.fd, name)
 	if err != nil {

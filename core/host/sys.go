@@ -15,8 +15,7 @@ func retryEINTR(f func() error) error {
 	}
 }
 
-// openat opens name in the directory dir. Child processes do not inherit the
-// descriptor.
+// openat opens the named file in an open directory. Child processes do not inherit the descriptor.
 func openat(dir int, name string, flags int, perm uint32) (fd int, err error) {
 	err = retryEINTR(func() error {
 		fd, err = unix.Openat(dir, name, flags|unix.O_CLOEXEC, perm)
@@ -36,7 +35,7 @@ func fstat(fd int, name string) (Info, error) {
 	return infoOf(name, &st), nil
 }
 
-// lstatat describes name in the directory dir without following a symlink.
+// lstatat describes the named file in an open directory, without following a symlink.
 func lstatat(dir int, name string) (Info, error) {
 	var st unix.Stat_t
 	err := retryEINTR(func() error { return unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW) })

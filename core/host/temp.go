@@ -10,7 +10,7 @@ import (
 )
 
 // A temp is a new file, directory or symlink under a temporary name. Its creator holds a lock on the file or directory,
-// so that a sweep does not remove it as a leftover.
+// so that the cleanup of abandoned temporary files does not remove it.
 type temp struct {
 	fd   int // -1 for a symlink
 	dir  directory
@@ -50,7 +50,8 @@ func (tmp *temp) discard() {
 }
 
 // checkEmpty returns an error unless the new directory is empty. Call it before changing the directory's owner or mode.
-// A user who can write to the parent could have swapped the directory for a private one before Keel opened it.
+// A user who can write to the parent could have swapped in someone's private directory before Keel opened it, and the
+// change would then expose that directory's files.
 func (tmp *temp) checkEmpty() error {
 	fd, err := openat(tmp.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
@@ -83,9 +84,9 @@ func isTemp(name string) bool {
 	return hasPrefix && hasSuffix && isHex && len(digits) == tempDigits
 }
 
-// newTemp removes the leftovers in parent, and then calls create with a random temporary name. If that name is taken,
-// or a concurrent sweep removes the new file, newTemp tries another name. flag is the flag that unlinkat needs to
-// remove the file.
+// newTemp creates a temporary file by calling the given function with a random name. It first removes abandoned
+// temporary files from the parent directory. It tries another name if the name is taken, or if another process's
+// cleanup removes the new file. The flag argument is what unlinkat needs to remove the file.
 func (t *Tree) newTemp(parent directory, flag int, create func(name string) (fd int, err error)) (*temp, error) {
 	if err := t.sweeper.sweep(parent, false); err != nil {
 		return nil, err
@@ -121,8 +122,9 @@ func (t *Tree) newTemp(parent directory, flag int, create func(name string) (fd 
 	return nil, fmt.Errorf("make a temporary name: %w", unix.EEXIST)
 }
 
-// claim locks the temporary file, and reports whether the file still exists. A concurrent sweep may have removed it
-// before it was locked. On a file system without locks, only the host lock protects the file from a sweep.
+// claim locks the temporary file, and reports whether the file still exists. Another process's cleanup of abandoned
+// temporary files may have removed it before it was locked. On a file system without locks, only the host lock protects
+// the file from that cleanup.
 func (tmp *temp) claim() bool {
 	if err := lockFD(tmp.fd); errors.Is(err, unix.EWOULDBLOCK) {
 		return false

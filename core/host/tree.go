@@ -53,8 +53,9 @@ func newTree(v *View) *Tree {
 	return &Tree{View: *v, sharedState: &sharedState{random: rand.Reader, noteAfter: 2 * time.Second}}
 }
 
-// OpenDirectory opens the directory path of the machine at root for writing. That directory becomes the root of the
-// returned Tree, so no path can lead out of it. OpenDirectory creates nothing, and refuses symlinks in path.
+// OpenDirectory opens one directory of a machine for writing. The arguments are the machine's root, and the directory's
+// path on that machine. The directory becomes the root of the returned Tree, so no path can lead out of it.
+// OpenDirectory creates nothing, and refuses symlinks in the path.
 func OpenDirectory(root, path string) (*Tree, error) {
 	v, err := OpenView(root)
 	if err != nil {
@@ -245,8 +246,8 @@ func (n newDirs) undo(v *View) (stays bool) {
 	return false
 }
 
-// makeDir creates one directory and adds it to made. It sets the owner and mode under a temporary name, and only then
-// renames the directory.
+// makeDir creates one directory and adds it to the list of new directories. It sets the owner and mode under a
+// temporary name, and only then renames the directory.
 func (t *Tree) makeDir(made *newDirs, w *walk, name string, mode fs.FileMode) error {
 	parent := w.at
 	path := w.join(name)
@@ -376,9 +377,9 @@ func (t *Tree) symlink(text, path string) (bool, error) {
 	return true, syncFD(dir)
 }
 
-// Chattr sets the owner and mode of an existing file or directory, and reports whether it changed anything. Of the
-// fields of a, it uses only Mode, UID, GID, Last, NoLinks, KeepSpecial and WholeTree. A directory may be a mount point;
-// Chattr then changes the mounted directory.
+// Chattr sets the owner and mode of an existing file or directory, and reports whether it changed anything. It uses
+// only these fields of the Attr: Mode, UID, GID, Last, NoLinks, KeepSpecial and WholeTree. A directory may be a mount
+// point; Chattr then changes the mounted directory.
 func (t *Tree) Chattr(path string, a Attr) (changed bool, err error) {
 	changed, err = t.chattr(path, a)
 	return changed, pathError("change attributes of", path, err)
@@ -400,9 +401,9 @@ func (t *Tree) chattr(path string, a Attr) (bool, error) {
 	return t.fixInPlace(fix.file, fix.wanted, path)
 }
 
-// WithNotes returns a copy of t that passes its notes to f. A note is one sentence that an operator should know but
-// that is not an error, such as the lost attributes of a file or the holder of the lock. f is called on the caller's
-// goroutine, and never with file content. Closing t also closes the copy.
+// WithNotes returns a copy of the tree that passes its notes to the given function. A note is one sentence that an
+// operator should know but that is not an error, such as the lost attributes of a file or the holder of the lock. The
+// function is called on the caller's goroutine, and never with file content. Closing the tree also closes the copy.
 func (t *Tree) WithNotes(f func(note string)) *Tree {
 	with := *t
 	with.notes = f
@@ -416,16 +417,17 @@ func (t *Tree) note(format string, args ...any) {
 	}
 }
 
-// WithLabels returns a copy of t that asks f for the SELinux label of each new file and directory. f returns the label
-// for a path, or "" to keep the label that the kernel assigns. If f fails, nothing is created. Closing t also closes
-// the copy.
+// WithLabels returns a copy of the tree that asks the given function for the SELinux label of each new file and
+// directory. The function returns the label for a path, or "" to keep the label that the kernel assigns. If it fails,
+// nothing is created. Closing the tree also closes the copy.
 func (t *Tree) WithLabels(f func(path string, mode fs.FileMode) (label string, err error)) *Tree {
 	with := *t
 	with.labels = f
 	return &with
 }
 
-// label sets the SELinux label of a new file while the file still has its temporary name. path is the final name.
+// label sets the SELinux label of a new file while the file still has its temporary name. The path argument is the
+// file's final name.
 func (t *Tree) label(fd int, path string, mode fs.FileMode) error {
 	if t.labels == nil {
 		return nil

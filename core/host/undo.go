@@ -8,8 +8,9 @@ import (
 	"io/fs"
 )
 
-// An UndoRecord describes one change to a host and how to revert it, such as the earlier state of a file. Exactly one
-// of File, Account, Command and Irreversible is set, or else only Reversal.
+// An UndoRecord describes one change to a host and how to revert it, such as the earlier state of a file. Normally
+// exactly one of File, Account, Command and Irreversible is set. A record of objects that only their handler can
+// restore, such as packages, has only Reversal set.
 type UndoRecord struct {
 	// Number is the record's position in its log, starting at 1.
 	Number int `json:"number"`
@@ -96,7 +97,8 @@ func (r *UndoRecord) Path() string {
 	return string(r.File.Path)
 }
 
-// CheckPaths returns an error if the command of r must not run, because a user could redirect one of its Paths.
+// CheckPaths returns an error if the record's command must not run, because an untrusted user could redirect one of the
+// paths that the command uses. See View.CheckFixed.
 func (r *UndoRecord) CheckPaths(files *View) error {
 	for _, name := range r.Paths {
 		if err := files.CheckFixedWhileMounted(name); err != nil {
@@ -163,7 +165,8 @@ type Change struct {
 	Script string
 }
 
-// Texts returns the content of a shared file before and after the change. It fails for content larger than 64 MiB.
+// Texts returns the content before and after the change, for a file that other programs edit too. It fails for content
+// larger than 64 MiB.
 func (c Change) Texts() (before, after []byte, err error) {
 	before, err = readFromStart(c.Old)
 	if err != nil {
@@ -272,7 +275,7 @@ func (t *Tree) record(e *dirEntry, c change) error {
 	return t.undo(recorded)
 }
 
-// describe returns the record of a change to an entry. f is the open file or directory, and nil for a symlink or a
+// describe returns the record of a change to an entry. Pass the open file or directory, or nil for a symlink or a
 // missing entry.
 func (c change) describe(e *dirEntry, f *file) (recorded Change, err error) {
 	// The name may lead to another file by now, so take every attribute from the open file.

@@ -274,7 +274,7 @@ func (l *UndoLog) resultLimit(r *UndoRecord) int64 {
 	}
 }
 
-// update opens a file of the log for writing, calls write with its descriptor, and closes it.
+// update opens a file of the log for writing, passes its descriptor to the callback, and closes it.
 func (l *UndoLog) update(file string, write func(fd int) error) error {
 	fd, err := l.tree.openLog(l.dir+file, unix.O_WRONLY)
 	if err != nil {
@@ -285,8 +285,8 @@ func (l *UndoLog) update(file string, write func(fd int) error) error {
 	return write(fd)
 }
 
-// store appends content to the content file, and returns its location. If content is longer than limit, store keeps
-// nothing and returns nil.
+// store appends data to the log's content file, and returns its location. If the data is longer than the limit, store
+// keeps nothing and returns nil.
 func (l *UndoLog) store(ctx context.Context, content io.ReadSeeker, limit int64) (at *Extent, err error) {
 	if _, err := content.Seek(0, io.SeekStart); err != nil {
 		return nil, err
@@ -314,7 +314,7 @@ func (l *UndoLog) store(ctx context.Context, content io.ReadSeeker, limit int64)
 	return at, err
 }
 
-// durability says whether lines must survive a power cut.
+// durability says whether new lines of the log must be synced to disk, so that they survive a power cut.
 type durability bool
 
 const (
@@ -533,8 +533,8 @@ func (l *UndoLog) CheckBackup(r *UndoRecord) error {
 	return err
 }
 
-// open returns a reader for the stored content at the given extent, after verifying that its SHA-256 is want. The
-// caller must call done.
+// open returns a reader for the stored content at the given extent, after verifying that the content has the expected
+// SHA-256. The caller must call the returned function when it has finished reading.
 func (l *UndoLog) open(at *Extent, want string) (content io.ReadSeeker, done func(), err error) {
 	if at == nil {
 		return nil, nil, ErrNoCopy

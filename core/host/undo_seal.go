@@ -46,7 +46,8 @@ func (s *FileState) Fingerprint() Fingerprint {
 // OnlyMetadata reports whether the change affected only the attributes of a regular file, and not its content.
 func (s *FileState) OnlyMetadata() bool { return !s.Absent && s.Mode.IsRegular() && s.SHA256 == "" }
 
-// Is reports whether f matches the recorded state s. It compares the content only if s has a checksum.
+// Is reports whether the fingerprint matches a recorded state. It compares the content only if that state has a
+// checksum.
 func (f Fingerprint) Is(s *FileState) bool {
 	return f.SameMetadata(s.Fingerprint()) && (s.SHA256 == "" || s.SHA256 == f.SHA256)
 }
@@ -116,8 +117,8 @@ func (t *Tree) Preserve(ctx context.Context, to Recorder, last Link, paths ...st
 	return nil
 }
 
-// Seal completes the records that l has written without UndoRecord.After, by reading the current state of their paths.
-// A record whose path has not changed is marked as Void. Call Seal as soon as the changes are made.
+// Seal reads the current state of each path whose new record still lacks UndoRecord.After, and stores it there. A
+// record whose path has not changed is marked as Void. Call Seal as soon as the changes are made.
 func (l *UndoLog) Seal(ctx context.Context) error {
 	records := slices.SortedFunc(maps.Values(l.unsealed), func(a, b *UndoRecord) int { return a.Number - b.Number })
 	clear(l.unsealed)
@@ -154,7 +155,8 @@ func (l *UndoLog) seal(ctx context.Context, r *UndoRecord) error {
 	return err
 }
 
-// HasEdit reports whether current still contains every line that an edit added when it turned before into after.
+// HasEdit reports whether the current text still contains every line that an edit added. The edit is given as the texts
+// before and after it.
 func HasEdit(before, after, current string) bool {
 	now := surplusLines(terminatedLines(current), nil)
 

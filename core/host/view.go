@@ -69,7 +69,7 @@ type View struct {
 // with a FIFO. A plain open would wait for a writer forever.
 const ReadWithoutBlocking = os.O_RDONLY | unix.O_NONBLOCK
 
-// OpenView opens the machine at root. It follows symlinks in root itself.
+// OpenView opens the machine whose root is the given directory. Symlinks in the path of that directory are followed.
 func OpenView(root string) (*View, error) {
 	fd, err := openat(unix.AT_FDCWD, root, openTop, 0)
 	if err != nil {

@@ -47,8 +47,8 @@ type dirEntry struct {
 
 func (e *dirEntry) close() { e.dir.close() }
 
-// checkOwner returns an error if the ownership rule forbids the symlinks that were followed to lead to the file that
-// info describes. After opening the file, check again with the info of the open file.
+// checkOwner applies the ownership rule to the symlinks that led to this entry. It returns an error if one of them may
+// not point to the described file. After opening the file, check again with the Info of the open file.
 func (e *dirEntry) checkOwner(info Info) error {
 	for _, l := range e.followed {
 		if err := l.check(e.w, e.path, info); err != nil {
@@ -66,8 +66,8 @@ type walkOptions struct {
 	mkdir   func(w *walk, name string) error // creates a missing directory, except in a symlink's target
 }
 
-// A step is one path component that a walk has yet to resolve. A step with end set is a marker instead: it follows the
-// last component of a symlink's target, where the destination must be checked.
+// A step is one path component that a walk has yet to resolve. If its "end" field is set, the step is only a marker.
+// The marker comes after the last component of a symlink's target, and tells the walk to check the destination.
 type step struct {
 	name   string
 	linked bool // from a symlink's text
@@ -109,8 +109,8 @@ func (v *View) walk(path string, o walkOptions) (*dirEntry, error) {
 	return p, err
 }
 
-// start implements walk for a path that is known to be valid. It also returns the state of the walk, even after an
-// error.
+// start does the work of View.walk for a path that is known to be valid. It also returns the state of the walk, even
+// after an error.
 func (v *View) start(path string, o walkOptions) (*walk, *dirEntry, error) {
 	w := &walk{view: v, opts: o, at: v.top()}
 	w.push(w.followRoute(path), false)
@@ -136,8 +136,8 @@ func (v *View) Symlinks(path string) []string {
 	return w.links
 }
 
-// push adds the components of text before the remaining ones. A trailing slash means a
-// directory, so "." is then the last component.
+// push queues the components of a path before the remaining ones. A trailing slash means a directory, so "." is then
+// the last component.
 func (w *walk) push(text string, linked bool) {
 	parts := strings.Split(text, "/")
 	if last := parts[len(parts)-1]; last == "" || last == "." {
@@ -299,7 +299,7 @@ func (w *walk) into(fd int, name string) error {
 	return nil
 }
 
-// link follows the symlink name, by queueing the components of its target text before the remaining ones.
+// link follows the named symlink, by queueing the components of its target before the remaining ones.
 func (w *walk) link(name, text string, info Info) error {
 	path := w.join(name)
 	if w.opts.noLinks {

@@ -44,8 +44,8 @@ func (wr writer) String() string {
 
 func userName(uid int) string { return fmt.Sprint("user ", uid) }
 
-// has reports whether the writer certainly has the permissions in bits, such as 0o5 for r-x, on a file. The file's
-// owner is assumed to have all permissions.
+// has reports whether the writer certainly has the given permissions on a file, such as 0o5 for r-x. The file's owner
+// is assumed to have all permissions.
 func (wr writer) has(bits fs.FileMode, info Info) bool {
 	granted := info.mode
 	if wr.kind == groupMembers && wr.id == info.GID {
@@ -71,8 +71,8 @@ type level struct {
 // mode.
 func (v *View) mayHaveWriters(dir Info) bool { return !v.trusts(dir.UID) || dir.mode&0o022 != 0 }
 
-// newLevel returns the level for a directory, with the users and groups that can write to it. access is the directory's
-// ACL, or nil.
+// newLevel returns the level for a directory, with the users and groups that can write to it. The directory's ACL may
+// be nil.
 func (v *View) newLevel(path string, depth int, info Info, access acl) level {
 	l := level{path: path, depth: depth, info: info}
 	if !v.trusts(info.UID) {
@@ -154,8 +154,8 @@ func (w *walk) here() level {
 	return w.levels[len(w.levels)-1]
 }
 
-// renamers returns the untrusted users and groups that could have moved a file to its path. depth is the number of
-// components in that path, and owner is the UID of the file's owner.
+// renamers returns the untrusted users and groups that could have moved a file to its path. The arguments are the
+// number of components in that path, and the UID of the file's owner.
 func (w *walk) renamers(depth, owner int) []writer {
 	renamers := slices.Clone(w.linkers)
 

@@ -99,8 +99,8 @@ func checkKind(mode fs.FileMode, pipes bool) error {
 	return errors.New("is neither a regular file nor a pipe")
 }
 
-// ReadAll reads r to its end, and fails if r has more than MaxFile bytes. size is the expected size, and is only used
-// to allocate the buffer.
+// ReadAll reads r to its end, and fails if r has more than MaxFile bytes. The size argument is the expected size, and
+// is only used to allocate the buffer.
 func ReadAll(r io.Reader, size int64) ([]byte, error) {
 	expected := min(max(size, 0), MaxFile)
 
@@ -142,8 +142,8 @@ func Await[T any](ctx context.Context, f func() (T, error)) (found T, err error)
 	}
 }
 
-// IsDocument reports whether a file that was found in a directory should be read as documents. That is true for *.yaml,
-// *.yml and *.json, except for hidden files.
+// IsDocument reports whether a file that was found in a directory should be read as YAML or JSON documents. That is
+// true for *.yaml, *.yml and *.json, except for hidden files.
 func IsDocument(name string) bool {
 	switch filepath.Ext(name) {
 	case ".yaml", ".yml", ".json":

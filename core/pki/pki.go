@@ -91,7 +91,7 @@ func (c Credentials) PublicKey() ed25519.PublicKey {
 	return c.Key.Public().(ed25519.PublicKey)
 }
 
-// Due reports whether the certificate should be renewed.
+// Due reports whether the certificate is old enough to be renewed.
 func (c Credentials) Due(now time.Time) bool {
 	cert, err := x509.ParseCertificate(c.Certificate)
 	return err != nil || now.Before(cert.NotBefore) || cert.NotAfter.Sub(now) < Lifetime*2/3
@@ -126,8 +126,8 @@ func (c Credentials) chain() []tls.Certificate {
 	return []tls.Certificate{{Certificate: [][]byte{c.Certificate, c.CA}, PrivateKey: c.Key}}
 }
 
-// ServerTLS returns a server configuration that calls current for each connection, so that a renewed certificate takes
-// effect at once. It admits clients without a certificate, so handlers must call [PeerOf].
+// ServerTLS returns a server configuration that gets its credentials from the callback for each connection, so that a
+// renewed certificate takes effect at once. It admits clients without a certificate, so handlers must call [PeerOf].
 func ServerTLS(current func() Credentials) *tls.Config {
 	var cached atomic.Pointer[tls.Config] // shared, because every connection keeps its configuration in memory
 	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {

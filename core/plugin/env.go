@@ -11,8 +11,8 @@ import (
 )
 
 // RequireRoot returns an error if e.Root is the running system and the user is not root. It compares e.Root with / by
-// device and inode, so a symlink to / is detected too. setting is the name of the setting that e.Root came from, for
-// the error message.
+// device and inode, so a symlink to / is detected too. The argument names the setting that e.Root came from, and is
+// only used in the error message.
 func (e Env) RequireRoot(setting string) error {
 	if e.UID == 0 {
 		return nil
@@ -39,9 +39,9 @@ func (e Env) RequireRoot(setting string) error {
 	}
 }
 
-// Lock takes the machine's lock for one run of a target, and records who as its holder. It waits at most LockTimeout,
-// or tries once if that is 0. Lock also fails if the root directory was replaced or mounted over since tree was opened,
-// because the run would then change the wrong directory.
+// Lock takes the machine's lock for one run of a target, and records the given name as the lock's holder. It waits at
+// most LockTimeout, or tries once if that is 0. Lock also fails if the root directory was replaced or mounted over
+// since the tree was opened, because the run would then change the wrong directory.
 func (e Env) Lock(ctx context.Context, tree *host.Tree, who string) (unlock func(), err error) {
 	waiting, cancel := context.WithTimeout(ctx, e.LockTimeout)
 	defer cancel()

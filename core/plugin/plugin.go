@@ -157,9 +157,8 @@ type HostSettings interface {
 	Host() (root, execMode string)
 }
 
-// A Backend describes one kind of machine: kubernetes, jail, appliance. plugins/all
-// assembles it from Commands and Kinds of several packages. Help and docs are generated
-// from it.
+// A Backend describes one kind of machine: kubernetes, jail, appliance. Package plugins/all assembles it from Commands
+// and Kinds of several packages. Help and docs are generated from it.
 type Backend struct {
 	Name    string
 	Summary string

@@ -20,7 +20,7 @@ type Registry[T any] struct {
 	items map[string]T
 }
 
-// NewRegistry returns an empty registry. kind is the noun by which errors refer to an item, such as "handler".
+// NewRegistry returns an empty registry. The argument is the noun by which errors refer to an item, such as "handler".
 func NewRegistry[T any](kind string) *Registry[T] {
 	return &Registry[T]{kind: kind, items: map[string]T{}}
 }
@@ -53,8 +53,8 @@ func (r *Registry[T]) Names() []string {
 	return slices.Sorted(maps.Keys(r.items))
 }
 
-// Unknown returns the error for a name that is not in names. The error lists the valid names, as in `unknown handler
-// "fiel": use file or package`.
+// Unknown returns the error for a name that is not among the valid ones. The error lists the valid names, as in
+// `unknown handler "fiel": use file or package`.
 func Unknown(kind, name string, names []string) error {
 	if len(names) == 0 {
 		return fmt.Errorf("unknown %s %s: this binary has none", kind, document.Quote(name))

@@ -47,16 +47,16 @@ func (i Item) withoutHeader() string {
 	return strings.Replace(i.Details, headers[0][0], "", 1)
 }
 
-// Differences holds the fields of a target that are not as declared, while they are being turned into items. Call Take
-// for each step, and then Rest.
+// Differences turns the fields that are not as declared into items for printing. Call Take for each step of the plan,
+// and then Rest for the fields that no step corrects.
 type Differences struct {
 	Findings drift.Report
 	// Diffs maps the path of a field to the unified diff that is shown for that field. Not every field has a diff.
 	Diffs map[string]string
 }
 
-// Take returns the item for a step, and removes the findings that the step corrects from d. found is false if there are
-// no such findings.
+// Take returns the item for a step of the plan. It removes the findings that the step corrects, so that Rest does not
+// repeat them. The second result is false if the step corrects none.
 func (d *Differences) Take(s drift.Step) (item Item, found bool) {
 	var fields, diffs string
 

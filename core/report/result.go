@@ -29,8 +29,8 @@ const (
 
 const irreversibleMark = " [cannot be undone]"
 
-// A Result is the outcome of one target as a command prints it, in JSON or as a line of text. Changed may be true
-// together with an error: something was changed before the error.
+// A Result is the outcome of one target as a command prints it, in JSON or as a line of text. A result can have both
+// Changed and an error, if the run changed something before it failed.
 type Result struct {
 	Target  string `json:"target"`
 	Result  string `json:"result"`

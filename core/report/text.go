@@ -29,7 +29,7 @@ func Lines(err error) []string {
 // OneLine returns an error's text on one line, or "" for nil.
 func OneLine(err error) string { return strings.Join(Lines(err), "; ") }
 
-// JoinMessages puts the messages that are not empty on one line.
+// JoinMessages joins messages on one line, and skips the empty ones.
 func JoinMessages(messages ...string) string {
 	isEmpty := func(message string) bool { return message == "" }
 

@@ -71,8 +71,8 @@ type Format struct {
 	Indent bool
 }
 
-// Encode returns record, which must be a struct, as JSON with its version. Use it for a record that is not stored in a
-// file of its own. Encode does not apply MaxSize.
+// Encode returns a record as JSON, together with its format version. The record must be a struct. Use it for a record
+// that is not stored in a file of its own. Encode does not apply MaxSize.
 func (f Format) Encode(record any) ([]byte, error) {
 	data, err := codec.Encode(f.Version, record)
 	if err != nil || !f.Indent {
@@ -85,10 +85,10 @@ func (f Format) Encode(record any) ([]byte, error) {
 	return indented.Bytes(), err
 }
 
-// Decode reads the result of Encode into the struct that into points to. name identifies the
-// record in errors, which are a *NewerError or a *CorruptError and never quote a value.
+// Decode reads the result of Encode into a struct, which is passed as a pointer. The name identifies the record in
+// errors. An error is a *NewerError or a *CorruptError, and never quotes a value.
 //
-// After a *CorruptError, into may be partly filled.
+// After a *CorruptError, the struct may be partly filled.
 func (f Format) Decode(name string, data []byte, into any) error {
 	return codec.Decode(name, data, f.Version, f.Strict, into)
 }
@@ -98,7 +98,7 @@ type Files interface {
 	Open(path string) (*os.File, error)
 }
 
-// Load reads the file at path into the struct that into points to. Every error names the path.
+// Load reads the file at path into a struct, which is passed as a pointer. Every error names the path.
 func (f Format) Load(files Files, path string, into any) error {
 	return f.load(files, path, path, into)
 }
@@ -159,7 +159,8 @@ func (f Format) maxSize() int64 {
 }
 
 // read returns the content of a file, truncated to one byte more than the size limit. A file that is too large is not
-// an error here, because its beginning shows whether a later release, with a higher limit, wrote it.
+// an error here. A later release with a higher limit may have written it, and the caller can tell that from the version
+// at its beginning.
 func (f Format) read(files Files, path string) ([]byte, error) {
 	file, err := files.Open(path)
 	if err != nil {
@@ -228,7 +229,7 @@ func (f Format) save(ctx context.Context, tree *host.Tree, path, name string, re
 	return named(name, path, err)
 }
 
-// named adds the full name of a file to an error of package host, which knows only its path in the tree.
+// named adds a file's full name to an error from package host. That package knows only the path below the managed root.
 func named(name, path string, err error) error {
 	if err == nil || name == path {
 		return err

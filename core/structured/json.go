@@ -45,7 +45,7 @@ type jsonMember struct {
 	end   int
 }
 
-// readObject reads the object at an offset of a valid text.
+// readObject reads the JSON object that begins at the given offset. The text must be valid JSON.
 func readObject(text []byte, open int) (jsonObject, error) {
 	object := jsonObject{open: open}
 	decoder := json.NewDecoder(bytes.NewReader(text[open:]))

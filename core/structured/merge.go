@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// CheckMerge returns an error if a line-based revert has damaged a structured file. merged is the result of merging
-// lines of the file's earlier text into its current text.
+// CheckMerge returns an error if a line-based revert has damaged a structured file. The merged argument is the result
+// of merging lines of the file's earlier text into its current text.
 //
 // The result is damaged if it does not parse, or has a key that neither text had. The latter happens when a table's
 // header is removed, and the keys below it become part of another table. CheckMerge accepts any result if the file's

@@ -75,8 +75,8 @@ func (f Format) Check(value any) error {
 	return nil
 }
 
-// Source returns the value of a key exactly as it is written in a valid text, including comments. ok is false if the
-// key is missing.
+// Source returns the value of a key exactly as it is written in a valid text, including comments. The result ok is
+// false if the key is missing.
 func (f Format) Source(text []byte, key Key) (source string, ok bool) {
 	text = append(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), '\n')
 	if start, end, ok := f.syntax().span(text, key); ok {
@@ -106,8 +106,8 @@ func Comparable(value any) any {
 	return value
 }
 
-// Comparable is like the function Comparable, for the value that Parse found under key in text. It reads the original
-// digits from text.
+// Comparable prepares a value that Parse found in a file, as the function Comparable does for a declared value. It
+// reads the original digits from the file's text, at the given key.
 func (f Format) Comparable(text []byte, key Key, value any) any {
 	if !isFraction(value) {
 		return value
@@ -128,8 +128,8 @@ func isFraction(value any) bool {
 	return is
 }
 
-// SetSource sets a key to source, a value as Source returned it, and returns the new text. It fails unless the key's
-// value then has the given Literal, and all other keys are unchanged.
+// SetSource restores a value that Source returned earlier, and returns the new text. It then checks the result: the
+// key's value must have the given Literal, and all other keys must be unchanged.
 func (f Format) SetSource(text []byte, key Key, source, literal string) ([]byte, error) {
 	text, err := f.Set(text, key, "placeholder")
 	if err != nil {

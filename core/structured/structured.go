@@ -97,7 +97,8 @@ func countItems(text []byte) (n int) {
 	return n
 }
 
-// Set returns text with key set to value, which must come from ParseValue. It adds missing parent tables.
+// Set sets a key in a text, and returns the new text. The value must come from ParseValue. Set adds missing parent
+// tables.
 func (f Format) Set(text []byte, key Key, value any) ([]byte, error) {
 	table, err := f.Parse(text)
 	if err != nil {
@@ -116,7 +117,7 @@ func (f Format) Set(text []byte, key Key, value any) ([]byte, error) {
 	return f.edit(text, key, table, func(text []byte) ([]byte, error) { return f.syntax().set(text, key, value) })
 }
 
-// Remove returns text without key. Parent tables that become empty are removed too.
+// Remove removes a key from a text, and returns the new text. Parent tables that become empty are removed too.
 func (f Format) Remove(text []byte, key Key) ([]byte, error) {
 	table, err := f.Parse(text)
 	if err != nil {
@@ -140,8 +141,8 @@ func (f Format) Remove(text []byte, key Key) ([]byte, error) {
 var errLayout = errors.New("the file's layout does not allow editing this key without affecting other keys: " +
 	"reformat the file, or manage the whole file")
 
-// edit applies change to a text, keeping its line endings. It then parses the result, and returns errLayout unless the
-// content is exactly want.
+// edit changes a text with the given function, and keeps the text's line endings. It then parses the result, and
+// returns errLayout unless the content equals the wanted table.
 func (f Format) edit(text []byte, key Key, want Table, change func([]byte) ([]byte, error)) ([]byte, error) {
 	// The syntaxes only deal with lines that end in a line feed.
 	usesCRLF := bytes.Contains(text, []byte("\r\n")) && bytes.Count(text, []byte("\r\n")) == bytes.Count(text, []byte("\n"))
@@ -181,7 +182,7 @@ func (f Format) edit(text []byte, key Key, want Table, change func([]byte) ([]by
 	return edited, nil
 }
 
-// splice returns a copy of text in which with replaces the bytes from start to end.
+// splice returns a copy of the text in which a string replaces the bytes between two offsets.
 func splice(text []byte, start, end int, with string) []byte {
 	return slices.Concat(text[:start], []byte(with), text[end:])
 }

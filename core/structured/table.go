@@ -146,7 +146,7 @@ func (t Table) dropEmptyParents(key Key) {
 	}
 }
 
-// nested wraps value in one table for each name of key. For the key a.b, it returns {a: {b: value}}.
+// nested wraps a value in one table for each component of the key. For the key a.b, it returns {a: {b: value}}.
 func nested(key Key, value any) any {
 	for _, name := range slices.Backward(key) {
 		value = Table{name: value}

@@ -79,7 +79,7 @@ func readStatements(text []byte) (list []statement, err error) {
 }
 
 // value returns the offsets at which the value of a statement begins and ends. The parser does not report them for all
-// types. So value tries each comment and line end in turn, and takes the shortest text that parses as a value.
+// types. So this method tries each comment and line end in turn, and takes the shortest text that parses as a value.
 func (s statement) value(text []byte) (start, end int) {
 	afterSign := s.keyEnd + bytes.IndexByte(text[s.keyEnd:], '=') + 1
 	start = len(text) - len(bytes.TrimLeft(text[afterSign:], " \t"))
@@ -109,13 +109,14 @@ func (s statement) end(text []byte) int {
 	return lineEnd(text, end)
 }
 
-// holder returns the index of the statement that assigns key, or that assigns an inline table which would contain key.
-// It returns -1 if there is none.
+// holder returns the index of the statement that sets a key. If the key lies within an inline table, that is the
+// statement that sets the table. It returns -1 if there is no such statement.
 func holder(list []statement, key Key) int {
 	return slices.IndexFunc(list, func(s statement) bool { return !s.isHeader && key.hasPrefix(s.key) })
 }
 
-// rewrite parses text, applies change to the content, and replaces the statement's whole value with the result.
+// rewrite parses the text, edits the content with the given function, and replaces the statement's whole value with the
+// result.
 func (s statement) rewrite(text []byte, change func(Table)) ([]byte, error) {
 	content, err := TOML.Parse(text)
 	if err != nil {

@@ -88,7 +88,7 @@ func isBlockMapping(node *yaml.Node) bool {
 	return node != nil && node.Kind == yaml.MappingNode && node.Style&yaml.FlowStyle == 0
 }
 
-// entryAt returns the entry of a mapping whose key is at an index of its content.
+// entryAt returns the entry of a mapping whose key is at the given index in mapping.Content.
 func entryAt(mapping *yaml.Node, i int) yamlEntry {
 	return yamlEntry{key: mapping.Content[i], value: mapping.Content[i+1], siblings: len(mapping.Content)/2 - 1}
 }
@@ -178,8 +178,8 @@ func yamlScalar(value any) string {
 	return YAML.Spell(value)
 }
 
-// blockValue returns the text that follows the colon of an entry with the given indentation. If below is not empty,
-// value is nested in block mappings with those names.
+// blockValue returns the text that follows the colon of an entry with the given indentation. If a key is given, the
+// value is nested in one block mapping for each component of that key.
 func blockValue(indent string, below Key, value any) string {
 	if len(below) == 0 {
 		return " " + yamlScalar(value)
@@ -192,8 +192,8 @@ func blockEntry(indent string, key Key, value any) string {
 	return indent + yamlScalar(key[0]) + ":" + blockValue(indent, key[1:], value)
 }
 
-// rewriteFlow parses text, applies change to the content, and replaces the entry's whole flow mapping, such as {a: 1},
-// with the result. key is the key of the entry.
+// rewriteFlow parses the text, and edits the content with the given function. It then replaces the entry's whole flow
+// mapping, such as {a: 1}, with the result. The key argument is the path of the entry.
 func (e yamlEntry) rewriteFlow(text []byte, key Key, change func(Table)) ([]byte, error) {
 	content, err := YAML.Parse(text)
 	if err != nil {
@@ -279,7 +279,7 @@ func (yamlSyntax) remove(text []byte, key Key) ([]byte, error) {
 }
 
 // editAsJSON handles a YAML document that is one mapping in braces, like the kubelet's configuration on some clouds. It
-// calls edit if the text is valid JSON, and otherwise returns errLayout.
+// calls the given function if the text is valid JSON, and otherwise returns errLayout.
 func editAsJSON(text []byte, edit func() ([]byte, error)) ([]byte, error) {
 	if _, err := JSON.Parse(text); err != nil {
 		return nil, errLayout

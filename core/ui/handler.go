@@ -32,7 +32,7 @@ type handler struct {
 	template *template.Template
 }
 
-// view is the input of page.html.
+// A view holds the data with which the template page.html is rendered.
 type view struct {
 	Page
 	Title   string
@@ -45,7 +45,8 @@ type view struct {
 	Sections       []section
 }
 
-// newHandler serves the pages. root is the path at which a browser reaches them, and ends with a slash.
+// newHandler serves the pages. The root argument is the path at which a browser reaches them, and must end with a
+// slash.
 func newHandler(site Site, root string, p *poller) http.Handler {
 	functions := template.FuncMap{
 		"root": func() string { return root },

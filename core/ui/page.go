@@ -80,9 +80,9 @@ type problemKey struct {
 // Add appends p to the list, without merging it with other problems.
 func (ps *Problems) Add(p Problem) { ps.List = append(ps.List, p) }
 
-// Merge adds object to the problem that has the same title, cause and first object as p, and raises that problem's
-// State to p's if it is worse. If there is no such problem yet, Merge adds p first. So the remedies shown are those of
-// the first object that had the problem.
+// Merge records that an object has a problem, and groups objects that have the same problem. Two problems are the same
+// if they have the same title, cause and first object. The group gets the worst State of its problems, and keeps the
+// remedies of the problem that was added first.
 func (ps *Problems) Merge(p Problem, object Ref) {
 	key := problemKey{title: p.Title, cause: p.Cause}
 	if len(p.Objects) > 0 {

@@ -30,8 +30,8 @@ type reading struct {
 	Error string
 }
 
-// poller reads a Source while a browser is watching. All tabs share the result, and no
-// request waits for the server.
+// A poller reads a Source in the background while a browser is watching. All tabs share the result, so no HTTP request
+// has to wait for the Source.
 type poller struct {
 	source Source
 	now    func() time.Time
@@ -61,8 +61,8 @@ func (p *poller) read(ctx context.Context) error {
 	return err
 }
 
-// get returns the latest reading without waiting, and asks run for a new one. stale is set if the last read failed, or
-// the reading is older than staleAfter.
+// get returns the latest reading without waiting, and asks the background loop for a new one. The reading is reported
+// as stale if the last read failed, or if it is older than staleAfter.
 func (p *poller) get() (s *reading, stale bool) {
 	p.wanted.Notify()
 

@@ -45,8 +45,8 @@ func (c count) String() string {
 	return fmt.Sprintf("%d %s", c.Rows, c.State)
 }
 
-// newSection filters, sorts and paginates a table for one request. It uses the query parameters q (words to search
-// for), problems (hide the rows that are OK) and page-ID (the page number of the table with that ID).
+// newSection filters, sorts and paginates a table for one request. The query parameter "q" holds words to search for,
+// and "problems" hides the rows that are OK. The parameter "page-ID" is the page number for the table with that ID.
 func newSection(t Table, query url.Values) section {
 	s := section{Table: t, ID: strings.ReplaceAll(strings.ToLower(t.Title), " ", "-"), Total: len(t.Rows)}
 

@@ -78,9 +78,10 @@ func Serve(ctx context.Context, env plugin.Env, o Options, site Site) error {
 	return server.Run(ctx, p.run)
 }
 
-// protect wraps next with two checks. The token keeps out other local users, and the check of the Host header keeps out
-// web sites that rebind their DNS name to loopback. The token is in the path instead of a cookie, because a browser
-// would send a cookie to every port of 127.0.0.1.
+// protect wraps a handler with two checks. The URL must contain a secret token, which keeps out other local users. The
+// Host header is checked too, so that a web site cannot read the pages by pointing its own DNS name at the loopback
+// address. The token is in the path instead of a cookie, because a browser would send a cookie to every port of
+// 127.0.0.1.
 func protect(token string, next http.Handler) http.Handler {
 	next = http.StripPrefix("/"+token, next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

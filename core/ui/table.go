@@ -115,8 +115,8 @@ type Span struct {
 	Width int
 }
 
-// NewSpan returns the Span for the period from start to end, on a timeline from first to last. The Span has a minimum
-// width, so that a very short period is still visible.
+// NewSpan returns the Span for a period. The first two arguments bound the period, and the last two bound the whole
+// timeline. The Span has a minimum width, so that a very short period is still visible.
 func NewSpan(start, end, first, last time.Time) *Span {
 	const minWidth = 2
 

@@ -21,15 +21,15 @@ type progress struct {
 	shown   string
 }
 
-// WithProgress returns a context in which Announce reports slow activities to show. show is called on another
-// goroutine, but never concurrently.
+// WithProgress returns a context in which Announce reports slow activities to the given function. That function is
+// called on another goroutine, but never concurrently.
 func WithProgress(ctx context.Context, show func(activity string)) context.Context {
 	return context.WithValue(ctx, progressKey{}, &progress{show: show})
 }
 
-// Announce marks the start of an activity, such as "restart nginx", and done marks its end. If the activity takes
-// longer than two seconds, the innermost activity that is running at that time is shown to the user. The text must
-// contain no secret. Announce does nothing unless ctx comes from WithProgress.
+// Announce marks the start of an activity, such as "restart nginx". Call the returned function at its end. If the
+// activity takes longer than two seconds, the innermost activity that is running at that time is shown to the user. The
+// text must contain no secret. Announce does nothing unless ctx comes from WithProgress.
 func Announce(ctx context.Context, activity string) (done func()) {
 	p, ok := ctx.Value(progressKey{}).(*progress)
 	if !ok {

@@ -41,8 +41,8 @@ func (s Signal) Notify() {
 	}
 }
 
-// Wait returns nil after a notification or after limit, whichever comes first. It returns
-// ctx.Err() as soon as ctx is done.
+// Wait returns nil after a notification or when the time limit has passed, whichever comes first. It returns ctx.Err()
+// as soon as ctx is done.
 func (s Signal) Wait(ctx context.Context, limit time.Duration) error {
 	// A timer of zero length crashes the race detector under synctest (golang/go#78156).
 	if limit <= 0 {
@@ -74,9 +74,10 @@ type Poll struct {
 	Timeout time.Duration
 }
 
-// Until calls check at once, and again after each pause, until check reports done or fails.
+// Until calls the check function at once, and again after each pause. It stops when the function reports that it is
+// done, or fails.
 //
-// Until returns nil, the error of check, ctx.Err() or [ErrTimeout]. The condition is checked a last time when the
+// Until returns nil, the function's error, ctx.Err() or [ErrTimeout]. The condition is checked a last time when the
 // timeout expires, so a process that was suspended does not time out needlessly.
 func (p Poll) Until(ctx context.Context, check func() (done bool, err error)) error {
 	start := time.Now() //nolint:forbidigo // the pauses use this clock too, and tests replace it with synctest

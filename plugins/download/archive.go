@@ -26,8 +26,8 @@ type member struct {
 	content io.Reader
 }
 
-// walkArchive calls visit for each member of a zip or tar archive. It detects the format and the compression from the
-// content.
+// walkArchive calls a function for each entry of a zip or tar archive. It detects the format and the compression from
+// the content.
 //
 // Keel unpacks jail images with moby/go-archive, but that library does not fit here: it writes directly to a directory,
 // cannot read zip, and needs an external xz program. The members of a download replace files that are in use, so they

@@ -18,7 +18,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A source holds the parameters that say what to download, and how.
+// A source holds the parameters that say what to download and how, such as the URL and the checksum.
 type source struct {
 	url      *url.URL
 	proxy    *url.URL

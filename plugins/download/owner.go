@@ -62,9 +62,9 @@ func (o owner) take(tree *host.Tree, dir string) (changed bool, err error) {
 	return tree.Chattr(dir, host.Attr{UID: &o.uid, GID: &o.gid, Last: host.Refuse})
 }
 
-// misowned returns the directories of an archive that do not have the declared owner yet, with subdirectories before
-// their parents. It omits a directory that contains anything besides the archive's members, because the new owner could
-// replace those other files.
+// misowned returns the unpacked directories that do not have the declared owner yet. Subdirectories come before their
+// parents. It omits a directory that also contains files from outside the archive, because the new owner could replace
+// those files.
 func (d desired) misowned(files *host.View, members manifest) []string {
 	if d.owner.isKeel() {
 		return nil
@@ -85,8 +85,9 @@ func (d desired) misowned(files *host.View, members manifest) []string {
 	return dirs
 }
 
-// misownedIn returns the misowned directories at and below dir. isOwn reports whether dir contains only members of the
-// archive. It is always false for the destination directory itself.
+// misownedIn does the work of the method misowned for one directory and its subdirectories. The second result reports
+// whether the directory contains only files from the archive. That result is always false for the destination directory
+// itself.
 func (d desired) misownedIn(files *host.View, isDirectory map[string]bool, dir string) (dirs []string, isOwn bool) {
 	info, statErr := files.Lstat(d.path + "/" + dir)
 

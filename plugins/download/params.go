@@ -196,7 +196,7 @@ func readSource(v *handler.Values) source {
 	return s
 }
 
-// readURL parses the parameter key as a URL with one of the given schemes. Its error never shows the value, which may
+// readURL parses the named parameter as a URL with one of the given schemes. Its error never shows the value, which may
 // contain credentials.
 func readURL(v *handler.Values, key string, schemes ...string) *url.URL {
 	u, err := url.Parse(v.Params[key])

@@ -129,7 +129,7 @@ func (d desired) checkOverlap(ctx context.Context, req handler.Request, members 
 	return nil
 }
 
-// ensureArchive downloads and unpacks an archive. It checks the whole archive before it writes the first member.
+// ensureArchive downloads and unpacks an archive. It checks the whole archive before it writes the first file.
 func (h Handler) ensureArchive(ctx context.Context, want desired, c handler.Call) (changed bool, err error) {
 	tree := c.Tree
 
@@ -200,8 +200,8 @@ func (d desired) extract(ctx context.Context, tree *host.Tree, archive *os.File,
 	return changed || given, err
 }
 
-// selected applies stripComponents and include to the name of a member. It returns the member's path relative to the
-// destination, or "" if the member is not unpacked.
+// selected applies the parameters stripComponents and include to the name of an archive entry. It returns the entry's
+// path relative to the destination, or "" if the entry is not to be unpacked.
 func (d desired) selected(name string) string {
 	parts := strings.Split(path.Clean(name), "/")
 	name = path.Join(parts[min(d.strip, len(parts)):]...)
@@ -215,7 +215,7 @@ func (d desired) selected(name string) string {
 	return name
 }
 
-// includes reports whether pattern matches name or one of its parents.
+// includes reports whether a pattern matches a path, or one of the path's parent directories.
 func includes(pattern, name string) bool {
 	for ; name != "." && name != "/"; name = path.Dir(name) {
 		if ok, _ := path.Match(path.Clean(pattern), name); ok {
@@ -304,8 +304,9 @@ func (d desired) describe(ctx context.Context, name string, entry member, earlie
 	return original, nil
 }
 
-// checkDestinations returns an error if a member cannot be written. It also rejects a member whose path leads through a
-// symlink from the archive, or through an existing symlink that points outside the destination.
+// checkDestinations returns an error if an archive entry cannot be written. It also rejects an entry whose path leads
+// through a symlink from the archive, or through an existing symlink that points outside the destination. Such an entry
+// could overwrite any file on the host.
 func (d desired) checkDestinations(files *host.View, m manifest) error {
 	top, err := files.Resolve(d.path)
 	if err != nil && !host.IsMissing(err) {

@@ -60,7 +60,7 @@ func (Block) Describe(params map[string]string) handler.Resource {
 	})
 }
 
-// A block is a declared block. Its lines include the BEGIN and END markers.
+// A block holds the lines that a Block resource declares for a file, including the BEGIN and END markers.
 type block struct {
 	lines    []string
 	absent   bool

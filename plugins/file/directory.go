@@ -23,8 +23,8 @@ type Directory struct{ unowned Unowned }
 // Unowned is a function that filters files down to the ones that no installed package owns.
 type Unowned func(ctx context.Context, req handler.Request, files []string) ([]string, error)
 
-// NewDirectory returns the handler. Before a purge removes a file, the handler calls unowned to check that no package
-// owns the file.
+// NewDirectory returns the handler. Before a purge removes a file, the handler calls the given function to check that
+// no package owns the file.
 func NewDirectory(unowned Unowned) Directory { return Directory{unowned} }
 
 // Name returns "directory".
@@ -194,7 +194,8 @@ func (d Directory) Observe(ctx context.Context, req handler.Request) (declared, 
 	return seen.declared, seen.observed, nil
 }
 
-// unmanaged adds the field that lists the files that a purge would remove. If err is set, the field is unknown.
+// unmanaged adds the field that lists the files that a purge would remove. If an error is given, the field's value is
+// unknown.
 func (o *observation) unmanaged(strays []unmanagedFile, err error) {
 	if err != nil {
 		o.field("unmanaged", []string{}, drift.UnknownFrom(err))
@@ -353,7 +354,7 @@ func filesAndSymlinks(view *host.View, dir string, names []string) ([]string, ma
 	return paths, infos, nil
 }
 
-// unownedByAnyPath returns the files that no package owns. aliases are the paths that lead to the files' directory,
+// unownedByAnyPath returns the files that no package owns. The aliases are the paths that lead to the files' directory,
 // such as /lib/x and /usr/lib/x. A package may list a file under any of them, so each alias is queried.
 func (d Directory) unownedByAnyPath(
 	ctx context.Context,

@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// effect describes, for a dry run, how the declared presence, mode, owner and group change the path.
+// effect describes for a dry run what would happen to the path: whether it is created or removed, and which mode, owner
+// and group it gets.
 func (d desired) effect(files *host.View) drift.Effect {
 	uid, _ := d.owner.id(files) // the owner may not exist yet
 	gid, _ := d.group.id(files)

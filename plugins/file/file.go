@@ -167,8 +167,8 @@ func put(ctx context.Context, c handler.Call, want desired) (changed bool, err e
 	return changed, want.advise(c.Files, err)
 }
 
-// advise extends the error for a symlink that leads to a read-only file system, with the advice to set link: replace.
-// It returns other errors unchanged.
+// advise adds advice to the error that occurs when a symlink leads to a read-only file system. The advice is to set
+// "link: replace". Other errors are returned unchanged.
 func (d desired) advise(files *host.View, err error) error {
 	if !host.IsReadOnly(err) || d.link != host.Follow {
 		return err

@@ -47,7 +47,7 @@ func (Keys) Params() []handler.Param {
 	}
 }
 
-// keyLines splits the parameter set or remove into lines, and drops blank lines and comments.
+// keyLines splits the parameter "set" or "remove" into lines, and drops blank lines and comments.
 func keyLines(text string) (lines []string) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
@@ -59,7 +59,7 @@ func keyLines(text string) (lines []string) {
 	return lines
 }
 
-// Describe returns one object for each key in the parameters set and remove.
+// Describe returns one object for each key in the parameters "set" and "remove".
 func (Keys) Describe(params map[string]string) handler.Resource {
 	var objects []handler.Object
 
@@ -76,7 +76,7 @@ func (Keys) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(objects...)
 }
 
-// describeKey returns the object for one line of the parameter set or remove.
+// describeKey returns the object for one line of the parameter "set" or "remove".
 func describeKey(params map[string]string, param, line string) handler.Object {
 	name := "" // a key with a template is unknown until it is rendered
 	if key, _, ok := structured.CutKey(line); ok {
@@ -105,7 +105,7 @@ func (Keys) Ensure(ctx context.Context, c handler.Call) (changed bool, err error
 	return partHandler(readKeys).Ensure(ctx, c)
 }
 
-// settings are the declared keys of one file.
+// settings holds the keys to set or remove in one TOML, YAML or JSON file.
 type settings struct {
 	format structured.Format
 	list   []setting
@@ -217,8 +217,8 @@ func (Keys) Observe(ctx context.Context, req handler.Request) (declared, observe
 	return seen.declared, seen.observed, nil
 }
 
-// literal converts the value of a key to the form in which it is compared. In a sensitive call, that form is a
-// drift.Secret.
+// literal converts the value of a key to the form in which it is compared. If the parameters are sensitive, that form
+// is a drift.Secret.
 func (o *observation) literal(value any) any {
 	if o.sensitive {
 		return drift.NewSecret([]byte(structured.Literal(value)))

@@ -70,7 +70,8 @@ const (
 	kindWord handler.Kind = "word"
 )
 
-// Describe returns one object: the matching lines of the file or, with the parameter word, one word in those lines.
+// Describe returns one object for the matching lines of the file. If the parameter "word" is set, the object is that
+// one word in those lines.
 func (Line) Describe(params map[string]string) handler.Resource {
 	id := handler.Part(params["path"], kindLine, cmp.Or(params["match"], params["line"]))
 	if text, ok := params["word"]; ok {
@@ -85,7 +86,7 @@ func (Line) Describe(params map[string]string) handler.Resource {
 	})
 }
 
-// A line is a declared line.
+// A line holds the parameters of a Line resource, which say what one line of a file must look like.
 type line struct {
 	text     string
 	match    *regexp.Regexp // nil: not declared
@@ -193,7 +194,7 @@ func (p *params) text(key string) string {
 	return value
 }
 
-// pattern compiles the parameter key as a regular expression. It returns nil if the parameter is not set or invalid.
+// pattern compiles the named parameter as a regular expression. It returns nil if the parameter is not set or invalid.
 func (p *params) pattern(key string) *regexp.Regexp {
 	value, ok := p.Get(key)
 	if !ok {

@@ -18,9 +18,9 @@ import (
 // limit is larger than the declared content, so it has drifted whatever it contains.
 const maxRead = 64 << 20
 
-// Observe returns the field "content", and the fields "mode", "owner" and "group" if they are declared. A sensitive
-// call returns all of these, and "acl". If no mode is declared, "mode" still appears when replacing the content would
-// change the mode.
+// Observe returns the field "content", and the fields "mode", "owner" and "group" if they are declared. If the
+// parameters are sensitive, it returns all of these, and "acl". If no mode is declared, "mode" still appears when
+// replacing the content would change the mode.
 //
 // Content is shown as a digest and a size, or withheld if it is sensitive. A nil value means that the file is absent.
 // If Ensure would refuse the change, the first field that differs has the reason as its Note.
@@ -60,7 +60,8 @@ type observation struct {
 	info      host.Info // metadata of the path; zero if nothing is there
 }
 
-// content converts file content to the value of the field "content": a digest, or a drift.Secret in a sensitive call.
+// content converts file content to the value of the field "content": a digest, or a drift.Secret if the parameters are
+// sensitive.
 func (o *observation) content(b []byte) any {
 	if o.sensitive {
 		return drift.NewSecret(b)
@@ -94,8 +95,8 @@ func (o *observation) leftovers() {
 	}
 }
 
-// predictRefusal checks whether Ensure would refuse to correct the drift. If a field differs, it calls refusal, and
-// stores the error as the Note of the first such field.
+// predictRefusal checks whether Ensure would refuse to correct the drift. If a field differs, it calls the given
+// function, and stores that function's error as the Note of the first such field.
 func (o *observation) predictRefusal(refusal func() error) {
 	for i, field := range o.observed {
 		_, unknown := field.Value.(drift.Unknown)
@@ -222,8 +223,8 @@ func (o *observation) present() {
 	o.permissions(info, err, replaced)
 }
 
-// permissions adds the fields for the mode, owner, group and ACL of a file with declared content. err is the error from
-// reading info, if any. replaced says whether Ensure will replace the content.
+// permissions adds the fields for the mode, owner, group and ACL of a file with declared content. The err argument is
+// the error from reading the file's metadata, if any. The last argument says whether Ensure will replace the content.
 func (o *observation) permissions(info host.Info, err error, replaced bool) {
 	want := o.want
 
@@ -259,8 +260,8 @@ func (o *observation) permissions(info host.Info, err error, replaced bool) {
 	}
 }
 
-// explain adds a hint to the most recent field if that field differs and the file system may be unable to store modes
-// and owners.
+// explain adds a hint to the field that was added last, if that field differs. It does so only on a file system that
+// may be unable to store modes and owners.
 func (o *observation) explain(info host.Info) {
 	last := len(o.observed) - 1
 	if o.observed[last].Value == o.declared[last].Value {

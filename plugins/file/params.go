@@ -116,8 +116,8 @@ func (p *params) path(want *desired) {
 	}
 }
 
-// present reports whether the file, or the managed part of the file, is declared as present. It returns false while
-// ensure is an unrendered template.
+// present reports whether the file, or the managed part of the file, is declared as present. It returns false while the
+// parameter "ensure" is an unrendered template.
 func (p *params) present() bool {
 	value, set := p.Params["ensure"]
 	return !set || value == "present"
@@ -179,7 +179,7 @@ func (p *params) content(want *desired) {
 	}
 }
 
-// mode reads the parameter mode. It rejects the setuid, setgid and sticky bits, except for the bits in allowed.
+// mode reads the parameter "mode". It rejects the setuid, setgid and sticky bits, unless the last argument allows them.
 func (p *params) mode(want *desired, allowed fs.FileMode) {
 	v, ok := p.Get("mode")
 	if !ok {

@@ -140,7 +140,7 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 }
 
 // writeAttr returns the attributes for writing the edited file. An existing file keeps its owner, mode and labels, and
-// the write fails if another program has changed the file since load read it.
+// the write fails if another program has changed the file since Keel read it.
 func (p filePart) writeAttr(e *editResult) host.Attr {
 	if e.content == nil {
 		return host.Attr{

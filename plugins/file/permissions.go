@@ -147,7 +147,7 @@ type survey struct {
 	unreachable []error
 }
 
-// refusal returns an error if none of the corrections is possible.
+// refusal returns an error if Keel can correct none of the files that differ.
 func (s survey) refusal(files *host.View) error {
 	var failures []error
 
@@ -279,8 +279,8 @@ func (g *globWalker) walk(ctx context.Context, dir string, pattern []string) err
 	return ctx.Err()
 }
 
-// visit handles a file that matches the first component of the pattern. It reports the file if that component is the
-// last, and descends into a directory if the pattern continues.
+// visit handles a file that matches the first component of the pattern. If that component is the last, the file is a
+// match. If the pattern continues and the file is a directory, visit descends into it.
 func (g *globWalker) visit(ctx context.Context, name string, pattern []string) error {
 	info, err := g.files.Lstat(name)
 	if host.IsMissing(err) || host.OwnPath(name) {

@@ -49,10 +49,12 @@ func identify(part map[string]string) map[string]string {
 	return identity
 }
 
-// Identify implements handler.Editor. It returns the entries of state that locate the part, without its content.
+// Identify implements handler.Editor. It returns the entries of a captured state that locate the part, without its
+// content.
 func (partHandler) Identify(state handler.ObjectState) map[string]string { return identify(state) }
 
-// Identify implements handler.Editor. It returns the entries of state that locate the key, without its value.
+// Identify implements handler.Editor. It returns the entries of a captured state that locate the key, without its
+// value.
 func (Keys) Identify(state handler.ObjectState) map[string]string { return identify(state) }
 
 // readState parses a captured state as if it were the handler's parameters. The state may hold secrets, so errors quote
@@ -72,8 +74,8 @@ func (read partHandler) withPart(state handler.ObjectState, content []byte) ([]b
 	return edited.join(), err
 }
 
-// WithPart implements handler.Editor. It returns content with the key set to its value in state, or without the key if
-// state is absent.
+// WithPart implements handler.Editor. It restores one key in a file's content to a captured state. If the state says
+// that the key was absent, WithPart removes the key.
 func (Keys) WithPart(state handler.ObjectState, content []byte) (_ []byte, err error) {
 	key, format := keyOf(state)
 
@@ -124,13 +126,13 @@ func (Keys) PartIn(params map[string]string, text []byte) (handler.ObjectState, 
 	return state, nil
 }
 
-// WithPart implements handler.Editor. It returns content with the block restored to state.
+// WithPart implements handler.Editor. It restores the block in a file's content to a captured state.
 func (h Block) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
 	return h.withPart(state, content)
 }
 
-// PartIn implements handler.Editor. It returns the state of the block in text, which holds the lines between the
-// markers.
+// PartIn implements handler.Editor. It captures the state of the block in a file's text. That state holds the lines
+// between the markers.
 func (h Block) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
 	state := pick(params, "path", "marker", "before", "after")
 	state["ensure"] = "absent"
@@ -160,8 +162,8 @@ func (h Block) PartIn(params map[string]string, text []byte) (handler.ObjectStat
 	return state, nil
 }
 
-// WithPart implements handler.Editor. It returns content with a word restored to state. Whole lines have no state; see
-// PartIn.
+// WithPart implements handler.Editor. It restores a word in a file's content to a captured state. Whole lines have no
+// state; see PartIn.
 func (Line) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
 	return partHandler(readEarlierWords).withPart(state, content)
 }
@@ -204,7 +206,8 @@ func (h Line) PartIn(params map[string]string, text []byte) (handler.ObjectState
 	return state, nil
 }
 
-// earlierWords is a part that restores the words of one name to the state that Line.PartIn captured.
+// earlierWords is an edit that restores words to the state that Line.PartIn captured. It affects all words with the
+// same name, such as quiet=0 and quiet=1.
 type earlierWords struct {
 	word
 	lists []string
@@ -244,8 +247,9 @@ func (e earlierWords) edit(t text) (edited text, at []int, err error) {
 	return t, at, nil
 }
 
-// replaceSameName replaces each word in list that has the same name as w with the next word of others. If others runs
-// out, the remaining words of that name are removed. If others has words left over, they are appended.
+// replaceSameName replaces the words in a list that have the same name as w. It uses the given replacements in order.
+// If there are too few replacements, the remaining words of that name are removed. If there are too many, the rest are
+// appended.
 func (w word) replaceSameName(list string, others []string) string {
 	edited := listedWord.ReplaceAllStringFunc(list, func(spaced string) string {
 		found := strings.TrimLeft(spaced, " \t")
@@ -296,8 +300,8 @@ func (Block) Overlaps(handler.Request, handler.Claim, handler.Claim, []string) (
 	return false, nil
 }
 
-// Overlaps implements handler.Editor. It reports whether other refers to one of the given lines, or to the same word in
-// the same line as own.
+// Overlaps implements handler.Editor. It reports whether the second claim refers to one of the given lines, or whether
+// both claims refer to the same word in the same line.
 //
 // A claim does not say whether its name is a literal line or a regular expression. Overlaps treats the name as a
 // literal if the file contains that line, and otherwise tries both meanings.

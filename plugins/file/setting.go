@@ -9,14 +9,14 @@ import (
 	"github.com/tlspu/keel/core/structured"
 )
 
-// A setting is one declared key with its value.
+// A setting is a key of a TOML, YAML or JSON file, together with its declared value.
 type setting struct {
 	key   structured.Key
 	value any // nil if the key must be removed
 }
 
-// readSetting parses one line of the parameter set or, if absent is true, of the parameter remove. The error does not
-// quote the line, because it may be secret.
+// readSetting parses one line of the parameter "set". If the absent argument is true, it parses a line of the parameter
+// "remove" instead. The error does not quote the line, because it may be secret.
 func readSetting(line string, absent bool) (setting, error) {
 	if absent {
 		key, err := structured.ParseKey(line)
@@ -38,7 +38,7 @@ func readSetting(line string, absent bool) (setting, error) {
 	return setting{key: key, value: value}, nil
 }
 
-// String formats the setting as a line of the parameter set or remove.
+// String formats the setting as a line of the parameter "set" or "remove".
 func (s setting) String() string {
 	if s.value == nil {
 		return s.key.String()

@@ -47,7 +47,7 @@ func (t text) join() []byte {
 	return b.Bytes()
 }
 
-// lines returns new lines with the same line ending as the first line of t.
+// lines converts strings to lines that can be inserted into t. They get the same line ending as the first line of t.
 func (t text) lines(texts ...string) text {
 	end := "\n"
 	if len(t) > 0 {

@@ -78,7 +78,7 @@ func partTexts(req handler.Request, p filePart) drift.Texts {
 }
 
 // texts returns the observed and the declared content of an existing file for a diff. It withholds both if the file is
-// not world-readable, because such a file may contain secrets. err is the error from reading the file.
+// not world-readable, because such a file may contain secrets. The err argument is the error from reading the file.
 func texts(files *host.View, name string, info host.Info, observed, declared []byte, err error) drift.Texts {
 	switch {
 	case err != nil:

@@ -48,7 +48,7 @@ func (p *params) validate(want *desired) {
 	want.validate = words
 }
 
-// Check implements handler.Checker. It runs the command validator on the file at path.
+// Check implements handler.Checker. It runs the given validation command on the file at path.
 func (Handler) Check(ctx context.Context, c handler.Call, validator, path string) error {
 	return desired{validate: strings.Fields(validator)}.check(ctx, c, path)
 }

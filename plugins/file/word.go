@@ -51,7 +51,8 @@ func wordName(text string) string {
 	return cmp.Or(repeatable.FindString(text), name)
 }
 
-// hasNameOf reports whether other has the same name as w, or is w followed by "=" and a value.
+// hasNameOf reports whether another word has the same name as w (see wordName). That includes a word that consists of
+// w, "=" and a value.
 func (w word) hasNameOf(other string) bool {
 	return wordName(other) == wordName(w.text) || strings.HasPrefix(other, w.text+"=")
 }
@@ -91,8 +92,9 @@ var (
 	listedWord = regexp.MustCompile(`\s*((?:\\?"[^"]*"|\S)+)`)
 )
 
-// editList calls edit with the list of words in a line, and returns the line with the edited list. If the line assigns
-// a shell variable, the list is the variable's value. Otherwise the list is the whole line, up to a trailing comment.
+// editList calls a function with the list of words in a line, and returns the line with the edited list. If the line
+// assigns a shell variable, the list is the variable's value. Otherwise the list is the whole line, up to a trailing
+// comment.
 func editList(line string, edit func(list string) string) (string, error) {
 	const maxLine = 8 << 10 // removing words takes quadratic time
 	if len(line) > maxLine {
@@ -158,9 +160,8 @@ func (w word) inList(list string) string {
 	}
 }
 
-// onlyRepeatsWords reports whether the only difference between two lines is that after has extra copies of words that
-// are already in before. A repeated number is not treated as a copy, because it may have a different meaning in each
-// position.
+// onlyRepeatsWords reports whether the only difference between two lines is that the second has extra copies of words
+// from the first. A repeated number is not treated as a copy, because it may have a different meaning in each position.
 func onlyRepeatsWords(before, after string) bool {
 	count := func(line string) map[string]int {
 		counts := map[string]int{}

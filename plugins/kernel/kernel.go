@@ -24,7 +24,7 @@ const maxText = 4 << 20
 // stopped explains why the running kernel is not compared on a Linux root that is not booted.
 const stopped = "this root has no /proc/sys, so it is not booted: the value applies at the next boot"
 
-// running reports whether a Linux root is booted, judging by its /proc/sys.
+// running reports whether the managed root belongs to a running Linux system, judging by its /proc/sys.
 func running(files *host.View) (bool, error) {
 	_, err := files.Stat("/proc/sys/kernel")
 	if host.IsMissing(err) {
@@ -65,8 +65,8 @@ func displayValue(text string, sensitive bool) any {
 	return text
 }
 
-// observe compares the file with its declared content, and returns the declared and the observed field. value is the
-// text to show as the declared value.
+// observe compares the file with its declared content, and returns the declared and the observed field. The last
+// argument is the text to show as the declared value.
 func (c config) observe(files *host.View, value string) (declared, observed drift.Field) {
 	path := drift.Path{c.field}
 	declared = drift.Field{Path: path, Value: displayValue(value, c.sensitive)}
@@ -102,8 +102,8 @@ func (c config) observe(files *host.View, value string) (declared, observed drif
 	return declared, observed
 }
 
-// write writes the file, or removes it if c.text is empty. If check is not nil, it must accept the new content before
-// the file is replaced.
+// write writes the file, or removes it if c.text is empty. If a check function is given, it must accept the new content
+// before the file is replaced.
 func (c config) write(
 	ctx context.Context,
 	tree *host.Tree,
@@ -121,8 +121,9 @@ func (c config) write(
 // lastSysctl is read at boot after all files in sysctl.d, on the hosts that read it at all.
 const lastSysctl = "/etc/sysctl.conf"
 
-// readsLastSysctl reports whether a host may read lastSysctl directly at boot. systemd does not: it reads the file only
-// through a symlink in sysctl.d, which is ordered like any other file there. Debian 13 has no such symlink.
+// readsLastSysctl reports whether a host may read /etc/sysctl.conf directly at boot, after all files in sysctl.d. A
+// host with systemd does not. It reads the file only through a symlink in sysctl.d, which is ordered like any other
+// file there. Debian 13 has no such symlink.
 func readsLastSysctl(files *host.View) bool {
 	_, err := files.Stat("/usr/lib/systemd/systemd-sysctl")
 
@@ -130,7 +131,7 @@ func readsLastSysctl(files *host.View) bool {
 }
 
 // eachConfigFile calls f with the path and content of each configuration file of a program, such as the files in
-// /etc/sysctl.d and /usr/lib/sysctl.d for "sysctl". include selects files by their base name.
+// /etc/sysctl.d and /usr/lib/sysctl.d for "sysctl". The include callback selects files by their base name.
 //
 // The files are visited in the order in which the program reads them, which is by base name. If two directories have a
 // file of the same name, only the file in the directory with the higher precedence is visited.

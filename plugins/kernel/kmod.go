@@ -214,8 +214,8 @@ func (m module) observe(req handler.Request) (declared, observed drift.State, er
 	return append(declared, loaded), append(observed, found), nil
 }
 
-// blacklist returns the modprobe.d file that blacklists a module which is declared present, or "". A blacklisted module
-// is not loaded at boot, although an explicit modprobe still loads it.
+// blacklist returns the modprobe.d file that blacklists the module although it is declared present, or "" if there is
+// none. A blacklisted module is not loaded at boot, although an explicit modprobe still loads it.
 func (m module) blacklist(files *host.View) (file string, err error) {
 	if m.absent {
 		return "", nil
@@ -234,9 +234,9 @@ func (m module) blacklist(files *host.View) (file string, err error) {
 	return file, err
 }
 
-// override returns the modprobe.d file that overrides the declared configuration, or "". modprobe uses the last value
-// of an option, but the first install command. So override searches the files after Keel's own for options, and the
-// files before it for a module that is declared absent.
+// override returns the modprobe.d file that overrides the declared configuration, or "". For options, it searches the
+// files after Keel's own, because modprobe uses an option's last value. For a module that is declared absent, it
+// searches the files before Keel's own, because modprobe uses the first install command.
 func (m module) override(files *host.View) (file string, err error) {
 	if m.parameters == "" && !m.absent {
 		return "", nil
@@ -318,9 +318,9 @@ func normalizeBool(value string) string {
 // staleParameters is the observed value of "loaded" for a module whose parameters have changed since it was loaded.
 const staleParameters = "with its previous parameters"
 
-// marker returns the path of the file that records that the parameters changed after the module was loaded. The file is
-// in /run, so it disappears at the next boot. sysfs alone cannot show this state, because modules hide some parameters
-// and round others.
+// marker returns the path of a marker file. The file exists if the module's parameters were changed after the module
+// was loaded. It is in /run, so it disappears at the next boot. Keel cannot get this information from sysfs, because
+// modules hide some parameters and round others.
 func (m module) marker() string { return "/run/keel-kmod/" + m.name }
 
 func (m module) hasStaleParameters(files *host.View) (bool, error) {
@@ -506,8 +506,8 @@ func isInUse(err error) bool {
 // the next boot. Other programs may have come to rely on the module without holding a reference to it.
 const unload = `test -n "$` + handler.PruneVariable + `" || ! grep -q "^$0 " /proc/modules || rmmod -- "$0"`
 
-// probe loads or unloads the module with program, which is modprobe or rmmod, and checks that the module's state has
-// changed.
+// probe loads or unloads the module with the given program, modprobe or rmmod. It then checks that the module's state
+// has changed.
 func (m module) probe(ctx context.Context, c handler.Call, program string) (changed bool, err error) {
 	undo := []string{"sh", "-c", unload, m.name}
 	redo := []string{"modprobe", "--", m.name}

@@ -230,7 +230,7 @@ func (s sysctl) config(sensitive bool) config {
 }
 
 // Observe returns the field "boot" for the value in the configuration files, and "live" for the value in the running
-// kernel. With the parameter values, these fields are nested below the name of each key.
+// kernel. If the parameter "values" is used, these fields are nested below the name of each key.
 func (Sysctl) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	list, err := readSysctls(req.Values())
 	if err != nil {
@@ -380,8 +380,8 @@ func (s sysctl) live(ctx context.Context, run command.Runner) (string, error) {
 	return normalizeValue(string(out)), err
 }
 
-// override returns the file that is read after Keel's own and gives the key another value, together with that value.
-// Both are empty if the declared value is the one that takes effect.
+// override looks for a file that is read after Keel's own and gives the key another value. It returns that file and its
+// value. Both are empty if the declared value is the one that takes effect.
 func (s sysctl) override(files []configFile) (file, value string) {
 	own := path.Base(s.key.file())
 	for _, f := range files {
@@ -524,8 +524,8 @@ read -r value <"$1"
 test "$(tr '\t' ' ' <"$0")" = "$value" || printf '%s\n' "$value" >"$0"`
 
 // lockedUntilReboot reports whether the declared value is valid, but can only take effect at the next boot. Some
-// settings cannot be changed back at run time, such as kernel.modules_disabled once it is 1. They are listed here,
-// because the kernel returns the same error for a locked setting as for an invalid value. See
+// settings cannot be changed back at run time, such as kernel.modules_disabled once it is 1. The function has a list of
+// these settings, because the kernel returns the same error for a locked setting as for an invalid value. See
 // Documentation/admin-guide/sysctl/kernel.rst and LSM/Yama.rst.
 func (s sysctl) lockedUntilReboot(ctx context.Context, run command.Runner) bool {
 	var locked string
@@ -551,9 +551,9 @@ func (s sysctl) lockedUntilReboot(ctx context.Context, run command.Runner) bool 
 	return err == nil && value == locked
 }
 
-// load sets the value in the running kernel, and checks the result. sysctl reads the value from file, so that the value
-// does not appear in the process list. If the kernel ends up with a value other than the declared one, load restores
-// the old value.
+// load sets the value in the running kernel, and checks the result. The sysctl command reads the value from the given
+// file, so that the value does not appear in the process list. If the kernel ends up with a value other than the
+// declared one, load restores the old value.
 func (s sysctl) load(ctx context.Context, c handler.Call, file string) (changed bool, err error) {
 	before, err := s.live(ctx, c.Run)
 	if err != nil {

@@ -21,8 +21,8 @@ const (
 	lastLoaderConf = "/boot/loader.conf.local"
 )
 
-// A freebsdSysctl is a kernel setting on FreeBSD. Keel stores it as a line in sysctlConf. A tunable, which the running
-// kernel cannot change, is stored in a file for the boot loader instead.
+// A freebsdSysctl is a kernel setting on FreeBSD. Keel stores it as a line in /etc/sysctl.conf.local. A tunable, which
+// the running kernel cannot change, is stored in a file for the boot loader instead.
 type freebsdSysctl struct{ sysctl }
 
 // A liveSysctl is the state of a key in the running kernel.
@@ -220,7 +220,7 @@ func (s freebsdSysctl) ensure(ctx context.Context, c handler.Call) (changed bool
 	return changed || wrote, err
 }
 
-// recordUndo records how to set the key back to the value before. The commands read the values from files, because a
+// recordUndo records how to set the key back to its previous value. The commands read the values from files, because a
 // value may be secret.
 func (s freebsdSysctl) recordUndo(ctx context.Context, c handler.Call, before string) error {
 	return c.RecordCommand(ctx, handler.Command{
@@ -231,7 +231,7 @@ func (s freebsdSysctl) recordUndo(ctx context.Context, c handler.Call, before st
 }
 
 // set changes the value in the running kernel. If the kernel then reports a different value, for example a rounded one,
-// set restores the value before and returns an error.
+// the method restores the previous value and returns an error.
 func (s freebsdSysctl) set(ctx context.Context, run command.Runner, before string) error {
 	assign := func(ctx context.Context, value string) error {
 		_, err := run.Run(ctx, command.Cmd{

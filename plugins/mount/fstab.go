@@ -98,8 +98,9 @@ func parseFstab(content []byte) (*fstab, error) {
 	return f, nil
 }
 
-// set makes want the only entry that matches. It replaces the first matching entry, which keeps its position and its
-// dump and pass fields, and comments out the other matches. If no entry matches, set appends want.
+// set makes the wanted entry the only one that matches. It replaces the first matching entry, and comments out the
+// other matches. The replaced entry keeps its position and its dump and pass fields. If no entry matches, the wanted
+// entry is appended.
 func (f *fstab) set(match func(entry) bool, want entry) {
 	i := slices.IndexFunc(f.lines, func(l line) bool { return match(l.entry) })
 	if i < 0 {
@@ -163,8 +164,8 @@ type observation struct {
 	observed drift.State
 }
 
-// observeFstab applies the declaration to f in memory, and starts an observation with the field "fstab". A nil want
-// means that the matching entries must be absent. The field shows only the line number of an entry that differs,
+// observeFstab applies the declaration to f in memory, and starts an observation with the field "fstab". If the wanted
+// entry is nil, the matching entries must be absent. The field shows only the line number of an entry that differs,
 // because mount options can contain passwords.
 func observeFstab(files *host.View, f *fstab, match func(entry) bool, want *entry) observation {
 	declared := drift.Field{Path: drift.Path{"fstab"}}

@@ -302,7 +302,7 @@ func (m mount) live(ctx context.Context, req handler.Request) (drift.Field, erro
 	return drift.Field{Value: mounted}, nil
 }
 
-// find returns the topmost mount at the path, or the zero entry if there is none. filter holds further arguments for
+// find returns the topmost mount at the path, or the zero entry if there is none. The filter arguments are passed on to
 // findmnt.
 func (m mount) find(ctx context.Context, r command.Runner, filter ...string) (entry, error) {
 	argv := []string{"findmnt", "--json", "--list", "--output", "SOURCE,FSTYPE,OPTIONS", "--mountpoint", m.path}

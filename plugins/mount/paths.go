@@ -20,8 +20,8 @@ func (m mount) paths() []string {
 	return host.FstabPaths(m.String())
 }
 
-// checkPaths returns an error if an untrusted user could redirect one of the paths of the mount. isListed says whether
-// fstab already has an entry for the mount point.
+// checkPaths returns an error if an untrusted user could redirect one of the mount's paths, for example by replacing a
+// directory with a symlink. The isListed argument says whether fstab already has an entry for the mount point.
 func (m mount) checkPaths(files *host.View, isListed bool) error {
 	for i, name := range m.paths() {
 		check := files.CheckFixed
@@ -41,8 +41,9 @@ func (m mount) checkPaths(files *host.View, isListed bool) error {
 	return nil
 }
 
-// needsPaths reports whether correcting the drift passes a path to a program, now or at the next boot. Removing an
-// entry from fstab passes no path, so an unsafe entry can always be declared absent.
+// needsPaths reports whether the mount's paths must be checked for safety. That is the case if correcting the drift
+// passes a path to a program, now or at the next boot. Removing an entry from fstab passes no path, so an unsafe entry
+// can always be declared absent.
 func (o observation) needsPaths(absent bool) bool {
 	if absent {
 		return o.live().Verdict == drift.Drift

@@ -96,8 +96,8 @@ func (Swap) Observe(ctx context.Context, req handler.Request) (declared, observe
 	return o.declared, o.observed, err
 }
 
-// observe compares fstab and the running system with the declaration. active maps the path of each active area that the
-// declaration covers to its priority.
+// observe compares fstab and the running system with the declaration. It also returns the priority of each active swap
+// area that the declaration covers, by path.
 func (s swap) observe(ctx context.Context, req handler.Request) (o observation, active map[string]string, err error) {
 	booted, err := isBooted(req.Files)
 	if err != nil {
@@ -166,8 +166,8 @@ func (s swap) areas(active map[string]string) []string {
 	return []string{s.path}
 }
 
-// covers reports whether source, which is a path or a tag such as UUID=…, refers to the declared area. A declaration
-// without a path covers every area.
+// covers reports whether a path, or a tag such as UUID=…, refers to the declared swap area. A declaration without a
+// path covers every area.
 func (s swap) covers(ctx context.Context, req handler.Request, source string) (_ bool, err error) {
 	if s.path == "" || source == s.path {
 		return true, nil

@@ -70,8 +70,8 @@ func (apt) Installed(ctx context.Context, req handler.Request, name string) (Sta
 	return s, err
 }
 
-// dpkgInterrupted describes the work that an interrupted dpkg left unfinished, or returns "" if there is none. list is
-// the output of the query in Installed.
+// dpkgInterrupted describes the work that an interrupted dpkg left unfinished, or returns "" if there is none. The list
+// argument is the output of the query in Installed.
 func dpkgInterrupted(files *host.View, list string) (string, error) {
 	var broken []string
 	for line := range strings.Lines(list) {
@@ -102,8 +102,8 @@ func dpkgInterrupted(files *host.View, list string) (string, error) {
 	return "", err
 }
 
-// aptAutomatic returns the constant dependency if apt has marked a package as automatically installed, and otherwise
-// "". apt may remove such a package once no other package needs it.
+// aptAutomatic checks whether apt has marked a package as automatically installed. If so, it returns the constant named
+// "dependency", and otherwise "". Once no other package needs such a package, apt may remove it.
 func aptAutomatic(files *host.View, name, arch string) (string, error) {
 	text, err := files.Read("/var/lib/apt/extended_states", maxConfig)
 	if err != nil && !host.IsMissing(err) {

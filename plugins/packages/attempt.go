@@ -13,18 +13,21 @@ import (
 // managers that do not track this themselves.
 const attempts = "/var/cache/keel/packages/"
 
-// attemptRecord is the content of a file in attempts.
+// An attemptRecord is the content of the marker file that Keel writes before it installs a package. See the function
+// attempt.
 type attemptRecord struct {
 	Version string `json:"version"` // the requested version of the package
 }
 
-// recordFormat returns the format of the files in attempts, and of listsFile.
+// recordFormat returns the format of this package's state files: the markers of unfinished installations, and the
+// record of the last refresh of the package lists.
 func recordFormat() statefile.Format {
 	return statefile.Format{Version: 1}
 }
 
-// attempt calls do to make a change. For an installation, it first writes a marker file for each package. It removes
-// the markers only after do succeeds, so that a later run can detect an installation that failed or was killed.
+// attempt makes a change by calling the given function. For an installation, it first writes a marker file for each
+// package. It removes the markers only after the function succeeds, so that a later run can detect an installation that
+// failed or was killed.
 func attempt(
 	ctx context.Context,
 	c handler.Call,

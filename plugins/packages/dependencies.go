@@ -15,8 +15,8 @@ import (
 )
 
 // A baseline lists the packages that were installed before Keel installed a package with apt. Keel needs it to revert
-// the installation of a metapackage. For example, removing redis alone would leave redis-server running, but without
-// the password that is reverted together with the package.
+// the installation of a metapackage. For example, removing redis alone would leave redis-server running, and without
+// its password, because the configuration is reverted together with the package.
 type baseline struct {
 	Installed []string `json:"installed"`
 }
@@ -25,7 +25,8 @@ func baselineFormat() statefile.Format { return statefile.Format{Version: 1, Max
 
 func baselineFile(name string) string { return path.Join("/var/lib/keel/packages", name+".json") }
 
-// saveBaselines stores a baseline for each package that the job is about to add.
+// saveBaselines records which packages are installed now. It stores that list once for each package that the job is
+// about to add.
 func (j *job) saveBaselines(ctx context.Context) (err error) {
 	if _, isApt := j.Tool.(apt); !isApt || j.want.absent {
 		return nil
@@ -62,9 +63,11 @@ var (
 	serviceFile = regexp.MustCompile(`(?m)/systemd/system/[^/\n]+\.service$|^/etc/init\.d/.`)
 )
 
-// serviceDependencies returns the dependencies that must be removed together with the named packages: those that came
-// with the packages, and that nothing else needs. It returns none unless one of them has a service, because libraries
-// and tools do no harm. It also returns none if one of them, such as sshd, lets administrators log in.
+// serviceDependencies returns the dependencies that must be removed together with the named packages. These are the
+// dependencies that were installed with the packages, and that nothing else needs.
+//
+// The result is empty unless one of them has a service, because leftover libraries and tools do no harm. It is also
+// empty if administrators need one of them to log in, as with sshd.
 func serviceDependencies(ctx context.Context, req handler.Request, names []string) ([]string, error) {
 	var baselines []baseline
 

@@ -118,7 +118,7 @@ func unmet(state packageState) bool { return !state.met() }
 
 func blocked(state packageState) bool { return state.Held && !state.met() }
 
-// checkHolds returns an error if a package that must change is held, and the parameter hold is not set. Someone else
+// checkHolds returns an error if a package that must change is held, and the parameter "hold" is not set. Someone else
 // has then placed the hold, and Keel must not release it.
 func (c client) checkHolds(found []packageState) error {
 	if i := slices.IndexFunc(found, blocked); i >= 0 && c.want.hold == nil {
@@ -228,7 +228,7 @@ func (j *job) change(ctx context.Context) error {
 	return nil
 }
 
-// mustWait reports whether err asks for a later run, as when the package manager is locked.
+// mustWait reports whether an error means that Keel should try again later, as when the package manager is locked.
 func mustWait(err error) bool {
 	_, ok := errors.AsType[*drift.Wait](err)
 	return ok

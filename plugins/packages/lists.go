@@ -29,8 +29,9 @@ type refreshRecord struct {
 	Pause   time.Duration `json:"pause,omitempty"`
 }
 
-// lists returns the time since Keel last tried to refresh the package lists, or maxAge if that is unknown. If the
-// refresh failed, lists also returns its error text, and the pause that must pass before the next attempt.
+// lists describes Keel's last attempt to refresh the package lists. It returns the time since that attempt, or maxAge
+// if the time is unknown. If the attempt failed, it also returns the error text, and the pause that must pass before
+// the next attempt.
 func (h Handler) lists(files *host.View) (age, pause time.Duration, failure string, err error) {
 	var last refreshRecord
 
@@ -56,8 +57,8 @@ func (h Handler) stale(files *host.View) (bool, error) {
 	return failure != "" || age >= maxAge, err
 }
 
-// refresh refreshes the package lists, records the result, and queries the packages again. During the pause after a
-// failed refresh, it returns the earlier error without trying.
+// refresh refreshes the package lists, records the result, and queries the packages again. After a failed refresh, Keel
+// waits before it tries again. Until then, refresh returns the earlier error.
 func (j *job) refresh(ctx context.Context) error {
 	age, pause, failure, err := j.lists(j.call.Files)
 	if err != nil {

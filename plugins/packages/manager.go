@@ -111,7 +111,7 @@ func (c Change) names(argv ...string) []string {
 	return argv
 }
 
-// specs appends the packages to argv, each as name, separator and version.
+// specs appends each package to a command line, as its name and version with the separator between them.
 func (c Change) specs(separator string, argv ...string) []string {
 	for _, item := range c.Items {
 		argv = append(argv, item.Name+separator+item.Version)
@@ -217,9 +217,9 @@ func do(ctx context.Context, c handler.Call, argv ...string) error {
 	return err
 }
 
-// conflictsWith returns the error for an installation that would remove other packages. command is the manual command
-// to suggest. The operator needs it if further packages depend on the conflicting package, which then cannot be removed
-// first.
+// conflictsWith returns the error for an installation that would remove other packages. The error suggests the given
+// command, which the operator can run by hand. That command is needed if further packages depend on the conflicting
+// package, because that package then cannot be removed first.
 func conflictsWith(change Change, others []string, command ...string) error {
 	return fmt.Errorf("package %s conflicts with %s, and Keel does not remove undeclared packages: declare the "+
 		"conflicting packages with ensure: absent, list them all in names to change their versions together, "+

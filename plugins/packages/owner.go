@@ -135,7 +135,7 @@ func aliases(file string) []string {
 	return []string{file}
 }
 
-// anyOf returns the files that are known under one of their aliases.
+// anyOf returns the files that are in the known set under any of their paths, such as /lib/x for /usr/lib/x.
 func anyOf(files []string, known map[string]bool) (owned []string) {
 	for _, file := range files {
 		if slices.ContainsFunc(aliases(file), func(name string) bool { return known[name] }) {

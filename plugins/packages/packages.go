@@ -208,9 +208,9 @@ func (c client) observeOne(ctx context.Context, req handler.Request, pkg pin) (s
 	return state, err
 }
 
-// Observe returns the field "version", whose observed value is nil if the package is not installed, and the field
-// "hold" if it is declared. With ensure: latest, the field "lists" says whether the package lists are too old to know
-// the latest version. With the parameter names, the fields are nested below the name of each package.
+// Observe returns the field "version", whose observed value is nil if the package is not installed. It also returns the
+// field "hold" if that is declared. With "ensure: latest", the field "lists" says whether the package lists are too old
+// to know the latest version. If the parameter "names" is used, the fields are nested below the name of each package.
 func (h Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	c, err := h.client(ctx, req)
 	if err != nil {
@@ -287,7 +287,7 @@ func (s packageState) observed() any {
 	return s.String()
 }
 
-// declared returns the declared value of the field "version". If the installed version is acceptable, declared returns
+// declared returns the declared value of the field "version". If the installed version is acceptable, the result is
 // that version, so that a pattern such as "5.2.*" does not show as drift.
 func (s packageState) declared() any {
 	switch {

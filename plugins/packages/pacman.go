@@ -81,8 +81,9 @@ func (p pacman) Installed(ctx context.Context, req handler.Request, name string)
 // pacmanDone matches the line that pacman logs after it has unpacked a package.
 var pacmanDone = regexp.MustCompile(`\[ALPM\] (?:installed|upgraded|downgraded|reinstalled) (\S+) `)
 
-// killed detects a pacman that was killed. stale reports whether its lock file exists although no process holds it.
-// name is the last package of the unfinished transaction, whose install script may not have completed, or "".
+// killed detects whether an earlier run of pacman was killed. It returns the last package of the unfinished
+// transaction, or "". That package's install script may not have completed. The second result is true if pacman's lock
+// file exists although no process holds it.
 func (pacman) killed(files *host.View) (name string, stale bool, err error) {
 	if _, err := files.Lstat(pacmanLock); err != nil {
 		return "", false, nil //nolint:nilerr // pacman itself reports it if it cannot take its lock
@@ -145,7 +146,8 @@ func (p pacman) Offer(ctx context.Context, req handler.Request, name string) (o 
 	return o, err
 }
 
-// providers returns the members of the group with this name, or else the packages that provide it.
+// providers returns the members of the package group with the given name. If there is no such group, it returns the
+// packages that provide the name.
 func (pacman) providers(ctx context.Context, req handler.Request, name string) (names []string, err error) {
 	out, err := query(ctx, req, "pacman", "-Sg", "--", name)
 	for line := range strings.Lines(out) {

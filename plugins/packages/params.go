@@ -88,7 +88,7 @@ func (h Handler) read(v *handler.Values) (want desired, err error) {
 	return want, v.Err()
 }
 
-// readPins reads name or names, and version.
+// readPins returns the declared packages and their versions, from the parameters "name" or "names", and "version".
 func readPins(v *handler.Values) (pins []pin) {
 	validName := func(s string) bool { return len(s) <= maxText && nameForm.MatchString(s) }
 	validVersion := func(s string) bool { return len(s) <= maxText && versionForm.MatchString(s) }

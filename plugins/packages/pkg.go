@@ -28,8 +28,8 @@ const (
 	pkgDatabase = "/var/db/pkg/local.sqlite"
 )
 
-// bootstrapped reports whether pkg itself is installed. A machine without pkg has no packages, so it is an error if the
-// package database exists nevertheless.
+// bootstrapped reports whether pkg itself is installed. It returns an error if pkg is missing although a package
+// database exists, because Keel then cannot tell which packages are installed.
 func (pkg) bootstrapped(files *host.View) (bool, error) {
 	_, err := files.Stat(pkgProgram)
 	if !host.IsMissing(err) {
@@ -203,9 +203,9 @@ func (p pkg) remove(ctx context.Context, c handler.Call, change Change) error {
 	})
 }
 
-// transact runs a pkg subcommand after checking its plan with a dry run. If the plan removes packages that are not in
-// names, transact returns the error from refusal instead. pkg would remove dependent or conflicting packages without
-// asking.
+// transact runs a pkg subcommand after checking its plan with a dry run. The check is needed because pkg would remove
+// dependent or conflicting packages without asking. If the plan removes packages besides the named ones, transact runs
+// nothing and returns the error from the refusal callback.
 func (p pkg) transact(
 	ctx context.Context,
 	c handler.Call,

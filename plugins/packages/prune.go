@@ -44,8 +44,8 @@ func (s packageState) captured() handler.ObjectState {
 	return state
 }
 
-// outcome returns the digest of the state that Capture will report after a successful change. It returns "" if hold is
-// declared, because setting the hold is a second step, which a failed run may not reach.
+// outcome returns the digest of the state that Capture will report after a successful change. It returns "" if the
+// parameter "hold" is set, because setting the hold is a second step, which a failed run may not reach.
 func (s packageState) outcome() string {
 	if s.want.hold != nil {
 		return ""
@@ -106,7 +106,8 @@ func (j *job) preserveRewritten(ctx context.Context) (err error) {
 // neededByOthers matches the messages with which package managers refuse to remove a package that is still needed.
 var neededByOthers = regexp.MustCompile(`(?i)depends on|dependency problems|needed by|required by|(essential|protected) package`)
 
-// keptIfNeeded turns the refusal to remove a dependency into a *handler.KeptError.
+// keptIfNeeded converts the error that other packages still need a package into a *handler.KeptError, so that pruning
+// keeps the package and continues.
 func keptIfNeeded(err error) error {
 	if err != nil && !mustWait(err) && neededByOthers.MatchString(err.Error()) {
 		return &handler.KeptError{Reason: "other packages need it"}
@@ -192,7 +193,7 @@ func (h Handler) removeAdded(ctx context.Context, c handler.Call, states []handl
 	return removeBaselines(c, names)
 }
 
-// releaseHold returns the value of the parameter hold for a removal: "false" if one of the packages is held, and
+// releaseHold returns the value of the parameter "hold" for a removal: "false" if one of the packages is held, and
 // otherwise "". The parameter is only set when necessary, because not every package manager supports holds.
 func releaseHold(ctx context.Context, h Handler, req handler.Request, states []handler.ObjectState) string {
 	for _, state := range states {

@@ -57,8 +57,8 @@ func rpmInstalled(ctx context.Context, req handler.Request, name string, held bo
 }
 
 // rowsOf returns the rows for one package from a listing of dpkg or rpm, without the name and architecture columns. It
-// skips rows of a foreign architecture. It returns an error if the listing lacks the package manager itself, because
-// dpkg and rpm do not report that their database is lost.
+// skips rows of a foreign architecture. It returns an error if the listing lacks the package manager itself. That is
+// the only sign of a lost database, which dpkg and rpm do not report.
 func rowsOf(name, manager, list string) (rows []string, err error) {
 	native := native(list, manager)
 	if native == "" {

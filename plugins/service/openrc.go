@@ -126,7 +126,7 @@ func setActive(ctx context.Context, c handler.Call, name string, to bool) error 
 	return err
 }
 
-// noScript returns the Unknown for a service that does not exist.
+// noScript returns the observed value for a service that has no init script in the given directories.
 func noScript(name, directories string) drift.Unknown {
 	return drift.Unknown{
 		Kind:   drift.Absent,

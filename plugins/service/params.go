@@ -28,7 +28,7 @@ type desired struct {
 	ignoreMissing bool
 }
 
-// wants reports whether a setting is declared with that value.
+// wants reports whether a setting, such as "enabled", is declared with the given value.
 func (d desired) wants(setting string, to bool) bool {
 	value, declared := d.settings[setting]
 	return declared && value == to
@@ -92,7 +92,7 @@ func read(v *handler.Values) (list []desired, err error) {
 	return list, v.Err()
 }
 
-// readUnits returns the declared units. key is the parameter that they came from: "unit" or "units".
+// readUnits returns the declared units, and the name of the parameter that they came from: "unit" or "units".
 func readUnits(v *handler.Values) (key string, units []string) {
 	if _, ok := v.Params["units"]; !ok {
 		if unit, ok := v.Required("unit", "ssh.service"); ok {
@@ -109,8 +109,8 @@ func readUnits(v *handler.Values) (key string, units []string) {
 	return "units", handler.List(value)
 }
 
-// missing returns the fields for a unit that does not exist. They are skipped with ignoreMissing, and otherwise
-// unknown.
+// missing returns the fields for a unit that does not exist. If the parameter ignoreMissing is set, the fields are
+// marked as skipped. Otherwise they are unknown.
 func (d desired) missing(why drift.Unknown) fields {
 	if d.ignoreMissing {
 		return d.all(drift.Skip{Reason: "the unit does not exist"})
@@ -131,7 +131,8 @@ func (d desired) all(value any) fields {
 	return found
 }
 
-// differs reports whether any setting has changed since before. It ignores settings that are now unknown.
+// differs reports whether any setting has changed since the earlier observation. It ignores settings that are now
+// unknown.
 func (f fields) differs(before fields) bool {
 	for setting, field := range f {
 		_, unknown := field.Value.(drift.Unknown)
@@ -192,9 +193,9 @@ func (d desired) inProgress(setting string, now fields, at time.Time) error {
 	return nil
 }
 
-// outcome returns the error to report for a command that returned failed, given the unit's state afterwards. A timeout
-// is not an error if the setting has reached its declared value, and becomes a *drift.Wait if the unit is still
-// starting or stopping. Other errors are returned unchanged.
+// outcome returns the error to report for a failed command, given the unit's state afterwards. A timeout is not an
+// error if the setting has reached its declared value. A timeout becomes a *drift.Wait if the unit is still starting or
+// stopping. Other errors are returned unchanged.
 func (d desired) outcome(setting string, now fields, failed error, at time.Time) error {
 	if !errors.Is(failed, context.DeadlineExceeded) {
 		return failed

@@ -92,8 +92,8 @@ func (Handler) Validate(params map[string]string) error {
 	return err
 }
 
-// Observe returns a field for each declared setting. With the parameter units, the fields are nested below the name of
-// each unit.
+// Observe returns a field for each declared setting. If the parameter "units" is used, the fields are nested below the
+// name of each unit.
 func (Handler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	list, err := read(req.Values())
 	if err != nil {
@@ -138,8 +138,8 @@ func (d desired) states(found fields) (declared, observed drift.State) {
 // Ensure changes the settings of each unit, one after another. If any setting of a unit cannot be changed, Ensure
 // returns an error before it changes that unit.
 //
-// The engine observes the result afterwards, so Ensure itself observes a unit again in only two cases: after a command
-// fails, and after unmasking, because a mask hides the unit's other settings.
+// The caller observes the result afterwards, so Ensure rarely observes a unit again. It does so after a command fails.
+// It also does so after unmasking, because a mask hides the unit's other settings.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	list, err := read(c.Values())
 	if err != nil {

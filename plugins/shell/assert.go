@@ -160,8 +160,8 @@ func (a *assertion) readKey(v *handler.Values) {
 	}
 }
 
-// Observe runs the command, and returns one field. That field is "value" if the exit status is as expected and equals
-// is set, and "status" otherwise.
+// Observe runs the command, and returns one field. If the exit status is as expected and the parameter "equals" is set,
+// that field is "value". Otherwise it is "status".
 func (Assert) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	a, err := readAssertion(req.Values())
 	if err != nil {
@@ -235,8 +235,8 @@ func unknown(err error) drift.Unknown {
 	return drift.Unknown{Kind: drift.Malformed, Reason: err.Error()}
 }
 
-// extract returns the value to compare from the command's output, as selected by key or match. The error does not quote
-// the output.
+// extract returns the value to compare from the command's output, as selected by the parameter "key" or "match". The
+// error does not quote the output.
 func (a assertion) extract(out []byte) (string, error) {
 	switch {
 	case a.key != nil:

@@ -33,7 +33,8 @@ const (
 	wrapper = `trap 'exit 143' HUP INT PIPE TERM; sh -ec "$1"; rm -f -- "$2" || true`
 )
 
-// Handler runs a shell command when its conditions, such as creates or unless, say that the command is needed.
+// Handler runs a shell command when its conditions, such as the parameters "creates" and "unless", say that the command
+// is needed.
 type Handler struct{ now func() time.Time }
 
 // New returns the handler.
@@ -81,8 +82,8 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Describe returns one object for the script, with a shared claim on the path in creates. Keel cannot know what else
-// the script changes.
+// Describe returns one object for the script, with a shared claim on the path in the parameter "creates". Keel cannot
+// know what else the script changes.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	guard := cmp.Or(params["creates"], params["unless"])
 
@@ -104,9 +105,9 @@ func (Handler) Reversible(params map[string]string, _ drift.Report) bool {
 	return params["undo"] != "" || repeatable(params)
 }
 
-// repeatable reports whether running a command again on the restored files reverts it. That is assumed for a command
-// with onChange, which derives something from the files that it watches, as update-ca-certificates does. It does not
-// hold for a command with creates, because the created path would remain.
+// repeatable reports whether Keel can undo a command by restoring the files and running the command again. That is
+// assumed for a command with "onChange", which derives something from the files that it watches, as
+// update-ca-certificates does. It does not hold for a command with "creates", because the created path would remain.
 func repeatable(params map[string]string) bool {
 	return params["onChange"] != "" && params["creates"] == ""
 }
@@ -152,7 +153,7 @@ const noUndo = "it has no undo script"
 // not even the command again, because the command may be unsafe to repeat, such as a data import.
 //
 // If another resource still needs the command's effect, the undo script does not run. Undo then repeats the command on
-// the pruned files, unless the command has creates or unless.
+// the pruned files, but only if the command has neither a "creates" nor an "unless" condition.
 func (Handler) Undo(ctx context.Context, c handler.Call) error {
 	want, err := read(c.Values())
 	if err != nil {
@@ -262,15 +263,15 @@ func (h Handler) Observe(ctx context.Context, req handler.Request) (declared, ob
 }
 
 // failureMarker returns the path of a file that exists from the start of the command until the command succeeds.
-// Without the marker, a half-written file at the path in creates would look like success on the next run. The name
-// depends on the guard and not on the script, so that editing the script does not clear the failure.
+// Without the marker, a half-written file at the "creates" path would look like success on the next run. The marker's
+// name depends on the command's condition and not on the script, so that editing the script does not clear the failure.
 func (d desired) failureMarker(req handler.Request) string {
 	sum := sha256.Sum256([]byte(req.ID + "\x00" + cmp.Or(d.creates, d.unless)))
 	return fmt.Sprintf("/var/lib/keel/failed-commands/%x", sum[:8])
 }
 
-// due evaluates the guards creates and unless. It returns the reason why the command must run, or "" if a guard says
-// that it is not needed.
+// due evaluates the conditions in the parameters "creates" and "unless". It returns the reason why the command must
+// run, or "" if a condition says that the command is not needed.
 func (d desired) due(ctx context.Context, req handler.Request) (reason string, err error) {
 	reason = "a watched resource changes"
 	if d.creates != "" {
@@ -307,7 +308,8 @@ func (d desired) due(ctx context.Context, req handler.Request) (reason string, e
 	return "", explain("unless", out, err, timeout, req.HidesOutput())
 }
 
-// Ensure runs the command if it is due, and then checks that the guards creates and unless no longer ask for a run.
+// Ensure runs the command if it is needed. It then checks that the conditions "creates" and "unless" no longer ask for
+// a run.
 func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	c.Query = c.Run // bypass the query cache
 	declared, observed, err := h.Observe(ctx, c.Request)

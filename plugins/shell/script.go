@@ -53,7 +53,7 @@ func home(files *host.View) string {
 }
 
 // explain converts the failure of a script to an error for the operator. The error begins with the cause, and does not
-// quote the script. param is the name of the parameter that holds the script.
+// quote the script. The first argument names the parameter that holds the script.
 func explain(param string, stdout []byte, err error, timeout time.Duration, sensitive bool) error {
 	exit, exited := errors.AsType[*command.ExitError](err)
 	switch {

@@ -65,7 +65,7 @@ func gidForNewGroup(files *host.View, groups accounts.List) int {
 }
 
 // idsOf returns the IDs that are in use in a list of users or groups, and the ID that useradd or groupadd would choose
-// next. It ignores IDs above lastUser.
+// next. It ignores IDs above the range for people.
 func idsOf(list accounts.List) (inUse map[int]bool, next int) {
 	inUse = map[int]bool{}
 	next = firstUser

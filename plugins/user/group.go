@@ -181,7 +181,7 @@ func (h Group) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	return err == nil, err
 }
 
-// command returns the command that creates or removes the group. newGID is the result of gidForNewGroup.
+// command returns the command that creates or removes the group. The argument is the result of gidForNewGroup.
 func (g desiredGroup) command(newGID int) []string {
 	argv := []string{"groupadd"}
 	switch {

@@ -46,8 +46,8 @@ func parseKeys(text string) ([]accounts.Key, error) {
 	return keys, nil
 }
 
-// show returns the declared value of the field "authorizedKeys": a short description of each key, or a drift.Secret in
-// a sensitive call.
+// show returns the declared value of the field "authorizedKeys": a short description of each key, or a drift.Secret if
+// the parameters are sensitive.
 func show(keys []accounts.Key, sensitive bool) any {
 	lines := ""
 	names := []string{}
@@ -96,7 +96,7 @@ func (k keyFile) attr(mode fs.FileMode) host.Attr {
 	return host.Attr{Mode: &mode, UID: &k.uid, GID: &k.gid, Last: host.Follow}
 }
 
-// readKeys compares the authorized_keys file of a user with the keys in want.
+// readKeys compares the authorized_keys file of a user with the declared keys.
 func readKeys(files *host.View, entry []string, want []accounts.Key) keyFile {
 	k := keyFile{path: keysOf(entry[homeField]), modes: strict}
 	k.err = k.read(files, entry, want)
@@ -174,8 +174,9 @@ func (k *keyFile) readSecondFile(files *host.View) {
 	}
 }
 
-// checkModes checks the owners and modes of the home directory, .ssh and authorized_keys, and stores in k.modes what
-// would make sshd ignore the keys. Keel does not correct the home directory, so a problem there also sets k.refusal.
+// checkModes checks the owners and modes of the home directory, .ssh and authorized_keys. If any of them would make
+// sshd ignore the keys, it stores the problem in k.modes. Keel does not correct the home directory, so a problem there
+// also sets k.refusal.
 func (k *keyFile) checkModes(files *host.View, home string) error {
 	for _, name := range []string{home, path.Dir(k.path), k.path} {
 		info, err := files.Stat(name)
@@ -232,7 +233,8 @@ func (k *keyFile) checkWritable(files *host.View) {
 const commandWarning = "sshd also accepts the keys from its AuthorizedKeysCommand, which Keel does not manage"
 
 // checkSSHD returns an error unless sshd reads the managed file and no other file with keys. authorized_keys2 is
-// exempt, because Keel removes it. hasCommand reports whether sshd also runs an AuthorizedKeysCommand for the user.
+// exempt, because Keel removes it. The first result reports whether sshd also runs an AuthorizedKeysCommand for the
+// user.
 func checkSSHD(files *host.View, user, home string, uid int) (hasCommand bool, err error) {
 	config, err := accounts.LoadSSHDConfig(files)
 	if err != nil {

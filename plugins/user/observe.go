@@ -39,8 +39,8 @@ func (o *observation) field(name string, declared, observed any, note string) {
 	o.observed = append(o.observed, drift.Field{Path: path, Value: observed, Note: note})
 }
 
-// conflict adds a field, like the method field. It also marks a non-empty note as a conflict, which means that
-// something is in the way and not merely missing.
+// conflict adds a field to the observation. If a note is given, it also marks the field as a conflict. A conflict means
+// that something on the host is in the way, and not merely missing.
 func (o *observation) conflict(name string, declared, observed any, note string) {
 	o.field(name, declared, observed, note)
 	o.observed[len(o.observed)-1].Conflict = note != ""
@@ -142,9 +142,9 @@ func groupsOf(user string, groups accounts.List) (names []string) {
 // firstGroup is the lowest GID of a person's group. Lower GIDs belong to system groups.
 const firstGroup = 1000
 
-// checkSameNameGroup looks for an existing group with the name of a new user, because useradd would fail to create that
-// group again. If the group is not a system group, it sets o.joins, so that the user gets it as the primary group. For
-// a system group, it returns the reason for refusing to create the user.
+// checkSameNameGroup looks for an existing group that has the name of a new user, because useradd would fail to create
+// that group again. An ordinary group becomes the user's primary group (o.joins). For a system group, the method
+// returns the reason for refusing to create the user.
 func (o *observation) checkSameNameGroup(want desired, groups accounts.List) (refusal string) {
 	if o.entry != nil || o.partial != nil || want.group != "" {
 		return ""

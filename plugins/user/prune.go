@@ -73,8 +73,8 @@ func (Handler) Capture(ctx context.Context, req handler.Request) (handler.Object
 	return state, nil
 }
 
-// Restore implements handler.Restorer. It returns a user or a membership to its earlier state, as far as package revert
-// allows. It never removes a home directory.
+// Restore implements handler.Restorer. It returns a user or a membership to its earlier state. Package revert may limit
+// that, for example by locking a user instead of removing it. It never removes a home directory.
 func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
 	p, err := planUser(ctx, c.Request, states[0])
 	if err == nil {
@@ -134,8 +134,8 @@ type pruning struct {
 	hasKeys bool
 }
 
-// plan asks package revert how much of a command pruning may carry out. argv is the command that would return an
-// account to its earlier state. For example, the decision may be to lock a user instead of running userdel.
+// plan asks package revert how to prune an account. The arguments are the command that would return the account to its
+// earlier state. Package revert may decide to do less, such as locking a user instead of running userdel.
 func plan(ctx context.Context, req handler.Request, argv ...string) (p pruning, err error) {
 	back, err := tools.Predict(req.Files, argv)
 	if err := cmp.Or(req.CheckIdle(ctx, unit), err); err != nil {
@@ -179,8 +179,8 @@ func planUser(ctx context.Context, req handler.Request, before handler.ObjectSta
 	return p, err
 }
 
-// usermodTo returns the usermod command that restores the group, shell and password lock in state. The caller must
-// append the user's name.
+// usermodTo returns the usermod command that restores the group, shell and password lock of a captured state. The
+// caller must append the user's name.
 func usermodTo(files *host.View, found *observation, state handler.ObjectState) ([]string, error) {
 	shell := cmp.Or(state["shell"], found.entry[shellField])
 	argv := []string{"usermod", "-g", cmp.Or(state["group"], found.entry[gidField]), "-s", shell}
@@ -218,8 +218,8 @@ func (p pruning) run(ctx context.Context, c handler.Call) error {
 	return nil
 }
 
-// revokedKeys returns the parameters with which Ensure removes the SSH keys of a user who is locked instead of removed.
-// It returns nil in all other cases.
+// revokedKeys handles a user that pruning locks instead of removing. It returns the parameters with which Ensure
+// removes that user's SSH keys. In all other cases it returns nil.
 func (p pruning) revokedKeys() map[string]string {
 	if p.Verb != revert.Remove || !p.Partial || !p.hasKeys {
 		return nil

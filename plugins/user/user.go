@@ -346,11 +346,12 @@ func (Handler) Preview(ctx context.Context, req handler.Request) (p handler.Prev
 	return p, nil
 }
 
-// markFinished returns the command that clears the comment field, which marks the creation of the user as complete.
+// markFinished returns the command that clears the comment field of a new user. An empty comment shows that the
+// creation of the user was not interrupted.
 func (d desired) markFinished() []string { return []string{"usermod", "-c", "", "--", d.name} }
 
-// removePartial removes a user whose creation was interrupted. It also removes the home if useradd was to create it and
-// it is still empty.
+// removePartial removes a user whose creation was interrupted. If useradd was asked to create the home directory and
+// that directory is still empty, it is removed too.
 func (d desired) removePartial(ctx context.Context, c handler.Call, entry []string) (removedHome bool, err error) {
 	if entry[noteField] == homeless && homeIncomplete(c.Files, entry) {
 		removedHome, err = c.Tree.Remove(entry[homeField])
@@ -362,8 +363,8 @@ func (d desired) removePartial(ctx context.Context, c handler.Call, entry []stri
 	return removedHome, transaction(ctx, c, "userdel", "--", d.name)
 }
 
-// run runs argv, which is the result of d.command. After useradd, it marks the new user as finished, or removes the
-// user again if the home could not be created.
+// run runs a useradd, usermod or userdel command. After useradd, it marks the creation of the user as complete. If the
+// home directory could not be created, it removes the new user again.
 func (d desired) run(ctx context.Context, c handler.Call, argv []string, isNew bool) error {
 	failed := transaction(ctx, c, argv...)
 	if failed == nil && argv[0] == "useradd" {

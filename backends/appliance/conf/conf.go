@@ -62,8 +62,8 @@ func trimmedLines(text string) iter.Seq2[int, string] {
 	}
 }
 
-// syntaxError returns the error for an invalid line. The description in what must not quote the line, because the line
-// may contain a secret.
+// syntaxError returns the error for an invalid line. The description must not quote the line, because the line may
+// contain a secret.
 func syntaxError(line int, what string) error {
 	return fmt.Errorf("line %d: %s", line, what)
 }

@@ -48,8 +48,8 @@ func conninfoHost(values map[string]string) string {
 }
 
 // conninfoValue parses the value at the start of text, and returns the value and the remaining text. A value is a word
-// or a string in single quotes. In both forms, a backslash escapes the next character. ok is false if the closing quote
-// is missing.
+// or a string in single quotes. In both forms, a backslash escapes the next character. It returns false if the closing
+// quote is missing.
 func conninfoValue(text string) (value, rest string, ok bool) {
 	text, quoted := strings.CutPrefix(text, "'")
 	var b strings.Builder
@@ -69,7 +69,7 @@ func conninfoValue(text string) (value, rest string, ok bool) {
 	return b.String(), "", !quoted
 }
 
-// conninfoURI returns the host and the port of a connection URI. text is the part after the scheme, in the form
+// conninfoURI returns the host and the port of a connection URI. Pass only the part after the scheme, in the form
 // user:password@host:port,host:port/name?key=value.
 func conninfoURI(text string) (host, port string, err error) {
 	// Remove the credentials before looking for the query, because libpq allows a question mark in a password.

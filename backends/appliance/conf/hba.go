@@ -74,7 +74,7 @@ func ParseHBA(text string) ([]HBARule, error) {
 }
 
 // hbaFields splits a line into fields, each of which is a comma-separated list of names. An unquoted "#" starts a
-// comment. ok is false if a quote is not closed.
+// comment. It returns false if a quote is not closed.
 func hbaFields(line string) (fields [][]HBAName, ok bool) {
 	afterComma := false // a trailing comma continues the field
 	for {
@@ -100,7 +100,7 @@ func hbaFields(line string) (fields [][]HBAName, ok bool) {
 }
 
 // cutHBAName parses the name at the start of text, and returns the name and the remaining text. Inside double quotes,
-// two consecutive double quotes stand for a literal one. ok is false if a quote is not closed.
+// two consecutive double quotes stand for a literal one. It returns false if a quote is not closed.
 func cutHBAName(text string) (name HBAName, rest string, ok bool) {
 	var unquoted strings.Builder
 	inQuotes := false
@@ -146,7 +146,7 @@ func (r *hbaRecord) word() string {
 }
 
 // address consumes the address field. After an IP address without a prefix length, it also consumes the netmask field.
-// If the address is invalid, problem gives the reason.
+// If the address is invalid, the second result says why.
 func (r *hbaRecord) address() (address, problem string) {
 	quoted := len(*r) > 0 && (*r)[0][0].Quoted
 	address = r.word()
@@ -178,7 +178,7 @@ func (r *hbaRecord) address() (address, problem string) {
 	return address, ""
 }
 
-// hbaRule parses one record. If the record is invalid, problem gives the reason.
+// hbaRule parses one record of pg_hba.conf. If the record is invalid, the second result says why.
 func hbaRule(fields hbaRecord) (rule HBARule, problem string) {
 	rule.Type = fields.word()
 	switch rule.Type {

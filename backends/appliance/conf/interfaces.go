@@ -158,7 +158,7 @@ func (i Interface) Supported() bool {
 const maxStanzas = 4096
 
 // Interfaces returns the interfaces that ifup configures, with one entry for each address family, in file order. The
-// loopback interface lo is omitted. stanzas must contain the stanzas of all files, with the includes expanded.
+// loopback interface lo is omitted. The caller must pass the stanzas of all files, with the includes expanded.
 func Interfaces(stanzas []Stanza) []Interface {
 	if len(stanzas) > maxStanzas {
 		return []Interface{{Problem: fmt.Sprintf("%s has more than %d stanzas", stanzas[0].Source, maxStanzas)}}
@@ -189,9 +189,9 @@ func Interfaces(stanzas []Stanza) []Interface {
 	return found
 }
 
-// addInterface appends iface to found, unless found already has an entry for the same interface and address family. If
-// that entry differs from iface, addInterface sets the entry's Problem. A stanza with an unsupported method does not
-// conflict with a stanza whose method is supported.
+// addInterface appends an interface to the list, unless the list already has an entry with the same name and address
+// family. If the two configurations differ, it sets the existing entry's Problem. A stanza with an unsupported method
+// does not conflict with a stanza whose method is supported.
 func addInterface(found []Interface, iface Interface) []Interface {
 	at := slices.IndexFunc(found, func(other Interface) bool {
 		return other.Name == iface.Name && other.Family == iface.Family && other.Supported() == iface.Supported()
@@ -330,8 +330,8 @@ func (i *Interface) problem(what string) {
 	}
 }
 
-// Prefix returns the network that contains address. mask is a prefix length or a netmask. For example, 192.0.2.7 with
-// 24 or 255.255.255.0 gives 192.0.2.0/24. ok is false if either argument is invalid.
+// Prefix returns the network that contains an address. The mask may be a prefix length or a netmask. For example,
+// 192.0.2.7 with 24 or 255.255.255.0 gives 192.0.2.0/24. It returns false if either argument is invalid.
 func Prefix(address, mask string) (p netip.Prefix, ok bool) {
 	a, err := netip.ParseAddr(address)
 	if err != nil {
@@ -342,8 +342,8 @@ func Prefix(address, mask string) (p netip.Prefix, ok bool) {
 	return netip.PrefixFrom(a, bits).Masked(), ok
 }
 
-// maskBits returns the prefix length that mask specifies for the address a. mask is a number such as 24, or a netmask
-// such as 255.255.255.0.
+// maskBits converts a mask to a prefix length for the given address. The mask is a number such as 24, or a netmask such
+// as 255.255.255.0.
 func maskBits(a netip.Addr, mask string) (bits int, ok bool) {
 	bits, ok = number(mask, a.BitLen())
 	if ok {

@@ -13,8 +13,8 @@ import (
 
 var keyfileAddress = regexp.MustCompile(`^ipv[46]\.address(es)?[0-9]*$`)
 
-// ParseKeyfile parses a NetworkManager connection in the format of nm-settings-keyfile(5). source names the file in
-// messages.
+// ParseKeyfile parses a NetworkManager connection in the format of nm-settings-keyfile(5). The source argument is the
+// file name to use in messages.
 //
 // The profile's Families is empty if NetworkManager does not activate the connection automatically, if the connection
 // is a port of a bond or bridge, or if a spec cannot describe its type (a VPN, for example).

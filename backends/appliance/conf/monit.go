@@ -148,8 +148,8 @@ func newMonitParser(text string) *monitParser {
 	return p
 }
 
-// accept matches statement at the current offset. On a match, accept advances the offset and returns the non-empty
-// capture groups. Otherwise it returns nil.
+// accept tries to match a regular expression at the parser's current offset. On a match, it advances the offset and
+// returns the non-empty capture groups. Otherwise it returns nil.
 func (p *monitParser) accept(statement *regexp.Regexp) []string {
 	m := statement.FindStringSubmatch(p.text[p.offset:])
 	if m == nil {

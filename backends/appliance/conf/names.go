@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// names maps the logical names in iface lines to physical interfaces. The two usually agree, but "auto eth0=home", for
-// example, configures eth0 with the stanza "iface home".
+// names maps the logical names in the iface lines of interfaces(5) to physical interfaces. The two names are usually
+// equal. An exception is "auto eth0=home", which configures eth0 with the stanza "iface home".
 type names struct {
 	of       map[string][]string // the physical interfaces that use each logical name
 	start    map[string]string   // when each physical interface is brought up, as in Interface.Start
@@ -94,8 +94,8 @@ func (n *names) addOwnStanzas(stanzas []Stanza, logical, elsewhere map[string]bo
 	}
 }
 
-// begin records the class, such as auto or hotplug, in which an interface is brought up. If the interface is in several
-// classes, auto takes precedence, and otherwise the first class does.
+// begin records when ifupdown brings an interface up, as a class such as auto or hotplug. If the interface is in
+// several classes, auto wins. Among the other classes, the first one wins.
 func (n *names) begin(name, class string) {
 	if class == "auto" || class == "" {
 		n.start[name] = "auto"

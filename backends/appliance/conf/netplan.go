@@ -47,8 +47,9 @@ func netplanDeviceTypes() []string {
 	return []string{"ethernets", "wifis", "bonds", "bridges", "vlans"}
 }
 
-// Add merges one netplan file into n: mappings are merged, lists are appended, and scalars are replaced. source names
-// the file in later messages. An error never quotes a value from the file, because the file may contain passwords.
+// Add merges one netplan file into n: mappings are merged, lists are appended, and scalars are replaced. The source
+// argument is the file name to use in later messages. An error never quotes a value from the file, because the file may
+// contain passwords.
 func (n *Netplan) Add(source, text string) error {
 	var file map[string]map[string]any
 	if yaml.Unmarshal([]byte(text), &file) != nil {
@@ -222,7 +223,7 @@ func (d netplanDevice) gateways() []string {
 }
 
 // profile converts the device to a Profile. It builds the Network that netplan would render for systemd-networkd, and
-// evaluates that Network. member is set if the device is a port of a bond or bridge.
+// evaluates that Network. Pass true for member if the device is a port of a bond or bridge.
 func (d netplanDevice) profile(id, source string, member bool) Profile {
 	network := Network{dhcp: "no", member: member, addresses: d.prefixes(), gateways: d.gateways()}
 

@@ -24,8 +24,8 @@ type Network struct {
 	destination bool
 }
 
-// ParseNetwork parses a systemd.network(5) file. text is the content of the file, followed by the content of its
-// drop-ins. Like systemd-networkd, ParseNetwork ignores unknown settings.
+// ParseNetwork parses a systemd.network(5) file. The caller passes the content of the file, followed by the content of
+// its drop-ins. Like systemd-networkd, ParseNetwork ignores unknown settings.
 func ParseNetwork(text string) Network {
 	n := Network{dhcp: "no"}
 	for s := range sections(unfolded(text)) {
@@ -129,8 +129,8 @@ func unfolded(text string) iter.Seq2[int, string] {
 	}
 }
 
-// Interfaces returns the configuration that n gives to the named interface, with one entry for each address family that
-// n configures. source names the file in messages.
+// Interfaces returns the configuration that this .network file gives to the named interface, with one entry for each
+// configured address family. The source argument is the file name to use in messages.
 func (n Network) Interfaces(source, name string) []Interface {
 	var found []Interface
 	for _, family := range []string{"inet6", "inet"} {

@@ -32,8 +32,8 @@ func ParseRedis(text string) ([]Directive, error) {
 }
 
 // redisWords splits a line into words, as Redis does. Double quotes allow C escape sequences such as \n and \x41, and
-// single quotes allow only \'. ok is false if a quote is not closed, or if a closing quote is followed by anything but
-// white space or the end of the line.
+// single quotes allow only \'. It returns false if a quote is not closed, or if a closing quote is followed by anything
+// but white space or the end of the line.
 func redisWords(line string) (words []string, ok bool) {
 	for {
 		line = strings.TrimLeft(line, Whitespace)

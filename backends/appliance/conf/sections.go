@@ -48,8 +48,8 @@ func sections(lines iter.Seq2[int, string]) iter.Seq[setting] {
 	}
 }
 
-// stripped yields the numbered, trimmed lines of text without comments. The function remove receives a line, and
-// returns the line without its comment.
+// stripped yields the numbered, trimmed lines of text without comments. The callback receives a line, and returns the
+// line without its comment.
 func stripped(text string, remove func(line string) string) iter.Seq2[int, string] {
 	return func(yield func(int, string) bool) {
 		for number, line := range trimmedLines(text) {

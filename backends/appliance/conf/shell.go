@@ -29,8 +29,8 @@ func Assignments(text string, names ...string) map[string]string {
 	return values
 }
 
-// shellWord returns the word at the start of text, after removing quotes and backslashes as sh(1) does. ok is false if
-// a quote is not closed, or if the word contains an expansion with "$" or a backquote.
+// shellWord returns the word at the start of text, after removing quotes and backslashes as sh(1) does. It returns
+// false if a quote is not closed, or if the word contains an expansion with "$" or a backquote.
 func shellWord(text string) (word string, ok bool) {
 	var b strings.Builder
 	quote := byte(0)
@@ -56,7 +56,8 @@ func shellWord(text string) (word string, ok bool) {
 	return b.String(), quote == 0
 }
 
-// isEscapable reports whether a backslash escapes c inside the given quote, which is 0 outside quotes.
+// isEscapable reports whether a backslash escapes the character c in a shell word. The quote argument is the enclosing
+// quotation mark, or 0 outside quotes.
 func isEscapable(c, quote byte) bool {
 	switch quote {
 	case 0:

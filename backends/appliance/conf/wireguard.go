@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// WireGuard is a parsed wg-quick(8) configuration file.
+// WireGuard holds the interface settings and the peers from one wg-quick(8) configuration file.
 type WireGuard struct {
 	Addresses  []netip.Prefix
 	ListenPort int // 0 if the kernel chooses the port

@@ -50,9 +50,9 @@ type Options struct {
 	stagedAccounts map[string]access.Account
 }
 
-// Targets returns the targets in the order in which they must be applied. The tasks come first, beginning with cheap
-// and reversible changes and ending with the firewall. They are followed by ReportOnly targets for the fields that an
-// apply cannot correct.
+// Targets returns the targets of keel spec apply, in the order in which they must run. The tasks, which correct the
+// host, come first. They begin with cheap and reversible changes, and end with the firewall. ReportOnly targets follow
+// for the fields that an apply cannot correct.
 func Targets(o Options) (all []drift.Planner) {
 	var covered []drift.Path
 	for _, t := range newTasks(&o) {
@@ -172,7 +172,8 @@ func covers(prefixes []drift.Path, p drift.Path) bool {
 	return slices.ContainsFunc(prefixes, func(prefix drift.Path) bool { return prefix.Covers(p) })
 }
 
-// keepFields compares declared with observed, and returns the declared fields for whose finding selected returns true.
+// keepFields compares the declared state with the observed state, and passes each finding to the callback. It returns
+// the declared fields that the callback accepts.
 func keepFields(declared, observed drift.State, selected func(drift.Finding) bool) (kept drift.State) {
 	report := drift.Compare(declared, observed) // report[i] is the finding for declared[i]
 	for i, field := range declared {
@@ -184,8 +185,8 @@ func keepFields(declared, observed drift.State, selected func(drift.Finding) boo
 	return kept
 }
 
-// ReportOnly is the target for a section of the spec that keel spec apply can compare but not correct. Drift in it is
-// an error, so that apply never claims that such a host matches its spec.
+// ReportOnly is the target for a section of the spec that keel spec apply can compare but not correct. Drift in such a
+// section is an error. Otherwise apply would report success for a host that does not match its spec.
 type ReportOnly struct {
 	drift.Target
 	reports func(drift.Finding) bool
@@ -270,8 +271,8 @@ func (t *task) observeFields(ctx context.Context) (declared, observed drift.Stat
 	return declared, observed, nil
 }
 
-// counts reports whether a finding is relevant to the task. Every finding is, except for an unknown field that the task
-// tolerates.
+// counts reports whether the task must consider a finding. It returns false only if the field could not be read and the
+// task's tolerates function accepts that.
 func (t *task) counts(f drift.Finding) bool {
 	return f.Verdict != drift.Unreadable || t.tolerates == nil || !t.tolerates(f)
 }

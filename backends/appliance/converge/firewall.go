@@ -56,8 +56,9 @@ func planFirewall(ctx context.Context, p *plan) error {
 	return checkClosedPorts(ctx, p, ruleset)
 }
 
-// checkClosedPorts warns about each listening socket that the ruleset would close. It treats the change as a lockout if
-// the ruleset would close the port of a tunnel, or drop a protocol such as VRRP that the host uses.
+// checkClosedPorts warns about each listening socket that the ruleset would close. Two cases are more serious: the
+// ruleset closes the port of a tunnel, or drops a protocol such as VRRP that the host uses. These may cut off remote
+// access, so the task is then refused unless the user has allowed a lockout.
 func checkClosedPorts(ctx context.Context, p *plan, ruleset firewall.Ruleset) error {
 	closed, err := ruleset.Closed(ctx, p.host)
 	if err != nil {
@@ -122,8 +123,8 @@ func planNoFirewall(ctx context.Context, p *plan) {
 	planDaemonReload(p)
 }
 
-// savingTable wraps step so that it first saves the kernel's table inet keel in the undo log. Restoring the ruleset
-// file would not be enough, because the loaded table may differ from the file.
+// savingTable wraps a step so that it first saves Keel's loaded nftables table ("inet keel") in the undo log. Restoring
+// the ruleset file would not be enough, because the loaded table may differ from the file.
 func (p *plan) savingTable(step drift.Step) drift.Step {
 	do := step.Do
 

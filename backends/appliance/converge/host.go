@@ -47,9 +47,9 @@ func Begin(env plugin.Env, o transaction.Options) (t *transaction.Transaction, r
 	return transaction.New(env, tree, o), func() { _ = tree.Close() }, nil
 }
 
-// WithConsent returns env with a runner that refuses every command if env.Root is not the live system. Such a tree may
-// come from an untrusted source, and its programs would run as root. If agreed is true, because the user passed
-// --run-root-tools, env is returned unchanged.
+// WithConsent guards against running programs from a root directory other than the live system. Such a directory may
+// come from an untrusted source, and its programs would run as root. For such a directory, the returned environment
+// refuses every command, unless the user has agreed by passing --run-root-tools.
 func WithConsent(env plugin.Env, agreed bool) plugin.Env {
 	if agreed || path.Clean(env.Root) == "/" {
 		return env

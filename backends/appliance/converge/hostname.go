@@ -59,8 +59,9 @@ func planHostname(ctx context.Context, p *plan) error {
 	return nil
 }
 
-// setKernelHostname returns the step that sets the host name in the running kernel. old is the name in /etc/hostname
-// before the change, and determines how an undo restores the kernel's name.
+// setKernelHostname returns the step that sets the host name in the running kernel. The old argument is the name in
+// /etc/hostname before the change. If the kernel has that name too, an undo reads the name from the file again.
+// Otherwise an undo restores the kernel's own previous name.
 func setKernelHostname(p *plan, old, name string) drift.Step {
 	step := p.command("set the kernel host name", defaultTimeout, "hostname", name)
 
@@ -76,7 +77,8 @@ func setKernelHostname(p *plan, old, name string) drift.Step {
 	}
 }
 
-// setHostname returns the text of /etc/hostname with the host name replaced by name. Comment lines are preserved.
+// setHostname replaces the host name in the text of /etc/hostname, and returns the new text. Comment lines are
+// preserved.
 func setHostname(text, name string) string {
 	comments := ""
 	for line := range strings.Lines(text) {
@@ -107,8 +109,8 @@ func planRename(ctx context.Context, p *plan, old, name string) error {
 	return nil
 }
 
-// checkSudoAfterRename treats the rename as a lockout if the last administrator would lose sudo, because sudoers grants
-// the rights only on a host with the old name.
+// checkSudoAfterRename checks that an administrator can still use sudo after the host is renamed. A rule in sudoers may
+// apply only to a host with the old name. If the last administrator would lose sudo, the rename counts as a lockout.
 func checkSudoAfterRename(p *plan, name string) {
 	machine, err := readAccess(p.host)
 	if err != nil {

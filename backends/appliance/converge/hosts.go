@@ -29,7 +29,7 @@ func hostsEntry(line string) (address netip.Addr, names []string) {
 	return address, conf.Words(line)[1:]
 }
 
-// listsHost returns a function that reports whether a line of /etc/hosts lists name, ignoring case.
+// listsHost returns a function that reports whether a line of /etc/hosts lists the given name, ignoring case.
 func listsHost(name string) func(string) bool {
 	return func(line string) bool {
 		_, names := hostsEntry(line)
@@ -42,8 +42,8 @@ func (h hostsFile) isOwn(line string) bool {
 	return address.IsLoopback() || slices.Contains(h.own, address)
 }
 
-// checkFree returns an error if the first line that lists name has the address of another machine. If this host took
-// the name, connections meant for that machine would reach this host instead.
+// checkFree returns an error if /etc/hosts assigns the given name to another machine. Only the first line with the name
+// counts. If this host took the name, connections meant for that machine would reach this host instead.
 func (h hostsFile) checkFree(text, name string) error {
 	lines := strings.Split(text, "\n")
 
@@ -111,11 +111,12 @@ func (h hostsFile) rename(text string, r renaming) string {
 	return strings.Join(lines, "")
 }
 
-// setFQDN makes fqdn the canonical name on the first line that lists the host name short. The caller must have checked
-// that this line describes this host. A previous FQDN that begins with short is removed. Other names on the line, and
-// all other lines, are preserved.
+// setFQDN returns the text of /etc/hosts with the FQDN as the canonical name on the first line that lists the short
+// host name. The caller must have checked that this line describes this host. A previous FQDN that begins with the
+// short name is removed. Other names on the line, and all other lines, are preserved.
 //
-// address is used if a new line must be added, or if the existing line only maps short to a loopback address.
+// The given address is used if a new line must be added, or if the existing line only maps the short name to a loopback
+// address.
 func setFQDN(text, address, fqdn, short string) string {
 	want := slices.Compact([]string{fqdn, short})
 	lines := strings.SplitAfter(text, "\n")

@@ -30,8 +30,8 @@ const (
 // hookName matches the files that run-parts(8) would run.
 var hookName = regexp.MustCompile(`^[\w-]+$`)
 
-// overlayTasks returns one task per overlay, in the order in which they must run. Overlays to disable come first, each
-// before the overlays that it requires. Overlays to enable follow, each after the overlays that it requires.
+// overlayTasks returns one task per overlay, in the order in which they must run. Overlays are disabled first, and
+// enabled afterwards. If overlay A requires overlay B, then A is disabled before B, and B is enabled before A.
 func overlayTasks(o *Options) (tasks []*task) {
 	byName := map[string]*task{}
 	states := o.Selection.States
@@ -246,8 +246,8 @@ func hookFormat() statefile.Format {
 	return statefile.Format{Version: 1}
 }
 
-// planHookRuns adds the steps in runs, followed by a step that saves record in file. It adds nothing if file already
-// holds the same record.
+// planHookRuns adds the steps that run an overlay's hooks, followed by a step that saves the hookRecord in the given
+// file. It adds nothing if the file already holds the same record.
 func planHookRuns(p *plan, file string, record hookRecord, runs []drift.Step) error {
 	if content, exists := p.read(file); exists {
 		var last hookRecord

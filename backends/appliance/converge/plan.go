@@ -25,8 +25,9 @@ import (
 
 // A plan collects the steps of a task. Building a plan does not change the host.
 //
-// Methods such as write and ensure add a step only if the host differs from the desired state. They record errors with
-// fail instead of returning them. If any error is recorded, the whole task is refused before it makes its first change.
+// Methods such as write and ensure add a step only if the host differs from the desired state. They do not return
+// errors, but store them in the plan. If any error is recorded, the whole task is refused before it makes its first
+// change.
 type plan struct {
 	*task
 	host   observe.Inspector
@@ -62,8 +63,8 @@ func (p *plan) fail(err error) {
 	}
 }
 
-// drifted reports whether a field at or below path has drifted or is unknown. Without a path, it considers all of the
-// task's fields.
+// drifted reports whether a field at or below the given path has drifted or is unknown. Without a path, it considers
+// all of the task's fields.
 func (p *plan) drifted(path ...string) bool {
 	return slices.ContainsFunc(p.report, func(f drift.Finding) bool {
 		outOfSync := f.Verdict == drift.Drift || f.Verdict == drift.Unreadable
@@ -72,7 +73,7 @@ func (p *plan) drifted(path ...string) bool {
 }
 
 // finish returns the final steps of the plan: the changes followed by the reloads, or a single refused step if planning
-// failed. err is the result of the task's plan function.
+// failed. The argument is the error from the task's plan function.
 //
 // If there are reloads, the first step creates a marker file and the last reload removes it. A marker left by an
 // interrupted apply makes the next apply run the reloads, even though the files are already correct.
@@ -155,16 +156,16 @@ func (p *plan) checkAccess(err error) {
 	}
 }
 
-// requireTools refuses the task if the root is not the live system and the user has not passed --run-root-tools. names
-// lists the programs that the task would run from that root, for the error message.
+// requireTools refuses the task if the root is not the live system and the user has not passed --run-root-tools. The
+// argument lists the programs that the task would run from that root, and appears in the error message.
 func (p *plan) requireTools(names string) {
 	if !p.host.Live && !p.RunRootTools {
 		p.fail(errNoConsent(names, p.Env.Root))
 	}
 }
 
-// begin runs before the first step. It fails if a task in p.after is not in sync. If the plan has reloads, it creates
-// the marker file that says that they are pending.
+// begin runs before the plan's first step. It fails if a task that must be corrected first (see p.after) is not in
+// sync. If the plan will reload services, begin creates the marker file that records the reloads as pending.
 func (p *plan) begin(ctx context.Context, marker string) error {
 	for _, other := range p.after {
 		if r := drift.Check(ctx, other); r.Err != nil || !r.Before.InSync() {
@@ -247,8 +248,8 @@ func (p *plan) applyHandler(ctx context.Context, name string, values params) (ch
 	return changed, err
 }
 
-// ensure adds a step that runs the named handler with values, unless the host is already in that state. text describes
-// the step to the user. ensure reports whether it added a step.
+// ensure adds a step that runs the named handler with the given parameters, unless the host is already in that state.
+// The user sees the text as the step's description. The result is true if a step was added.
 func (p *plan) ensure(ctx context.Context, text, name string, values params) bool {
 	staged, isStaged := p.stagedContent(values["path"])
 
@@ -269,7 +270,7 @@ func (p *plan) ensure(ctx context.Context, text, name string, values params) boo
 }
 
 // stagedContent returns the content that an earlier step, which has not run yet, will write to a file. The step belongs
-// to this plan or, in a dry run, to an earlier task. ok is false if there is no such step.
+// to this plan or, in a dry run, to an earlier task. It returns false if there is no such step.
 func (p *plan) stagedContent(name string) (content string, ok bool) {
 	if content, ok := p.staged[name]; ok {
 		return content, true
@@ -279,7 +280,7 @@ func (p *plan) stagedContent(name string) (content string, ok bool) {
 	return content, ok
 }
 
-// saving wraps step so that it first saves the given files in the undo log. Use it for a step that changes files
+// saving wraps a step so that it first saves the given files in the undo log. Use it for a step that changes files
 // without a handler, such as by running locale-gen.
 func (p *plan) saving(step drift.Step, files ...string) drift.Step {
 	do := step.Do
@@ -296,7 +297,7 @@ func (p *plan) saving(step drift.Step, files ...string) drift.Step {
 	return step
 }
 
-// recording wraps step so that it first adds record to the undo log.
+// recording wraps a step so that it first adds the given record to the undo log.
 func (p *plan) recording(step drift.Step, record host.UndoRecord) drift.Step {
 	do := step.Do
 
@@ -311,7 +312,8 @@ func (p *plan) recording(step drift.Step, record host.UndoRecord) drift.Step {
 	return step
 }
 
-// undoneBy wraps step so that it first records argv in the undo log, as the command that reverts the step.
+// undoneBy wraps a step so that it first records the given command in the undo log. An undo runs that command to revert
+// the step.
 func (p *plan) undoneBy(step drift.Step, argv ...string) drift.Step {
 	return p.recording(step, host.UndoRecord{Command: argv})
 }
@@ -399,8 +401,9 @@ func (p *plan) write(ctx context.Context, name, content, mode string) bool {
 	return p.ensurePath(ctx, text, "file", params{"path": name, "content": content, "mode": mode})
 }
 
-// edit adds a step that replaces the text of a file with the result of change, and reports whether it added one. It is
-// meant for files that other programs edit too, so it preserves the file's mode. A missing file is treated as empty.
+// edit adds a step that rewrites a file, and reports whether a step was needed. The callback receives the current text
+// and returns the new text. A missing file is treated as empty. The file keeps its mode, because this method is meant
+// for files that other programs edit too.
 func (p *plan) edit(ctx context.Context, name string, change func(string) string) bool {
 	data, err := p.host.Files.Read(name, maxFile) // fails unless the file is text
 	if err != nil && !host.IsMissing(err) {
@@ -423,7 +426,7 @@ var ownerComment = regexp.MustCompile(
 	`(?im)^#.*(?:\b(?:managed|generated|maintained) by (ansible|puppet|salt|chef|cfengine)|\b(ansible) managed(?:$|[:.,]))`)
 
 // checkOwner looks for another program that manages the whole file and would overwrite Keel's edit. It refuses the task
-// if cloud-init manages /etc/hosts, and warns if text has a header that matches ownerComment.
+// if cloud-init manages /etc/hosts, and warns if a comment in the file says that another tool manages it.
 func (p *plan) checkOwner(name, text string) {
 	if name == observe.HostsFile {
 		p.fail(system.CheckHostsOwner(p.host))
@@ -445,14 +448,14 @@ func (p *plan) remove(ctx context.Context, name string) {
 	p.ensurePath(ctx, "remove "+name, "file", params{"path": name, "ensure": "absent"})
 }
 
-// foreign reports whether someone else wrote a file, which is assumed if the file is not empty and does not contain
-// Keel's marker.
+// foreign reports whether someone other than Keel wrote a file. It assumes so if the file is not empty and lacks the
+// given marker text, which Keel puts in its own files.
 func (p *plan) foreign(name, marker string) bool {
 	content, _ := p.read(name)
 	return content != "" && !strings.Contains(content, marker)
 }
 
-// claim refuses the task if the file is foreign, so that Keel does not overwrite someone else's file.
+// claim refuses the task if someone other than Keel wrote the file (see foreign), so that Keel does not overwrite it.
 func (p *plan) claim(name, marker string) {
 	if p.foreign(name, marker) {
 		p.fail(errForeign(name))
@@ -463,7 +466,7 @@ func errForeign(name string) error {
 	return fmt.Errorf("%s was not written by keel, so apply does not replace it: move the file away and apply again", name)
 }
 
-// action returns a step that calls do, and reports a change whenever do succeeds.
+// action returns a step that runs the given function. The step reports a change whenever the function succeeds.
 func action(text string, do func(context.Context) error) drift.Step {
 	return drift.Step{
 		Text: text,
@@ -493,8 +496,8 @@ func (p *plan) systemctl(verb, unit string, flags ...string) drift.Step {
 	})
 }
 
-// ownChange returns an internal step that saves one of Keel's own state files in the undo log, and then calls do to
-// change the file.
+// ownChange returns an internal step that changes one of Keel's own state files. The step saves the file in the undo
+// log, and then runs the given function to make the change.
 func (p *plan) ownChange(text, file string, do func(context.Context) error) drift.Step {
 	step := action(text, do)
 	step.Internal = true

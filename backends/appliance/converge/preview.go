@@ -17,7 +17,7 @@ import (
 const withheld = "(withheld)"
 
 // showText attaches the redacted diff of a file to the most recently added change, for the output of a dry run. It also
-// stages content, so that later steps are planned against the new content.
+// remembers the new content, so that later steps are planned as if the file were already written.
 func (p *plan) showText(name, content string) {
 	before, _ := p.host.ReadExact(name, maxFile) // if the file is unreadable, the task is already refused
 	if staged, ok := p.staged[name]; ok {
@@ -53,8 +53,8 @@ var (
 )
 
 // Redact returns the text of a file with everything that may be a secret replaced, usually by "(withheld)", so that the
-// text can be shown in a diff. name is the file's path, and selects the rules for its format. Keel writes no secrets
-// into the files that keel spec apply edits, but an administrator may have.
+// text can be shown in a diff. The file's path selects the rules for its format. Keel writes no secrets into the files
+// that keel spec apply edits, but an administrator may have.
 func Redact(name, text string) []byte {
 	redactLine := redactSetting
 

@@ -37,9 +37,9 @@ type renaming struct {
 	dropsOldFQDN bool
 }
 
-// newRenaming returns the renaming from the host name old to name. If the spec declares no FQDN, declaredFQDN is "" and
-// the new FQDN is derived: renaming db to blog turns db.example.org into blog.example.org. A new name that contains a
-// dot is used as the FQDN.
+// newRenaming returns the renaming from an old host name to a new one. Pass "" as declaredFQDN if the spec declares no
+// FQDN. The new FQDN is then derived: renaming db to blog turns db.example.org into blog.example.org. A new name that
+// contains a dot is used as the FQDN.
 func newRenaming(old, name, oldFQDN, declaredFQDN string) renaming {
 	if strings.Contains(old, ".") {
 		oldFQDN = cmp.Or(oldFQDN, old)
@@ -72,8 +72,8 @@ func isDomain(name string) bool {
 	return parent == suffix && parent != "home.arpa"
 }
 
-// forMail returns the renaming to use in the mail configuration. An old host name with dots may receive mail from other
-// machines, so it is treated only as an FQDN and not as a short name that can be discarded.
+// forMail returns the renaming to use in the mail configuration. That renaming ignores the old short name if the name
+// contains a dot. Other machines may send mail to such a name, so it must be treated as an FQDN and not be discarded.
 func (r renaming) forMail() renaming {
 	if strings.Contains(r.old, ".") {
 		r.old = ""
@@ -148,8 +148,8 @@ func (r renaming) inSetting(text string, setting *regexp.Regexp) string {
 	})
 }
 
-// destinations returns the domains in mydestination, for which Postfix accepts mail. text is the content of main.cf,
-// and name is the host name. $myhostname and $mydomain are expanded if their values can be determined from these two.
+// destinations returns the domains for which Postfix accepts mail (mydestination), given the content of main.cf and the
+// host name. It expands $myhostname and $mydomain if these two inputs determine their values.
 func destinations(text, name string) (domains []string) {
 	if text == "" {
 		return nil // Postfix is not installed

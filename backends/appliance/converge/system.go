@@ -129,8 +129,8 @@ func planAlerts(ctx context.Context, p *plan) error {
 	return nil
 }
 
-// checkAlertAddress returns an error if root's mail could not be forwarded to address, because the address cannot be
-// written in /etc/aliases or the host would not deliver to it.
+// checkAlertAddress returns an error if root's mail could not be forwarded to the given address. That happens if the
+// address cannot be written in /etc/aliases, or if the host would not deliver to it.
 func checkAlertAddress(ctx context.Context, p *plan, address string) error {
 	roundTrips := slices.Equal(conf.ParseAliases("root: " + address)["root"].Recipients, []string{address})
 	if !roundTrips || strings.IndexAny(address, "|/:") == 0 {
@@ -148,8 +148,8 @@ func checkAlertAddress(ctx context.Context, p *plan, address string) error {
 	return nil
 }
 
-// setRootAlias returns the text of /etc/aliases with address as root's only remote recipient. An empty address removes
-// all remote recipients. Local recipients are preserved.
+// setRootAlias returns the text of /etc/aliases with the given address as root's only remote recipient. An empty
+// address removes all remote recipients. Local recipients are preserved.
 func setRootAlias(text, address string) string {
 	recipients := system.LocalRecipients(conf.ParseAliases(text))
 	for i, name := range recipients {
@@ -169,8 +169,8 @@ func setRootAlias(text, address string) string {
 	return replaceRootAlias(text, "root:    "+strings.Join(recipients, ", "))
 }
 
-// replaceRootAlias returns the text of /etc/aliases with all entries for root replaced by entry. An empty entry only
-// removes them. Comment lines inside the old entries are preserved.
+// replaceRootAlias returns the text of /etc/aliases with all entries for root replaced by the given entry. An empty
+// entry only removes them. Comment lines inside the old entries are preserved.
 func replaceRootAlias(text, entry string) string {
 	root, found := conf.ParseAliases(text)["root"]
 	rest := ""

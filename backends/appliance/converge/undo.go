@@ -11,9 +11,9 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// CheckFirewall returns an error if restoring files would make Keel's ruleset close a port of the SSH server. files
-// maps each path to the text that keel undo is about to restore. If the current ruleset already fails this check,
-// CheckFirewall does not object.
+// CheckFirewall returns an error if keel undo would restore a ruleset that closes a port of the SSH server. The map
+// holds the text that the undo is about to restore, by path. There is no error if the current ruleset already fails the
+// same check.
 func CheckFirewall(ctx context.Context, env plugin.Env, files map[string]string) error {
 	now, release, err := observe.NewInspector(env).Open()
 	if err != nil {

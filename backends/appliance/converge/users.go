@@ -25,7 +25,8 @@ func readAccess(insp observe.Inspector) (access.LoginPolicy, error) {
 	return access.Read(access.Source{Files: insp.Files, KeyFiles: keyFiles{insp}, Now: insp.Now()})
 }
 
-// keyFiles reads authorized_keys files for the lockout check. Like sshd, it accepts files that are not valid text.
+// keyFiles reads authorized_keys files for the check that an administrator can still log in after a change. Like sshd,
+// it accepts files that are not valid text.
 type keyFiles struct{ host observe.Inspector }
 
 func (k keyFiles) Read(name string, limit int64) ([]byte, error) {
@@ -80,9 +81,9 @@ func declaredAccount(spec *apispec.Spec, machine access.LoginPolicy, name string
 	return account
 }
 
-// toleratedForUser reports whether a user's task may proceed although the field of f is unknown. That applies in two
-// cases: Keel cannot tell which keys sshd effectively accepts, or the user is missing from /etc/passwd and may exist in
-// a directory service such as LDAP.
+// toleratedForUser reports whether a user's task may proceed although the finding's field could not be read. That
+// applies in two cases: Keel cannot tell which keys sshd effectively accepts, or the user is missing from /etc/passwd
+// and may exist in a directory service such as LDAP.
 func toleratedForUser(f drift.Finding) bool {
 	return isKeys(f) || f.Kind == drift.Unsupported
 }
@@ -222,7 +223,8 @@ func (u userPlan) checkNotInDirectory(ctx context.Context) error {
 	return err
 }
 
-// commands returns the command lines that the user handler would run for values, to show them in the text of the step.
+// commands returns the command lines that the user handler would run for the given parameters. They appear in the
+// step's description.
 func (u userPlan) commands(ctx context.Context, values params) (lines []string, err error) {
 	h, err := u.Env.Handlers.Lookup("user")
 	if err != nil {
@@ -291,7 +293,7 @@ func (u userPlan) planKeys(ctx context.Context) error {
 
 // declaredKeys returns the user's keys from the spec, without duplicates. keel inspect withholds the values of the
 // command and environment options, so a generated spec may contain incomplete keys. Such a key is replaced by the
-// matching line in current, the text of the user's key files.
+// matching line of the user's current key files, whose text the caller passes.
 func (u userPlan) declaredKeys(current string) (keys []accounts.Key, err error) {
 	for i, line := range u.spec.Strings(u.at.Key("authorized_keys")...) {
 		key, _ := accounts.ParseKey(line) // the handler rejects an invalid one
@@ -324,8 +326,8 @@ func findWithheld(want accounts.Key, text string) (accounts.Key, error) {
 		"and the host no longer has the real value: write the real value into the spec")
 }
 
-// orderKeys returns the text of an authorized_keys file with its keys in the same order as in want. Comments directly
-// above a key move with that key.
+// orderKeys returns the text of an authorized_keys file with its keys sorted into the order of the given list. Comments
+// directly above a key move with that key.
 func orderKeys(text string, want []accounts.Key) string {
 	blocks := make([]string, len(want))
 	comments := ""

@@ -19,8 +19,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Targets returns the targets that compare the derived settings, in the order in which they are reported. selection is
-// nil if the spec names no appliance.
+// Targets returns the targets for the settings that Keel derives from the manifests, such as the firewall rules. They
+// are in the order in which they are reported. Pass a nil selection if the spec names no appliance.
 func Targets(insp observe.Inspector, selection *manifest.Selection) (all []drift.Target) {
 	add := func(id string, compare compareFunc) {
 		all = append(all, &target{id: id, host: insp, selection: selection, compare: compare})
@@ -46,7 +46,7 @@ func Targets(insp observe.Inspector, selection *manifest.Selection) (all []drift
 }
 
 // Unresolved returns the target to use instead of Targets when the manifests are missing or invalid. It reports the
-// overlays as unknown, with cause as the reason.
+// overlays as unknown, with the given error as the reason.
 func Unresolved(insp observe.Inspector, cause error) drift.Target {
 	return &target{
 		id:   "overlays",
@@ -60,8 +60,8 @@ func Unresolved(insp observe.Inspector, cause error) drift.Target {
 	}
 }
 
-// A comparison holds the declared and the observed value of one field. If the field stands for a file or a ruleset,
-// texts holds both versions so that keel diff can show the difference.
+// A comparison holds the declared and the observed value of one field. If the field stands for a file or a ruleset, the
+// comparison also holds both texts, so that keel diff can show the difference.
 type comparison struct {
 	declared any
 	observed any
@@ -106,8 +106,9 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 	return c.texts
 }
 
-// compareFile compares the content of the named file with want. description stands in for the content in reports. If
-// the caller could not render want, it passes the reason as problem, and the field is reported as unknown.
+// compareFile compares the content of the named file with the wanted text. Reports show the description instead of the
+// content. If the caller could not render the wanted text, it passes the reason in the last argument, and the field is
+// reported as unknown.
 func compareFile(insp observe.Inspector, name, description, want string, problem *drift.Unknown) comparison {
 	file := insp.ReadFile(name)
 	c := comparison{declared: description}
@@ -126,8 +127,8 @@ func compareFile(insp observe.Inspector, name, description, want string, problem
 	return c
 }
 
-// linksTo returns true if name is a symlink to target, false if it is not, and a drift.Unknown if name cannot be
-// examined.
+// linksTo returns true if the named path is a symlink to the given target, and false if it is not. It returns a
+// drift.Unknown if the path cannot be examined.
 func linksTo(insp observe.Inspector, name, target string) any {
 	if _, problem := insp.Exists(name); problem != nil {
 		return *problem

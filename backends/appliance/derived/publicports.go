@@ -10,8 +10,9 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// publicPorts is the target that reports ports which Keel's ruleset opens to everyone, but ufw or firewalld blocks. If
-// no such port is blocked, the target returns no field, so it does not appear in the report.
+// publicPorts is the target that reports public ports blocked by a second firewall, ufw or firewalld. A port is public
+// if Keel's ruleset opens it to everyone. If no such port is blocked, the target returns no field, and so does not
+// appear in the output.
 type publicPorts struct {
 	host      observe.Inspector
 	selection *manifest.Selection

@@ -56,8 +56,8 @@ func (r Ruleset) Closed(ctx context.Context, insp observe.Inspector) ([]observe.
 	}), nil
 }
 
-// CheckTunnels returns an error if the ruleset closes the port of a tunnel, which may be the only way
-// to reach sshd. closed is the result of Closed.
+// CheckTunnels returns an error if the ruleset closes the port of a tunnel, which may be the only way to reach sshd.
+// Pass the sockets that Ruleset.Closed has returned.
 func (r Ruleset) CheckTunnels(ctx context.Context, insp observe.Inspector, closed []observe.Listener) error {
 	dialing, err := r.checkWireGuardFiles(ctx, insp)
 	if err != nil {
@@ -114,7 +114,7 @@ func hasWireGuardDevice(insp observe.Inspector) bool {
 // starts at boot.
 //
 // A tunnel that has no ListenPort and connects to a peer's endpoint uses a random port. That port need not be open,
-// because the peer's replies belong to an established connection. Such ports are returned in dialing.
+// because the peer's replies belong to an established connection. The function returns these random ports.
 func (r Ruleset) checkWireGuardFiles(ctx context.Context, insp observe.Inspector) (dialing []string, err error) {
 	names, problem := insp.Glob("/etc/wireguard/*.conf")
 	if problem != nil {

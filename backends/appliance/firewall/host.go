@@ -119,8 +119,8 @@ func servesGuests(insp observe.Inspector) bool {
 	return false
 }
 
-// guestBridges returns the bridges that connect only local containers and virtual machines:
-// those without a default route whose ports are all veth or tap devices.
+// guestBridges returns the bridges that connect only local containers and virtual machines. Such a bridge has no
+// default route, and all its ports are veth or tap devices. Docker's bridges are omitted.
 func guestBridges(insp observe.Inspector) (bridges []string, problem *drift.Unknown) {
 	if !insp.Live {
 		return nil, nil
@@ -183,7 +183,8 @@ func defaultRouteDevices(insp observe.Inspector) (map[string]bool, *drift.Unknow
 	return devices, nil
 }
 
-// mayLeadOutside reports whether a bridge's port may be anything but a veth or tap device.
+// mayLeadOutside reports whether a bridge's port may connect to other machines. It returns false only for a veth or tap
+// device.
 func mayLeadOutside(insp observe.Inspector, port string) bool {
 	if tap, _ := insp.Exists(sysfs + port + "/tun_flags"); tap {
 		return false
@@ -195,9 +196,9 @@ func mayLeadOutside(insp observe.Inspector, port string) bool {
 	return physical || !uevent.OK() || strings.Contains(uevent.Text, "DEVTYPE=")
 }
 
-// CheckSSH returns an error unless open contains every TCP port on which the SSH server listens now, or will listen
-// after a restart. Listeners on a loopback address are ignored. It also returns an error if the ports cannot be
-// determined.
+// CheckSSH returns an error unless the list of open ports contains every TCP port on which the SSH server listens now,
+// or will listen after a restart. Listeners on a loopback address are ignored. It also returns an error if the ports
+// cannot be determined.
 func CheckSSH(ctx context.Context, insp observe.Inspector, open []int) error {
 	addresses, err := sshAddresses(ctx, insp)
 	if err != nil {

@@ -141,8 +141,9 @@ func describeRule(conn *nftables.Conn, rule *nftables.Rule) (string, error) {
 	return sourceForms.Replace(strings.Join(tokens, " ")), nil
 }
 
-// describeValue formats the constant that an expression compares with, or uses as a mask. loaded is the token of the
-// previous expression, such as "iifname", and determines together with the length how data is decoded.
+// describeValue formats the constant that an nftables expression compares with, or uses as a mask. The first argument
+// is the token of the previous expression, such as "iifname". That token and the constant's length determine how the
+// bytes are decoded.
 func describeValue(loaded string, data []byte) string {
 	switch {
 	case loaded == "iifname":

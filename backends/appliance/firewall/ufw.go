@@ -73,7 +73,8 @@ func admits(rule, protocol string, port int) bool {
 	})
 }
 
-// inRange reports whether port lies in the inclusive range between from and to. If to is empty, port must equal from.
+// inRange reports whether a port lies in a range, including both bounds. If the upper bound is empty, the port must
+// equal the lower bound.
 func inRange(port int, from, to string) bool {
 	first, _ := strconv.Atoi(from) // the firewalls print numbers
 	last, _ := strconv.Atoi(cmp.Or(to, from))

@@ -156,7 +156,8 @@ func (v *validator) worker(at document.Path, w Worker) {
 	v.require(!w.Scaling.Singleton || limit == 1, at.Key("scaling").Key("max"), "must be 1 for a singleton")
 }
 
-// service records a problem if name is neither empty nor declared under services in this manifest.
+// service checks a reference to a backing service. It records a problem if the manifest's services section does not
+// declare the name. An empty name is accepted.
 func (v *validator) service(at document.Path, name string) {
 	_, ok := v.Services[name]
 	v.require(ok || name == "", at, "%s is not declared under services", name)
@@ -215,7 +216,7 @@ func (v *validator) web() {
 	}
 }
 
-// checkApplication validates the application sections against the rest of the chain.
+// checkApplication validates the manifest sections that Application holds against the other manifests of the chain.
 func (c *Chain) checkApplication() error {
 	var errs []error
 	top := c.Top()

@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Path returns the path at which the manifest with the given kind and name is installed. kind is Appliance or Overlay.
+// Path returns the path at which the manifest with the given kind and name is installed. The kind is Appliance or
+// Overlay.
 func Path(kind, name string) string {
 	return "/usr/share/keel/" + kind + "s/" + name + ".yaml"
 }
@@ -54,9 +55,9 @@ func (c Catalog) Load(kind, name string) (*Manifest, error) {
 	return c.Parse(kind, file.Source, file.Text)
 }
 
-// Parse decodes and validates the text of one manifest, without loading its base or its overlays. source is the path of
-// the file, and the file name must match the manifest's name. The manifest must be of the given kind, unless kind is
-// empty.
+// Parse decodes and validates the text of one manifest, without loading its base or its overlays. The source argument
+// is the file's path, whose last element must match the manifest's name. If a kind is given, the manifest must be of
+// that kind.
 func (c Catalog) Parse(kind, source, text string) (*Manifest, error) {
 	value, err := document.ReadOne([]byte(text))
 	if err == nil && (value == nil || value.Kind != document.Mapping) {
@@ -161,8 +162,8 @@ func (c Catalog) Resolve(m *Manifest) (*Chain, error) {
 	return chain, nil
 }
 
-// addAppliance adds the bases of m to the chain, then m, and then the overlays of m. To detect cycles, trail lists the
-// appliances through which the recursion reached m.
+// addAppliance adds an appliance to the chain: first its bases, then the appliance itself, and then its overlays. The
+// trail lists the appliances that the recursion has passed through, and serves to detect cycles.
 func (c Catalog) addAppliance(chain *Chain, m *Manifest, trail []string) error {
 	if slices.Contains(trail, m.Name) {
 		return fmt.Errorf("base: cycle %s", strings.Join(append(trail, m.Name), " -> "))
@@ -205,8 +206,8 @@ func (c Catalog) addAppliance(chain *Chain, m *Manifest, trail []string) error {
 	return checkProcesses(m, chain.Members)
 }
 
-// addOverlay adds the overlays that m requires to the chain, and then m. To detect cycles, trail lists the overlays
-// through which the recursion reached m.
+// addOverlay adds an overlay to the chain, after the overlays that it requires. The trail lists the overlays that the
+// recursion has passed through, and serves to detect cycles.
 func (c Catalog) addOverlay(chain *Chain, m *Manifest, trail []string) error {
 	if slices.Contains(trail, m.Name) {
 		return fmt.Errorf("requires: cycle %s", strings.Join(append(trail, m.Name), " -> "))
@@ -292,7 +293,8 @@ func checkUnique(members []*Manifest) error {
 	return errors.Join(errs...)
 }
 
-// checkProcesses returns an error if a check of m refers to a process that no manifest in scope declares.
+// checkProcesses returns an error if a health check in the manifest refers to an unknown process. A process is known if
+// one of the manifests in the scope argument declares it.
 func checkProcesses(m *Manifest, scope []*Manifest) error {
 	for _, c := range m.Checks {
 		known := slices.ContainsFunc(processes(scope), func(p Process) bool { return p.Name == c.Process })

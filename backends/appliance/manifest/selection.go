@@ -94,8 +94,8 @@ func (c *Chain) Select(insp observe.Inspector) (*Selection, error) {
 	return s, report.Invalid(problems.Err())
 }
 
-// selectOverlays determines the state of each overlay, and records any problems in v. declaredBefore lists the overlays
-// that the spec declared at the last apply.
+// selectOverlays decides whether each overlay is enabled or disabled, and records any problems in the validator. The
+// last argument lists the overlays that the spec declared at the last apply.
 func (c *Chain) selectOverlays(v *validator, insp observe.Inspector, declaredBefore []string) *Selection {
 	spec := insp.Spec
 

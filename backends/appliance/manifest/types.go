@@ -137,7 +137,8 @@ type Check struct {
 	Command     []string `yaml:"command,omitempty"`
 }
 
-// A Secret declares a secret, such as a database password, that an instance spec may set under secrets.
+// A Secret names a confidential value, such as a database password, that an instance spec may set in its secrets
+// section.
 type Secret struct {
 	Name        string `yaml:"name"`
 	Description string `yaml:"description"`

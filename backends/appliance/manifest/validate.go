@@ -29,8 +29,8 @@ var (
 	constraint   = regexp.MustCompile(`^((<<|<=|=|>=|>>) ?[0-9][\w.+:~-]*(, ?|$))*$`)
 )
 
-// A validator checks one manifest and the files that the manifest refers to. Its methods collect their findings in
-// problems instead of stopping at the first one.
+// A validator checks one manifest and the files that the manifest refers to. Its methods collect all problems instead
+// of stopping at the first one.
 type validator struct {
 	*Manifest
 	host     observe.Inspector
@@ -317,7 +317,8 @@ func (v *validator) check(at document.Path, c Check) {
 	}
 }
 
-// CheckHook returns an error unless file is an executable inside dir that only root can modify or replace.
+// CheckHook returns an error unless the hook is an executable file inside the given directory, and only root can modify
+// or replace it.
 //
 // The owner of the root directory is trusted like root. This allows an unprivileged user to check their own copy of a
 // root file system.

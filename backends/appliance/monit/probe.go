@@ -64,7 +64,8 @@ func (s Services) onPort(port int) []observe.Listener {
 	})
 }
 
-// reaches reports whether a TCP socket accepts connections to host and port. host is an IP address or "localhost".
+// reaches reports whether a listening TCP socket accepts connections to the given host and port. The host is an IP
+// address or "localhost".
 func (s Services) reaches(host string, port int) bool {
 	addresses := s.localhost
 	if address, err := netip.ParseAddr(host); err == nil {
@@ -76,8 +77,8 @@ func (s Services) reaches(host string, port int) bool {
 	})
 }
 
-// address returns the address at which the check c should probe a local service. declared is the service's address in
-// the manifest, or "".
+// address returns the address at which a check should probe a local service. The second argument is the service's
+// address in the manifest, or "".
 //
 // The result is the first of these candidates that reaches the service: the declared address, the check's current
 // address, localhost, 127.0.0.1 and ::1. If none does, the result is the address that the service listens on. If
@@ -112,9 +113,9 @@ func (s Services) units(service string) string {
 	return service
 }
 
-// ListensElsewhere reports whether nothing listens on host and port, while a process of the unit accepts TCP
-// connections on another address or port. In that case the service has moved and the probe is out of date, so "keel
-// monit-restart" does not restart the unit.
+// ListensElsewhere reports whether a service has moved away from the given host and port. That is so if nothing listens
+// there, but a process of the unit accepts TCP connections on another address or port. Monit's probe is then out of
+// date, so "keel monit-restart" does not restart the unit.
 func ListensElsewhere(ctx context.Context, insp observe.Inspector, unit, host string, port int) bool {
 	s := ReadServices(ctx, insp)
 	if s.reaches(host, port) {

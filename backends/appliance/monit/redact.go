@@ -11,8 +11,8 @@ var (
 )
 
 // Redact returns the text of a Monit file in a form that is safe to print. It replaces credentials with "(withheld)".
-// It also replaces the command of each exec action, program check, and start, stop or restart program, unless that is
-// keel or systemctl, because the command's arguments may contain a password.
+// It also replaces the commands that Monit runs, because their arguments may contain a password. This covers exec
+// actions, program checks, and start, stop and restart programs. Calls of keel and systemctl are kept.
 func Redact(text string) string {
 	text = credentials.ReplaceAllString(text, "${1}"+withheld)
 

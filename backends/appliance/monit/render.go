@@ -42,7 +42,7 @@ func (w *writer) alert(test, level, args string) {
 }
 
 // sustained is like alert, but the test must fail for the given number of minutes before Monit notifies. If that takes
-// more cycles than Monit supports, sustained records an error that names check, the key in the spec.
+// more cycles than Monit supports, it records an error. The check argument is the spec key to name in that error.
 func (w *writer) sustained(check string, minutes float64, test, level, args string) {
 	cycles := w.Cycles(int(minutes))
 	if cycles > manifest.MaxCycles {
@@ -79,7 +79,8 @@ func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, err
 	return w.String(), errors.Join(w.errs...)
 }
 
-// checkSetting returns the number at path below monitor.checks in the spec, or fallback if the spec omits the setting.
+// checkSetting returns a number from the spec, at the given path below monitor.checks. It returns the fallback if the
+// spec omits the setting.
 func checkSetting(spec *apispec.Spec, fallback float64, path ...string) float64 {
 	return spec.Number(fallback, append([]string{"monitor", "checks"}, path...)...)
 }
@@ -216,9 +217,9 @@ func (s Settings) RenderManifest(
 	return w.String(), warnings
 }
 
-// asMonitCounts returns p with the restart limit to write into the check of p's unit. The limit is doubled if a probe
-// depends on that check. While Monit starts the dependent checks, it reads the failed result of the unit's check again,
-// and so counts each restart twice.
+// asMonitCounts returns the process with its restart limit adjusted to the way Monit counts restarts. The limit is
+// doubled if the process has a probe, because Monit then counts each restart twice. The probe depends on the check of
+// the process's unit, and Monit reads that check's failed result again when it starts the probe.
 func asMonitCounts(p manifest.Process, selection *manifest.Selection) manifest.Process {
 	hasProbe := slices.ContainsFunc(selection.Active(), func(m *manifest.Manifest) bool {
 		return slices.ContainsFunc(m.Checks, func(c manifest.Check) bool { return c.Process == p.Name })
@@ -239,8 +240,8 @@ func needsQuotes(arg string) bool {
 	return arg == "" || strings.ContainsAny(arg, " \t\r\n\"'\\")
 }
 
-// probe writes the Monit check for c, which connects to address unless c runs a command. p is the process that c
-// checks, or the zero Process if c names none.
+// probe writes the Monit check for a manifest's health check. The check either runs a command or connects to the given
+// address. Pass the process that is checked, or the zero Process if the health check names none.
 func (w *writer) probe(c manifest.Check, address string, p manifest.Process) {
 	head := fmt.Sprintf("host keel-check-%s with address %s", c.Name, address)
 	test := fmt.Sprintf("failed port %d ", c.Port)

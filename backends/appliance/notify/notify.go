@@ -99,9 +99,9 @@ func Render(spec *apispec.Spec) string {
 	return string(text) + "\n"
 }
 
-// Suffices reports whether current, the existing content of SettingsFile, is close enough to want that the file need
-// not be rewritten. current may lack the address, the host name or the host name's domain, because these only label a
-// message.
+// Suffices reports whether the current content of SettingsFile is close enough to the wanted content that the file need
+// not be rewritten. The current content may lack the address, the host name or the host name's domain, because these
+// only label a message.
 //
 // "keel inspect" adds those values to the spec that it generates. Without this tolerance, applying that spec would
 // rewrite the file.
@@ -141,8 +141,8 @@ type Sender struct {
 	Sandboxed bool
 }
 
-// Send delivers m to all channels concurrently. The result has an entry for each configured channel, by name, which is
-// nil if the delivery succeeded. Errors never contain a URL or a token.
+// Send delivers a message to all channels concurrently. The result maps the name of each configured channel to its
+// error, or to nil if the delivery succeeded. Errors never contain a URL or a token.
 func (s Sender) Send(ctx context.Context, to Settings, m Message) map[string]error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -13,8 +13,8 @@ const (
 	MaxIncludedFiles = 256
 )
 
-// Directives parses the named configuration file with parse, and replaces each include directive with the directives of
-// the included files. When a directory is included, only the files whose names end in suffix are read. If the top-level
+// Directives parses a configuration file with the given parser, and replaces each include directive with the directives
+// of the included files. When a directory is included, only the files with the given suffix are read. If the top-level
 // file does not exist, the result is empty.
 func (insp Inspector) Directives(
 	name, suffix string,

@@ -40,7 +40,7 @@ const (
 	maxLinks = 40
 )
 
-// FS is the part of host.View that readers need.
+// FS is the read-only file access that an Inspector needs. It is a subset of the methods of host.View.
 type FS interface {
 	Read(path string, max int64) ([]byte, error)
 	Load(path string, follow bool, max int64) (host.Info, []byte, error)
@@ -50,9 +50,9 @@ type FS interface {
 	Lstat(path string) (host.Info, error)
 }
 
-// TextFS is an FS whose Read method refuses binary or corrupted files. It refuses a file that contains a NUL byte, as a
-// power failure can leave behind. It also refuses a file in which every line other than comments and blank lines is
-// invalid UTF-8.
+// TextFS is an FS whose Read method refuses binary or corrupted files. It refuses a file that contains a NUL byte,
+// which a power failure can leave behind. It also refuses a file whose lines are all invalid UTF-8, not counting
+// comments and blank lines.
 type TextFS struct {
 	*host.View
 	// Staged holds content, by path, that Read returns instead of the file on disk. See Inspector.Staged.
@@ -75,8 +75,8 @@ func (t TextFS) Read(path string, max int64) ([]byte, error) {
 	return data, err
 }
 
-// hasText reports whether data looks like text despite some invalid UTF-8. That is the case if at least one line other
-// than comments and blank lines is valid UTF-8, or if there are no such lines.
+// hasText reports whether a file looks like text despite some invalid UTF-8. It ignores comments and blank lines. The
+// file looks like text if at least one remaining line is valid UTF-8, or if no lines remain.
 func hasText(data []byte) bool {
 	onlyComments := true
 	for line := range bytes.Lines(data) {
@@ -123,7 +123,7 @@ func NewInspector(env plugin.Env) Inspector {
 	return insp
 }
 
-// Content is the text of a file or the output of a command. If the text is unavailable, Problem gives the reason.
+// Content is the text of a file or the output of a command. If the text is unavailable, the Problem field says why.
 type Content struct {
 	Source  string // for messages: the file's path including the root, or the command line
 	Text    string // valid UTF-8
@@ -133,16 +133,16 @@ type Content struct {
 // OK reports whether the read succeeded.
 func (c Content) OK() bool { return c.Problem == nil }
 
-// Absent reports whether the source is known not to exist, as opposed to unreadable.
+// Absent reports whether the file or command is known not to exist, as opposed to being unreadable.
 func (c Content) Absent() bool {
 	return c.Problem != nil && c.Problem.Kind == drift.Absent
 }
 
-// DisplayPath returns name prefixed with the root, for messages.
+// DisplayPath prefixes a path with the inspected root directory, for use in messages.
 func (insp Inspector) DisplayPath(name string) string { return path.Join(insp.Root, name) }
 
-// ReadFile reads a text file of the host, where name is relative to the root. Invalid UTF-8 is replaced with U+FFFD. If
-// the file is missing, too large or unreadable, the result's Problem is set.
+// ReadFile reads a text file of the host, given its path relative to the root. Invalid UTF-8 is replaced with U+FFFD.
+// If the file is missing, too large or unreadable, the result's Problem is set.
 func (insp Inspector) ReadFile(name string) Content {
 	file := Content{Source: insp.DisplayPath(name)}
 	limit := int64(maxFile)
@@ -208,8 +208,7 @@ func (insp Inspector) missing(name string) *drift.Unknown {
 		insp.DisplayPath(name), target)
 }
 
-// ResolveLinks returns name with the symlinks in the path resolved as far as possible. The resulting path need not
-// exist.
+// ResolveLinks resolves the symlinks in a path as far as possible. The resulting path need not exist.
 func (insp Inspector) ResolveLinks(name string) string {
 	at := "/"
 	todo := strings.Split(name, "/")
@@ -266,7 +265,8 @@ func (insp Inspector) QueryTimeout(ctx context.Context, limit time.Duration, arg
 	return result
 }
 
-// ReadError converts an error from reading source to an Unknown.
+// ReadError converts a read error to the drift.Unknown that explains why a field has no value. The source argument
+// names what was being read.
 func ReadError(source string, err error) *drift.Unknown {
 	u := drift.UnknownFrom(err)
 	switch u.Kind {
@@ -302,11 +302,11 @@ func Unknownf(kind, format string, args ...any) *drift.Unknown {
 	return &drift.Unknown{Kind: kind, Reason: fmt.Sprintf(format, args...)}
 }
 
-// Failed reports whether the source exists but could not be read.
+// Failed reports whether the file or command exists, but its text could not be read.
 func (c Content) Failed() bool { return !c.OK() && !c.Absent() }
 
-// Open opens the root directory, and returns a copy of insp whose Files field reads from that directory. The caller must
-// call release when it has finished reading.
+// Open opens the root directory, and returns a copy of insp whose Files field reads from that directory. The caller
+// must call the returned function when it has finished reading.
 func (insp Inspector) Open() (opened Inspector, release func(), err error) {
 	view, err := host.OpenView(insp.Root)
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A Reader reads the actual values of all spec fields below Path, such as network.interfaces, from a host. If the spec
-// declares a field for which Read returns no reading, that field is considered absent on the host.
+// A Reader reads from a host the actual values of one part of the spec, such as network.interfaces. If the spec
+// declares a field in that part and Read returns nothing for it, the field is considered absent on the host.
 type Reader struct {
 	Path string
 	Read func(ctx context.Context, h Inspector) []Reading
@@ -56,18 +56,19 @@ type Reading struct {
 	Running *Reading
 }
 
-// Found returns a reading for the field at path. source names the file or command that the value came from.
+// Found returns a reading for the field at the given path. The source argument names the file or command that the value
+// came from.
 func Found(value any, source string, path ...string) Reading {
 	return Reading{Field: drift.Field{Path: path, Value: value}, Source: source}
 }
 
-// Unreadable returns a reading that marks the field at path, and all fields below it, as unknown because of problem.
+// Unreadable returns a reading that marks a field, and all fields below it, as unknown for the given reason.
 func Unreadable(problem *drift.Unknown, path ...string) Reading {
 	return Reading{Field: drift.Field{Path: path, Value: *problem}}
 }
 
-// WithRunning returns a copy of r whose Running field holds value. source names the command or file that reported the
-// value for the running system.
+// WithRunning returns a copy of the reading that also holds the value in the running system, as opposed to the
+// configured value. The source argument names the command or file that reported the running value.
 func (r Reading) WithRunning(value any, source string) Reading {
 	running := Found(value, source, r.Path...)
 	running.Hint = "running state according to " + source + "; the configuration files match the spec"
@@ -76,9 +77,9 @@ func (r Reading) WithRunning(value any, source string) Reading {
 	return r
 }
 
-// ReadAll opens the root and runs the readers concurrently. found[i] holds the readings of all[i]. ReadAll returns an
-// error only if the root cannot be opened or ctx is cancelled. Any other failure, including a panic in a reader,
-// becomes a reading with an unknown value.
+// ReadAll opens the root and runs the readers concurrently. The result has one list of readings per reader, in the same
+// order. ReadAll returns an error only if the root cannot be opened or ctx is cancelled. Any other failure, including a
+// panic in a reader, becomes a reading with an unknown value.
 func (insp Inspector) ReadAll(ctx context.Context, all []Reader) (found [][]Reading, err error) {
 	insp, release, err := insp.Open()
 	if err != nil {

@@ -15,8 +15,9 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Succeeds runs a read-only command that answers a question with its exit status. It returns true for status 0, false
-// for the status given in no, and an error for any other outcome. insp must be the live system.
+// Succeeds runs a read-only command that answers a question with its exit status. The second argument is the status
+// that means "no". Succeeds returns true for status 0, false for that status, and an error for any other outcome. Call
+// it only on the live system.
 func (insp Inspector) Succeeds(ctx context.Context, no int, argv ...string) (bool, error) {
 	_, err := insp.Run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: DefaultTimeout})
 	if exit, ok := errors.AsType[*command.ExitError](err); ok && exit.Code == no {
@@ -27,7 +28,7 @@ func (insp Inspector) Succeeds(ctx context.Context, no int, argv ...string) (boo
 }
 
 // StartsAtBoot reports whether a unit or an init script is enabled. A unit that is enabled only until the next reboot
-// (enabled-runtime) is reported as disabled. insp must be a booted host.
+// (enabled-runtime) is reported as disabled. Call it only on a booted host.
 func (insp Inspector) StartsAtBoot(ctx context.Context, unit string) (bool, error) {
 	const script = `state=$(systemctl is-enabled -- "$0") && [ "$state" != enabled-runtime ]`
 	return insp.Succeeds(ctx, 1, "sh", "-c", script, unit)
@@ -55,8 +56,8 @@ func (l Listener) String() string {
 	return text
 }
 
-// Accepts reports whether l receives connections to address, which must be one of the host's addresses. The port is not
-// considered.
+// Accepts reports whether the socket receives connections to the given address, which must be one of the host's
+// addresses. The port is not considered.
 func (l Listener) Accepts(address netip.Addr) bool {
 	isWildcard := l.Address.IsUnspecified() && l.Address.Is4() == address.Is4()
 	return !l.Address.IsValid() || isWildcard || l.Address == address

@@ -69,9 +69,9 @@ func (a access) guard(e jailapi.Endpoint, next handler) handler {
 	}
 }
 
-// guardJail checks that the caller may touch the jail in the path, and then calls next. For a streamed response, it
-// repeats the check before each write. Otherwise a request for a jail of the cluster could outlast that jail, and read
-// from a new jail to which root has given the same name.
+// guardJail checks that the caller may touch the jail in the request's path, and then calls the next handler. For a
+// streamed response, it repeats the check before each write. Otherwise a stream from a jail of the cluster could
+// outlast that jail, and go on to read from a new jail to which root has given the same name.
 func (a access) guardJail(e jailapi.Endpoint, next handler, w http.ResponseWriter, r *http.Request) error {
 	check := func() error { return a.checkJail(e, r.PathValue("name")) }
 

@@ -156,7 +156,8 @@ func hasRoomForJails(subnet netip.Prefix) bool {
 const hostsDir = "/hosts"
 
 // openHost validates the settings, and then opens the state directory, the driver, the image store, the manager and the
-// Ingress controller. If the host belongs to a cluster or is told to join one, openHost also sets up the member.
+// Ingress controller. If the host belongs to a cluster or is told to join one, openHost also sets up the
+// [member.Member], which talks to the control plane.
 func (a *agent) openHost(ctx context.Context, s settings) error {
 	s.Driver = cmp.Or(s.Driver, runtime.GOOS)
 
@@ -363,8 +364,8 @@ func (a *agent) openMember(ctx context.Context, o member.Options) (err error) {
 	return a.member.GuardNetwork(ctx)
 }
 
-// isolateNode changes the isolation policy through the driver, and passes the new policy to the member. The member's
-// DNS server must know that a jail is internal before the jail starts.
+// isolateNode changes the isolation policy through the driver, and passes the new policy to the [member.Member]. Before
+// a jail starts, the node's DNS server must know whether the jail has only internal networks.
 func (a *agent) isolateNode(ctx context.Context, change func(*isolation.Policy)) error {
 	return a.drv.Isolate(ctx, func(p *isolation.Policy) {
 		change(p)
@@ -372,8 +373,8 @@ func (a *agent) isolateNode(ctx context.Context, change func(*isolation.Policy))
 	})
 }
 
-// openStateDir locks the state directory, and opens the supervisor, which keeps its files there. It returns the
-// absolute path of the directory as dir.
+// openStateDir locks the state directory, and opens the supervisor, which keeps its files there. The first result is
+// the absolute path of the directory.
 func (a *agent) openStateDir(ctx context.Context, path string) (dir string, state *host.Tree, err error) {
 	dir, state, unlock, err := openState(ctx, path)
 	if errors.Is(err, fs.ErrPermission) {
@@ -515,9 +516,9 @@ func makeDir(path string) error {
 	return err
 }
 
-// hostID returns a unique ID for the machine whose file system is at root. It uses /etc/hostid, /etc/machine-id or the
-// host name, whichever it finds first. The MAC addresses of the jails are derived from the ID and must not change, so
-// an unreadable file is an error rather than a reason to try the next source.
+// hostID returns a unique ID for the machine whose file system is at the given path. It uses /etc/hostid,
+// /etc/machine-id or the host name, whichever it finds first. An unreadable file is an error rather than a reason to
+// try the next source. The ID must not change, because the MAC addresses of the jails are derived from it.
 func hostID(root string) (string, error) {
 	for _, file := range []string{"/etc/hostid", "/etc/machine-id"} {
 		text, err := os.ReadFile(filepath.Join(root, file))
@@ -625,8 +626,8 @@ func (a *agent) run(ctx context.Context) error {
 }
 
 // report receives the result of each run of the manager. It wakes the Ingress store, because a backend may have
-// changed, and logs each step that changed something. An error or a reason to wait is logged only if it differs from
-// that of the target's previous run.
+// changed. It also logs each step that changed something. An error or a reason to wait is logged only if the previous
+// run for the same target had a different one.
 func (a *agent) report(r drift.Result) {
 	a.ingresses.JailsChanged()
 

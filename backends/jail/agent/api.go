@@ -126,8 +126,8 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 	}
 }
 
-// reported wraps a handler that changes the host's images or volumes. On a cluster node, it makes the member report the
-// change to the control plane immediately, because the user's next command may depend on the change.
+// reported wraps a handler that changes the host's images or volumes. On a cluster node, the wrapper has the change
+// reported to the control plane immediately, because the user's next command may depend on the change.
 func (a *api) reported(change handler) handler {
 	return func(w http.ResponseWriter, r *http.Request) error {
 		if a.member != nil {
@@ -193,8 +193,8 @@ func (a *api) remote(handlers map[string]handler) http.Handler {
 	})
 }
 
-// muxFor returns a mux with the endpoints that caller may use, each behind its timeouts and the access check. All other
-// requests go to refuse.
+// muxFor returns a mux with the endpoints that the given kind of caller may use, each behind its timeouts and the
+// access check. All other requests go to the refuse handler.
 func (a *api) muxFor(caller jailapi.Callers, handlers map[string]handler, refuse handler) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.Handle("/", refuse)

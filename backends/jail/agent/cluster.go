@@ -63,9 +63,9 @@ func (s clusterSettings) capacity() (r clusterapi.Resources, err error) {
 	return r, nil
 }
 
-// NodeAddress returns the address at which the cluster reaches this node. That is advertise, if it is set. Otherwise it
-// is the local IP address from which the host would connect to one of the servers, with the default port. IPv4 is
-// preferred.
+// NodeAddress returns the address at which the cluster reaches this node. That is the advertised address, if one is
+// given. Otherwise it is the local IP address from which the host would connect to one of the servers, with the default
+// port. IPv4 is preferred.
 func NodeAddress(advertise string, servers []string) (address netip.AddrPort, err error) {
 	if advertise != "" {
 		return netip.ParseAddrPort(advertise)
@@ -91,7 +91,7 @@ func NodeAddress(advertise string, servers []string) (address netip.AddrPort, er
 }
 
 // join joins a cluster with a token, or loads the credentials that an earlier join has saved. It also opens the node's
-// listener and its service proxy, and returns the options for the member. It returns nil for a standalone host.
+// listener and its service proxy, and returns the options for a [member.Member]. It returns nil for a standalone host.
 func (a *agent) join(ctx context.Context, s clusterSettings, dir, name string) (*member.Options, error) {
 	path := dir + CredentialsFile
 	saved, err := clusterclient.Load(path)
@@ -195,10 +195,10 @@ func (a *agent) redeem(
 	return clusterclient.Join(ctx, path, s.Join, s.Token, name, node)
 }
 
-// awaitNewAddress watches for a change of the node's IP address. It returns an error when the host no longer has the
-// address own, and has another default address instead. The agent then exits, and after its restart listens on the new
-// address and reports it to the cluster. An address that is set with advertise-addr never changes. awaitNewAddress
-// returns nil when ctx is done.
+// awaitNewAddress watches for a change of the node's IP address. It returns an error when the host has lost the given
+// address and has another default address instead. The agent then exits. After its restart, it listens on the new
+// address and reports it to the cluster. An address that is set with advertise-addr never changes. The result is nil
+// when ctx is done.
 func (s clusterSettings) awaitNewAddress(ctx context.Context, own netip.Addr) error {
 	for wait.Sleep(ctx, 2*time.Second) == nil {
 		if s.Advertise != "" || !member.LacksAddress(own) {

@@ -79,8 +79,8 @@ type settings struct {
 	hook drift.Hook // for tests
 }
 
-// Commands returns keel jail-agent and its subcommands. providers are the DNS providers that the setting dns-provider
-// can select.
+// Commands returns keel jail-agent and its subcommands. The registry holds the DNS providers that the setting
+// dns-provider can select.
 func Commands(providers *plugin.Registry[dns01.Factory]) []plugin.Command {
 	return []plugin.Command{{
 		Name:    "jail-agent",

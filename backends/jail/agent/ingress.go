@@ -81,8 +81,8 @@ func (s ingressSettings) acmeOptions(ctx context.Context) (o acme.Options, err e
 	return o, err
 }
 
-// openIngress creates the Ingress controller and its directories. a.manager must already be set. membership is nil on a
-// standalone host.
+// openIngress creates the Ingress controller and its directories. The agent's manager must already be set. The
+// membership argument is nil on a standalone host.
 func (a *agent) openIngress(
 	ctx context.Context, s ingressSettings, dir string, membership *member.Options,
 ) (*ingress.Controller, error) {

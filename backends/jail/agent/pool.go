@@ -43,8 +43,8 @@ func (a *agent) reserveForState(ctx context.Context) {
 	})
 }
 
-// refuseUntil calls prepare at each interval until it succeeds or ctx is done. Meanwhile, it listens on the agent's
-// socket and answers every request with the last error, so that users see why the jails do not start.
+// refuseUntil calls the given function at each interval until it succeeds or ctx is done. Meanwhile, it listens on the
+// agent's socket and answers every request with the last error, so that users see why the jails do not start.
 func (a *agent) refuseUntil(ctx context.Context, socket string, interval time.Duration, prepare func() error) error {
 	var reason atomic.Value
 

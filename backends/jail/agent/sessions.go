@@ -216,8 +216,8 @@ func (h sessionHandlers) readExec(w http.ResponseWriter, r *http.Request) (*jail
 // crashWindow is how long a restarted command is still considered to be crashing, unless it becomes ready sooner.
 const crashWindow = time.Minute
 
-// isCrashing reports whether a jail is in a crash loop. That is the case if the jail is not ready, its command has
-// exited before, and the command is either waiting for its restart or was restarted less than crashWindow ago.
+// isCrashing reports whether a jail is in a crash loop. Such a jail is not ready, and its command has exited before. In
+// addition, the command is either waiting for its restart or was restarted less than crashWindow ago.
 func (h sessionHandlers) isCrashing(status *jailapi.JailStatus) bool {
 	if status == nil || status.LastExit == nil || status.Ready {
 		return false
@@ -263,8 +263,8 @@ func (h sessionHandlers) attach(ctx context.Context, frames *jailapi.Frames, nam
 	return h.drv.Jails.Exec(ctx, driver.JailName(name), cmd, streams)
 }
 
-// receive reads the client's frames until the connection closes. It writes input to typed, and sends changes of the
-// terminal's size to sizes.
+// receive reads the client's frames until the connection closes. It writes the client's input to the pipe, and sends
+// changes of the terminal's size to the channel.
 func receive(frames *jailapi.Frames, typed *io.PipeWriter, sizes chan command.Size) error {
 	for {
 		kind, data, err := frames.Receive()

@@ -15,8 +15,8 @@ import (
 const stateDiskFile = "/state-disk"
 
 // checkStateDisk fails if the state directory has moved to another file system while jails are running. Those jails
-// still write to the old disk, so a reboot would silently return them to the moment of the copy. Otherwise it records
-// the current file system in the directory run.
+// still write to the old disk, so a reboot would silently lose everything that they wrote after the move. If the check
+// passes, it records the current file system in the driver's run directory.
 func checkStateDisk(ctx context.Context, run *host.Tree, dir string, jails driver.Jails) error {
 	var current string
 

@@ -63,8 +63,9 @@ func (h volumeHandlers) promote(_ http.ResponseWriter, r *http.Request) (any, er
 	return h.volumes.Backups.Promote(r.Context(), r.PathValue("name"), lowestEpoch(r))
 }
 
-// lowestEpoch returns the query parameter epoch, with which a control plane sets the minimum epoch for a restored or
-// promoted volume. It returns 0 if the parameter is missing or invalid.
+// lowestEpoch returns the query parameter "epoch", or 0 if it is missing or invalid. With it, a control plane sets the
+// minimum epoch for a restored or promoted volume. The epoch is a number that increases whenever another copy of the
+// volume takes over.
 func lowestEpoch(r *http.Request) uint64 {
 	epoch, err := strconv.ParseUint(r.URL.Query().Get("epoch"), 10, 52)
 	if err != nil {

@@ -140,8 +140,8 @@ and the data in volumes are not part of the export either.`,
 	return commands
 }
 
-// changeEach returns a command that calls the endpoint pattern once for each argument, and prints each result. noun
-// names the kind of the arguments, such as "node".
+// changeEach returns a command that calls an endpoint once for each command-line argument, and prints each result. The
+// noun says what the arguments are, such as "node".
 func changeEach(noun, pattern string) adminFunc {
 	change := func(ctx context.Context, env plugin.Env, s *Client, name string) drift.Result {
 		response, err := fetch[clusterapi.Change](ctx, s, pattern, name, nil)

@@ -44,9 +44,9 @@ func (c *Client) change(ctx context.Context, env plugin.Env, pattern, name strin
 	return result
 }
 
-// follow waits for the outcome of a request that changes a jail. pattern and body describe the request, and first is
-// the status from the response. If that status is already final, follow returns at once. Set isStale if first may be
-// out of date, so that follow fetches the current status instead.
+// follow waits for the outcome of a request that changes a jail. The caller passes the pattern and the body of that
+// request, and the status from the response. If that status is already final, follow returns at once. Set isStale if
+// the status may be out of date, so that follow fetches the current status instead.
 func (c *Client) follow(
 	ctx context.Context, env plugin.Env, pattern string, body any, first *jailapi.JailStatus, isStale bool,
 ) error {
@@ -92,8 +92,9 @@ func (c *Client) follow(
 	})
 }
 
-// settled reports whether the command can stop waiting for a jail. It also returns an error if the jail has not reached
-// the requested state. first is the status from the response to the request, and now is the latest status.
+// settled reports whether the command can stop waiting for a jail. It compares the status from the server's first
+// response with the latest status. If the wait is over but the jail has not reached the requested state, settled also
+// returns an error.
 func (c *Client) settled(first, now *jailapi.JailStatus) (bool, error) {
 	mayRollBack := now.Monitoring && !now.Blocked && now.Record.Spec != nil && now.Record.Spec.Spec.Update != nil
 
@@ -161,8 +162,8 @@ func exitError(now *jailapi.JailStatus) error {
 	return fmt.Errorf("%s (see keel logs %s)", now.LastExit, now.Name)
 }
 
-// remove deletes a jail. If the server has only begun the deletion, remove waits for it in a cluster or with --wait,
-// and otherwise returns an error.
+// remove deletes a jail. The server may answer before the deletion is complete. In a cluster or with --wait, remove
+// then waits for the deletion. Otherwise it returns an error.
 func remove(ctx context.Context, env plugin.Env, name string) error {
 	s := clientOf(env)
 
@@ -213,8 +214,8 @@ func (c Client) poller() *Client {
 	return &c
 }
 
-// await polls a jail's status until done returns true or an error. It prints each new state to standard error, and
-// keeps polling while the server is unreachable, as during a restart of the agent.
+// await polls a jail's status until the done callback returns true or an error. It prints each new state to standard
+// error. It keeps polling while the server is unreachable, as during a restart of the agent.
 func (c *Client) await(
 	ctx context.Context,
 	env plugin.Env,

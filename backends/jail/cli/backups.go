@@ -157,7 +157,7 @@ func kindOfBackup(backup jailapi.Backup) string {
 	return kind
 }
 
-// backupColumns returns the cells LAST BACKUP, DATA and ERROR of a volume's table row. status may be nil.
+// backupColumns returns the cells LAST BACKUP, DATA and ERROR of a volume's table row. The status may be nil.
 func backupColumns(status *jailapi.BackupStatus) []string {
 	switch {
 	case status == nil:

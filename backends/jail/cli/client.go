@@ -70,7 +70,7 @@ func kindSettings() any {
 	return &s
 }
 
-// clientOf returns the Client that env carries as its settings.
+// clientOf returns the Client that is stored in env.Settings.
 func clientOf(env plugin.Env) *Client {
 	s, _ := env.Settings.(*Client) // made by kindSettings
 	return s
@@ -93,8 +93,8 @@ type response struct {
 	json   bool
 }
 
-// call sends a request to the endpoint pattern and reads the whole response, within requestTimeout. name replaces
-// {name} in the pattern. body may be nil.
+// call sends a request to an endpoint and reads the whole response, within requestTimeout. The given name replaces
+// {name} in the endpoint's pattern. The body may be nil.
 func (c *Client) call(ctx context.Context, pattern, name string, body any) (response, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -141,7 +141,7 @@ func (r response) decode(into any) error {
 // send sends a request to the agent or the control plane. The caller must read and close the response body. A status of
 // 300 or more becomes an error with the matching exit code.
 //
-// body may be nil, a value to encode, or an io.Reader to upload. headers holds pairs of a name and a value.
+// The body may be nil, a value to encode, or an io.Reader to upload. The headers alternate between names and values.
 func (c *Client) send(
 	ctx context.Context,
 	pattern, name, query string,

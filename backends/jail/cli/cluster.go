@@ -101,8 +101,9 @@ func fetch[T any](ctx context.Context, s *Client, pattern, name string, body any
 	return result, err
 }
 
-// poll calls check until check reports done or an error, or --timeout expires. It prints each new state. It keeps
-// polling while the server is unreachable, as during a failover of the control plane.
+// poll calls the check function repeatedly, until it reports that the wait is over, it fails, or --timeout expires.
+// Each new state is printed. Polling continues while the server is unreachable, as during a failover of the control
+// plane.
 func (c *Client) poll(
 	ctx context.Context,
 	env plugin.Env,
@@ -267,8 +268,8 @@ func getIdentities(ctx context.Context, env plugin.Env, name string) (plugin.Lis
 	return listing, err
 }
 
-// addNodeColumn inserts a NODE column if the listing covers a whole cluster. node returns the node of the object at an
-// index.
+// addNodeColumn inserts a NODE column if the listing covers a whole cluster. The callback returns the name of the node
+// for a given row.
 func (c *Client) addNodeColumn(listing plugin.Listing, node func(int) string) {
 	if c.Context == "" || c.Node != "" {
 		return

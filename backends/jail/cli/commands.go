@@ -86,7 +86,7 @@ Each line then starts with the name of its replica.`,
 	}
 }
 
-// copy writes the log of one jail to the writer to.
+// copy writes the log of the named jail to the given writer.
 func (s *logsSettings) copy(ctx context.Context, to io.Writer, name string) error {
 	query := fmt.Sprintf("?follow=%t&tail=%d", s.Follow, s.Tail)
 	if s.Since != "" {
@@ -137,8 +137,8 @@ func (w escapingWriter) Write(p []byte) (int, error) {
 	return len(p), err
 }
 
-// An output remembers whether a write has failed, so that the caller does not mistake the failure for a broken
-// connection to the server. The main program reports failed writes itself.
+// An output is a writer that remembers whether a write has failed. The caller can then distinguish a failed write from
+// a broken connection to the server. The main program reports failed writes itself.
 type output struct {
 	io.Writer
 	lost bool

@@ -75,8 +75,9 @@ func (s *ProjectSettings) target() compose.Target {
 	return compose.Cluster
 }
 
-// trustsPaths reports whether the Compose file may name files outside its project directory. For a conversion, this is
-// allowed only if the agent is known not to restrict the applications of its own host.
+// trustsPaths reports whether the Compose file may name files outside its project directory. That is always allowed if
+// the command does not convert the file to Keel documents. Otherwise the agent must be known not to restrict the
+// applications of its own host.
 func (s *ProjectSettings) trustsPaths() bool {
 	isUnrestricted := s.restrict == permission.RestrictCluster || s.restrict == permission.RestrictNone
 
@@ -89,7 +90,8 @@ func projectSettings() ProjectSettings {
 	return ProjectSettings{Client: s, Grace: -1, WaitTimeout: int(s.Timeout.Seconds())}
 }
 
-// composeCommand turns command into a subcommand of keel compose, with the given default settings and run function.
+// composeCommand turns the given command into a subcommand of keel compose, with the given default settings and run
+// function.
 func composeCommand[S any](
 	command plugin.Command, defaults S, run func(*S, context.Context, plugin.Env) error,
 ) plugin.Command {
@@ -221,8 +223,8 @@ func (p *project) convert(target compose.Target) (application.Objects, error) {
 	return result.Objects(), report.Invalid(err)
 }
 
-// deployed returns the application's deployed Jails and Services. If there is no Compose file to check the names
-// against, it fails unless each of the named services is deployed.
+// deployed returns the application's deployed Jails and Services. Without a Compose file, it also fails if one of the
+// named services is not deployed, because there is no other way to check the names.
 func (p *project) deployed(ctx context.Context, services []string) (application.Objects, error) {
 	all, err := p.workloads(ctx)
 	if err != nil {
@@ -256,8 +258,8 @@ func (p *project) notDeployed(service string) error {
 		fmt.Sprintf("application %s has no jail for service %s: run keel compose up", p.name, service))
 }
 
-// selected returns the members that belong to the named services. If no service is named, it returns the members of all
-// active services. It always leaves out the one-off jails of keel compose run.
+// selected filters the application's objects, and returns those that belong to the named services. If no service is
+// named, it uses all active services. It always leaves out the one-off jails of keel compose run.
 func (p *project) selected(members application.Objects, services []string) application.Objects {
 	members = members.Where(func(o application.Object) bool { return !o.IsOneOff() })
 
@@ -301,8 +303,8 @@ func (p *project) warnOfOrphans(orphans application.Objects) {
 	}
 }
 
-// outcome returns the error with which the command ends. For failed results, that error carries only the exit code,
-// because the results have already been printed.
+// outcome returns the error with which the command ends. If one of the command's results is a failure, the error
+// carries only the exit code, because that result has already been printed.
 func (p *project) outcome(ctx context.Context) error {
 	if code := p.results.Code(); code != 0 && ctx.Err() == nil {
 		return &report.ExitError{Code: code}

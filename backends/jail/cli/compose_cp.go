@@ -35,7 +35,7 @@ type copySettings struct {
 	Archive bool `flag:"archive" short:"a" usage:"keep the owners of the files that are copied to a service"`
 }
 
-// splitCopyPath splits an argument of the form SERVICE:PATH. For a local path, service is empty.
+// splitCopyPath splits an argument of the form SERVICE:PATH. For a local path, the returned service is empty.
 func splitCopyPath(argument string) (service, file string) {
 	service, file, hasService := strings.Cut(argument, ":")
 	if !hasService || strings.Contains(service, "/") {

@@ -138,8 +138,8 @@ func (s *downSettings) checkHandOver(p *project) error {
 	}
 }
 
-// checkAnonymousVolumes refuses a hand-over after which the cluster would not find some of the members' data. Call it
-// before deleting anything, so that the application is still running when the user sees the error.
+// checkAnonymousVolumes fails if a service would not find its data after its volumes are handed over from this host to
+// a cluster. Call it before deleting anything, so that the application is still running when the user sees the error.
 func (p *project) checkAnonymousVolumes(members application.Objects) error {
 	var problems []error
 
@@ -156,7 +156,7 @@ func (p *project) checkAnonymousVolumes(members application.Objects) error {
 	return report.Invalid(errors.Join(problems...))
 }
 
-// handOverVolumes makes the cluster the owner of the volumes that the deleted members had mounted.
+// handOverVolumes makes the cluster the owner of the volumes that the application's deleted workloads had mounted.
 func (p *project) handOverVolumes(ctx context.Context, members application.Objects) {
 	volumes := map[string]apijail.Volume{}
 
@@ -210,8 +210,8 @@ func (p *project) deleteImages(ctx context.Context, members application.Objects)
 	}
 }
 
-// withoutBackupSecrets removes from leaving the Secrets that the backups of any volume use, so that those backups
-// continue after the services are deleted.
+// withoutBackupSecrets filters a list of objects that are about to be deleted. It leaves out every Secret that a
+// volume's backups use, so that those backups continue after the services are deleted.
 func (p *project) withoutBackupSecrets(ctx context.Context, leaving application.Objects) (application.Objects, error) {
 	isSecret := func(o application.Object) bool { return o.Kind == apijail.SecretKind }
 	if !slices.ContainsFunc(leaving, isSecret) {
@@ -227,7 +227,8 @@ func (p *project) withoutBackupSecrets(ctx context.Context, leaving application.
 	}), err
 }
 
-// leaving returns the members that keel compose down deletes. It warns about orphans that are not deleted.
+// leaving returns the objects that keel compose down deletes. It warns about each orphan that is kept. An orphan
+// belongs to a service that is no longer in the Compose file.
 func (s *downSettings) leaving(p *project, members application.Objects) application.Objects {
 	services := p.env.Args
 
@@ -279,9 +280,9 @@ func implicitVolumes(workloads application.Objects) (names []string) {
 	return names
 }
 
-// deleteVolumes destroys the volumes of the deleted services, for keel compose down --volumes. members describes those
-// services as they were before the deletion. A volume that is still in use, or may belong to another project, is kept
-// with a warning.
+// deleteVolumes destroys the volumes of the deleted services, for keel compose down --volumes. The members argument
+// describes those services as they were before the deletion. A volume that is still in use, or may belong to another
+// project, is kept with a warning.
 func (p *project) deleteVolumes(ctx context.Context, members application.Objects) error {
 	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Client, jailapi.GetVolumes, "", nil)
 	if err != nil {
@@ -327,7 +328,7 @@ func (p *project) deleteVolumes(ctx context.Context, members application.Objects
 	return nil
 }
 
-// hasHad reports whether a volume is named after the project, or was mounted by one of its members.
+// hasHad reports whether a volume is named after the project, or was mounted by one of the given workloads.
 func (p *project) hasHad(members application.Objects, volume string) bool {
 	isIt := func(v apijail.Volume) bool { return v.Name == volume }
 	_, isNamedAfterIt := compose.Rename(volume, p.name, p.name)
@@ -376,7 +377,8 @@ func (p *project) stopServices(ctx context.Context, members application.Objects)
 	return nil
 }
 
-// startable returns the selected members. It fails if no member is selected, or if a named service is not deployed.
+// startable returns the deployed objects of the services that the command selects. It fails if there are none, or if a
+// named service is not deployed.
 func (p *project) startable(members application.Objects) (application.Objects, error) {
 	selected := p.selected(members, p.env.Args)
 	if len(selected) == 0 {
@@ -462,9 +464,9 @@ func (p *project) restartServices(ctx context.Context, members application.Objec
 	return nil
 }
 
-// inStartOrder calls change for each workload once the workload's dependencies have met their conditions. With --wait,
-// it waits for readiness only after all workloads have been changed, because a service may need another service without
-// declaring that dependency.
+// inStartOrder calls the change function for each workload once the workload's dependencies have met their conditions.
+// With --wait, it waits for readiness only after all workloads have been changed, because a service may need another
+// service without declaring that dependency.
 func (p *project) inStartOrder(
 	ctx context.Context, all application.Objects, change func(*Client, application.Object) drift.Result,
 ) {

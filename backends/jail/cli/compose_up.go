@@ -359,9 +359,9 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 	return d, p.checkExistingData(ctx)
 }
 
-// withLogin passes the user's registry logins on to the server, and returns the objects to store. On a single host, the
-// logins only accompany this command's requests. For a cluster, withLogin adds a Secret with the logins, because any
-// node may have to pull an image at any time.
+// withLogin makes the user's registry logins available to the server, and returns the objects to store. On a single
+// host, the logins only accompany this command's requests. For a cluster, withLogin adds a Secret with the logins,
+// because any node may have to pull an image at any time.
 func (p *project) withLogin(objects, existing application.Objects) application.Objects {
 	if !p.isCluster() {
 		p.logIn(objects)
@@ -397,7 +397,8 @@ func (p *project) startAtScale(ctx context.Context, s *Client, o application.Obj
 }
 
 // checkExistingData looks for existing data that the services would start without. It warns about data in Docker's
-// volumes, and fails if the name of a volume seems to be meant for an existing volume of Keel, but does not match it.
+// volumes. It fails if the Compose file gives Docker's name for an existing Keel volume, and Keel would create an empty
+// volume instead.
 func (p *project) checkExistingData(ctx context.Context) error {
 	volumes, err := fetch[[]jailapi.Volume](ctx, &p.Client, jailapi.GetVolumes, "", nil)
 	if err != nil {
@@ -434,8 +435,8 @@ func (p *project) checkExternalVolumes(ctx context.Context, services []string) e
 	return nil
 }
 
-// dropUnmetDependencies removes from spec the dependencies that are neither up nor part of this deployment, so that the
-// workload does not wait for them.
+// dropUnmetDependencies removes each dependency from the spec that is neither up nor part of this deployment. The
+// workload would otherwise wait for that dependency.
 func dropUnmetDependencies(spec *apijail.Spec, deployed, existing application.Objects) {
 	available := slices.Concat(deployed, existing.Where(application.Object.IsUp)).Where(application.Object.IsWorkload)
 
@@ -495,8 +496,9 @@ func (s *upSettings) attach(ctx context.Context, p *project, services []string, 
 	return p.outcome(ctx)
 }
 
-// awaitExit waits until a service exits that ends the whole command, because of --abort-on-container-exit or
-// --exit-code-from, and returns that exit. Otherwise it returns nil once no service is running.
+// awaitExit waits for the exit of a service that ends keel compose up, and returns that exit. The flags
+// --abort-on-container-exit and --exit-code-from select such services. If no such exit happens, awaitExit returns nil
+// once all services have stopped.
 func (s *upSettings) awaitExit(ctx context.Context, p *project, services []string) (exit *jailapi.Exit, err error) {
 	err = wait.Poll{Interval: time.Second}.Until(ctx, func() (bool, error) {
 		members, err := p.deployed(ctx, nil)

@@ -67,7 +67,8 @@ func (s *updateSettings) run(ctx context.Context, env plugin.Env) error {
 	return p.outcome(ctx)
 }
 
-// checkUnattended returns an error unless it is safe to deploy a request while nobody watches.
+// checkUnattended returns an error if an automatic update of the application would be unsafe. For example, it refuses
+// an update that would start a stopped jail, or that would not be rolled back after a failure.
 func (p *project) checkUnattended(ctx context.Context, request application.Request) error {
 	members, err := p.deployed(ctx, nil)
 	if err != nil {

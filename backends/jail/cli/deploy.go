@@ -25,8 +25,8 @@ import (
 // are no longer wanted, stores the documents, and only then waits for them. Every step can be repeated, so if a
 // deployment is killed, the next one completes the change.
 //
-// The deployment of an application to a single host is also a release. If the agent would roll that release back after
-// a failure, the deployment proceeds in stages instead, and waits after each stage.
+// When an application is deployed to a single host, the agent records the change as a release. If the agent would roll
+// that release back after a failure, the deployment proceeds in stages instead, and waits after each stage.
 type deployment struct {
 	server  *Client
 	env     plugin.Env
@@ -242,7 +242,8 @@ func (d *deployment) run(ctx context.Context) bool {
 	return true
 }
 
-// refuse adds a result for each document when none was stored: the server's refusal, or else "not started".
+// refuse records the results of a deployment that has stored nothing. A document that the server has refused gets that
+// error. Every other document is reported as "not started".
 func (d *deployment) refuse(verdicts verdicts) {
 	for _, o := range d.plan.Store {
 		if err := verdicts[o.ID()].refusal; err != nil {
@@ -263,7 +264,7 @@ func (d *deployment) explain(o application.Object, err error) error {
 	return serviceError{service: o.Component(), err: err}
 }
 
-// A serviceError is an error about a document, in the terms of the Compose file.
+// A serviceError is an error about a generated document, reworded to name the service and the keys of the Compose file.
 type serviceError struct {
 	service string
 	err     error
@@ -303,7 +304,7 @@ func (d *deployment) prune(ctx context.Context) {
 }
 
 // A storedObject is the result of sending one document to the server. Unless the Result has an error, the server has
-// accepted the document, and await waits until it has taken effect.
+// accepted the document, and the await field is a function that waits until the document has taken effect.
 type storedObject struct {
 	drift.Result
 
@@ -465,8 +466,9 @@ func (d *deployment) store(ctx context.Context, o application.Object) storedObje
 	}
 }
 
-// keep handles an object that the plan leaves unchanged, so it stores nothing. A workload is started only when it is
-// awaited, which happens after its dependencies have been awaited.
+// keep handles an object that the plan leaves unchanged, so it stores nothing. It does not start a workload at once.
+// The workload starts when the caller waits for the result, which the caller does after waiting for the workload's
+// dependencies.
 func (d *deployment) keep(o application.Object) storedObject {
 	starts := o.IsWorkload() && !d.noStart
 

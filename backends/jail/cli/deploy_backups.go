@@ -20,7 +20,7 @@ import (
 // dump command to fail. A large backup continues in the background.
 const backupWatchTimeout = 30 * time.Second
 
-// A backupWatch finds out whether the backups that a deployment declares work. An agent attempts a backup as soon as it
+// A backupWatch checks that the backups configured by a deployment succeed. An agent attempts a backup as soon as it
 // gets new settings or credentials, so the deployment can wait for the result.
 type backupWatch struct {
 	deployment *deployment
@@ -97,8 +97,8 @@ func (w backupWatch) advise(ctx context.Context, o application.Object) {
 	}
 }
 
-// report waits for the first backups with the new settings, and reports their failures. If a backup still shows the
-// same error as before the deployment, report retries that backup.
+// report waits for the first backups with the new settings, and reports their failures. It retries a backup that still
+// shows the same error as before the deployment.
 func (w backupWatch) report(ctx context.Context) {
 	d := w.deployment
 	if len(d.failed) > 0 {

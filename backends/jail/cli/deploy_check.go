@@ -91,8 +91,8 @@ func (d *deployment) set() *jailapi.Set {
 	return set
 }
 
-// pull downloads the images of a set, on the host or on the nodes that would run the workloads. It returns the
-// refusals, or nil on success.
+// pull downloads the images of a set of documents, on the host or on the nodes that would run the workloads. If that
+// fails, it returns verdicts that say why. It returns nil on success.
 func (d *deployment) pull(ctx context.Context, set *jailapi.Set) verdicts {
 	res, err := d.server.send(ctx, jailapi.PullSet, "", "", set)
 	if err != nil {
@@ -192,7 +192,8 @@ func (c *Client) checkDocument(ctx context.Context, endpoint string, o applicati
 	return verdict{refusal: err, comparison: comparison}
 }
 
-// preview prints what run would do, and returns the differences between the deployed objects and their documents.
+// preview prints what the deployment would do, and returns the differences between the deployed objects and their
+// documents.
 func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 	verdicts := d.check(ctx)
 	verdicts.warn(d.env)
@@ -242,9 +243,9 @@ func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 	return differences
 }
 
-// recheckFinished returns the jobs that have finished successfully, and replaces their verdicts with those of a check
-// that does not start them. Every keel compose up runs such jobs again, so their restart must not be reported as a
-// difference.
+// recheckFinished returns the jobs that have finished successfully. It checks these jobs again without asking to start
+// them, and replaces their verdicts. Every keel compose up runs such jobs again, so their restart must not be reported
+// as a difference.
 func (d *deployment) recheckFinished(ctx context.Context, all verdicts) application.Objects {
 	finished := d.plan.Store.OfKind(apijail.Kind).Where(func(o application.Object) bool {
 		old, exists := d.plan.Existing(o)

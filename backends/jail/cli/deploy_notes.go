@@ -59,8 +59,8 @@ func (d *deployment) printFailedOutput(ctx context.Context, o application.Object
 	}
 }
 
-// secretsOf returns a replacer that masks the Secret values which a workload uses. isComplete reports whether the
-// replacer is known to cover all of the workload's confidential values. That is only so for a Compose service whose
+// secretsOf returns a replacer that masks the Secret values which a workload uses. The result isComplete says whether
+// the replacer is known to cover all of the workload's confidential values. That is only so for a Compose service whose
 // Secrets are all part of this deployment, and hold only text.
 func (d *deployment) secretsOf(o application.Object) (withholding *strings.Replacer, isComplete bool) {
 	var values []string

@@ -85,7 +85,7 @@ func (c *Client) awaitFailedOutput(ctx context.Context, name string) string {
 
 // nameServicesToUndo tells the user which Services run their new version although another part of the deployment has
 // failed. That can happen because a control plane rolls back each Service separately. A deployment to a cluster has
-// only one stage, so the indexes of stored match those of the plan.
+// only one stage, so the stored objects are in the same order as the plan's documents.
 func (d *deployment) nameServicesToUndo(stored []storedObject) {
 	if !d.isCompose || d.application != "" || len(d.failed) == 0 {
 		return

@@ -29,8 +29,8 @@ type download struct {
 	written map[string]fs.FileInfo // the regular files written so far, by their path relative to to.base
 }
 
-// newDownload prepares a download. It chooses the destination as cp does: if to is an existing directory, the source is
-// created inside it under its own name. given is the destination as the user wrote it.
+// newDownload prepares a download, and chooses the destination as cp does. If the destination is an existing directory,
+// the source is created inside it under its own name. The last argument is the destination as the user wrote it.
 func newDownload(source string, isDir bool, to localPath, given string) (download, error) {
 	info, err := os.Lstat(path.Join(to.base, to.rest))
 
@@ -50,7 +50,7 @@ func newDownload(source string, isDir bool, to localPath, given string) (downloa
 	return download{source: source, to: to, written: map[string]fs.FileInfo{}}, nil
 }
 
-// extract extracts all entries of an archive, and then reads packed to its end.
+// extract extracts all entries of an archive, and then reads any remaining input.
 func (d download) extract(packed io.Reader) error {
 	for in := tar.NewReader(packed); ; {
 		h, err := in.Next()

@@ -134,8 +134,8 @@ func getVolumes(ctx context.Context, env plugin.Env, name string) (plugin.Listin
 	return listing, err
 }
 
-// list fetches all objects from the endpoint all, or, if name is set, the named object from the endpoint one. The
-// caller has to fill in the rows of the returned Listing.
+// list fetches all objects of a kind, or only the named object if a name is given. The arguments "all" and "one" are
+// the endpoints for these two cases. The caller has to fill in the rows of the returned Listing.
 func list[T any](ctx context.Context, s *Client, all, one, name string) ([]T, plugin.Listing, error) {
 	if name == "" {
 		objects, err := fetch[[]T](ctx, s, all, "", nil)

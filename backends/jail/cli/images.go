@@ -133,8 +133,7 @@ func pullImage(ctx context.Context, env plugin.Env, s *Client, ref string) drift
 	return drift.Result{Target: "image/" + ref, Changed: changed, Err: err}
 }
 
-// pull asks the agent to pull an image, and prints the progress to out. changed reports whether anything was
-// downloaded.
+// pull asks the agent to pull an image, and prints the progress. It reports whether anything was downloaded.
 func (c *Client) pull(ctx context.Context, out io.Writer, ref string) (changed bool, err error) {
 	res, err := c.send(ctx, jailapi.PullImage, ref, "", nil)
 	if err != nil {

@@ -56,8 +56,9 @@ func (d *deployment) checkIngress(ctx context.Context, o application.Object) ver
 	return v
 }
 
-// checkPasswords fails unless a Secret for basic authentication exists, or is part of the deployment and has valid
-// passwords. The server checks the passwords of an existing Secret when it stores the Ingress.
+// checkPasswords checks the named Secret, which an Ingress uses for basic authentication. If the Secret is part of the
+// deployment, its passwords must be valid. Otherwise the Secret must already exist, and the server checks its passwords
+// when it stores the Ingress.
 func (d *deployment) checkPasswords(ctx context.Context, name string) error {
 	planned, _ := d.plan.Store.Find(application.Object{Kind: apijail.SecretKind, Metadata: apijail.Metadata{Name: name}})
 

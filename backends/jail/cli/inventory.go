@@ -63,7 +63,8 @@ func (p *project) inventory(ctx context.Context) (application.Objects, error) {
 	return all, err
 }
 
-// lock acquires the application's lock, and waits while another command holds it. unlock may be called more than once.
+// lock acquires the application's lock, and waits while another command holds it. The returned function releases the
+// lock, and may be called more than once.
 func (p *project) lock(ctx context.Context) (unlock func(), err error) {
 	progress := waitPrinter{out: p.env.Err, target: p.name}
 
@@ -107,7 +108,8 @@ type action func(context.Context, plugin.Env, application.Object) drift.Result
 const maxParallel = 16
 
 // inStopOrder applies an action to all objects, dependants first, and reports whether every action succeeded. After a
-// failure it skips the later waves, because the object that failed to stop may still need its dependencies.
+// failure it skips the objects that would have been stopped later, because the object that failed to stop may still
+// need its dependencies.
 func inStopOrder(ctx context.Context, env plugin.Env, all application.Objects, results *report.Results, do action) bool {
 	env.Err = &lockedWriter{out: env.Err}
 
@@ -184,7 +186,7 @@ func (c *Client) scale(ctx context.Context, env plugin.Env, service string, repl
 }
 
 // groupByApplication adds an APPLICATION column to a table, and sorts the rows by it. It does nothing if no row belongs
-// to an application. labels returns the labels of the object at an index.
+// to an application. The callback returns the labels for a given row.
 func groupByApplication(listing plugin.Listing, labels func(int) map[string]string) {
 	const column = 1
 

@@ -105,7 +105,7 @@ func Schemas() []plugin.Schema {
 	}
 }
 
-// validate returns a plugin.Kind.Validate function that checks each document with read.
+// validate returns a plugin.Kind.Validate function that checks each document by parsing it with the given function.
 func validate[T any](read func(*document.Value) (*T, error)) func(context.Context, plugin.Env, []plugin.Doc) []error {
 	return func(_ context.Context, _ plugin.Env, docs []plugin.Doc) []error {
 		_, errs := parse(docs, read)
@@ -113,8 +113,8 @@ func validate[T any](read func(*document.Value) (*T, error)) func(context.Contex
 	}
 }
 
-// parse reads documents of one kind. For each index, either all or errs has an entry that is not nil. If two documents
-// have the same name, the later one gets an error.
+// parse reads documents of one kind. Both results have one entry for each document, and exactly one of the two entries
+// is nil. If two documents have the same name, the later one gets an error.
 func parse[T any](docs []plugin.Doc, read func(*document.Value) (*T, error)) (all []*T, errs []error) {
 	all = make([]*T, len(docs))
 	errs = make([]error, len(docs))

@@ -52,8 +52,8 @@ The service files that come with Keel run this command when the host shuts down.
 	}
 }
 
-// forEach returns a command that calls do for each argument, and prints each result. noun names the kind of the
-// arguments in the usage error. Set deleting if do deletes the objects.
+// forEach returns a command that calls a function for each command-line argument, and prints each result. The noun says
+// what the arguments are, for the usage error. Set the deleting argument if the function deletes the objects.
 func forEach(
 	noun string,
 	deleting bool,

@@ -19,9 +19,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A localPath is a resolved path on this machine, to or from which data of a jail is copied. It is split into two
-// parts. No jail can replace base. A jail may have mounted the directories below base, and can replace them at any
-// time, so rest must be opened without following symlinks.
+// A localPath is a resolved path on this machine, to or from which data of a jail is copied. The path is split into two
+// fields. The base field is a directory that no jail can replace. The rest field is the remainder of the path. A jail
+// may replace those directories at any time, so they must be opened without following symlinks.
 type localPath struct {
 	base string
 	rest string // relative to base; "." for base itself
@@ -126,8 +126,8 @@ func (p localPath) open() (file *os.File, err error) {
 	return file, err
 }
 
-// openListed opens the regular file base in dir. listed is the result of an earlier Lstat, and openListed fails if a
-// jail has replaced the file since then.
+// openListed opens a regular file in a directory. The caller passes the result of an earlier Lstat of that file, and
+// openListed fails if a jail has replaced the file since then.
 func openListed(dir *os.Root, base string, listed fs.FileInfo) (*os.File, error) {
 	file, err := dir.OpenFile(base, host.ReadWithoutBlocking, 0)
 	if err != nil {
@@ -144,8 +144,8 @@ func openListed(dir *os.Root, base string, listed fs.FileInfo) (*os.File, error)
 	return file, nil
 }
 
-// inParent opens the directory that contains name, without following symlinks. name is relative to p.base. inParent
-// then calls use with that directory and the last element of name.
+// inParent opens the directory that contains the named file, without following symlinks. The name is relative to
+// p.base. It then passes that directory and the last element of the name to the callback.
 func (p localPath) inParent(name string, use func(dir *os.Root, base string) error) error {
 	dir, err := os.OpenRoot(p.base)
 

@@ -121,8 +121,8 @@ func remainder(move clusterapi.Move) string {
 	return " (the cleanup has to wait: " + move.Obstacle + ")"
 }
 
-// awaitMove waits until a move has ended, and returns its last status. It returns earlier if the result is already
-// decided and a node is only holding up the cleanup.
+// awaitMove waits until a move of a volume has ended, and returns the move's last status. It does not wait for a
+// delayed cleanup once the move is known to have succeeded or failed.
 func (c *Client) awaitMove(
 	ctx context.Context, env plugin.Env, volume string, move clusterapi.Move,
 ) (clusterapi.Move, error) {

@@ -219,7 +219,8 @@ func (d *deployment) noteStatefulServices() {
 	}
 }
 
-// noteResult records err as the failure of the release, if the object is the first guarded jail to fail.
+// noteResult records the first failure of a release, and which jail caused it. It ignores the errors of objects that
+// are not in the release's Guarded list.
 func (r *openRelease) noteResult(o application.Object, err error) {
 	if err != nil && r.failure == "" && o.Kind == apijail.Kind && slices.Contains(r.Guarded, o.Name) {
 		const maxLength = 500

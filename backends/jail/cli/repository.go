@@ -34,7 +34,8 @@ func (s *repositorySettings) namesRepository() bool { return s.Secret != "" || s
 // findSecret resolves --secret to the name of a stored Secret, so that the user may give the short name from a Compose
 // file. If mayDefault is set and --secret is empty, findSecret selects the only Secret that describes a repository.
 //
-// owner names a volume or an application. If several Secrets match, those of the owner's project take precedence.
+// The owner argument names a volume or an application. If several Secrets match, those of the owner's project take
+// precedence.
 func (s *repositorySettings) findSecret(ctx context.Context, owner string, mayDefault bool) error {
 	if s.FromEnv || (s.Secret == "" && !mayDefault) {
 		return nil

@@ -232,8 +232,8 @@ func replacedIn(recovered jailapi.Recovered) (names []string) {
 	return names
 }
 
-// copySnapshot copies a snapshot of the volume --from into the volume name. It pipes an export into an import, which
-// also works between nodes. By default, a new volume is created on the node of the original.
+// copySnapshot copies a snapshot into the named volume. The flag --from names the source volume. It pipes an export
+// into an import, which also works between nodes. By default, a new volume is created on the node of the original.
 func (s *restoreSettings) copySnapshot(ctx context.Context, name, snapshot string) (jailapi.Restored, error) {
 	destination := s.Client
 

@@ -60,8 +60,8 @@ func restoreApplication(ctx context.Context, env plugin.Env, s *restoreSettings)
 	return a.restore(ctx, planned)
 }
 
-// choose selects the backup to restore for each volume of the application. ids holds the backup IDs that the user has
-// named, if any.
+// choose selects the backup to restore for each volume of the application. The caller passes the backup IDs that the
+// user has named, if any.
 func (a applicationRestore) choose(ctx context.Context, ids []string) ([]jailapi.Backup, error) {
 	byVolume, err := a.settings.allBackups(ctx)
 	if err != nil {
@@ -100,7 +100,7 @@ func (a applicationRestore) choose(ctx context.Context, ids []string) ([]jailapi
 	return backup.Select(wanted, byVolume, ids)
 }
 
-// plan returns the backups to restore, by the name of their destination.
+// plan returns the backups to restore, keyed by the name of the volume into which each is restored.
 func (a applicationRestore) plan(ctx context.Context, backups []jailapi.Backup) (map[string]jailapi.Backup, error) {
 	planned := map[string]jailapi.Backup{}
 

@@ -68,8 +68,9 @@ func secretTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drif
 	return list, nil
 }
 
-// storeSecret stores a Secret. The server then updates the users of the Secret whose documents are not part of this
-// deployment. The returned object waits for those users that run an update trial, and with --wait for all of them.
+// storeSecret stores a Secret. The server then updates the workloads that use the Secret, except for those that this
+// deployment stores itself. Waiting on the result waits for the updated workloads that run an update trial. With
+// --wait, it waits for all updated workloads.
 func (d *deployment) storeSecret(ctx context.Context, o application.Object) storedObject {
 	change, err := fetch[jailapi.SecretChange](ctx, d.forSecret(ctx, o), jailapi.PutSecret, o.Name, o.Document)
 	result := drift.Result{
@@ -92,9 +93,9 @@ func (d *deployment) storeSecret(ctx context.Context, o application.Object) stor
 	return storedObject{Result: result, await: await}
 }
 
-// forSecret returns the client for the requests about a Secret. Its query names the users of the Secret that this
-// deployment removes or stores again. The server does not update those users, so that they get the new values together
-// with their new documents.
+// forSecret returns the client for the requests about a Secret. These requests list the workloads that use the Secret
+// and that this deployment removes or stores again. The server does not update those workloads, so that they get the
+// new values together with their new documents.
 func (d *deployment) forSecret(ctx context.Context, o application.Object) *Client {
 	s := d.server.withoutNode()
 
@@ -110,7 +111,7 @@ func (d *deployment) forSecret(ctx context.Context, o application.Object) *Clien
 	return s.withQuery(url.Values{jailapi.Replacing: users.IDs()})
 }
 
-// awaitUser waits until a user of a Secret, such as jail/db or service/web, has been updated with the new values.
+// awaitUser waits until a workload, such as jail/db or service/web, has been updated with the new values of a Secret.
 // Without --wait, it only waits for a jail that runs an update trial.
 func (c *Client) awaitUser(ctx context.Context, env plugin.Env, secretName, user string) error {
 	if service, isService := strings.CutPrefix(user, servicePrefix); isService {

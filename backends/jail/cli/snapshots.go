@@ -99,8 +99,8 @@ volume with --node.`,
 	}}
 }
 
-// copyData is like fetch, but has no timeout, for an endpoint that may take long. upload is the request body, and may
-// be nil.
+// copyData is like fetch, but has no timeout, for an endpoint that may take long. The upload argument is the request
+// body, and may be nil.
 func copyData[T any](
 	ctx context.Context, s *Client, pattern, name string, query url.Values, upload io.Reader,
 ) (T, error) {

@@ -13,9 +13,8 @@ import (
 
 var errReplaced = errors.New("another request has replaced the spec: compare with keel diff")
 
-// superseded returns an error if a later request has overridden this one, so that the jail has settled in a different
-// state than this request asked for. It cannot detect a change that affects only sensitive values, because the status
-// withholds those.
+// superseded returns an error if a later request has overridden the given request, and left the jail in another state.
+// It cannot detect a change that affects only sensitive values, because the jail's status omits those.
 func superseded(pattern string, body any, now *jailapi.JailStatus) error {
 	if pattern == jailapi.StopJail && !now.Record.Stopped {
 		return fmt.Errorf("another request has started the jail again (see keel get jails %s)", now.Name)

@@ -36,7 +36,7 @@ func findSource(from string, resolve func(string) (localPath, error)) (localPath
 	return local, source, err
 }
 
-// pack writes a file or a directory to w as a tar archive, under the name top.
+// pack writes a file or a directory to w as a tar archive, in which it gets the name from the top argument.
 //
 // The files may lie in a directory that a jail mounts, and that jail may replace them with symlinks at any moment. So
 // pack follows no symlink, and checks each file after opening it. Otherwise the jail would receive files of the host.
@@ -51,7 +51,8 @@ func (p localPath) pack(w io.Writer, top string) error {
 	return out.Close()
 }
 
-// packEntry writes the entry base of dir to the archive, under the given name. A directory is written with its content.
+// packEntry writes one entry of a directory to the archive, under the given name. A subdirectory is written with its
+// content.
 func packEntry(out *tar.Writer, dir *os.Root, base, name string) error {
 	info, err := dir.Lstat(base)
 	if err != nil || info.Mode().Type() == fs.ModeSocket { // tar cannot store a socket
@@ -114,7 +115,8 @@ func packDirectory(out *tar.Writer, parent *os.Root, base, name string) error {
 	return nil
 }
 
-// packContent copies the content of the regular file that listed describes to out.
+// packContent copies the content of a regular file to the writer. It fails if the file no longer matches the given
+// FileInfo.
 func packContent(out io.Writer, dir *os.Root, base string, listed fs.FileInfo) error {
 	file, err := openListed(dir, base, listed)
 	if err != nil {

@@ -124,7 +124,8 @@ func setVolumeOwners(ctx context.Context, env plugin.Env, c *Client) error {
 	return nil
 }
 
-// checkMayHandOver fails if the client would send its requests to a control plane.
+// checkMayHandOver fails if the client talks to a control plane. Only root on a node can hand that node's volumes over
+// to a cluster, so the request must go to the node's own agent.
 func (c *Client) checkMayHandOver() error {
 	if c.Context != "" {
 		return usage("only root on a node can hand its volumes over: " +

@@ -19,7 +19,7 @@ const (
 	maxReport      = 4 << 20
 )
 
-// A request is an API request, together with its caller and the term in which it arrived.
+// A request is an API request, together with its caller and the period of leadership (the term) in which it arrived.
 type request struct {
 	*http.Request
 	*term

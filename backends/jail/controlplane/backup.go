@@ -66,8 +66,9 @@ func (b backupSource) Version() (version backup.Version, support backup.Support)
 	return version, support
 }
 
-// supportOf returns how many nodes follow this control plane, given the number of nodes with each status. A cluster
-// that has no nodes and was never restored has a majority, so that it is backed up.
+// supportOf returns whether none, a minority or a majority of the nodes send heartbeats to this control plane. The map
+// holds the number of nodes with each status. A cluster that has no nodes and was never restored counts as a majority,
+// so that it is backed up.
 func supportOf(nodes map[string]int, era int64) backup.Support {
 	alive := nodes[clusterapi.Alive]
 	isNew := len(nodes) == 0 && era == 0
@@ -117,8 +118,8 @@ func (s *server) newSchedule(t *term) *backup.Schedule {
 	}
 }
 
-// backUpRegularly checks every interval whether a backup is due, until the term ends. If it finds that the cluster has
-// been restored elsewhere, it ends the term.
+// backUpRegularly checks at the given interval whether a backup is due, until the term ends. If it finds that the
+// cluster has been restored elsewhere, it ends the term.
 func (t *term) backUpRegularly(interval time.Duration) {
 	if t.backups == nil {
 		t.recordBackupState(clusterapi.StoreBackupResumed, "no repository is configured any more")
@@ -141,8 +142,9 @@ func (t *term) backUpRegularly(interval time.Duration) {
 }
 
 // recordBackupState records an event that backups are failing or working again, unless the event log already says so.
-// keel status reads the state of the backups from that log. The comparison is therefore with the log itself, which also
-// handles a failure that an earlier leader recorded, and an event that newer events have displaced.
+// The command keel status reads the state of the backups from that log. Checking the log itself has two benefits. A
+// failure that an earlier leader recorded is noticed. An event that newer events have pushed out of the log is recorded
+// again.
 func (t *term) recordBackupState(reason, message string) {
 	isFailing := reason == clusterapi.StoreBackupFailed
 

@@ -35,9 +35,9 @@ func (s *server) forwarder() forwarder {
 	return forwarder{credentials: s.credentials, now: s.env.Now, log: s.env.Log}
 }
 
-// callNode sends a request without a body to the named node. pattern selects the endpoint, and object is the name in
-// its path. The query is copied from r. callNode fails if the node is dead or answers with an error. The caller closes
-// the response body.
+// callNode sends a request without a body to the named node. The pattern selects the endpoint, and the object argument
+// is the name in the endpoint's path. The query is copied from the client's request. The call fails if the node is dead
+// or answers with an error. The caller closes the response body.
 func (f forwarder) callNode(r *request, name, pattern, object string) (*http.Response, error) {
 	return f.sendToNode(r, name, pattern, object, nil)
 }
@@ -327,9 +327,8 @@ func awaitUnlisted(r *request) error {
 	return nil
 }
 
-// inspect asks one node to resolve the image of a spec to a digest, which the whole cluster then uses. If node is
-// empty, inspect tries suitable nodes in turn. planned are Secrets that are not stored yet, but may hold the registry
-// login.
+// inspect asks one node to resolve the image of a spec to a digest, which the whole cluster then uses. If no node is
+// named, it tries suitable nodes in turn. The planned Secrets are not stored yet, but may hold the registry login.
 func (f forwarder) inspect(
 	r *request, spec *apijail.Spec, node string, planned ...*apijail.Secret,
 ) (clusterapi.ResolvedImage, error) {
@@ -391,8 +390,8 @@ func awaitImport(r *request, node, image string) {
 	})
 }
 
-// readImage decodes a node's answer to ResolveImage. The node may add a digest to ref, but readImage rejects an answer
-// that names another image.
+// readImage decodes a node's answer to ResolveImage. The node may add a digest to the requested reference, but
+// readImage rejects an answer that names another image.
 func readImage(res *http.Response, node, ref string) (clusterapi.ResolvedImage, error) {
 	defer res.Body.Close() //nolint:errcheck // read-only
 

@@ -19,9 +19,9 @@ func tagScope(o application.Object) string {
 	return o.Application()
 }
 
-// knownImage returns the digest that a workload can use without asking a node: the one that its application has pinned
-// for the tag, or else the one in the stored version of the workload. If isKnown is false, the reference must be
-// resolved.
+// knownImage returns the image digest that a workload can use without asking a node. It prefers the digest that the
+// workload's application has pinned for the tag. Otherwise it uses the digest in the stored version of the workload. If
+// neither applies, isKnown is false, and the caller must resolve the reference.
 func knownImage(c *cluster.Cluster, o application.Object) (image clusterapi.ResolvedImage, isKnown bool) {
 	// The tag of an imported image must be resolved again, because a new import on the nodes may have moved it.
 	if tagged, exists := c.Tags().Lookup(tagScope(o), o.Spec.Image); exists {
@@ -71,8 +71,8 @@ func (f forwarder) imageOf(
 	return f.inspect(&r, o.Spec, r.node, planned...)
 }
 
-// moveTag pins a workload's tag to image for its whole application. The other workloads with that tag get the same
-// image when they are next applied.
+// moveTag pins a workload's tag to the given image, for its whole application. The other workloads with that tag get
+// the same image when they are next applied.
 func moveTag(c *cluster.Cluster, o application.Object, image clusterapi.ResolvedImage) {
 	c.Tags().Move(tagScope(o), o.Spec.Image, image)
 }

@@ -163,8 +163,9 @@ func (s *server) schedule(t *term) error {
 	}
 }
 
-// resignIfIsolated ends the term if many nodes are unreachable and another control plane might reach them. If the nodes
-// are really down, no control plane can, so each one resigns at most once for each outage-timeout.
+// resignIfIsolated gives up the leadership if many nodes are unreachable and another control plane might reach them. If
+// the nodes are really down, a new leader cannot reach them either. Each control plane therefore resigns at most once
+// per outage-timeout.
 func (s *server) resignIfIsolated(t *term) error {
 	hasOthers := s.settings.Store == "etcd" && len(s.settings.Advertise) > 1
 

@@ -42,8 +42,8 @@ func (s *server) pullSet(r *request) (any, error) {
 	return nil, nil
 }
 
-// A setPull is one PullSet request. It has the nodes that would run the changed workloads of a set check those
-// workloads and pull their images.
+// A setPull holds the state of one PullSet request. It finds the nodes that would run the changed workloads, and asks
+// those nodes to check the workloads and pull their images.
 type setPull struct {
 	request   *request
 	forwarder forwarder
@@ -129,7 +129,7 @@ func (p *setPull) addIfChanged(o application.Object) (err error) {
 }
 
 // prepareNodes asks the nodes that the scheduler would choose to check each workload and pull its image. When a node
-// refuses, the forecast is repeated without that node, just as the scheduler would try another.
+// refuses, the choice is made again without that node, just as the scheduler would try another.
 func (p *setPull) prepareNodes() (failedID string, err error) {
 	for hasAsked := true; hasAsked; {
 		hasAsked = false
@@ -160,8 +160,9 @@ func (w *plannedWorkload) hasAnswerOf(node string) bool {
 	return exists
 }
 
-// evaluate decides whether a workload that fits no node fails the pull. It does if a node has refused the workload, or
-// if the set is to be started now. Otherwise the workload may be stored, and wait for a node that fits.
+// evaluate returns an error if a workload fits no node and the pull should therefore fail. The pull fails if a node has
+// refused the workload, or if the workloads are to be started now. Otherwise the workload may be stored, and can wait
+// for a node that fits.
 func (p *setPull) evaluate(w *plannedWorkload, placement scheduler.Placement) error {
 	if placement.Obstacle == "" {
 		return nil

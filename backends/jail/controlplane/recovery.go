@@ -109,8 +109,8 @@ func (f forwarder) restoreBackup(r *request) (any, error) {
 	return result, err
 }
 
-// chooseBackups returns the backup to restore for each source of the plan. ids are the backups that the operator has
-// named, if any.
+// chooseBackups returns the backup to restore for each volume of the plan. The caller passes the IDs of the backups
+// that the operator has named, if any.
 func (f forwarder) chooseBackups(r *request, plan *cluster.RecoveryPlan, ids []string) (chosen []jailapi.Backup, err error) {
 	available := map[string][]jailapi.Backup{}
 

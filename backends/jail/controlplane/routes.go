@@ -200,8 +200,8 @@ func query(r *request, f func(*cluster.Cluster) (any, error)) (body any, err err
 	return body, err
 }
 
-// modify is like query, for a request that changes the cluster. It always commits a write, so that a deposed leader
-// cannot answer that nothing had to change.
+// modify is like query, for a request that changes the cluster. It commits a write even if nothing has changed, because
+// only the leader can commit. Otherwise a former leader could answer "unchanged" from its outdated state.
 func modify(r *request, f func(*cluster.Cluster) (changed bool, err error)) (any, error) {
 	return query(r, func(c *cluster.Cluster) (any, error) {
 		c.Journal().Fence()

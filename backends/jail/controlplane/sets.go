@@ -89,8 +89,8 @@ func (s *setCheck) service(doc *apijail.Service) {
 // the stored one, and why the document would be refused.
 type documentCheck func(*cluster.Cluster) (comparison jailapi.Comparison, refusal error)
 
-// add runs check on a workload, and appends the verdict. It also checks the workload's Secrets, and that its image can
-// be resolved.
+// add runs the given check on a workload, and records the verdict. It also checks the workload's Secrets, and that its
+// image can be resolved.
 func (s *setCheck) add(object application.Object, check documentCheck) {
 	verdict := jailapi.Verdict{ID: object.ID()}
 

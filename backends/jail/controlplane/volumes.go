@@ -48,7 +48,7 @@ func (f forwarder) importVolume(r *request) (any, error) {
 }
 
 // promoteVolume makes one node's copy of a volume the primary. It changes the cluster's state only after that node has
-// given its copy the highest epoch.
+// given its copy the highest epoch, which marks that copy as the newest.
 func (f forwarder) promoteVolume(r *request) (any, error) {
 	if r.URL.Query().Get("empty") == "true" {
 		return query(r, func(c *cluster.Cluster) (any, error) { return c.Volumes().PromoteEmpty(r.name) })

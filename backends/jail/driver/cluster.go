@@ -63,8 +63,8 @@ type Flow struct {
 	UDP     bool
 }
 
-// EndedFlows returns the flows to replicas that are listed in before but not in after. A driver must clear these flows
-// from its firewall when it changes the frontends.
+// EndedFlows returns the flows to replicas that the old frontends list and the new frontends do not. A driver must
+// clear these flows from its firewall when it changes the frontends.
 func EndedFlows(before, after []Frontend) (ended []Flow) {
 	handled := map[Flow]bool{}
 	for _, flow := range flowsOf(after) {

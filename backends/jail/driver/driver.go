@@ -458,8 +458,8 @@ type MAC [6]byte
 
 func (m MAC) String() string { return net.HardwareAddr(m[:]).String() }
 
-// UnusedGateways returns the gateway addresses on a bridge that none of the bridge's links needs. It never returns an
-// address that is not a gateway, because an operator may have added that address.
+// UnusedGateways returns the gateway addresses of a bridge that none of the bridge's links needs. It never returns the
+// bridge's other addresses, because an operator may have added them.
 func (n Net) UnusedGateways(bridge string) []netip.Prefix {
 	used := map[netip.Prefix]bool{}
 	for _, l := range n.Links {

@@ -24,8 +24,9 @@ type Layers interface {
 	Prune(ctx context.Context) error
 }
 
-// ReadImage calls read with a directory that shows the files of an image until read returns. If the image does not
-// exist, ReadImage either returns ErrNotFound or passes a directory that does not exist.
+// ReadImage calls the given function with a directory that shows the files of an image. The directory is valid only
+// during that call. If the image does not exist, ReadImage either returns ErrNotFound or passes a directory that does
+// not exist.
 func (d *Driver) ReadImage(dataset string, read func(dir string) error) error {
 	if d.Layers == nil {
 		return read(d.Datasets.Path(dataset))

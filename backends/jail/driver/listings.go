@@ -42,8 +42,8 @@ type Scope struct {
 	AllMounts bool
 }
 
-// NamesBelow returns the sorted names of the jails or volumes whose datasets have the prefix parent. It skips datasets
-// that do not yield a valid name, such as a child dataset that an operator has created inside a volume.
+// NamesBelow returns the sorted names of the jails or volumes whose datasets are below the given parent. It skips
+// datasets that do not yield a valid name, such as a child dataset that an operator has created inside a volume.
 func NamesBelow(all map[string]Dataset, parent string) (names []string) {
 	for _, dataset := range slices.Sorted(maps.Keys(all)) {
 		if name, ok := strings.CutPrefix(dataset, parent); ok && apijail.CheckName(name) == nil {

@@ -104,6 +104,6 @@ type Local struct {
 // IsEmpty reports whether there is nothing to serve, so that the jails do not need the proxy process.
 func (l Local) IsEmpty() bool { return len(l.Resolvers)+len(l.Ports) == 0 && l.Firewall == "" }
 
-// ServeLocal makes the proxy process serve exactly the given resolvers and port relays. problems holds the error
-// message of each resolver or relay that failed, keyed by the resolver's Namespace or the relay's Key.
+// ServeLocal makes the proxy process serve exactly the given resolvers and port relays. The returned map holds the
+// error message of each resolver or relay that failed, keyed by the resolver's Namespace or the relay's Key.
 type ServeLocal func(context.Context, Local) (problems map[string]string, err error)

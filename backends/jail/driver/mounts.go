@@ -15,9 +15,9 @@ const (
 	Replaced = "a replaced file or directory"
 )
 
-// CheckMount reports whether source is already mounted at target, given the mounts in list. It returns an error if
-// source cannot be mounted there: when something else is mounted at or below target, or when target lies inside a
-// shared volume. In a shared volume, the processes of another jail could change where the path leads.
+// CheckMount reports whether the source is already mounted at the target, according to the given list of mounts. It
+// returns an error if something else is mounted at or below the target. It also returns an error if the target lies
+// inside a shared volume, where the processes of another jail could change where the path leads.
 func CheckMount(list []storage.Mount, source, root, target string) (there bool, err error) {
 	top := ""
 	for _, one := range list {

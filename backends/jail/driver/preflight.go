@@ -25,8 +25,8 @@ type Prerequisite struct {
 // if the prerequisite is met. An error means that the result is unknown.
 type Check func(context.Context) (remedy string, err error)
 
-// UnusedSubnet returns the prerequisite that subnet does not overlap the network of any interface on this host, other
-// than Keel's bridges. If it does overlap, the agent refuses every jail in that subnet.
+// UnusedSubnet returns the prerequisite that the given subnet does not overlap the network of any interface on this
+// host, other than Keel's bridges. If it does overlap, the agent refuses every jail in that subnet.
 func UnusedSubnet(subnet netip.Prefix) Prerequisite {
 	return Prerequisite{
 		Name:  "subnet",

@@ -5,7 +5,8 @@ import (
 	"net"
 )
 
-// A Quarantine blocks all connections to a jail, even from its host and from other jails, as during an updateTrial.
+// A Quarantine blocks all connections to a jail, even from its host and from other jails. It is used, for example,
+// while a new version of a jail is tried out (spec.updateTrial).
 type Quarantine interface {
 	// Impose isolates a jail that is attached but has no processes yet. The isolation lasts until Lift is called or the
 	// jail is destroyed. A call of Network.Attach may also end it. On systems where Dialer returns a function, the jail

@@ -59,7 +59,7 @@ func (c *blobCache) missing(layers []v1.Descriptor) (bytes int64) {
 	return bytes
 }
 
-// claim records that an image uses these layers, so that release does not remove them.
+// claim records that an image uses these layers, so that they remain in the cache until the claim is released.
 func (c *blobCache) claim(img *Image, layers []v1.Descriptor) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,8 +73,8 @@ func (c *blobCache) claim(img *Image, layers []v1.Descriptor) error {
 	return nil
 }
 
-// release removes the claims of the images for whose ID gone returns true. It then deletes the layers that are neither
-// claimed nor being read, and returns their total size in bytes.
+// release removes the claims of images that no longer exist. The gone function reports this for each image ID. It then
+// deletes the layers that are neither claimed nor being read, and returns their total size in bytes.
 func (c *blobCache) release(gone func(id string) bool) (freed int64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -131,9 +131,9 @@ func (c *blobCache) lock(ctx context.Context, layer v1.Hash) (unlock func(), err
 	return unlock, err
 }
 
-// use passes a layer to consume, which must check the layer's digest. It calls download unless the whole layer is
-// cached. If the download is interrupted, the partial file is kept so that the next attempt can resume. After any other
-// error, the file is removed. The caller must hold the layer's lock.
+// use passes a layer to the consume function, which must check the layer's digest. Unless the whole layer is cached,
+// use gets it from the download function. If the download is interrupted, the partial file is kept so that the next
+// attempt can resume. After any other error, the file is removed. The caller must hold the layer's lock.
 func (c *blobCache) use(
 	ctx context.Context,
 	layer v1.Descriptor,

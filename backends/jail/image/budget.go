@@ -20,7 +20,8 @@ type budget struct {
 }
 
 // newBudget returns the budget for one image: Options.MaxSize, or less if the disk is short of space. It keeps
-// storage.MinFreeSpace free, plus elsewhere bytes for data that is not charged to the budget, such as downloads.
+// storage.MinFreeSpace free. The elsewhere argument reserves more bytes for data that is not charged to the budget,
+// such as downloads.
 func (s *Store) newBudget(ctx context.Context, elsewhere int64) (*budget, error) {
 	free, err := s.o.Driver.Datasets.Free(ctx)
 	available := free - storage.MinFreeSpace - elsewhere

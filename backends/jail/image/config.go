@@ -13,7 +13,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A Healthcheck is the HEALTHCHECK of an image.
+// A Healthcheck holds the command and the timing that an image declares for checking its health, as set by HEALTHCHECK
+// in a Dockerfile.
 type Healthcheck struct {
 	Command         []string `json:"command"`
 	IntervalSeconds int      `json:"intervalSeconds"`
@@ -85,7 +86,7 @@ func wholeSeconds(d time.Duration) int {
 	return int((d + time.Second - 1) / time.Second)
 }
 
-// Probe converts the health check to a jail's probe. It returns nil if h is nil.
+// Probe converts the health check to a jail's probe. It returns nil if the health check is nil.
 func (h *Healthcheck) Probe() *apijail.Probe {
 	if h == nil {
 		return nil

@@ -36,8 +36,8 @@ func (s source) open(blob v1.Descriptor) (io.ReadCloser, error) {
 	return s(blob)
 }
 
-// verified passes a blob to consume, and then checks the blob's digest. consume must read the blob to its end. The
-// caller must not use the result of consume if verified returns an error.
+// verified passes a blob to the consume function, and then checks the blob's digest. The function must read the blob to
+// its end. If the check fails, the caller must discard whatever the function has produced.
 func verified(blob v1.Descriptor, from io.Reader, consume func(io.Reader) error) error {
 	sum, err := v1.Hasher(blob.Digest.Algorithm)
 	if err != nil {
@@ -55,8 +55,8 @@ func verified(blob v1.Descriptor, from io.Reader, consume func(io.Reader) error)
 	return nil
 }
 
-// decode reads a JSON blob, verifies its digest, decodes it, and returns its text. kind names the blob in error
-// messages, such as "manifest".
+// decode reads a JSON blob, verifies its digest, decodes it, and returns its text. The kind argument names the blob in
+// error messages, such as "manifest".
 func (s source) decode(kind string, blob v1.Descriptor, into any) (text []byte, err error) {
 	if blob.Size < 0 || blob.Size > maxDocument {
 		return nil, fmt.Errorf("the image's %s has an implausible size of %d bytes", kind, blob.Size)
@@ -93,8 +93,8 @@ type content struct {
 	manifest  v1.Manifest
 }
 
-// readContent reads and verifies the manifest and configuration of one image, starting from top. If top is an index,
-// choose selects the entry to follow.
+// readContent reads and verifies the manifest and configuration of one image, starting from the given descriptor. If
+// that refers to an index of several images, the choose function selects one.
 func readContent(from source, top v1.Descriptor, choose func([]v1.Descriptor) (v1.Descriptor, error)) (*content, error) {
 	for depth := 0; top.MediaType.IsIndex() && depth < maxIndexes; depth++ {
 		var index v1.IndexManifest

@@ -16,9 +16,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/imagefs"
 )
 
-// Import reads an archive from r and stores it as the image ref. If ref begins with base/, the archive must be a root
-// file system. Otherwise it must be an OCI image layout or a Docker archive. The archive may be compressed with gzip,
-// bzip2, xz or zstd.
+// Import reads an archive and stores it as an image under the given reference. If the reference begins with base/, the
+// archive must be a root file system. Otherwise it must be an OCI image layout or a Docker archive. The archive may be
+// compressed with gzip, bzip2, xz or zstd.
 func (s *Store) Import(ctx context.Context, ref string, r io.Reader) error {
 	unpack := s.importSaved
 	if apijail.IsBaseImage(ref) {

@@ -53,8 +53,8 @@ func (e *extraction) run(ctx context.Context) error {
 	return e.stack(ctx, all, missing)
 }
 
-// reserve creates the budget. For a pull, it also sets aside disk space for the downloads, and claims the layers in the
-// blob cache.
+// reserve sets the limit on the disk space that the unpacked layers may use. For a pull, it also sets aside disk space
+// for the downloads, and claims the layers in the blob cache.
 func (e *extraction) reserve(ctx context.Context, missing []layer) (err error) {
 	var blobs []v1.Descriptor
 
@@ -122,7 +122,8 @@ func (e *extraction) storeLayer(ctx context.Context, l layer) error {
 	})
 }
 
-// whileLocked calls work while it holds the lock of a layer's blob, so that no other pull uses the same file.
+// whileLocked calls the given function while it holds the lock of a layer's blob, so that no other pull uses the same
+// file.
 func (e *extraction) whileLocked(ctx context.Context, l layer, work func() error) error {
 	unlock, err := e.store.blobs.lock(ctx, l.blob.Digest)
 	if err != nil {

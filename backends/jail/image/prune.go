@@ -21,8 +21,9 @@ func (s *Store) MarkRun(workload string, img *Image, afterFailure bool) {
 	s.history.run(workload, img.ID(), afterFailure, s.o.Now())
 }
 
-// Collect calls remove with the digest of each image that is no longer needed, and then removes unused layers if that
-// is due. It does nothing while a pull or an import is running, and new pulls and imports wait until it returns.
+// Collect calls the remove function with the digest of each image that is no longer needed. It also removes unused
+// layers if such a cleanup was scheduled and its time has come. It does nothing while a pull or an import is running,
+// and new pulls and imports wait until it returns.
 func (s *Store) Collect(ctx context.Context, needs Needs, remove func(digest string) error) error {
 	if !s.adding.TryLock() {
 		return nil
@@ -61,8 +62,8 @@ func (s *Store) findGarbage(ctx context.Context, needs Needs) ([]Entry, error) {
 	return except(list, func(e Entry) bool { return !s.history.isGarbage(e, needs, now) }), err
 }
 
-// except returns one entry for each OCI image in list. It omits base images, and every image that has an entry for
-// which stays returns true.
+// except filters a list of images, and returns one entry for each remaining image. It omits base images. It also omits
+// an image if the stays function returns true for any of that image's entries.
 func except(list []Entry, stays func(Entry) bool) []Entry {
 	skip := map[string]bool{}
 	for _, e := range list {
@@ -106,7 +107,7 @@ func (s *Store) PruneLayers(ctx context.Context) (int64, error) {
 	return s.pruneLayers(ctx)
 }
 
-// pruneIn schedules the removal of unused layers for the first Collect after delay.
+// pruneIn schedules the removal of unused layers for the first Collect after the given delay.
 func (s *Store) pruneIn(delay time.Duration) { s.pruneAt.Store(new(s.o.Now().Add(delay))) }
 
 func (s *Store) pruneLayers(ctx context.Context) (int64, error) {

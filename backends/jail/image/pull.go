@@ -33,8 +33,8 @@ type PullError struct {
 	Err error
 }
 
-// newPullError wraps err in a PullError. If ctx has ended, it reports the cause instead of err, because a cause such as
-// a stalled registry says more than "context canceled".
+// newPullError wraps err in a PullError. If the context has ended, it wraps the context's cause instead, because a
+// cause such as a stalled registry says more than "context canceled".
 func newPullError(ctx context.Context, ref string, err error) *PullError {
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
@@ -336,8 +336,8 @@ func (s *Store) Retry(img *Image) {
 	}
 }
 
-// Pull pulls an image, calls report about once a second, and returns when the pull has ended. Cancelling ctx cancels
-// the pull, unless another caller is waiting for the same image.
+// Pull pulls an image, reports the progress about once a second, and returns when the pull has ended. Cancelling ctx
+// cancels the pull, unless another caller is waiting for the same image.
 func (s *Store) Pull(ctx context.Context, ref string, img *Image, report func(jailapi.Progress)) error {
 	s.Retry(img)
 
@@ -404,8 +404,8 @@ func (s *Store) leave(p *pull) {
 	}
 }
 
-// start starts a pull in the background. If previous is not nil, the new pull first waits for that earlier pull of the
-// same image to end.
+// start starts a pull in the background. If a previous pull of the same image is given, the new pull first waits for it
+// to end.
 func (s *Store) start(ctx context.Context, ref string, img *Image, previous *pull) *pull {
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	p := &pull{cancel: cancel, done: make(chan struct{})}
@@ -435,8 +435,8 @@ func (s *Store) start(ctx context.Context, ref string, img *Image, previous *pul
 	return p
 }
 
-// takeSlot waits for a free slot, which staggers pulls that start at the same time. A slot is released after slotTime
-// at the latest, so that slow or hostile images cannot block all other pulls.
+// takeSlot limits how many pulls start at the same time, by waiting for one of a fixed number of slots. A slot is
+// released after slotTime at the latest, so that slow or hostile images cannot block all other pulls.
 func (s *Store) takeSlot() (release func()) {
 	s.slots <- struct{}{}
 

@@ -15,8 +15,8 @@ type release struct {
 	minor int
 }
 
-// parseRelease parses the output of uname -r, such as "15.1-RELEASE", or the os.version of an image. os.version may
-// also be a __FreeBSD_version number, such as 1501000.
+// parseRelease parses the output of uname -r, such as "15.1-RELEASE", or the os.version of an image. The os.version
+// field may also be a __FreeBSD_version number, such as 1501000.
 func parseRelease(text string) (r release) {
 	_, _ = fmt.Sscanf(text, "%d.%d", &r.major, &r.minor) // a missing part is left at 0
 
@@ -43,8 +43,8 @@ func (s *Store) checkRelease(version string) error {
 	return nil
 }
 
-// closestRelease filters images down to one release of FreeBSD: the latest release that is not newer than the kernel,
-// or the oldest release if all are newer. On other systems, it returns images unchanged.
+// closestRelease keeps only the images for one release of FreeBSD. It chooses the latest release that is not newer than
+// the kernel, or the oldest release if all are newer. On other systems, it returns the list unchanged.
 func (s *Store) closestRelease(images []v1.Descriptor) ([]v1.Descriptor, error) {
 	if s.platform().OS != "freebsd" || len(images) == 0 {
 		return images, nil

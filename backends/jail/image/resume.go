@@ -65,8 +65,8 @@ func requestedBlob(r *http.Request) (v1.Hash, bool) {
 	return hash, err == nil && r.Method == http.MethodGet
 }
 
-// prepend turns a partial response into a complete response, by putting the first size bytes of the file at path before
-// the body.
+// prepend turns a partial response into a complete response, by putting the already downloaded bytes before the body.
+// It reads the given number of bytes from the given file.
 func prepend(res *http.Response, path string, size int64) (*http.Response, error) {
 	file, err := os.Open(path)
 	if err != nil {

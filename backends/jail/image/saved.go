@@ -26,7 +26,7 @@ type savedImage struct {
 	files map[v1.Hash]string // file names by digest, for Docker's format, which does not name blobs by digest
 }
 
-// withSavedImage calls use with the archive that was unpacked to dir.
+// withSavedImage calls the given function with the archive that was unpacked to dir.
 func withSavedImage(dir string, use func(savedImage) error) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {

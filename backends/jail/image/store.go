@@ -91,7 +91,7 @@ type Store struct {
 
 const indexFile = "/index.json"
 
-// index is the content of indexFile.
+// An index is the stored form of the host's image names and of the images' history. It is saved in indexFile.
 type index struct {
 	Names   map[string]*Image `json:"names"` // by canonical reference
 	History history           `json:"history,omitzero"`
@@ -185,8 +185,8 @@ func canonical(ref string) string {
 	return parsed.Name()
 }
 
-// updateIndex applies change to a copy of the name index. The copy replaces the index in memory only after it has been
-// saved.
+// updateIndex applies a change to a copy of the name index. The copy replaces the index in memory only after it has
+// been saved.
 func (s *Store) updateIndex(ctx context.Context, change func(map[string]*Image)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -198,7 +198,8 @@ func (s *Store) updateIndex(ctx context.Context, change func(map[string]*Image))
 	return s.saveIndex(ctx, next)
 }
 
-// saveIndex writes names and the history to disk, and then makes names the current index. The caller must hold s.mu.
+// saveIndex writes the given image names and the history to disk, and then makes those names the current index. The
+// caller must hold s.mu.
 func (s *Store) saveIndex(ctx context.Context, names map[string]*Image) error {
 	if err := indexFormat().Save(ctx, s.files, indexFile, index{Names: names, History: s.history}, host.Attr{}); err != nil {
 		return err
@@ -232,8 +233,9 @@ func (s *Store) tag(ctx context.Context, ref string, img *Image) error {
 	})
 }
 
-// add calls create unless the host already has the image, and then tags the image as ref. After a failure, it schedules
-// the removal of unused layers: at once if the disk is full, and otherwise after resumeTime.
+// add tags an image with the given reference. If the host does not have the image yet, add first calls the create
+// function. After a failure, it schedules the removal of unused layers: at once if the disk is full, and otherwise
+// after resumeTime.
 func (s *Store) add(ctx context.Context, ref string, img *Image, create func(context.Context) error) error {
 	s.adding.RLock()
 	defer s.adding.RUnlock()
@@ -365,8 +367,8 @@ func expandDigest(list []Entry, ref string) (string, error) {
 }
 
 // Remove removes a name of an image, and deletes the image if that was its last name. If ref is a digest, Remove
-// deletes the image with all its names. It first calls check with the image's ID, and removes nothing if check returns
-// an error.
+// deletes the image with all its names. It first passes the image's ID to the check function, and removes nothing if
+// that returns an error.
 func (s *Store) Remove(ctx context.Context, ref string, check func(id string) error) error {
 	list, err := s.List(ctx)
 	if err != nil {

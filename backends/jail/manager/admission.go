@@ -85,9 +85,9 @@ func (r request) reassigns(old Record) bool {
 	return isNew && r.jail.Metadata.Application() != ""
 }
 
-// resolve validates a spec, finds its image, and returns both as a request. An existing jail keeps its image's digest
-// unless recreate is set, or the spec has recreateOnChange and the tag is known on this host. resolve may contact an
-// image registry, so call it without the jail's lock.
+// resolve validates a spec, finds its image, and returns both as a request. An existing jail normally keeps its image's
+// digest. The tag is looked up again if recreate is set, or if the spec has recreateOnChange and this host knows the
+// tag. Call resolve without the jail's lock, because it may contact an image registry.
 func (a *admission) resolve(
 	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool,
 ) (req request, err error) {
@@ -278,8 +278,8 @@ func (a *admission) checkAlone(
 	return false, a.options.checkSuccessor(ctx, old, wanted, listed.datasets.value)
 }
 
-// checkChangeable returns an error if the jail cannot accept any spec at the moment, or if j comes from another owner
-// than the existing jail.
+// checkChangeable returns an error if the jail cannot accept any spec at the moment, or if the new spec would change
+// the jail's owner, which is either the host or a cluster.
 func checkChangeable(current entry, j *apijail.Jail) error {
 	name := j.Metadata.Name
 	old := current.record
@@ -334,8 +334,9 @@ func (a *admission) checkUpdate(
 	return false, driver.ErrBusy.Withf("the jail's image changed during this request: apply the jail again")
 }
 
-// merge returns the record to store. For a new jail, that is wanted. For an existing jail, it is the old record, with
-// the new spec if inPlace is set, and otherwise with wanted as its successor.
+// merge returns the record to store. A new jail gets the wanted record. An existing jail keeps its old record. If
+// inPlace is set, that record gets the new spec. Otherwise the wanted record is attached to it as the successor, which
+// later replaces the jail.
 func (a *admission) merge(l *listing, old, wanted Record, inPlace bool) (record Record, err error) {
 	if old.Spec == nil {
 		wanted.Instance, err = a.options.Store.freeInstance(wanted.name())
@@ -381,8 +382,8 @@ func (a *admission) checkDestroy(ctx context.Context, record Record) error {
 	return nil
 }
 
-// lockVolume reserves a volume for deletion, unless check fails. No jail that declares the volume is admitted until
-// unlock is called.
+// lockVolume reserves a volume for deletion, unless the check function returns an error. No jail that declares the
+// volume is admitted until unlock is called.
 func (a *admission) lockVolume(name string, check func() error) (unlock func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -395,7 +396,7 @@ func (a *admission) lockVolume(name string, check func() error) (unlock func(), 
 }
 
 // lockImage reserves an image for deletion, as lockVolume does for a volume. It returns ErrBusy if a jail uses the
-// image. ref is the name that error messages use for the image.
+// image. Error messages use the ref argument as the image's name.
 func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -41,8 +41,8 @@ func (a *admission) assignAddress(l *listing, old Record, j *apijail.Jail) (stri
 		"subnet %s has no free address: set spec.network.address, or give the agent a larger --subnet", subnet)
 }
 
-// checkConflicts rejects a jail that needs an address, a port or a volume which another jail or the host already uses,
-// or an image or volume that is being deleted. The caller must hold a.mu.
+// checkConflicts rejects a jail if another jail or the host already uses an address, a port or a volume that the jail
+// needs. It also rejects a jail whose image or volume is being deleted. The caller must hold a.mu.
 func (a *admission) checkConflicts(l *listing, old, wanted Record) error {
 	if err := a.checkRemovals(wanted); err != nil {
 		return err
@@ -117,8 +117,8 @@ func (a *admission) checkRemovals(wanted Record) error {
 	return nil
 }
 
-// checkLinks returns an error if the network links of two jails conflict. mine belongs to the jail called name, and its
-// belongs to the jail called other.
+// checkLinks returns an error if the network links of two jails conflict. The last two arguments are the names of the
+// jails, in the same order as their links.
 func checkLinks(mine, its driver.Link, name, other string) error {
 	switch {
 	case its.Name == mine.Name:
@@ -197,8 +197,8 @@ func (a *admission) checkSharedVolumes(j, other *apijail.Jail) error {
 	return nil
 }
 
-// hasVolumeInside reports whether a jail mounts another volume inside outer. That is dangerous if two jails share
-// outer, because one jail could replace the other's mount point with a symlink.
+// hasVolumeInside reports whether a jail mounts another volume inside the given volume. That is dangerous if two jails
+// share the outer volume, because one jail could replace the other's mount point with a symlink.
 func hasVolumeInside(j *apijail.Jail, outer apijail.Volume) bool {
 	return slices.ContainsFunc(j.Spec.Mounts(), func(v apijail.Volume) bool {
 		return strings.HasPrefix(v.MountPath, outer.MountPath+"/")

@@ -122,8 +122,8 @@ func (a *admission) checkBackups(l *listing, old, wanted Record) error {
 	return nil
 }
 
-// checkUsers rejects a spec that names a user or group which the jail's existing root lacks. The running command is
-// then not stopped for an update that could not start.
+// checkUsers rejects a spec that names a user or group which the jail's existing root lacks. Without this check, the
+// running command would be stopped for an update that cannot start.
 func (a *admission) checkUsers(old, wanted Record) error {
 	root := a.options.Driver.Datasets.Path(rootDataset(a.options.Pool, old.rootName()))
 	if _, err := rootfs.LookupUser(root, "root"); err != nil {

@@ -10,8 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
-// Isolate changes the host's firewall policy. The function change must not modify Policy.Jails, which the Manager
-// maintains.
+// Isolate changes the host's firewall policy. The callback must not modify Policy.Jails, which the Manager maintains.
 func (m *Manager) Isolate(ctx context.Context, change func(*isolation.Policy)) error {
 	return m.options.Driver.Isolate(ctx, change)
 }

@@ -98,8 +98,8 @@ func (a *admission) compare(ctx context.Context, host *hostCache, req request) (
 	return c, nil
 }
 
-// asIfAdmitted returns the record that the jail would have if the request's spec were its current spec. Observing that
-// record shows how a rejected spec, or a successor, differs from the host.
+// asIfAdmitted returns the record that the jail would have if the request's spec were its current spec. Comparing that
+// record with the host shows what a spec would change, even if the spec was rejected or needs a new root.
 func asIfAdmitted(old Record, req request) Record {
 	record := old
 	record.Spec = req.jail
@@ -202,7 +202,7 @@ func (s *sides) immutable(err error) {
 	}
 }
 
-// toFields converts one side of a comparison to the API's type.
+// toFields converts the declared or the observed fields of a comparison to the API's type.
 func toFields(side drift.State) []jailapi.Field {
 	list := make([]jailapi.Field, len(side))
 	for i, l := range side {

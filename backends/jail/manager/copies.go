@@ -87,8 +87,8 @@ func (c jailCopy) Exec(ctx context.Context, argv []string, streams command.Strea
 	return c.target.exec(ctx, c.target.rec, argv, streams)
 }
 
-// createVolumes creates the volumes of the copy. A volume that declares a backup is filled by restore, if restore is
-// not nil. Any other volume is filled from the image, as it would be on a new host.
+// createVolumes creates the volumes for the temporary copy of a jail. If a restore function is given, it fills each
+// volume that declares a backup. Any other volume is filled from the image, as it would be on a new host.
 func (c jailCopy) createVolumes(ctx context.Context, restore func(volume, dir string) error) error {
 	t := c.target
 
@@ -114,7 +114,8 @@ func (c jailCopy) createVolumes(ctx context.Context, restore func(volume, dir st
 	return nil
 }
 
-// startAlone creates and starts the copy, with only a loopback interface. The copy's volumes must already exist.
+// startAlone creates and starts the temporary copy of a jail, with only a loopback interface. The copy's volumes must
+// already exist.
 func (c jailCopy) startAlone(ctx context.Context) error {
 	t := c.target
 	drv := t.Driver

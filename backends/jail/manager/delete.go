@@ -32,8 +32,8 @@ func (p teardownPlan) proceed(ctx context.Context) error {
 
 // delete adds the steps that remove everything of a jail except its volumes. A failed step ends the attempt.
 //
-// The link is removed first, because destroying the jail would return the link to the host as an orphan. The record is
-// removed last, because the agent needs the record to continue the deletion after a crash.
+// The network link is removed first, because destroying the jail would leave the link's interface behind on the host.
+// The record is removed last, because the agent needs the record to continue the deletion after a crash.
 func (p teardownPlan) delete() {
 	const field = "delete"
 	d := p.t.Driver
@@ -75,7 +75,8 @@ func (p teardownPlan) delete() {
 }
 
 // removeRecord is the last step of a teardown. It observes the host again, and fails if anything of the jail remains.
-// Otherwise it promotes the successor, or removes the jail's isolation rules, output and record.
+// If the jail has a successor, the successor's record then takes its place. If not, removeRecord removes the jail's
+// isolation rules, output and record.
 func (p teardownPlan) removeRecord(ctx context.Context) error {
 	p.t.host.forget()
 
@@ -115,8 +116,8 @@ func (p teardownPlan) removeRecord(ctx context.Context) error {
 	return p.t.remove()
 }
 
-// destroyRoot destroys the jail's root. If something still holds the root, destroyRoot retires it, so that the
-// collector destroys it later.
+// destroyRoot destroys the jail's root. If something still holds the root, destroyRoot marks it as retired, and the
+// collector destroys it later in the background.
 func (p teardownPlan) destroyRoot(ctx context.Context) error {
 	t := p.t
 	err := t.Driver.Datasets.Destroy(ctx, t.rootDataset())

@@ -95,8 +95,8 @@ func (r Record) hasReached(condition apijail.Condition, ready bool) bool {
 	}
 }
 
-// isHeldUp reports whether a record must wait for a dependency or a surge replica, and stores the reason in
-// t.run.obstacle. The record is either the jail's current record or its successor.
+// isHeldUp reports whether a record must wait for a dependency or a surge replica, and stores the reason in the run's
+// obstacle field. The record is either the jail's current record or its successor.
 func (t *target) isHeldUp(record Record) bool {
 	t.run.obstacle = t.registry.obstacleOf(record, t.Now())
 
@@ -165,7 +165,8 @@ func (r *registry) dependenciesOf(name string) []apijail.Dependency {
 const shutdownBudget = 170 * time.Second
 
 // awaitsDependants reports whether this jail must keep running during a shutdown, because a jail that depends on it has
-// not stopped yet. The jail stops waiting when only its own grace period remains of shutdownBudget.
+// not stopped yet. The whole shutdown must fit into shutdownBudget, so the jail stops waiting when there is just enough
+// time left for its own grace period.
 func (t *target) awaitsDependants(grace time.Duration) bool {
 	if !t.run.shutdown {
 		return false

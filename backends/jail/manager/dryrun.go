@@ -25,7 +25,8 @@ type DryRun struct {
 }
 
 // DryRun starts a dry run for a set of documents. The dry run begins with the host as it will be just before the set's
-// first jail is applied: the leaving jails are gone, and the set's own jails have released their ports.
+// first jail is applied. At that point, the jails that the set removes are gone, and the set's own jails have released
+// their ports.
 func (m *Manager) DryRun(set *jailapi.Set) *DryRun {
 	planned := newAdmission(m.options, newRegistry())
 	planned.owners = m.Volumes.Owners
@@ -130,8 +131,8 @@ func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict,
 	return v, r.checkFirstStart(ctx, admitted.record)
 }
 
-// checkFirstStart returns an error if a jail that has no root yet could not start from its image. It does what
-// checkSuccessor does for a replacement, because a new jail may take the place of a jail that the set removes.
+// checkFirstStart returns an error if a jail that has no root yet could not start from its image. A new jail may take
+// the place of a jail that the set removes, so it needs the check that checkSuccessor runs before a replacement.
 func (r *DryRun) checkFirstStart(ctx context.Context, record Record) error {
 	options := r.admission.options
 	latest := cmp.Or(record.Next, &record)
@@ -154,8 +155,8 @@ func (r *DryRun) checkFirstStart(ctx context.Context, record Record) error {
 	return jailapi.Invalid.Errorf("jail %s could not start from %s: %v", record.name(), latest.Spec.Spec.Image, unfit)
 }
 
-// checkTrialPorts rejects a port that another jail of the set releases in an update with a trial. That jail needs the
-// port again if its update is rolled back.
+// checkTrialPorts rejects a jail that takes over a port from another jail of the set, if that other jail's update has a
+// trial. The other jail needs the port again if its update is rolled back.
 func (r *DryRun) checkTrialPorts(j *apijail.Jail) error {
 	for _, other := range r.set.Jails {
 		actual, _ := r.actual.get(other.Metadata.Name)
@@ -179,8 +180,8 @@ func (r *DryRun) checkTrialPorts(j *apijail.Jail) error {
 	return nil
 }
 
-// takePorts makes the jails with the given IDs stop publishing the ports that j needs. The ports cannot simply be left
-// to those jails' own updates, which may wait for j, or need one of j's ports in turn.
+// takePorts makes the jails with the given IDs stop publishing the ports that the given jail needs. Waiting for those
+// jails' own updates could deadlock: an update may depend on the given jail, or need one of that jail's ports in turn.
 func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string) error {
 	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(j.Spec.Ports, port.Conflicts) }
 

@@ -8,7 +8,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// history is what this agent has observed of a jail's command. It is not stored.
+// A history holds what this agent has observed of a jail's command, such as its restarts and its last exit. It is only
+// kept in memory.
 type history struct {
 	driver.Running
 	listErr      error         // why the last listing of the jail failed, or nil
@@ -26,7 +27,8 @@ type history struct {
 	restartsWhenPassed int
 }
 
-// observe records the state of a jail at the time now. It calls output for the last lines of a command that has failed.
+// observe records the state of a jail at the given time. If the command has failed, observe calls the output function
+// to get the command's last lines.
 func (h *history) observe(j driver.Running, now time.Time, output func() string) {
 	switch {
 	case !exited(j):
@@ -54,8 +56,9 @@ func (h *history) observe(j driver.Running, now time.Time, output func() string)
 	h.observed = now
 }
 
-// restarted records that the agent has restarted the command. unhealthy is the failure of the liveness probe that
-// caused the restart, or "". Only a restart after such a failure is counted, and keeps the previous command's exit.
+// restarted records that the agent has restarted the command. If a failed liveness probe has caused the restart, the
+// argument describes that failure. The restart is then counted, and the failure becomes the reason for the last exit.
+// With an empty argument, restarted only clears the last exit.
 func (h *history) restarted(unhealthy string) {
 	exit := *cmp.Or(h.lastExit, &jailapi.Exit{})
 	h.lastExit = nil

@@ -36,8 +36,9 @@ func namesOf(r Record) dnsconfig.Jail {
 	return dnsconfig.Jail{Name: r.name(), Address: address, Spec: &r.Spec.Spec}
 }
 
-// fileOf returns the /etc/hosts for a jail that is about to be created. provided is false if the jail keeps the file
-// from its own image or root instead. Pass the directories of both in roots, because the root may not be mounted yet.
+// fileOf returns the /etc/hosts for a jail that is about to be created. The result provided is false if the jail keeps
+// the file from its own image or root instead. Pass the directories of both the image and the root, because the root
+// may not be mounted yet.
 func (h *hostsFiles) fileOf(record Record, roots ...string) (file driver.File, provided bool, err error) {
 	names := namesOf(record)
 	file = driver.File{Path: hostsPath, Mode: 0o644}

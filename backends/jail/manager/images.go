@@ -159,8 +159,9 @@ func (m *Manager) collectImages(ctx context.Context) drift.Result {
 	return result
 }
 
-// neededImages returns the images that must be kept. isKnown is false while a record is unreadable or the control plane
-// is unreachable, and no image may be removed then. Both problems are reported elsewhere.
+// neededImages returns the images that must be kept. The second result is false while a record is unreadable or the
+// control plane is unreachable. The caller must not remove any image then. It need not report these problems, because
+// other code does.
 func (m *Manager) neededImages(ctx context.Context) (needs image.Needs, isKnown bool) {
 	var err error
 	if m.options.ClusterImages != nil {

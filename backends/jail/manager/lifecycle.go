@@ -16,8 +16,9 @@ func (m *Manager) Stop(ctx context.Context, name string) (drift.Result, error) {
 	return m.control(ctx, name, Record.stopped)
 }
 
-// Start starts a jail that was stopped, has failed or has finished. It leaves the job of a rejected release alone, so
-// that an application can be started after its data was restored, without repeating the migration that damaged it.
+// Start starts a jail that was stopped, has failed or has finished. It does not start a job whose version belongs to a
+// release that was rolled back. Such a job may be a migration that has damaged the data, and must not run again after
+// the data was restored.
 func (m *Manager) Start(ctx context.Context, name string) (drift.Result, error) {
 	isRejected := m.Releases.isRejectedJob(name)
 
@@ -30,7 +31,8 @@ func (m *Manager) Start(ctx context.Context, name string) (drift.Result, error) 
 	})
 }
 
-// Restart stops a jail gracefully, if it is running, and starts it. It refuses the job of a rejected release.
+// Restart stops a jail gracefully, if it is running, and starts it. It refuses a job whose version belongs to a release
+// that was rolled back.
 func (m *Manager) Restart(ctx context.Context, name string) (drift.Result, error) {
 	if m.Releases.isRejectedJob(name) {
 		return drift.Result{}, jailapi.Conflict.Errorf("job %s was not run again, because its version belongs to a "+
@@ -40,7 +42,7 @@ func (m *Manager) Restart(ctx context.Context, name string) (drift.Result, error
 	return m.control(ctx, name, func(r Record) Record { return r.in(Restarting) })
 }
 
-// SetGrace overrides a jail's stopGracePeriod until the jail next starts. The override is not stored. An empty grace
+// SetGrace overrides a jail's stopGracePeriod until the jail next starts. The override is not stored. An empty period
 // removes the override.
 func (m *Manager) SetGrace(ctx context.Context, name string, grace apijail.Period) error {
 	if _, err := grace.Duration(); err != nil {
@@ -60,7 +62,8 @@ func (m *Manager) SetGrace(ctx context.Context, name string, grace apijail.Perio
 	return nil
 }
 
-// control replaces a jail's record with next(record) on an operator's request, and then runs the jail.
+// control carries out an operator's request, such as Stop. It changes the jail's record with the given function, and
+// then reconciles the jail with the new record.
 func (m *Manager) control(ctx context.Context, name string, next func(Record) Record) (drift.Result, error) {
 	changed := false
 	result, err := m.workers.do(ctx, name, func(ctx context.Context, w *worker) error {
@@ -98,13 +101,14 @@ func (m *Manager) control(ctx context.Context, name string, next func(Record) Re
 // Delete records that a jail must be deleted, and begins the deletion at once. The jail's volumes are kept. It returns
 // ErrNotFound if there is no record with that name, and handles a cancelled ctx as Apply does.
 //
-// An update on trial is rolled back first. While the deletion waits for that, or for the command to stop, the error of
-// the Result is a drift.Wait. The Manager continues the deletion by itself after a wait, a failure or an interruption.
+// If the jail is in an update trial, the update is rolled back first. While the deletion waits for that, or for the
+// command to stop, the error of the Result is a drift.Wait. The Manager continues the deletion by itself after a wait,
+// a failure or an interruption.
 func (m *Manager) Delete(ctx context.Context, name string) (drift.Result, error) {
 	return m.workers.do(ctx, name, m.recordDeletion)
 }
 
-// SubmitDelete is like Delete, but waits at most a second for the run, as Submit does.
+// SubmitDelete is like Delete, but waits at most a second for the deletion, as Submit does for a change.
 func (m *Manager) SubmitDelete(ctx context.Context, name string) error {
 	run, err := m.workers.submit(ctx, name, m.recordDeletion)
 	if err == nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// A listing is the state of a host at one moment. Each part holds either a complete result or an error.
+// A listing is the state of a host at one moment, such as its jails and datasets. Each of these parts holds either a
+// complete result or an error.
 type listing struct {
 	began      time.Time
 	generation uint64 // the generation of the hostCache when the listing began
@@ -54,8 +55,9 @@ type result[T any] struct {
 	err   error
 }
 
-// A hostCache shares one listing of the host among all jails, until something changes or a new pass begins. Errors are
-// cached too, so that a hanging host is not queried again for every jail. It is safe for concurrent use.
+// A hostCache shares one listing of the host among all jails, until something changes or the worker pool begins its
+// next pass over the jails. Errors are cached too, so that a hanging host is not queried again for every jail. It is
+// safe for concurrent use.
 type hostCache struct {
 	options  *Options
 	registry *registry
@@ -197,8 +199,8 @@ func (c *hostCache) query(ctx context.Context, list driver.Listings) (*listing, 
 	return l, nil
 }
 
-// listTimeout returns the error for a listing that ctx has interrupted. The error names only the first query that timed
-// out, because the later queries never ran.
+// listTimeout returns the error for a listing of the host that was interrupted by its context. The error names only the
+// first query that timed out, because the later queries never ran.
 func listTimeout(err error, requested ...error) error {
 	parts := []string{"jails", "limits", "datasets", "network", "mounts"}
 

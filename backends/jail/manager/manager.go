@@ -229,12 +229,13 @@ func (m *Manager) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Apply records the spec of a jail and runs the jail at once. Do not change j after the call.
+// Apply records the spec of a jail, and at once begins a run, which makes the host match the spec. Do not change the
+// spec after the call.
 //
-// An error means that the spec was not recorded. The Result is the outcome of the run, and later passes retry a run
-// that has failed. If ctx is done during the run, the run continues, and the Result holds only the error of ctx.
+// An error means that the spec was not recorded. The Result is the outcome of the run, and the Manager retries a failed
+// run later. If ctx is done during the run, the run continues, and the Result holds only the error of ctx.
 //
-// If recreate is set, the jail is replaced if an immutable field or its image's digest has changed.
+// The recreate argument allows Apply to replace the jail when an immutable field or the image's digest has changed.
 func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (drift.Result, error) {
 	return m.ApplyWith(ctx, j, ApplyOptions{Recreate: recreate})
 }
@@ -320,8 +321,8 @@ func storing(j *apijail.Jail) drift.Step {
 	return drift.Step{Text: "store the document of " + j.Metadata.Name}
 }
 
-// sharing returns a note for each of j's volumes that a jail of another application, or of none, declares too. The
-// sharing may be a mistake: someone may have copied a document and forgotten to rename the volume.
+// sharing returns a note for each volume that the jail shares with a jail outside its application. The sharing may be a
+// mistake: someone may have copied a document and forgotten to rename the volume.
 func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	var notes []drift.Outcome
 	for _, v := range j.Spec.Volumes {

@@ -14,8 +14,8 @@ import (
 )
 
 // A monitor observes a new version of a jail closely, so that an update need not wait for the regular periods of the
-// probes. The monitor runs the probes every second, until all of them have succeeded for the length of period. The
-// probes also keep running on their regular schedule.
+// probes. The monitor runs the probes every second. The version has passed once all probes have kept succeeding for the
+// time in the period field. The probes also keep running on their regular schedule.
 //
 // The monitor alone decides whether a version has passed. That holds for spec.update, for spec.updateTrial, and for the
 // replicas of a cluster, whose control plane reads the result from the status.
@@ -49,8 +49,9 @@ func newMonitor(r Record) *monitor {
 	}
 }
 
-// isPending reports whether a command has yet to pass. seen is when the command was last observed running, and the
-// command has only passed if that observation came after the probes' success. A nil monitor is never pending.
+// isPending reports whether the monitor has not accepted the command yet. The command is accepted once its probes have
+// succeeded and it was observed running afterwards. The argument is the time when the command was last observed
+// running. A nil monitor is never pending.
 func (m *monitor) isPending(seen time.Time) bool {
 	if m == nil {
 		return false
@@ -61,8 +62,8 @@ func (m *monitor) isPending(seen time.Time) bool {
 	return passed == nil || seen.Before(*passed)
 }
 
-// overdue returns why a command has missed its deadline, or "" if the command may still pass. The deadline applies to
-// becoming ready, so the command gets minReady in addition, for staying ready.
+// overdue returns why a command has missed its deadline, or "" if the command may still pass. The command must become
+// ready within the deadline, and then stay ready for minReady. It therefore gets the sum of both durations.
 func (m *monitor) overdue(elapsed, deadline, minReady time.Duration) string {
 	if elapsed <= deadline+minReady {
 		return ""
@@ -147,8 +148,8 @@ func (*monitor) checkReadiness(ctx context.Context, p *prober, w *watch) error {
 	return w.readinessError(p.probeBetweenPauses(ctx, w, check))
 }
 
-// checkLiveness runs the liveness probe once. A failure does not restart the command, because only the regular schedule
-// gives the command as much time as its spec allows.
+// checkLiveness runs the liveness probe once. A failure does not restart the command, because the monitor probes more
+// often than the spec asks for. Only the probe's regular schedule may cause a restart.
 func (*monitor) checkLiveness(ctx context.Context, p *prober, w *watch) error {
 	check := w.record.Spec.Spec.LivenessProbe
 	if check == nil || w.record.Trial.is(Probing) {

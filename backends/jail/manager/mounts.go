@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// A rootMounts finds, creates and removes the mounts below the root of one jail. The parameter table of its methods
-// maps the target of each mount to the source.
+// A rootMounts finds, creates and removes the mounts below the root of one jail. Several methods take a mount table,
+// which maps the target of each mount to its source.
 type rootMounts struct {
 	Driver  *driver.Driver
 	Pool    string
@@ -91,7 +91,7 @@ func (m rootMounts) IsOutdated(table map[string]string, v apijail.Volume) bool {
 }
 
 // CheckDirectories fails if one of the named volumes is a host path that no longer leads to the directory which the
-// jail has mounted. A snapshot is taken of the path, so it would lack the jail's data.
+// jail has mounted. A snapshot copies whatever the path leads to now, so it would lack the jail's data.
 func (m rootMounts) CheckDirectories(ctx context.Context, volumes []string) error {
 	for _, v := range m.Jail.Spec.Volumes {
 		if !v.Managed || !slices.Contains(volumes, v.Name) {

@@ -48,8 +48,8 @@ func (m *Manager) CheckDeparture(ctx context.Context, move volume.Move) error {
 	return nil
 }
 
-// CheckArrival returns an error if this host would not admit a jail of its cluster. It runs only the checks that need
-// no image.
+// CheckArrival returns an error if this host would reject a jail that the control plane is about to move here. It runs
+// only the checks that need no image.
 func (m *Manager) CheckArrival(j *apijail.Jail) error {
 	err := errors.Join(m.options.Allowed.CheckSandbox(clusterJail(j.Metadata.Name, j.Spec)), m.options.checkPorts(j.Spec.Ports))
 	if err != nil {
@@ -90,9 +90,9 @@ func (m *Manager) CheckPreparation(ctx context.Context, name string, spec apijai
 	return m.CheckArrival(j)
 }
 
-// checkRootHasNoData refuses to move a jail that has data in a VOLUME of its image where no volume is mounted, because
-// that data is destroyed with the root. It also refuses a jail that could still write such data: a program such as
-// Redis writes its first file only while it stops.
+// checkRootHasNoData refuses a move that would lose data. That happens if the jail has written to a VOLUME of its image
+// where no volume is mounted, because the jail's root is destroyed in the move. It also refuses a jail that could still
+// write such data: a program such as Redis writes its first file only while it stops.
 func (o *Options) checkRootHasNoData(ctx context.Context, record Record) error {
 	const remedy = "declare a volume or a tmpfs at that path first"
 

@@ -289,7 +289,7 @@ func (o *successorObservation) addTo(s *sides) {
 	recreate.addTo(s, "recreate")
 }
 
-// sides collects both sides of a comparison.
+// sides collects the two sides of a comparison: the declared fields and the observed fields.
 type sides struct {
 	declared drift.State
 	observed drift.State

@@ -53,8 +53,8 @@ func (t *target) observe(ctx context.Context) (observation, error) {
 	return t.seen, nil
 }
 
-// list returns the listing to observe the jail in. The jails of a regular pass share a complete listing. Any other run
-// may get a listing of this jail alone.
+// list returns the listing of the host from which the jail is observed. In the periodic pass over all jails, the jails
+// share one complete listing. At other times, the listing may cover only this jail.
 func (t *target) list(ctx context.Context) (*listing, error) {
 	if t.run.regular {
 		return t.host.list(ctx)
@@ -145,7 +145,7 @@ func (o observer) resources() observation {
 	return seen
 }
 
-// unlessDeleting returns want, or nil if the jail is being deleted.
+// unlessDeleting returns the given value, or nil if the jail is being deleted.
 func (o observer) unlessDeleting(want string) *string {
 	if o.jail.tearsDown() {
 		return nil

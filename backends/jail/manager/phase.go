@@ -110,7 +110,8 @@ func (p Phase) successors() []Phase {
 	}
 }
 
-// canBecome reports whether a jail may change from this phase to next. Remaining in the same phase is always allowed.
+// canBecome reports whether a jail may change from this phase to the given one. Remaining in the same phase is always
+// allowed.
 func (p Phase) canBecome(next Phase) bool {
 	return next == p || slices.Contains(p.successors(), next)
 }

@@ -22,8 +22,8 @@ type plan struct {
 	armed bool // a step of this plan has already begun the backoff
 }
 
-// Plan returns the steps for the last observation, for the drift engine. r is the engine's report on that observation.
-// If any field is unknown, Plan returns an error and no steps.
+// Plan returns the steps for the last observation, for the drift engine. The report argument is the engine's comparison
+// of that observation with the declared state. If any field is unknown, Plan returns an error and no steps.
 func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	if err := unknown(r); err != nil {
 		return nil, err
@@ -189,8 +189,8 @@ func (p *plan) otherImage() {
 	}
 }
 
-// withBackoff calls steps to add the steps, unless the jail is in a backoff. It then returns a Wait, whose reason
-// includes what, such as "is started again".
+// withBackoff calls the given function, which adds the steps. If the jail is in a backoff, withBackoff returns a Wait
+// instead. The what argument names the delayed action in the Wait's reason, such as "is started again".
 func (p *plan) withBackoff(what string, steps func()) error {
 	pause := p.t.backoff
 	if backoff().Ready(pause, p.t.Now()) {
@@ -278,7 +278,8 @@ func (p *plan) advance(field, text string, do action) {
 	}, nil)
 }
 
-// ignore returns nil if err matches absent, which is usually a "does not exist" error. Otherwise it returns err.
+// ignore returns its first argument, or nil if that error matches the second argument, which is usually a "does not
+// exist" error.
 func ignore(err error, absent error) error {
 	if errors.Is(err, absent) {
 		return nil

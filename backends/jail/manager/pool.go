@@ -76,7 +76,8 @@ type schedule struct {
 	running   bool
 }
 
-// due reports whether the worker should run in a pass. regular says whether that pass is a regular one.
+// due reports whether the worker should run in the pool's current pass over the jails. The regular argument is true for
+// the periodic pass, and false for an extra pass in between.
 func (s schedule) due(now time.Time, regular bool) bool {
 	switch {
 	case s.requested:
@@ -143,7 +144,7 @@ func (p *workerPool) release(w *worker) {
 // An edit changes a jail in response to a request. It is called with the jail's lock held.
 type edit func(context.Context, *worker) error
 
-// A pendingRun is a run that has begun.
+// A pendingRun lets a caller wait for the result of a worker's run that continues in the background.
 type pendingRun struct {
 	name   string
 	result chan drift.Result
@@ -170,7 +171,7 @@ func (r pendingRun) waitBriefly(ctx context.Context) {
 }
 
 // submit edits a jail, and then begins a run without releasing the jail's lock in between. If the edit fails, the jail
-// is not run. ctx limits only the wait for the lock, and not the edit or the run.
+// is not run. The context limits only the wait for the lock, and not the edit or the run.
 func (p *workerPool) submit(ctx context.Context, name string, change edit) (pendingRun, error) {
 	run := pendingRun{name: name, result: make(chan drift.Result, 1)}
 	edited := make(chan error, 1)
@@ -329,8 +330,8 @@ func (p *workerPool) startRun(w *worker) {
 	}
 }
 
-// untilDue returns the time until next, which is the next regular pass, or until a worker's wait ends, if that is
-// earlier.
+// untilDue returns how long the pool may sleep. The argument is the time of the next periodic pass. The sleep is
+// shorter if a worker is due before then.
 func (p *workerPool) untilDue(next time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()

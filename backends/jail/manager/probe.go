@@ -49,8 +49,8 @@ type watch struct {
 	grace atomic.Int64
 }
 
-// readiness returns why the command is not ready, or "" if it is ready. probed is false until the readiness probe has
-// had a result. The watch may be nil.
+// readiness returns why the command is not ready, or "" if it is ready. The second result is false until the readiness
+// probe has had a result. The watch may be nil.
 func (w *watch) readiness() (unready string, probed bool) {
 	if w != nil {
 		if reason := w.unready.Load(); reason != nil {
@@ -81,8 +81,9 @@ func (w *watch) hasReadinessProbeOf(record Record) bool {
 	return sameJSON(w.record.workload().ReadinessProbe(), record.workload().ReadinessProbe())
 }
 
-// update returns the watch that a jail needs after a run, or nil if the jail needs none. It returns previous if that
-// watch still applies, and otherwise stops previous and starts a new watch. previous may be nil.
+// update returns the watch that a jail needs after a run, or nil if the jail needs none. It keeps the previous watch if
+// that still applies. Otherwise it stops the previous watch, and starts a new one if needed. The previous watch may be
+// nil.
 func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch {
 	began := t.history.Alive && !t.history.Starting
 	running := began && t.rec.Phase.wantsRunning() && !t.halted()
@@ -182,8 +183,9 @@ func (p *prober) remaining(w *watch, delay time.Duration) time.Duration {
 	return min(delay, w.started.Add(delay).Sub(p.options.Now()))
 }
 
-// poll runs a probe on its schedule until ctx is done. It calls report with each result that the schedule accepts,
-// which excludes failures below the threshold, for example. healthy is the state to assume at first.
+// poll runs a probe on its schedule until ctx is done. It passes each result to the report function, unless the
+// schedule ignores the result, such as a failure below the threshold. The healthy argument is the state to assume at
+// first.
 func (p *prober) poll(ctx context.Context, w *watch, check *apijail.Probe, healthy bool, report func(error)) {
 	schedule := probe.NewSchedule(check, healthy)
 	uptime := func() time.Duration { return p.options.Now().Sub(w.started) }
@@ -252,8 +254,8 @@ func (t *target) probeGrace() time.Duration {
 	return t.Driver.CPULimitDelay
 }
 
-// graceFor returns the grace that applies to a probe, which may be nil. A TCP probe gets no grace, because the kernel
-// accepts connections even while the process is throttled.
+// graceFor returns the extra time that a probe gets beyond its timeout; see probeGrace. The probe may be nil. A TCP
+// probe gets no extra time, because the kernel accepts connections even while the process is throttled.
 func graceFor(probe *apijail.Probe, grace time.Duration) time.Duration {
 	if probe == nil || (probe.TCPSocket != nil && probe.Exec == nil) {
 		return 0
@@ -262,7 +264,7 @@ func graceFor(probe *apijail.Probe, grace time.Duration) time.Duration {
 	return grace
 }
 
-// probe runs a probe once. isolated is set for a jail that the host cannot connect to.
+// probe runs a probe once. Set the isolated argument if the host cannot connect to the jail.
 func (p *prober) probe(ctx context.Context, record Record, check *apijail.Probe, grace time.Duration, isolated bool) error {
 	timeout := seconds(cmp.Or(check.TimeoutSeconds, apijail.DefaultProbeTimeoutSeconds))
 

@@ -119,8 +119,8 @@ func (p *provisionPlan) restart() {
 	p.bringUp(false)
 }
 
-// bringUp adds the steps that set up the network and limits of an existing jail, and then start its command. created
-// says that this plan has created the jail, in which case a failure undoes the steps.
+// bringUp adds the steps that set up the network and limits of an existing jail, and then start its command. Set the
+// created argument if this plan has created the jail. A failure then undoes the steps.
 func (p *provisionPlan) bringUp(created bool) {
 	drv := p.t.Driver
 	link := p.t.link()
@@ -200,8 +200,8 @@ func (p *provisionPlan) start(isRestart bool) {
 	p.recordStarted(&started)
 }
 
-// recordStarted adds the step which records that the jail was started. The step has its own Field, so that a failure to
-// write the record does not undo the other steps and stop a running jail.
+// recordStarted adds the step which records that the jail was started. The drift engine undoes steps together if they
+// have the same Field. This step has its own Field, so a failure to write the record does not stop a running jail.
 func (p *provisionPlan) recordStarted(started *bool) {
 	p.steps = append(p.steps, drift.Step{
 		Field:  "record",

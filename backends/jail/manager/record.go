@@ -110,8 +110,8 @@ func (r Record) unhealthy(reason string) Record {
 	return r
 }
 
-// replacing returns the record of a jail that is about to be removed for its successor. existing names the successor's
-// volumes that already exist.
+// replacing returns the record of a jail that is about to be removed for its successor. The argument lists the
+// successor's volumes that already exist.
 func (r Record) replacing(existing []string) Record {
 	next := r.Next.released()
 	next.UsedVolumes = existing
@@ -137,8 +137,8 @@ func (r Record) stopped() Record {
 	return r.in(Stopped)
 }
 
-// unstarted returns a record whose new version will not start, for jailapi.NoStart. The version that is being replaced
-// is stopped.
+// unstarted implements jailapi.NoStart: it returns a copy of the record in which the new version will not start. If the
+// new version replaces an old one, the old version is stopped too.
 func unstarted(r Record) Record {
 	switch {
 	case r.Phase == Replacing:
@@ -153,9 +153,9 @@ func unstarted(r Record) Record {
 // isOutdated reports whether the current command must be stopped for a restart or for a successor.
 func (r Record) isOutdated() bool { return r.Next != nil || r.Phase == Restarting }
 
-// resumedIf returns r unchanged unless requested is set. In that case, it returns a record whose latest version will
-// run once its dependencies are met, even if the jail was stopped or has exited. If the jail has a successor, only the
-// successor is started, and not the outdated version.
+// resumedIf returns a record that makes the jail run again, even if it was stopped or has exited. The jail still waits
+// for its dependencies. If the argument is false, the record is returned unchanged. If the jail has a successor, only
+// the successor is started, and not the outdated version.
 func (r Record) resumedIf(requested bool) Record {
 	switch {
 	case !requested:
@@ -204,8 +204,8 @@ func (r Record) withSpec(j *apijail.Jail, secrets apijail.BoundSecrets) Record {
 	return r
 }
 
-// staysStopped reports whether the restart policy forbids a restart after the command has exited. exitCode is nil if
-// the exit status is unknown.
+// staysStopped reports whether the restart policy forbids a restart after the command has exited. The exit code is nil
+// if the exit status is unknown.
 func (r Record) staysStopped(exitCode *int) bool {
 	policy := r.Spec.Spec.Restart()
 	succeeded := exitCode != nil && *exitCode == 0

@@ -19,8 +19,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A release is the stored record of the latest change of an application. Releases are passed by value, and the data
-// that a release points to must never be modified.
+// A release stores what the latest deployment of an application has changed, so that the deployment can be rolled back.
+// Releases are passed by value, and the data that a release points to must never be modified.
 type release struct {
 	Application string               `json:"application"`
 	Number      int                  `json:"number"`
@@ -89,8 +89,8 @@ func (r Record) version() string {
 
 func (r release) changedJails() []string { return slices.Sorted(maps.Keys(r.Changes)) }
 
-// isOpen reports whether the application's jails may still be changed on behalf of this release, so that nothing else
-// should change them.
+// isOpen reports whether this release may still change the application's jails. Nothing else should change them during
+// that time.
 func (r release) isOpen() bool {
 	return r.State == jailapi.ReleaseRollingBack || (r.State == jailapi.ReleaseStoring && r.Automatic)
 }
@@ -117,7 +117,8 @@ func (r release) interrupted() release {
 	return r
 }
 
-// isRepeatedBy reports whether next would only bring back versions that this release was rejected for.
+// isRepeatedBy reports whether this release was rejected, and the next release would only deploy the same versions
+// again.
 func (r release) isRepeatedBy(next release) bool {
 	repeats := false
 
@@ -207,7 +208,7 @@ func (p releasePlanner) changes(ctx context.Context) (map[string]jailChange, err
 	return changes, nil
 }
 
-// update returns the change from the current version of a jail to the next. current is nil for a new jail.
+// update returns the change from the current version of a jail to the next. The current entry is nil for a new jail.
 func (p releasePlanner) update(current *entry, next Record) jailChange {
 	spec := &next.Spec.Spec
 
@@ -276,8 +277,9 @@ func (p releasePlanner) isHalfStored(last release) bool {
 	return false
 }
 
-// completing returns r merged with half, an earlier release that was only half stored. The result takes its previous
-// versions from half, so that a rollback returns to versions that have run together.
+// completing merges this release with an earlier release that was abandoned before all its documents were stored. The
+// result takes its previous versions from the earlier release, so that a rollback returns to versions that have run
+// together.
 func (r release) completing(half release) release {
 	changes := maps.Clone(half.Changes)
 
@@ -297,7 +299,7 @@ func (r release) completing(half release) release {
 
 const releaseSuffix = ".release.json"
 
-// releaseFormat is strict for the same reason as recordFormat.
+// releaseFormat returns the file format of a release. Like recordFormat, it rejects unknown fields.
 func releaseFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 64 << 20, Strict: true}
 }

@@ -22,7 +22,8 @@ const (
 )
 
 // A rollback returns an application to the versions from before its latest release. Each previous version is admitted
-// like any other update, so a site gets a surge replica. Every step can be repeated, so a new agent simply starts over.
+// like any other update, so a temporary surge replica serves a web site while its jail is replaced. Every step can be
+// repeated, so a new agent simply starts over.
 type rollback struct {
 	manager *Manager
 	release release
@@ -110,7 +111,8 @@ func (r rollback) restore(ctx context.Context, name string) (isRestoring bool, e
 	return !change.IsJob, err
 }
 
-// portHolders returns the IDs of the other changed jails that publish a port of a previous version.
+// portHolders returns the IDs of the other jails in the release that now publish a port which the given previous
+// version needs.
 func (r rollback) portHolders(previous *Record) (ids []string) {
 	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(previous.Spec.Spec.Ports, port.Conflicts) }
 
@@ -125,7 +127,7 @@ func (r rollback) portHolders(previous *Record) (ids []string) {
 	return ids
 }
 
-// admit is the edit that makes the previous version of a jail its latest version again.
+// admit makes the previous version of a jail its latest version again. It runs with the jail's lock held.
 func (r rollback) admit(ctx context.Context, w *worker, change jailChange) error {
 	previous := change.Previous
 	current, err := w.record()
@@ -167,7 +169,8 @@ func (r rollback) admit(ctx context.Context, w *worker, change jailChange) error
 	return err
 }
 
-// withLatest returns the record after a change of its successor, or of the record itself if it has none.
+// withLatest applies a change to the record's successor, and returns the updated record. If there is no successor, it
+// applies the change to the record itself.
 func (r Record) withLatest(change func(Record) Record) Record {
 	if r.Next == nil {
 		return change(r)

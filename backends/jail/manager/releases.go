@@ -28,9 +28,9 @@ type IngressStore interface {
 	Restore(ctx context.Context, application string, docs []*apijail.Ingress) error
 }
 
-// Releases makes each change of an application succeed or fail as a whole. It keeps one record for each application,
-// with the versions that the latest release has replaced, and returns to those versions if the release fails or an
-// operator asks for it. It is safe for concurrent use.
+// Releases makes each change of an application succeed or fail as a whole. It stores the versions that each
+// application's latest release has replaced. It returns to those versions if the release fails, or if an operator asks
+// for a rollback. It is safe for concurrent use.
 //
 // A client calls Begin, stores the documents as usual, and calls Complete.
 type Releases struct {
@@ -81,8 +81,9 @@ func (r *registry) membersOf(application string) map[string]*entry {
 	return members
 }
 
-// Begin starts a release by recording what a set is about to change. It returns the zero value if the set changes
-// nothing, or if the application is new. Unless retry is set, it refuses to repeat a release that was rolled back.
+// Begin starts a release by recording what a set of documents is about to change. It returns the zero value if the set
+// changes nothing, or if the application is new. Unless retry is set, it refuses to repeat a release that was rolled
+// back.
 func (r *Releases) Begin(ctx context.Context, application string, set *jailapi.Set, retry bool) (none jailapi.Release, err error) {
 	planner := releasePlanner{set: set, dryRun: r.manager.DryRun(set), members: r.manager.registry.membersOf(application)}
 	next := release{Application: application, State: jailapi.ReleaseStoring, Automatic: planner.isAutomatic()}
@@ -196,8 +197,9 @@ func (r *Releases) Get(application string) (jailapi.Release, error) {
 	return found.status(), err
 }
 
-// CheckIdle returns an error while an automatic release is being stored, or any release is being rolled back. No other
-// command should change the application meanwhile.
+// CheckIdle returns an error while a release of the application is being rolled back. It also does so while a client is
+// storing the documents of a release that rolls back automatically on failure. No other command should change the
+// application meanwhile.
 func (r *Releases) CheckIdle(application string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -209,8 +211,8 @@ func (r *Releases) CheckIdle(application string) error {
 	return nil
 }
 
-// Enter admits a request that belongs to a release, unless that release has been rolled back or replaced. A rollback
-// waits until leave is called, so it cannot overlook what the request stores.
+// Enter must be called before a request stores a document as part of a release. It fails if that release has been
+// rolled back or replaced. A rollback waits until the returned function is called, so it cannot overlook the document.
 func (r *Releases) Enter(application string, number int) (leave func(), err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -249,7 +251,8 @@ func (r *Releases) Complete(ctx context.Context, application string) (jailapi.Re
 	return last.status(), err
 }
 
-// Abandon records that the client of a release is gone. An automatic release that is not complete is rolled back.
+// Abandon records that the client of a release is gone. If the client has not called Complete and the release has
+// automatic rollback, the release is rolled back.
 func (r *Releases) Abandon(ctx context.Context, application string, number int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -260,9 +263,9 @@ func (r *Releases) Abandon(ctx context.Context, application string, number int) 
 	}
 }
 
-// RollBack begins to return an application to its previous release. wanted has the reason for the rollback, and is
-// empty if an operator has asked for it. An operator's rollback is refused if a previous image is missing, or if all
-// updated jails have data.
+// RollBack begins to return an application to its previous release. The wanted argument gives the reason for the
+// rollback, and is empty if an operator has asked for it. An operator's rollback is refused if a previous image is
+// missing. It is also refused if all updated jails keep data, because such jails are not rolled back.
 func (r *Releases) RollBack(ctx context.Context, application string, wanted jailapi.Rollback) (none jailapi.Release, err error) {
 	failure := wanted.Failure
 
@@ -303,8 +306,8 @@ func (r *Releases) RollBack(ctx context.Context, application string, wanted jail
 	return next.status(), r.save(ctx, next)
 }
 
-// checkReversible returns an error if a rollback would lack an image, or would restore nothing because all updated
-// jails have data.
+// checkReversible returns an error if a rollback would lack an image, or would restore nothing. A rollback skips the
+// jails that keep data, so it restores nothing if all updated jails do.
 func (r release) checkReversible(datasets map[string]driver.Dataset, pool string) error {
 	restoresAJail := false
 
@@ -340,8 +343,8 @@ func (r *Releases) guards(j *apijail.Jail) bool {
 	return last.State == jailapi.ReleaseStoring && last.Automatic && last.Changes[j.Metadata.Name].Automatic
 }
 
-// noteFailure begins to roll back the release that introduced a failed version, if that release and the jail's change
-// are automatic.
+// noteFailure begins to roll back the release that introduced a failed version, if automatic rollback applies to both
+// the release and this jail.
 func (r *Releases) noteFailure(ctx context.Context, failed Record, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -439,7 +442,8 @@ func (r *Releases) finish(ctx context.Context, last release, result rollbackResu
 	r.manager.options.Done(drift.Result{Target: "application/" + last.Application, Steps: []drift.Outcome{step}, Err: err})
 }
 
-// forgetDeleted removes the releases of applications that have no jail left, because a release holds old secrets.
+// forgetDeleted removes the releases of applications that have no jail left, so that the old Secret values in those
+// releases do not remain on disk.
 func (r *Releases) forgetDeleted() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

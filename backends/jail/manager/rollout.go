@@ -15,7 +15,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A Rollout is the stored state of an update with spec.update. It exists until the new version's soak period is over.
+// A Rollout is the stored state of an update with spec.update. It exists until the end of the soak period, during which
+// the new version is still watched for failures.
 type Rollout struct {
 	// Previous is the last version that worked. It is nil if a failure cannot be rolled back.
 	Previous *Record `json:"previous,omitempty"`
@@ -49,7 +50,7 @@ func (r *Rollout) validate(record Record) error {
 // hasFailed reports whether the version has failed and is still in place. The Rollout may be nil.
 func (r *Rollout) hasFailed() bool { return r != nil && r.Failed }
 
-// previous returns Previous. The Rollout may be nil.
+// previous returns the version to roll back to, or nil. The Rollout may be nil.
 func (r *Rollout) previous() *Record {
 	if r == nil {
 		return nil
@@ -101,13 +102,13 @@ func (e *entry) lastGoodVersion() *Record {
 	}
 }
 
-// dataPreventsRollback reports whether next may write data that previous does not understand.
+// dataPreventsRollback reports whether the new version may write data that the previous version does not understand.
 func dataPreventsRollback(previous, next *apijail.Spec) bool {
 	return previous.IsStateful() && next.IsStateful() && !next.Update.SharesVolumes()
 }
 
 // rolloutFor returns the Rollout for a new jail or a successor. It returns nil if nothing depends on whether the new
-// version passes. isInRelease says that the result of a release depends on it.
+// version passes. Set isInRelease if a failure of the new version would roll back the application's release.
 func (e *entry) rolloutFor(next Record, isInRelease bool) *Rollout {
 	spec := &next.Spec.Spec
 
@@ -140,7 +141,8 @@ type verdict struct {
 
 func (v verdict) isDue() bool { return v != verdict{} }
 
-// evaluateUpdate returns what the last observation means for the Rollout.
+// evaluateUpdate decides from the last observation of the jail whether the new version has passed or failed, and
+// returns the change to record in the Rollout.
 func (t *target) evaluateUpdate() verdict {
 	rollout := t.rec.Rollout
 	isStopped := t.rec.Phase == Stopped || t.run.shutdown || t.run.evicted
@@ -186,7 +188,8 @@ func (t *target) hasPassed() bool {
 	return t.history.Alive && !t.currentWatch().monitor.isPending(t.history.observed)
 }
 
-// startFailure returns why the new version is not running. It returns "" if the version runs, or gets another attempt.
+// startFailure returns why the new version is not running. It returns "" if the version is running, or if the agent
+// will try to start it again.
 func (t *target) startFailure() string {
 	h := &t.history
 	hasEnded := exited(h.Running) && t.stopping.signalled.IsZero() && t.rec.Phase != Creating
@@ -293,7 +296,8 @@ func (p rolloutPlan) carryOut(v verdict) {
 // rolledBack is the prefix of the FailedUpdate of a jail that runs its previous version.
 const rolledBack = "the update was rolled back: "
 
-// fail adds the step that returns to the previous version, or else records that the failed version stays.
+// fail adds the step that handles a failed update. If the Rollout has a previous version, the step rolls back to that
+// version. Otherwise the failed version stays in place, and the step only records the failure.
 func (p rolloutPlan) fail(reason string) {
 	t := p.t
 	reason = document.Printable(reason)
@@ -359,8 +363,9 @@ func (p rolloutPlan) previous() Record {
 	return previous.keepingItsSecrets(t.workers.secrets)
 }
 
-// keepingItsSecrets returns a record that will keep its own values of its Secrets. It marks the currently stored values
-// as failed, because those values came with an update that was rolled back.
+// keepingItsSecrets prepares the record of a previous version for a rollback. If the host's Secrets now have other
+// values than the record, those values came with the failed update. They are marked as failed, so that the jail does
+// not get them again automatically.
 func (r Record) keepingItsSecrets(secrets *secret.Store) Record {
 	stored, err := secret.Bind(&r.Spec.Spec, secrets.Lookup)
 	if err == nil && !sameJSON(stored, r.Secrets) {
@@ -370,8 +375,8 @@ func (r Record) keepingItsSecrets(secrets *secret.Store) Record {
 	return r
 }
 
-// FailedOutput returns the last lines written by the failed version that a jail's status reports in FailedUpdate. Like
-// the jail's log, these lines may contain secrets.
+// FailedOutput returns the last lines of output from a jail's failed update. This is the update that the jail's status
+// reports in FailedUpdate. Like the jail's log, these lines may contain secrets.
 func (m *Manager) FailedOutput(name string) string {
 	current, _ := m.registry.get(name)
 

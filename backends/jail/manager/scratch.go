@@ -67,7 +67,7 @@ type scratchRunner struct {
 	NamePrefix string
 }
 
-// CheckProbe fails if a jail's readiness probe could not tell whether a copy of the jail works. probe may be nil.
+// CheckProbe fails if a jail's readiness probe could not tell whether a copy of the jail works. The probe may be nil.
 func (r scratchRunner) CheckProbe(jail string, probe *apijail.Probe) error {
 	switch {
 	case probe == nil:
@@ -80,8 +80,8 @@ func (r scratchRunner) CheckProbe(jail string, probe *apijail.Probe) error {
 	return nil
 }
 
-// CreateVolume creates the dataset that takes the place of the dataset original in a copy, and calls fill to populate
-// it.
+// CreateVolume creates a dataset for a temporary copy of a jail, as a stand-in for the original dataset. It calls the
+// fill function to write the content.
 func (r scratchRunner) CreateVolume(ctx context.Context, dataset, original string, fill func(dir string) error) error {
 	if r.Driver.CreateCopy == nil {
 		return r.Driver.Datasets.Create(ctx, dataset, 0, fill)
@@ -124,7 +124,8 @@ func (r scratchRunner) Stop(ctx context.Context, j *apijail.Jail) error {
 	})
 }
 
-// Remove removes all jails, roots and volumes whose names begin with prefix. It skips a dataset that is still held.
+// Remove removes all jails, roots and volumes whose names begin with prefix. It skips a dataset that cannot be
+// destroyed yet because something still holds it.
 func (r scratchRunner) Remove(ctx context.Context, prefix string) error {
 	datasets, err := r.Driver.Datasets.List(ctx)
 

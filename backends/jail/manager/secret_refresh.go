@@ -15,8 +15,9 @@ import (
 // long, because the client may have to wait for other updates first.
 const documentTimeout = 10 * time.Minute
 
-// expectDocument makes new values of Secrets wait for a jail's next document, so that the values and the document are
-// tried in one trial. A trial of the values alone would keep the document from being admitted.
+// expectDocument announces that a jail is about to get a new document. Until the document arrives, the jail does not
+// get new values of its Secrets, so that one update trial covers both changes. Otherwise the values would begin a trial
+// of their own, and the document would be refused during that trial.
 func (p *workerPool) expectDocument(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -33,8 +34,8 @@ func (w *worker) expectsDocument() bool {
 }
 
 // refreshSecrets admits the jail's specs again if the values of their Secrets have changed. In a cluster, the control
-// plane assigns the jail again instead. requested is true when an operator applies a Secret, and false in a regular
-// run.
+// plane assigns the jail again instead. The requested argument is true when an operator applies a Secret, and false in
+// the worker's periodic runs.
 func (w *worker) refreshSecrets(ctx context.Context, requested bool) error {
 	if w.target == nil || w.target.tearsDown() || w.target.rec.Trial.isUnderWay() {
 		return nil
@@ -95,8 +96,8 @@ func (r Record) isSettledOn(bound apijail.BoundSecrets) bool {
 	return sameJSON(r.Secrets, bound) && r.FailedSecrets == nil
 }
 
-// triesNewSecrets reports whether the trial of this record includes new values of Secrets that the previous version
-// uses too. After a rollback, refreshSecrets would give those values to the previous version.
+// triesNewSecrets reports whether this record's update trial tries new values for a Secret that the previous version
+// also uses. After a rollback, refreshSecrets would give those values to the previous version.
 func (r Record) triesNewSecrets() bool {
 	references := func(r *Record) []apijail.SecretKeyRef {
 		spec := &r.Spec.Spec

@@ -42,7 +42,8 @@ func (s *Secrets) ingressesOf(name string) (ids []string) {
 
 // Apply stores a valid Secret, and begins to update the jails that use it. If one of those jails could not run with the
 // Secret, Apply stores nothing and returns ErrBusy. If admission rejects a jail's new values, the Secret remains
-// stored, and the error names that jail. For replacing, see [jailapi.Replacing].
+// stored, and the error names that jail. The replacing argument lists the objects that are about to get a new document;
+// see [jailapi.Replacing].
 func (s *Secrets) Apply(
 	ctx context.Context, doc *apijail.Secret, replacing ...string,
 ) (change jailapi.SecretChange, err error) {

@@ -61,8 +61,8 @@ func (m *Manager) StatusOf(name string) (status jailapi.JailStatus, exists bool)
 	return m.statusOf(&s), true
 }
 
-// statusOf returns the current status of an entry, including the part that depends on other jails: an update is not
-// over until its surge replica is gone.
+// statusOf returns the current status of an entry, and also takes the jail's surge replica into account. An update is
+// reported as in progress until that replica is gone.
 func (m *Manager) statusOf(e *entry) jailapi.JailStatus {
 	status := e.statusAt(m.options.Now(), m.since, m.workers.isShuttingDown())
 
@@ -74,8 +74,8 @@ func (m *Manager) statusOf(e *entry) jailapi.JailStatus {
 	return status
 }
 
-// statusAt returns the status at the time now. It adds what can change between two runs, such as the remaining backoff
-// and the result of the readiness probe.
+// statusAt returns the jail's status at the given time. It adds what can change between two runs, such as the remaining
+// backoff and the result of the readiness probe.
 func (e *entry) statusAt(now, agentStarted time.Time, shuttingDown bool) jailapi.JailStatus {
 	status := e.status
 	status.ObservedSince = agentStarted

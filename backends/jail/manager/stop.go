@@ -12,7 +12,7 @@ import (
 // stopField is the drift.Step.Field of all steps that stop a jail.
 const stopField = "stop"
 
-// stop plans the graceful stop of the command, and is called in each run until it reports done. It first adds a step
+// stop plans the graceful stop of the jail's command. Call it in each run until it returns true. It first adds a step
 // that sends the stop signal. It then returns a Wait until the command has exited or the grace period is over. Waiting
 // between runs lets the worker serve requests for the jail in the meantime.
 func (p *plan) stop() (done bool, err error) {

@@ -230,7 +230,8 @@ func (s *Store) forgetRetired(root string) error {
 // retired returns the roots that have a mark, even if the mark is unreadable.
 func (s *Store) retired() ([]string, error) { return s.list(retiredSuffix) }
 
-// freeInstance returns the lowest Record.Instance for a jail whose root name is not taken by a retired root.
+// freeInstance returns the lowest Record.Instance that a new jail can use. The instance is part of the root's name, so
+// freeInstance skips the instances whose old roots have yet to be destroyed.
 func (s *Store) freeInstance(name string) (instance int, err error) {
 	retired, err := s.retired()
 	for slices.Contains(retired, rootName(name, instance)) {

@@ -15,7 +15,7 @@ import (
 )
 
 // checkSuccessor returns an error if the root of a jail must not be destroyed for a successor, because the successor
-// could not start or because data would be lost. datasets is the listing of the host's datasets.
+// could not start or because data would be lost. The map must contain the host's datasets.
 func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets map[string]driver.Dataset) error {
 	if _, hasRoot := datasets[rootDataset(o.Pool, old.rootName())]; !hasRoot {
 		return nil
@@ -29,7 +29,7 @@ func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets
 	return o.checkImageVolumes(ctx, old, next, newVolumes(next, o.existingVolumes(next, datasets)))
 }
 
-// existingVolumes returns the names of a record's managed volumes that exist in datasets.
+// existingVolumes returns the names of a record's managed volumes that are among the given datasets.
 func (o *Options) existingVolumes(r Record, datasets map[string]driver.Dataset) []string {
 	return slices.DeleteFunc(r.managedVolumes(), func(name string) bool {
 		_, exists := datasets[volume.Dataset(o.Pool, name)]
@@ -55,9 +55,9 @@ func (o *Options) checkImage(r Record) error {
 	return ignore(o.readImage(r, r.workload().CheckImage), driver.ErrNotFound)
 }
 
-// checkImageVolumes fails if replacing a jail would lose data that the jail has written to a VOLUME of its image where
-// no volume is mounted. The replacement is allowed if the successor mounts a tmpfs at that path, or one of the
-// receivers, which are the new volumes that will get the data.
+// checkImageVolumes fails if replacing a jail would lose data. Data is at risk if the jail has written it to a VOLUME
+// of its image where no volume is mounted. The replacement is still allowed if the successor mounts a tmpfs at that
+// path, or a new volume that will get the data. The receivers argument lists those new volumes.
 func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, receivers []apijail.Volume) error {
 	// Do not refuse a stateless replica. The control plane would only move the replica, and blame this node.
 	if next.isStatelessReplica() {
@@ -88,8 +88,8 @@ func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, recei
 	return nil
 }
 
-// findWritten returns a file below dir that a jail has written to its root, or "". It skips the
-// directories in except.
+// findWritten returns a file below dir that a jail has written to its root, or "". The except argument lists
+// directories to skip.
 func (o *Options) findWritten(ctx context.Context, r Record, dir string, except []string) (string, error) {
 	dataset := rootDataset(o.Pool, r.rootName())
 	skip := slices.Concat(r.Spec.Spec.MountPaths(), except)
@@ -192,8 +192,8 @@ func (t *target) moveImageVolumes(ctx context.Context) error {
 	return errors.Join(err, t.save(ctx, t.rec.in(phase)))
 }
 
-// seedVolume creates a volume of the successor as a copy of the old root's directory at the same path. It does nothing
-// unless the volume overlaps a VOLUME of the image, and the jail has written data there.
+// seedVolume creates a volume of the successor as a copy of the old root's directory at the same path. It only does so
+// if the volume overlaps a VOLUME of the image to which the jail has written data.
 func (t *target) seedVolume(ctx context.Context, v apijail.Volume) error {
 	overlaps := slices.ContainsFunc(imageVolumes(t.rec, *t.rec.Next), func(dir string) bool {
 		return rootfs.Within(dir, v.MountPath) || rootfs.Within(v.MountPath, dir)

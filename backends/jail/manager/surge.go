@@ -146,8 +146,8 @@ func (e *entry) canServe() bool {
 	return hasPassed && mayBeRunning && e.record.Phase != Deleting
 }
 
-// yieldsTo reports whether a jail's requests go to its surge replica. The answer follows from the records and the
-// probes alone, so a restarted agent arrives at a working backend without any further state.
+// yieldsTo reports whether a jail's requests go to its surge replica. The answer depends only on the records and the
+// probes. A restarted agent therefore finds a working backend without any other stored state.
 func (e *entry) yieldsTo(surge *entry) bool {
 	record := e.record
 
@@ -255,7 +255,8 @@ func isInterruption(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, task.ErrStopped)
 }
 
-// advance takes the next step for a jail whose successor waits for nothing but a surge replica.
+// advance takes the next step in the update of a jail. Call it once the surge replica is the only thing that the jail's
+// successor still waits for.
 func (c *surgeController) advance(ctx context.Context, e *entry) error {
 	record := e.record
 	surge, exists := c.registry.surgeOf(record.name())
@@ -298,8 +299,8 @@ func (c *surgeController) isDrained(record Record) bool {
 	return c.options.Traffic.IsDrained(record.name(), addressingOf(&record).Address.Addr(), graceOf(record))
 }
 
-// isOverdue reports whether a jail should have been drained by now. Time during which no agent was running is not
-// counted.
+// isOverdue reports whether it has taken too long to move a jail's requests to its surge replica. Time during which no
+// agent was running is not counted.
 func (c *surgeController) isOverdue(record, surge Record) bool {
 	now := c.options.Now()
 
@@ -321,7 +322,8 @@ func (c *surgeController) edit(ctx context.Context, name string, change edit) er
 	return err
 }
 
-// editSuccessor stores change(record), unless the jail's successor has changed since the record seen was read.
+// editSuccessor applies a change to the jail's record, and stores the result. The seen argument is the record that the
+// caller has read earlier. If the jail's successor has changed since then, nothing is stored.
 func (c *surgeController) editSuccessor(ctx context.Context, seen Record, change func(Record) Record) error {
 	return c.edit(ctx, seen.name(), func(ctx context.Context, w *worker) error {
 		if w.target == nil || w.target.rec.Next != seen.Next {
@@ -378,7 +380,7 @@ func (c *surgeController) reject(ctx context.Context, seen Record, reason, outpu
 	})
 }
 
-// removeIfUnused deletes a surge replica that no successor waits for, once the replica has been drained.
+// removeIfUnused deletes a surge replica that no successor waits for, once the replica no longer serves any requests.
 func (c *surgeController) removeIfUnused(ctx context.Context, surge *entry) error {
 	original, _ := c.registry.get(surge.record.standsInFor())
 

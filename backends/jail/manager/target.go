@@ -125,8 +125,9 @@ func (t *target) lastLines() string {
 	return t.LastLines(driver.JailName(t.name()))
 }
 
-// ran records the result of a run, and returns the error to report. Where the engine only says that the jail still
-// differs, ran returns a Wait if the change continues in the next run, or the exit status if the command has exited.
+// ran records the result of a run, and returns the error to report. If all steps have succeeded but the jail still
+// differs from its record, the drift engine's error gives no reason. In that case, ran returns a Wait if the change
+// continues in the next run, or the exit status if the command has exited.
 func (t *target) ran(r drift.Result) error {
 	// If the jail still differs after all steps have succeeded, the engine reports that as an error.
 	waiting := errors.As(r.Err, new(*drift.Wait))

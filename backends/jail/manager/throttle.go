@@ -18,7 +18,7 @@ type throttle chan struct{}
 
 func newThrottle() throttle { return make(throttle, throttleSlots) }
 
-// enter waits for a slot, or until ctx is done. Call release at the end of the run.
+// enter waits for a slot, or until ctx is done. Call the returned function at the end of the run.
 func (t throttle) enter(ctx context.Context) (release func()) {
 	select {
 	case t <- struct{}{}:

@@ -99,16 +99,16 @@ func (r Record) withPrevious() []Record {
 	return append(r.withNext(), *r.Trial.Previous)
 }
 
-// asksForTrial reports whether an update from old to this record gets a trial, provided that the update restarts the
-// command. There is no trial if old is a job, or has never used its volumes, because such a version is not worth
-// returning to.
+// asksForTrial reports whether an update from the old record to this one gets a trial. It assumes that the update
+// restarts the command. There is no trial if the old version is a job, or has never used its volumes, because such a
+// version is not worth returning to.
 func (r Record) asksForTrial(old Record) bool {
 	isService := old.Spec.Spec.Restart() == apijail.Always
 
 	return r.Spec.Spec.UpdateTrial != nil && isService && len(old.UsedVolumes) > 0
 }
 
-// trialAfter returns the trial for an update from old to this record, or nil if the update needs no trial.
+// trialAfter returns the trial for an update from the old record to this one, or nil if the update needs no trial.
 func (r Record) trialAfter(old Record, newRoot bool) *Trial {
 	switch {
 	case !r.asksForTrial(old), old.Trial.is(Reverting):
@@ -181,7 +181,7 @@ func deleting(r Record) Record {
 // revertsForDeletion reports whether data has to be restored before the jail is deleted.
 func revertsForDeletion(r Record) bool { return r.Phase == Deleting && r.Trial != nil }
 
-// afterRestore returns the record to store once the data of a failed trial has been restored. message becomes the
+// afterRestore returns the record to store once the data of a failed trial has been restored. The message becomes the
 // record's FailedUpdate.
 func afterRestore(r Record, message string) Record {
 	if r.Phase == Deleting {
@@ -239,8 +239,8 @@ func reverted(r Record, message string) Record {
 	return previous.in(Restarting)
 }
 
-// hasTried reports whether j is a control plane's assignment that this jail has already tried and rolled back. An agent
-// receives that assignment again each time it starts, and must not repeat the update.
+// hasTried reports whether the control plane has assigned a spec that this jail has already tried and rolled back. An
+// agent receives that assignment again each time it starts, and must not repeat the update.
 func (r Record) hasTried(j *apijail.Jail) bool {
 	generation := j.Metadata.Labels[clusterapi.GenerationLabel]
 	isAssigned := !r.isStandalone() && generation == r.Spec.Metadata.Labels[clusterapi.GenerationLabel]

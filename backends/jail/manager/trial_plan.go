@@ -89,7 +89,7 @@ func (p trialPlan) prepare() error {
 }
 
 // probe starts the new version once, and waits until it has passed or failed. It repairs no drift, because a repair
-// could end the jail's quarantine.
+// could let traffic reach the jail before the version has passed.
 func (p trialPlan) probe() error {
 	t := p.t
 
@@ -266,8 +266,8 @@ type backgroundCopy struct {
 	err      error
 }
 
-// awaitCopy runs work as a backgroundCopy. The first call adds the step that starts the copy. Later calls return a Wait
-// until the copy has ended, and then report done. The result is in t.copying.
+// awaitCopy runs the given function as a backgroundCopy. The first call adds the step that starts the copy. Later calls
+// return a Wait until the copy has ended, and true after that. The copy's result is then in the target's copying field.
 func (p trialPlan) awaitCopy(text string, work func(context.Context) (snapshot string, err error)) (done bool, err error) {
 	t := p.t
 

@@ -124,8 +124,8 @@ func (r Record) sensitiveValues() (values []string) {
 	return values
 }
 
-// admitVolume asks the volume.Admission whether the jail may use a volume. During a comparison, which has no workers,
-// it only checks that the volume has not been lost, because the full check would access the backup repository.
+// admitVolume asks the volume.Admission whether the jail may use a volume. When it runs for Manager.Compare, it only
+// checks that the volume has not been lost. The full check would access the backup repository.
 func (p *plan) admitVolume(ctx context.Context, r Record, v apijail.Volume, exists bool) error {
 	switch {
 	case !v.IsManaged():
@@ -157,7 +157,8 @@ func (p *plan) admitVolumes(ctx context.Context) (err error) {
 }
 
 // admitNextVolumes checks the successor's volumes before a running command is stopped for the successor. It skips
-// existing volumes that the current version has not used, because only the successor could load those.
+// existing volumes that the current version has not used, because only the successor could restore a pending backup
+// into them.
 func (p *plan) admitNextVolumes(ctx context.Context, datasets map[string]driver.Dataset) (err error) {
 	t := p.t
 
@@ -197,7 +198,8 @@ func (u volumeUsers) Reserve(name string, check func() error) (release func(), e
 	return u.admission.lockVolume(name, check)
 }
 
-// Hold implements volume.Jails. It locks the workers of the jails, and suspends their probes, until capture returns.
+// Hold implements volume.Jails. It locks the workers of the jails, and suspends their probes, until the capture
+// function returns.
 func (u volumeUsers) Hold(
 	ctx context.Context, jails, volumes []string, capture func([]string) error,
 ) (running bool, err error) {

@@ -113,8 +113,8 @@ func (t *target) dns() (dnsconfig.DNS, error) {
 	}
 }
 
-// Command returns the user, environment and working directory of a jail's command, so that argv can be run in the same
-// way. If argv is empty, it returns the declared command itself.
+// Command returns the user, environment and working directory of a jail's command, so that another command line can be
+// run in the same way. If the given command line is empty, it returns the declared command itself.
 func (m *Manager) Command(name string, argv []string) (c driver.Command) {
 	if current, _ := m.registry.get(name); current.record.Spec != nil {
 		c = current.record.workload().DeclaredCommand()

@@ -40,8 +40,8 @@ func (b Ballast) Fill(ctx context.Context) error {
 	return nil
 }
 
-// Use calls write. As long as write fails because the disk is full, Use deletes one ballast file and calls write again.
-// It returns the result of the last call.
+// Use calls the given function. Each time the function fails because the disk is full, Use deletes one ballast file and
+// calls the function again. It returns the result of the last call.
 func (b Ballast) Use(write func() error) error {
 	err := write()
 

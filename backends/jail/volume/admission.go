@@ -90,16 +90,16 @@ func (a *Admission) Admit(ctx context.Context, use Use) error {
 	return cmp.Or(a.backups.backgroundJobs.result(use.DeclaredBackup, activity, load), ErrPreparing.Withf("%s", activity))
 }
 
-// checkOwner verifies that the jail and the volume have the same owner. The jail was already checked when it was
-// applied, but that check is skipped if the host does not respond, and two jails that are applied at the same moment
-// can both pass it.
+// checkOwner verifies that the jail and the volume have the same owner, which is the host or the cluster. The same
+// check ran when the jail was applied, but that is not enough. The earlier check is skipped if the host does not
+// respond, and two jails that are applied at the same moment can both pass it.
 func (a *Admission) checkOwner(ctx context.Context, use Use) error {
 	return a.store.checkOwner(ctx, cmp.Or(use.Owner, jailapi.HostOwner), []string{use.Volume})
 }
 
 // ask checks in the background whether the repository has backups of a new volume. It returns an error until the
-// repository has answered that there are none. flags is appended to the keel volume promote command that the error
-// suggests.
+// repository has answered that there are none. The error suggests a keel volume promote command, with the given flags
+// appended.
 func (a *Admission) ask(declared DeclaredBackup, flags string) error {
 	check := func(ctx context.Context) error { return a.backups.checkNone(ctx, declared) }
 
@@ -171,8 +171,9 @@ func hasFiles(dir string) bool {
 	return err == nil && !isBlank
 }
 
-// Create creates a volume like driver.Datasets.Create, provided that [Admission.AdmitNew] allows it. If use has a
-// HostPath, Create adopts that directory with its present content instead, and does not call fill.
+// Create creates a volume like driver.Datasets.Create, provided that [Admission.AdmitNew] allows it. If the volume has
+// a HostPath, Create instead turns that directory into the volume. It then keeps the directory's content, and does not
+// call the fill function.
 func (a *Admission) Create(ctx context.Context, use Use, quota int64, fill func(dir string) error) error {
 	claim, err := a.guard.acquire(ctx, creating(), use.Volume)
 	if err != nil {
@@ -205,8 +206,8 @@ func (a *Admission) Create(ctx context.Context, use Use, quota int64, fill func(
 	return err
 }
 
-// Seed calls fill for a volume that was imported from an empty archive, so that it starts like a volume that Create has
-// made. It does so at most once, and not if the volume has got any files since.
+// Seed gives initial content to a volume that was imported from an empty archive. It calls the fill function, as Create
+// does for a new volume. It does so at most once, and only if the volume is still empty.
 func (a *Admission) Seed(ctx context.Context, volume string, fill func(dir string) error) error {
 	if current, err := a.store.metadata.Get(volume); err != nil || !current.Unseeded {
 		return err

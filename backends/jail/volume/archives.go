@@ -19,8 +19,8 @@ type Archives struct {
 	named     *Snapshots
 }
 
-// Export writes a volume as a tar archive. It reads the snapshot name, or takes a temporary snapshot if name is empty.
-// After an error, the archive is empty or incomplete.
+// Export writes a volume as a tar archive. It reads the named snapshot. If the name is empty, it takes a temporary
+// snapshot. After an error, the archive is empty or incomplete.
 func (a *Archives) Export(ctx context.Context, volume, name string, maxPause time.Duration, to io.Writer) error {
 	var err error
 	if name == "" {
@@ -68,9 +68,9 @@ func (a *Archives) exportInPlace(ctx context.Context, claim *volumeClaim, maxPau
 	})
 }
 
-// Import creates a volume from a tar archive. If the volume exists, Import returns driver.ErrExists, unless replace is
-// set. With replace, it replaces the content like [Snapshots.Restore]. Nothing changes until the whole archive has been
-// extracted. Import may also return volumefs.ErrBadArchive and driver.ErrNoSpace.
+// Import creates a volume from a tar archive. If the volume exists, Import returns driver.ErrExists, unless the replace
+// argument is set. In that case, it replaces the content like [Snapshots.Restore]. Nothing changes until the whole
+// archive has been extracted. Import may also return volumefs.ErrBadArchive and driver.ErrNoSpace.
 func (a *Archives) Import(ctx context.Context, volume string, replace bool, from io.Reader) (jailapi.Restored, error) {
 	restored := jailapi.Restored{Volumes: []string{volume}}
 

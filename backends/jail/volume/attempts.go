@@ -32,8 +32,9 @@ var errRetention = errors.New("the backup is complete, but older ones were not r
 // holds the volume.
 var errPostponed = errors.New("the backup was postponed")
 
-// reported returns the error to show to the user. If other work has only postponed the attempt, reported returns nil
-// until the pause between retries has grown to maxBackupRetry.
+// reported returns the error to show to the user. Some attempts fail only because the repository or the volume is busy,
+// for example with another upload. Such a failure is hidden at first, so the result is nil. The pause between retries
+// grows, and the failure is shown once that pause has reached maxBackupRetry.
 func (f backupFailure) reported() error {
 	isPostponed := errors.Is(f.err, errUploading) || errors.Is(f.err, errPostponed) || errors.Is(f.err, restic.ErrLocked)
 	if isPostponed && f.pause < maxBackupRetry {

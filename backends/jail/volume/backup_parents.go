@@ -20,9 +20,9 @@ type backupParent struct {
 	index      *volumefs.Index
 }
 
-// take returns the ID of the volume's last backup, if restic can safely use it as the parent for the snapshot that
-// index describes. Otherwise it returns "". take also forgets the parent, so that a bad parent cannot make the next
-// backup fail too.
+// take returns the ID of the volume's last backup, for restic to use as the parent of the next backup. It returns "" if
+// that is not safe, for example if the new snapshot's index shows a change that restic would miss. It also forgets the
+// parent, so that a bad parent cannot make a second backup fail.
 func (p *backupParents) take(volume, repository string, index *volumefs.Index) string {
 	parent := p.forget(volume)
 

@@ -157,15 +157,16 @@ func (b *backupScheduler) due() map[jailID][]backupPlan {
 	return byJail
 }
 
-// A backupJob is a backup or a retention for the scheduler to run. The backup slots of its plans must be claimed first.
-// The result appears in the backup status of each volume.
+// A backupJob is one task of the scheduler: either a backup, or the removal of expired backups. The backup slots of its
+// volumes must be claimed before it runs; see backupSlot. The result appears in the backup status of each volume.
 type backupJob struct {
 	plans   []backupPlan
 	perform func(context.Context)
 }
 
-// jobs returns the jobs that should begin now. A failed retention is retried on its own, rather than after the next
-// backup. At that time it would again run into the lock of another host with the same schedule.
+// jobs returns the jobs that should begin now. If the removal of expired backups has failed, it is retried as a
+// separate job. Waiting for the next backup would not help: another host with the same schedule would hold the
+// repository's lock again at that time.
 func (b *backupScheduler) jobs(ctx context.Context) (jobs []backupJob) {
 	b.store.savePlans(ctx)
 

@@ -199,7 +199,8 @@ func (r *backupRun) prepare(ctx context.Context, u *upload, datasets map[string]
 }
 
 // date gives all backups of the run the same time, and records them in each volume's history as backups of this copy.
-// If the history cannot be saved, as on a full disk, the backup gets no writer, and the retention never removes it.
+// If the history cannot be saved, as on a full disk, the backup is not attributed to this copy, so the retention never
+// removes it.
 func (r *backupRun) date(ctx context.Context) {
 	r.taken = r.store.Now().UTC().Truncate(time.Second)
 
@@ -222,8 +223,9 @@ func (r *backupRun) date(ctx context.Context) {
 	}
 }
 
-// storeFiles takes a snapshot of the volumes, and uploads their files from it. It calls captured as soon as the
-// snapshot exists. captured releases the claim, so that an update or a restore can go ahead during the upload.
+// storeFiles takes a snapshot of the volumes, and uploads their files from it. It calls the captured function as soon
+// as the snapshot exists. That function releases the claim on the volumes, so that an update or a restore can go ahead
+// during the upload.
 func (r *backupRun) storeFiles(ctx context.Context, claim *volumeClaim, files []*upload, captured func()) error {
 	for _, u := range files {
 		dir := cmp.Or(u.HostPath, r.store.Driver.Datasets.Path(Dataset(r.store.Pool, u.Volume)))
@@ -322,8 +324,8 @@ func (r *backupRun) storeDump(ctx context.Context, u *upload) error {
 	return r.transfer(ctx, u, func() (string, int64, error) { return u.repository.StoreDump(ctx, dump, u.backup) })
 }
 
-// transfer calls store to upload a backup. If the repository does not exist yet, transfer creates it and calls store
-// again.
+// transfer uploads a backup by calling the given function. If the repository does not exist yet, transfer creates it
+// and calls the function again.
 func (r *backupRun) transfer(ctx context.Context, u *upload, store func() (id string, size int64, err error)) error {
 	end, err := u.repository.lock.beginUpload(ctx)
 	if err != nil {
@@ -388,7 +390,8 @@ func (s *store) updateHistory(ctx context.Context, plan backupPlan, change func(
 	return err
 }
 
-// describeBackup converts a backup to its API type. own is the ID of the volume on this host, or "" if there is none.
+// describeBackup converts a backup to its API type. The second argument is the ID of the volume on this host, or "" if
+// there is none.
 func describeBackup(backup restic.Backup, own string) jailapi.Backup {
 	return jailapi.Backup{
 		ID:          backup.ShortID(),

@@ -79,8 +79,9 @@ type BackupSecret struct {
 	Values apijail.SecretData
 }
 
-// withRepository returns backup settings for a volume, even if no jail declares a backup for it. The repository is the
-// first of these that is set: secret, the repository of the volume from, and the volume's own repository.
+// withRepository returns backup settings for a volume, even if no jail declares a backup for it. It prefers the
+// repository in the given secret. If the secret is empty, it uses the repository of the volume that the from argument
+// names, and failing that, the volume's own repository.
 func (b *Backups) withRepository(
 	ctx context.Context, volume, from string, secret BackupSecret,
 ) (declared DeclaredBackup, err error) {
@@ -119,7 +120,8 @@ func (b *Backups) withRepository(
 	return declared.withSecret(secret), nil
 }
 
-// source opens the declared repository, and lists the backups with a volume name. name may be [jailapi.AllVolumes].
+// source opens the declared repository, and lists the backups of the named volume. The name may be
+// [jailapi.AllVolumes].
 func (b *Backups) source(ctx context.Context, declared DeclaredBackup, name string) (source backupSource, err error) {
 	source = backupSource{store: b.store, declared: declared}
 
@@ -161,8 +163,8 @@ func (b *Backups) lookUp(ctx context.Context, declared DeclaredBackup, id string
 	return source, found, nil // one damaged backup must not hide the others
 }
 
-// describe converts the listed backups to their API type. own is the metadata of the volume on this host, or the zero
-// value if there is none.
+// describe converts the listed backups to their API type. The argument is the metadata of the volume on this host, or
+// the zero value if there is none.
 func (s backupSource) describe(own metadata.Volume) []jailapi.Backup {
 	list := []jailapi.Backup{}
 	for _, backup := range s.backups {
@@ -221,7 +223,7 @@ func (b *Backups) List(ctx context.Context, volume string) ([]jailapi.Backup, er
 	return source.describe(own), err
 }
 
-// Find is like List, but the volume needs no backup plan if secret names the repository. volume may be
+// Find is like List, but the volume needs no backup plan if the given secret names the repository. The volume may be
 // [jailapi.AllVolumes].
 func (b *Backups) Find(ctx context.Context, volume string, secret BackupSecret) ([]jailapi.Backup, error) {
 	if err := checkName(volume); err != nil && volume != jailapi.AllVolumes {
@@ -271,9 +273,9 @@ func (b *Backups) checkNone(ctx context.Context, declared DeclaredBackup) error 
 		declared.Volume, last.Created.Format(time.RFC3339), last.Host)
 }
 
-// checkNotMoved fails if the volume is an empty host directory, and the repository seems to have backups of the same
-// directory under another path. Such backups have a different volume name, because keel compose ends the name with a
-// hash of the path.
+// checkNotMoved detects a host directory whose path has changed. It fails if the volume is an empty host directory, and
+// the repository seems to have backups of that directory under its old path. Such backups have a different volume name,
+// because keel compose ends the name with a hash of the path.
 func (b *Backups) checkNotMoved(ctx context.Context, declared DeclaredBackup) error {
 	if declared.HostPath == "" || hasFiles(declared.HostPath) {
 		return nil

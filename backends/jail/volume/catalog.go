@@ -64,7 +64,8 @@ func (c *Catalog) Disk(ctx context.Context) (jailapi.Disk, error) {
 }
 
 // Delete destroys a volume with its data and its snapshots. It returns driver.ErrNotFound if there is no such volume,
-// and driver.ErrBusy if a jail declares the volume or may declare it.
+// and driver.ErrBusy if a jail declares the volume. An unreadable jail record also causes driver.ErrBusy, because that
+// jail may declare the volume.
 //
 // If ctx is done before the deletion has started, Delete does nothing. If ctx is done later, the deletion continues in
 // the background, and the error says so.
@@ -127,9 +128,9 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 	return nil
 }
 
-// forget removes all records of a destroyed volume. The metadata is removed late, because as long as it exists, the
-// volume is considered missing and is not created again. So after a crash, a new volume with the same name does not
-// inherit the other records.
+// forget removes all records of a destroyed volume. It removes the metadata late on purpose. While the metadata exists,
+// the volume is considered missing and is not created again. After a crash, a new volume with the same name therefore
+// cannot inherit the other records.
 func (c *Catalog) forget(name string) error {
 	c.parents.forget(name)
 	c.backups.deferredFrom.Delete(name)
@@ -174,7 +175,7 @@ func (c *Catalog) destroySnapshots(ctx context.Context, volume string) error {
 	return nil
 }
 
-// existingVolumes returns the names of all volumes, or ErrNotFound if required is not among them.
+// existingVolumes returns the names of all volumes, or ErrNotFound if the required volume is not among them.
 func (s *store) existingVolumes(ctx context.Context, required string) ([]string, error) {
 	all, err := s.Driver.Datasets.List(ctx)
 	if err != nil {

@@ -97,8 +97,8 @@ func (c *Cluster) lostHosts() []string {
 	return nil
 }
 
-// InTouchFor records that the control plane will not declare this node lost within the next d. The agent calls it after
-// each successful heartbeat.
+// InTouchFor records that the control plane will not declare this node lost for the given duration. The agent calls it
+// after each successful heartbeat.
 func (c *Cluster) InTouchFor(d time.Duration) { c.inTouchUntil.Store(new(c.store.Now().Add(d))) }
 
 func (c *Cluster) mayBeLost() bool {
@@ -107,8 +107,8 @@ func (c *Cluster) mayBeLost() bool {
 	return until != nil && c.store.Now().After(*until)
 }
 
-// whileInTouch calls work, and cancels it as soon as this node may have been declared lost. Use it for work that relies
-// on a repository lock, because other nodes remove the locks of a lost node.
+// whileInTouch calls the given function, and cancels it as soon as the control plane may have declared this node lost.
+// Use it for work that relies on a repository lock, because other nodes remove the locks of a lost node.
 func (c *Cluster) whileInTouch(ctx context.Context, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

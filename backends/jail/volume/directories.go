@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// CheckSource fails if an existing volume keeps its data in a different directory than v would mount, for example after
-// its hostPath was changed. Backups would then miss what the jail writes.
+// CheckSource fails if an existing volume keeps its data in a different directory than the given declaration would
+// mount, for example after its hostPath was changed. Backups would then miss what the jail writes.
 func CheckSource(v apijail.Volume, dataset string, all map[string]driver.Dataset) error {
 	existing, exists := all[dataset]
 	if !v.IsManaged() || !exists || existing.Unknown != "" || existing.HostPath == v.HostPath {
@@ -48,7 +48,7 @@ func CheckDirectories(j, other *apijail.Jail) error {
 	return nil
 }
 
-// withContent calls use with the directory that contains the files of a dataset.
+// withContent calls the given function with the directory that contains the files of a dataset.
 func (s *store) withContent(ctx context.Context, dataset string, use func(dir string) error) error {
 	// A volume that is a file system of its own looks empty until it is mounted.
 	if s.Driver.Serial != nil {
@@ -65,7 +65,8 @@ func (s *store) withContent(ctx context.Context, dataset string, use func(dir st
 }
 
 // CheckAdoptions validates the locations of a jail's volumes. Each volume must pass [CheckSource], and the driver must
-// be able to adopt each managed hostPath. directories is nil on a system that cannot adopt host directories.
+// be able to adopt each managed hostPath. The directories argument is nil on a system that cannot adopt host
+// directories.
 func CheckAdoptions(j *apijail.Jail, pool string, all map[string]driver.Dataset, directories driver.Directories) error {
 	for _, v := range j.Spec.Volumes {
 		if err := CheckSource(v, Dataset(pool, v.Name), all); err != nil {

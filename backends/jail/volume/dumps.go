@@ -93,8 +93,8 @@ func (s backupSource) runCopyOn(ctx context.Context, dir string, use func(Copy) 
 
 const errorsSuffix = ".dump-errors"
 
-// keepingErrors calls run, and saves the end of the error output in a private file if run fails. The returned error
-// only points to the file, because the output may contain secrets or data.
+// keepingErrors calls the given function. If the function fails, keepingErrors saves the end of its error output in a
+// private file. The returned error only points to the file, because the output may contain secrets or data.
 func (s *store) keepingErrors(ctx context.Context, volume string, run func(stderr io.Writer) error) error {
 	var stderr lastOutput
 

@@ -8,7 +8,7 @@ import (
 )
 
 // DropStaleFences removes the fence of each listed volume that does not exist. A killed agent can leave such fences
-// behind. After an error, the fence remains, and the error is ignored.
+// behind. If a fence cannot be removed, it remains, and no error is reported.
 func (m *Moves) DropStaleFences(ctx context.Context, volumes []string) {
 	for _, volume := range volumes {
 		if m.store.records().checkUnfenced(volume) == nil {
@@ -86,8 +86,8 @@ func (m *Moves) Discard(ctx context.Context, move Move) error {
 	})
 }
 
-// ifFenced acquires a volume, and calls work if this move has fenced the volume. Otherwise it does nothing, and ignores
-// a refusal of the Guard.
+// ifFenced acquires a volume, and calls the given function if this move has fenced the volume. If the move has not,
+// ifFenced does nothing and returns nil, even if the volume is busy.
 func (m *Moves) ifFenced(ctx context.Context, op operation, move Move, volume string, work func() error) error {
 	claim, refusal := m.guard.acquire(ctx, op, volume)
 	if refusal == nil {

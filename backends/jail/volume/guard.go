@@ -35,8 +35,8 @@ type volumeClaim struct {
 // acquire claims all the volumes for an operation, or none of them. Every operation must get its volumes this way, and
 // must release the claim afterwards.
 //
-// A refusal wraps driver.ErrBusy, with two exceptions: a fence file is unreadable, or a control plane asks for a volume
-// that belongs to the host.
+// A refusal normally wraps driver.ErrBusy. The error is different if a fence file is unreadable, or if a control plane
+// asks for a volume that belongs to the host.
 func (g *Guard) acquire(ctx context.Context, op operation, volumes ...string) (*volumeClaim, error) {
 	const retryInterval = 10 * time.Millisecond
 
@@ -65,9 +65,9 @@ func (g *Guard) acquire(ctx context.Context, op operation, volumes ...string) (*
 	}
 }
 
-// pass checks the guards that op heeds, and returns the first guard that refuses. declared and claimed come first,
-// because they reserve and claim the volumes. onTrial and fenced are then checked while the operation already holds the
-// volumes.
+// pass checks the guards that apply to an operation, and returns the first guard that refuses. The guards "declared"
+// and "claimed" come first, because checking them also reserves and claims the volumes. The operation therefore already
+// holds the volumes when "onTrial" and "fenced" are checked.
 func (c *volumeClaim) pass(op operation) (refusing guards, err error) {
 	checks := []struct {
 		guard guards
@@ -209,8 +209,8 @@ func (g *Guard) checkUndeclared(volume string) error {
 	return nil
 }
 
-// checkNoTrial returns driver.ErrBusy if one of the volumes belongs to a jail that is in an update trial. If snapshot
-// is not empty, checkNoTrial only considers the trials that may have to restore that snapshot.
+// checkNoTrial returns driver.ErrBusy if one of the volumes belongs to a jail that is in an update trial. If a snapshot
+// is named, checkNoTrial only considers the trials that may have to restore that snapshot.
 func (g *Guard) checkNoTrial(volumes []string, snapshot string) error {
 	for _, jail := range g.store.Jails.List() {
 		if !jail.isOnTrial() || (snapshot != "" && snapshot != jail.Trial.Snapshot) {

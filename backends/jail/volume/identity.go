@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// create creates the dataset and the metadata of a claimed volume, unless the volume exists. fill writes the content,
-// and returns the metadata. create reports whether it has created the volume.
+// create creates the dataset and the metadata of a claimed volume, unless the volume exists. The fill function writes
+// the content, and returns the metadata. The boolean result says whether the volume was created.
 func (s *store) create(
 	ctx context.Context, volume string, quota int64, fill func(dir string) (metadata.Volume, error),
 ) (created bool, err error) {
@@ -122,9 +122,9 @@ func (s *store) identify(ctx context.Context, volume string) (metadata.Volume, e
 	return after, err
 }
 
-// locate returns the current Place of a volume's content, and compares it with the recorded Place was. It returns
-// metadata.ErrDamaged if the content seems to be missing. This detects an unmounted disk that holds the content of a
-// volume, but not its metadata.
+// locate returns the current Place of a volume's content, and compares it with the given Place, which was recorded
+// earlier. It returns metadata.ErrDamaged if the content seems to be missing. This detects an unmounted disk that holds
+// the content of a volume, but not its metadata.
 func (s *store) locate(ctx context.Context, volume string, was volumefs.Place) (place volumefs.Place, err error) {
 	if s.Driver.Serial != nil {
 		return s.locateDataset(ctx, volume, was)
@@ -234,7 +234,7 @@ func (s *store) describe(volume string) jailapi.VolumeCopy {
 }
 
 // Promote makes this host's copy of a volume the primary, even if another copy conflicts with it. The copy gets an
-// epoch that is higher than all known epochs, and at least lowest. Promote returns the new identity.
+// epoch that is higher than all known epochs, and no lower than the given minimum. Promote returns the new identity.
 func (b *Backups) Promote(ctx context.Context, volume string, lowest uint64) (chosen jailapi.VolumeIdentity, err error) {
 	err = b.snapshots.with(ctx, choosing(), []string{volume}, func(ctx context.Context, _ *volumeClaim) error {
 		if _, err := b.store.existingVolumes(ctx, volume); err != nil {

@@ -29,9 +29,10 @@ type backgroundJob struct {
 	unwanted wait.Signal
 }
 
-// result returns the latest result of work for a volume, without blocking. It starts work in the background if there is
-// no such job yet, if the activity or the Secret has changed, or if the result is older than answerLifetime. While the
-// job runs, result returns ErrPreparing, or the error of the previous attempt.
+// result returns the latest result of a volume's job, without blocking. It starts the given function in the background
+// if the volume has no job yet. It starts the function again if the activity or the Secret has changed, or if the
+// result is older than answerLifetime. While the job runs, the result is the error of the previous attempt if there was
+// one, and otherwise ErrPreparing.
 func (b *backgroundJobs) result(declared DeclaredBackup, activity string, work func(context.Context) error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -58,9 +58,9 @@ func (m *Moves) CheckSnapshots(ctx context.Context, move Move) error {
 	return err
 }
 
-// Send writes one line with a volume's metadata, followed by the stream of volumefs.Send. The caller closes fenced once
-// [Moves.Fence] has succeeded, which starts the last round. Send needs no disk space on this host. Snapshots, restores
-// and backups of the volume are refused meanwhile.
+// Send writes one line with a volume's metadata, followed by the stream of volumefs.Send. The caller closes the fenced
+// channel once [Moves.Fence] has succeeded, which starts the last round. Send needs no disk space on this host.
+// Snapshots, restores and backups of the volume are refused meanwhile.
 func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-chan struct{}) error {
 	return m.snapshots.with(ctx, sending(), []string{volume}, func(ctx context.Context, _ *volumeClaim) error {
 		exists, err := m.store.hasVolume(ctx, volume)
@@ -93,9 +93,9 @@ func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-
 	})
 }
 
-// Receive creates a fenced volume from the output of [Moves.Send], which it reads from the stream that connect returns.
-// The volume only appears once it is complete and on the disk. If an earlier call for the same move has already created
-// the volume, Receive does nothing. See volumefs.ReceiveOptions for caughtUp.
+// Receive creates a fenced volume from the output of [Moves.Send], which it reads from the stream that the connect
+// function returns. The volume only appears once it is complete and on the disk. If an earlier call for the same move
+// has already created the volume, Receive does nothing. See volumefs.ReceiveOptions for the caughtUp callback.
 func (m *Moves) Receive(
 	ctx context.Context, move Move, volume string, connect func(context.Context) (io.ReadCloser, error), caughtUp func(),
 ) error {

@@ -24,7 +24,7 @@ const (
 )
 
 // An operation describes one kind of work on volumes for Guard.acquire. All guards apply to an operation, except for
-// the guards in ignores. The functions below return the operations, and explain why each may ignore a guard.
+// those in its ignores field. The functions below return the operations, and explain why each may ignore a guard.
 type operation struct {
 	activity string // completes "volume data is busy with"
 	ignores  guards
@@ -51,33 +51,33 @@ const (
 	trialClaimTimeout = 10 * time.Second
 )
 
-// reading is an operation that does not change the content, such as an export. It can harm neither a jail nor a move.
+// reading is an operation that does not change the content, such as an export. It cannot harm a jail or a move.
 func reading(activity string) operation {
 	return operation{activity: activity, ignores: declared | fenced}
 }
 
-// beforeRelease takes the snapshot of an unattended update. It waits for a short operation, such as the snapshot of a
-// backup, because its next attempt is a day later.
+// beforeRelease is the operation that takes the snapshot before an unattended update. It waits if a short operation
+// holds the volumes, such as the snapshot of a backup. Giving up would delay the update by a day.
 func beforeRelease() operation {
 	return operation{activity: "a snapshot", ignores: declared | fenced, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// backingUp is the start of a backup. Unlike reading, it heeds fenced, so that an obsolete copy cannot become the
-// latest backup.
+// backingUp is the start of a backup. Unlike a plain read, it is refused on a copy that a move has fenced, so that an
+// obsolete copy cannot become the latest backup.
 func backingUp() operation {
 	return operation{activity: "a backup", ignores: declared}
 }
 
-// replacing is an operation that replaces the content, such as a restore. It ignores declared, because it stops the
-// jails itself for as long as necessary.
+// replacing is an operation that replaces the content, such as a restore. It is allowed while jails declare the volume,
+// because it stops the jails itself for as long as necessary.
 func replacing(activity string) operation {
 	return operation{activity: activity, ignores: declared}
 }
 
-// recovering is a restore that gives the volume a new identity. It ignores fenced, because it is the way out of a
-// failed move. It ignores declared, because it serves a jail whose volume is lost; restoration.checkUnused protects the
-// other jails. For a missing volume it also ignores onTrial: a trial has nothing to restore there, but may be waiting
-// for the volume.
+// recovering is a restore that gives the volume a new identity. It is allowed on a fenced copy, because it is the way
+// out of a failed move. It is allowed while jails declare the volume, because it serves a jail whose volume is lost;
+// restoration.checkUnused protects the other jails. If the volume is missing, it is also allowed during an update
+// trial. The trial has nothing to restore there, but may be waiting for the volume.
 func recovering(exists bool) operation {
 	if !exists {
 		return operation{activity: "a recovery", ignores: declared | fenced | onTrial}
@@ -86,13 +86,14 @@ func recovering(exists bool) operation {
 	return operation{activity: "a recovery", ignores: declared | fenced}
 }
 
-// loading restores a backup that a recovery has deferred to the jail's first start. It ignores declared and onTrial,
-// because it has to complete before anything else happens to the jail.
+// loading restores a backup that a recovery has deferred to the jail's first start. It is allowed while the jail
+// declares the volume, and during an update trial, because it has to complete before anything else happens to the jail.
 func loading() operation {
 	return operation{activity: "a recovery", ignores: declared | onTrial, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// choosing promotes a copy to be the primary. It changes no content, so only another claim blocks it.
+// choosing promotes a copy to be the primary. It changes no content, so it is only refused while another operation
+// holds the volume.
 func choosing() operation {
 	return operation{
 		activity: "a promotion to primary",
@@ -102,7 +103,8 @@ func choosing() operation {
 	}
 }
 
-// creating creates a volume for a jail. It never changes an existing volume, so only another claim blocks it.
+// creating creates a volume for a jail. It never changes an existing volume, so it is only refused while another
+// operation holds the volume.
 func creating() operation {
 	return operation{activity: "its creation", ignores: declared | fenced | onTrial, awaits: claimed, timeout: trialClaimTimeout}
 }
@@ -111,42 +113,44 @@ func removingSnapshot(name string) operation {
 	return operation{activity: "the removal of a snapshot", ignores: declared | fenced, onlySnapshot: name}
 }
 
-// deleting deletes a volume. It ignores fenced, because this is also how a move or an operator removes a fenced copy.
-// It waits briefly for a running backup to end.
+// deleting deletes a volume. It is allowed on a fenced copy, because this is also how a move or an operator removes
+// such a copy. It waits briefly for a running backup to end.
 func deleting() operation {
 	return operation{activity: "its deletion", ignores: fenced, excludesBackups: true, awaits: claimed, timeout: trialClaimTimeout}
 }
 
-// handingOver changes the owner of a volume. It changes no content, but heeds declared, because a jail must never use a
-// volume of the other owner.
+// handingOver changes the owner of a volume. It changes no content, but is refused while a jail declares the volume,
+// because a jail must never use a volume of the other owner.
 func handingOver() operation {
 	return operation{activity: "a change of its owner", awaits: claimed, timeout: trialClaimTimeout}
 }
 
-// updating takes or restores the snapshot of an update trial. It ignores onTrial, because it is part of that trial.
+// updating takes or restores the snapshot of an update trial. It is allowed during the trial, because it is part of
+// that trial.
 func updating() operation {
 	return operation{activity: "an update", ignores: declared | onTrial, awaits: claimed, timeout: trialClaimTimeout}
 }
 
-// sending is the source side of a move. It ignores declared, because it begins while the jails still run. It ignores
-// fenced, because it may be repeated after the move has set its fence.
+// sending is the source side of a move. It is allowed while jails declare the volume, because it begins while they
+// still run. It is allowed on a fenced copy, because it may be repeated after the move has set its fence.
 func sending() operation {
 	return operation{activity: "a move", ignores: declared | fenced, awaits: claimed | onTrial, timeout: moveClaimTimeout}
 }
 
-// receiving is the target side of a move. It ignores fenced, because an earlier attempt may have left its fence.
+// receiving is the target side of a move. It is allowed on a fenced copy, because an earlier attempt may have left its
+// fence.
 func receiving() operation {
 	return operation{activity: "a move", ignores: fenced, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// fencing sets the fence on the source of a move, as soon as the jails are gone. It ignores claimed, because sending
-// holds the claim at that time.
+// fencing sets the fence on the source of a move, as soon as the jails are gone. It is allowed while another operation
+// holds the volume, because the move is still sending the volume at that time.
 func fencing() operation {
 	return operation{ignores: claimed | fenced, awaits: declared, timeout: evictionTimeout}
 }
 
-// unfencing lifts the fence of a move. It changes no content. It ignores claimed, because it must not wait for a long
-// export while the jails are down.
+// unfencing lifts the fence of a move. It changes no content. It is allowed while another operation holds the volume,
+// because it must not wait for a long export while the jails are down.
 func unfencing() operation {
 	return operation{ignores: declared | claimed | fenced}
 }

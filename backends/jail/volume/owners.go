@@ -21,16 +21,16 @@ type Owners struct {
 
 type forClusterKey struct{}
 
-// ForCluster returns a context for work that a control plane has requested. Such work is refused the volumes and the
-// Secrets of the host. Work without this mark is root's or the agent's own, and may use every volume.
+// ForCluster returns a context for work that a control plane has requested. Such work may not use the host's own
+// volumes and Secrets. Work without this mark is root's or the agent's own, and may use every volume.
 func ForCluster(ctx context.Context) context.Context {
 	return context.WithValue(ctx, forClusterKey{}, true)
 }
 
 func isForCluster(ctx context.Context) bool { return ctx.Value(forClusterKey{}) != nil }
 
-// Check returns a [jailapi.Forbidden] error if one of the volumes belongs to the other owner. A name that is not in use
-// is open to both owners.
+// Check returns a [jailapi.Forbidden] error if the host asks for a volume of the cluster, or the cluster for a volume
+// of the host. The user argument says who is asking. Either may take a name that is not in use.
 func (o *Owners) Check(ctx context.Context, user jailapi.Owner, volumes ...string) error {
 	return o.store.checkOwner(ctx, user, volumes)
 }
@@ -96,9 +96,9 @@ func (s *store) ownerForNew(ctx context.Context, volume string) (jailapi.Owner, 
 	return cmp.Or(owner, jailapi.HostOwner), err
 }
 
-// Set hands an existing volume and its snapshots over to owner, and reports whether the owner has changed. Scheduled
-// backups stop until a jail of the new owner declares them. Set returns driver.ErrBusy while a jail declares the
-// volume, because that jail would keep its access.
+// Set hands an existing volume and its snapshots over to the given owner, and reports whether the owner has changed.
+// Scheduled backups stop until a jail of the new owner declares them. Set returns driver.ErrBusy while a jail declares
+// the volume, because that jail would keep its access.
 func (o *Owners) Set(ctx context.Context, volume string, owner jailapi.Owner) (changed bool, err error) {
 	if owner != jailapi.HostOwner && owner != jailapi.ClusterOwner {
 		return false, jailapi.Invalid.Errorf("the owner of a volume is host or cluster, not %s", document.Quote(string(owner)))

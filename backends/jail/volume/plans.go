@@ -44,8 +44,8 @@ func (p backupPlan) settings() string {
 
 func (p backupPlan) schedule() string { return p.Jail + "/" + p.Every }
 
-// A jailID identifies the jail of a plan by its name and its owner. The name alone is not enough: a plan outlasts its
-// jail, so root and the cluster may both have plans for the same jail name.
+// A jailID identifies the jail of a plan by its name and its owner. The name alone is not enough: a plan remains after
+// its jail is deleted, so the host and the cluster may both have plans for the same jail name.
 type jailID struct {
 	name    string
 	isLocal bool
@@ -72,8 +72,8 @@ func (p backupPlan) isActive() bool {
 // plans returns the plan of each volume that has backups, sorted by volume.
 //
 // If several jails share a volume, the first jail that declares a dump provides the plan, or else the first jail that
-// declares a backup. If no jail declares a backup, the plan in the volume's metadata remains in force, unless the
-// plan's jail now declares the volume without a backup.
+// declares a backup. If no jail declares a backup, the plan in the volume's metadata remains in force, so backups
+// continue after a jail is deleted. That stored plan ends if its jail now declares the volume without a backup.
 func (s *store) plans() (plans []backupPlan) {
 	all := s.metadata.Known()
 	byVolume := map[string]backupPlan{}

@@ -15,8 +15,9 @@ type recordFiles struct{ files *host.Tree }
 
 const fenceSuffix = ".fence.json"
 
-// A fence keeps all jails from starting on one copy of a volume. A move fences the source copy, which becomes obsolete,
-// and the target copy, until that is put to use. A move only deletes copies that carry its own fence.
+// A fence keeps all jails from starting on one copy of a volume. A move fences the source copy, because that copy
+// becomes obsolete. It also fences the target copy until that copy is put to use. A move only deletes copies that carry
+// its own fence.
 type fence struct {
 	Move string `json:"move"` // the ID of the move
 	Peer string `json:"peer"` // the node with the other copy
@@ -58,9 +59,9 @@ func (r recordFiles) checkUnfenced(volume string) error {
 		volume, record.Peer)
 }
 
-// fillBallast creates the missing ballast files on a system that does not enforce quotas. The ballast lets volumes move
-// off a full disk, even if no jail has started since the ballast was last used. fillBallast does nothing while free
-// space is scarce.
+// fillBallast creates the missing ballast files on a system that does not enforce quotas. These files reserve space for
+// the records that a move must write on a full disk; see storage.Ballast. They are needed even if no jail has started
+// since they were last used up. Nothing is created while free space is scarce.
 func (s *store) fillBallast(ctx context.Context) {
 	if s.Driver.QuotaNotEnforced == "" {
 		return

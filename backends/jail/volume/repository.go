@@ -29,7 +29,7 @@ type Repository interface {
 // Restic returns the Repository that runs the restic program.
 func Restic(r restic.Repository) Repository { return r }
 
-// An allowedRepository has passed the agent's allow-list.
+// An allowedRepository is a backup repository whose location the agent's allow-list permits.
 type allowedRepository struct {
 	Repository
 
@@ -70,8 +70,8 @@ func (s *store) repository(secret BackupSecret) (allowedRepository, error) {
 	}, nil
 }
 
-// createRepository creates a missing repository. In a cluster, it takes a lease first, because all replicas of a new
-// Service find the repository missing at the same time.
+// createRepository creates a missing repository. In a cluster, it first takes a lease, so that only one node creates
+// the repository. All replicas of a new Service would otherwise try to create it at the same time.
 func (s *store) createRepository(ctx context.Context, repository allowedRepository) error {
 	return repository.lock.exclusive.With(ctx, func() error {
 		if s.WithLease == nil {
@@ -103,7 +103,8 @@ func (s *store) removeUnusedCaches(ctx context.Context) {
 var errUploading = errors.New("another backup is using the repository")
 
 // A repositoryLock coordinates this agent's use of one repository. Backups run side by side, so that a large backup
-// does not delay the others. A retention runs alone, because restic needs an exclusive lock for it.
+// does not delay the others. The retention, which removes expired backups, runs alone, because restic needs an
+// exclusive lock for it.
 type repositoryLock struct {
 	exclusive task.Lock
 	uploads   atomic.Int32
@@ -111,8 +112,8 @@ type repositoryLock struct {
 	listed    atomic.Pointer[[]restic.Backup] // the result of the last listing; see Backups.lookUp
 }
 
-// beginUpload waits for a running retention to finish, and prevents the next retention until end is called. Restores
-// call it too.
+// beginUpload waits for a running retention to finish, and prevents the next retention until the returned function is
+// called. Restores call it too.
 func (l *repositoryLock) beginUpload(ctx context.Context) (end func(), err error) {
 	err = l.exclusive.With(ctx, func() error {
 		l.uploads.Add(1)
@@ -122,8 +123,8 @@ func (l *repositoryLock) beginUpload(ctx context.Context) (end func(), err error
 	return func() { l.uploads.Add(-1) }, err
 }
 
-// alone calls work with exclusive use of the repository. If a backup or a restore is running, alone returns
-// errUploading instead of waiting.
+// alone calls the given function with exclusive use of the repository. If a backup or a restore is running, alone
+// returns errUploading instead of waiting.
 func (l *repositoryLock) alone(ctx context.Context, work func() error) error {
 	return l.exclusive.With(ctx, func() error {
 		if l.uploads.Load() > 0 {

@@ -294,8 +294,9 @@ func (r *restoration) withNewIdentity(ctx context.Context, claim *volumeClaim) (
 	return r.store.setMetadata(context.WithoutCancel(ctx), r.Volume, next)
 }
 
-// newMetadata returns the metadata of the restored volume. After a takeover, or if this host has lost that very volume,
-// the result continues the original at a higher epoch. Otherwise it is an independent volume with a new ID.
+// newMetadata returns the metadata of the restored volume. If the request has TakeOver set, or if this host has lost
+// the volume that the backup was made from, the result continues the original at a higher epoch. Otherwise it is an
+// independent volume with a new ID.
 func (r *restoration) newMetadata() metadata.Volume {
 	next := metadata.New(r.store.Now())
 	next.Epoch = max(next.Epoch, r.Epoch)

@@ -17,8 +17,8 @@ import (
 // the whole repository.
 const pruneInterval = 24 * time.Hour
 
-// applyRetention removes the backups of a volume that its plan does not keep. It removes nothing if another copy has
-// replaced this copy, or makes backups too. The caller must hold the volume's backup slot.
+// applyRetention removes the backups of a volume that its plan does not keep. It removes nothing if another copy of the
+// volume has replaced this copy, or is also making backups. The caller must hold the volume's backup slot.
 func (b *backupScheduler) applyRetention(ctx context.Context, plan backupPlan) error {
 	if err := b.removeExpired(ctx, plan); err != nil {
 		return fmt.Errorf("%w: %w", errRetention, err)
@@ -121,9 +121,9 @@ func (s *store) noteOtherWriter(ctx context.Context, volume string, listed []res
 	return err
 }
 
-// expired returns the snapshots that the retention removes. For each volume and each cause, the newest keep snapshots
-// are kept. A snapshot of several volumes is kept as long as one of the volumes needs it. Permanent snapshots never
-// expire, and temporary snapshots always do.
+// expired returns the snapshots that the retention removes. The argument says how many of the newest snapshots are kept
+// for each volume and each cause. A snapshot of several volumes is kept as long as one of the volumes needs it.
+// Permanent snapshots never expire, and temporary snapshots always do.
 func (l snapshotList) expired(keep int) snapshotList {
 	type series struct {
 		volume string

@@ -71,8 +71,8 @@ func (l snapshotList) find(name string) (jailapi.Snapshot, bool) {
 	return l[index], true
 }
 
-// nextTime returns the time for a new snapshot of volumes. The result is later than their existing snapshots, even if
-// the clock has gone back. Otherwise the retention could remove the newest snapshot.
+// nextTime returns the time for a new snapshot of the given volumes. The result is later than their existing snapshots,
+// even if the clock has gone back. Otherwise the retention could remove the newest snapshot.
 func (l snapshotList) nextTime(now time.Time, volumes []string) time.Time {
 	next := now.Truncate(time.Second)
 

@@ -131,9 +131,9 @@ func (s *Snapshots) Delete(ctx context.Context, volume, name string) (jailapi.Sn
 	return snapshot, err
 }
 
-// Restore restores all volumes of a snapshot, or just the given volume if only is set. It stops the jails of the
-// volumes, keeps the replaced content as a new snapshot, and starts the jails again. It changes either all volumes or
-// none.
+// Restore restores all volumes of a snapshot, or just the given volume if the last argument is true. It stops the jails
+// of the volumes, keeps the replaced content as a new snapshot, and starts the jails again. It changes either all
+// volumes or none.
 func (s *Snapshots) Restore(ctx context.Context, volume, name string, only bool) (jailapi.Restored, error) {
 	var restored jailapi.Restored
 

@@ -46,8 +46,9 @@ func newSnapshotter(o *store, guard *Guard) *snapshotter {
 	}
 }
 
-// with acquires the volumes for op, calls work, and applies the snapshot retention afterwards. The work is cancelled
-// when ctx is done or the agent stops. with never returns before the work has ended.
+// with acquires the volumes for an operation, calls the work function, and removes the expired snapshots afterwards.
+// The work is cancelled when ctx is done or the agent stops. Even then, the method only returns after the work has
+// ended.
 func (s *snapshotter) with(
 	ctx context.Context, op operation, volumes []string, work func(context.Context, *volumeClaim) error,
 ) error {
@@ -109,8 +110,8 @@ func (s *snapshotter) datasets(volumes []string) (datasets []string) {
 	return datasets
 }
 
-// create reserves a name that is unique on this host for a new snapshot of claimed volumes, and calls build to make the
-// snapshot.
+// create makes a new snapshot of claimed volumes. It reserves a name that is unique on this host, and passes that name
+// to the build function.
 func (s *snapshotter) create(
 	ctx context.Context, cause string, volumes []string, build func(name string) error,
 ) (jailapi.Snapshot, error) {
@@ -198,8 +199,8 @@ func (s *snapshotter) writers(volumes []string) (names []string) {
 	return names
 }
 
-// holdWriters calls capture while holding the locks of all jails that may write to the volumes, so that none of the
-// jails is started or probed meanwhile. It returns how long capture took, or 0 if none of the jails was running.
+// holdWriters locks all jails that may write to the volumes, and calls the capture function. None of the jails is
+// started or probed meanwhile. It returns how long the function took, or 0 if none of the jails was running.
 func (s *snapshotter) holdWriters(
 	ctx context.Context, volumes []string, capture func([]string) error,
 ) (paused time.Duration, err error) {
@@ -249,7 +250,7 @@ func (s *snapshotter) restore(ctx context.Context, claim *volumeClaim, snapshot 
 }
 
 // replaceContent restores claimed volumes from a snapshot, and returns the name of a new snapshot with their previous
-// content. See driver.Restoration for unmount.
+// content. The unmount argument is explained in driver.Restoration.
 func (s *snapshotter) replaceContent(
 	ctx context.Context, cause, snapshot string, volumes []string, unmount func(context.Context) error,
 ) (kept string, err error) {
@@ -288,8 +289,8 @@ func (s *snapshotter) replaceContent(
 	return replaced.Name, nil
 }
 
-// whileStill calls read while nothing writes to the claimed volumes. Unlike a snapshot, this needs no disk space. If
-// all jails of the volumes are down, they are kept down. Otherwise they are paused, for up to maxPause.
+// whileStill calls the given function while nothing writes to the claimed volumes. Unlike a snapshot, this needs no
+// disk space. If all jails of the volumes are down, they are kept down. Otherwise they are paused, for up to maxPause.
 func (s *snapshotter) whileStill(
 	ctx context.Context, claim *volumeClaim, maxPause time.Duration, read func(context.Context) error,
 ) error {

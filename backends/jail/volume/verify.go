@@ -60,7 +60,8 @@ type Verifier struct {
 }
 
 // Verify tests the latest backups of the jail that uses a volume. It restores the backups of all the jail's volumes
-// into a [Copy], and waits up to timeout for the copy's readiness probe. It returns the backups that it has used.
+// into a [Copy], and waits for the copy's readiness probe, for at most the given timeout. It returns the backups that
+// it has used.
 func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Duration) ([]jailapi.Backup, error) {
 	plan, err := v.store.planOf(volume)
 	if err != nil {
@@ -166,9 +167,9 @@ func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duratio
 	return used, err
 }
 
-// extractLatest restores the latest backup of this copy of a volume into dir. It also blocks the retention on the
-// repository, and appends the function that unblocks it to ends. The caller must call that function, even after an
-// error.
+// extractLatest restores the latest backup of this copy of a volume into dir. It also blocks the removal of expired
+// backups from the repository. It appends a function that lifts this block to the given slice. The caller must call
+// that function, even after an error.
 func (v *Verifier) extractLatest(ctx context.Context, volume, dir string, ends *[]func()) (jailapi.Backup, error) {
 	plan, err := v.store.planOf(volume)
 	if err != nil {

@@ -18,8 +18,9 @@ type versionRecord struct {
 
 func versionFormat() statefile.Format { return statefile.Format{Version: 1} }
 
-// Remember records the version of a jail that is being deleted on each of its volumes, for [LastVersion]. A full disk
-// is not an error, because deleting the jail may be the only way to make room.
+// Remember records which version of a jail last used the volumes, so that [LastVersion] can return it later. Call it
+// when the jail is being deleted. A full disk is not an error, because deleting the jail may be the only way to make
+// room.
 func (t *Trials) Remember(ctx context.Context, volumes []string, version string) error {
 	record := versionRecord{Version: version}
 
@@ -43,8 +44,8 @@ func (t *Trials) Remember(ctx context.Context, volumes []string, version string)
 	return nil
 }
 
-// LastVersion returns the version that [Trials.Remember] has recorded for a volume, or "" if there is none. files must
-// be the tree in [Options.Files].
+// LastVersion returns the version that [Trials.Remember] has recorded for a volume, or "" if there is none. Pass the
+// same tree as in [Options.Files].
 func LastVersion(files *host.Tree, volume string) (string, error) {
 	var record versionRecord
 

@@ -28,10 +28,10 @@ const CopyTimeout = 12 * time.Hour
 // interval is the time between two rounds of a background loop.
 const interval = 5 * time.Second
 
-// Dataset returns the name of a volume's dataset. pool is the dataset below which Keel keeps its own, such as "zroot".
+// Dataset returns the name of a volume's dataset. The pool argument is the parent of Keel's datasets, such as "zroot".
 func Dataset(pool, volume string) string { return pool + "/keel/volumes/" + volume }
 
-// A Machine identifies a host in the backups that it makes. An empty field stands for Options.Node.
+// A Machine identifies a host in the backups that it makes. An empty field defaults to Options.Node.
 type Machine struct {
 	// ID tells two copies of a volume apart, such as a cloned disk and its original. It must not change when the host is
 	// renamed or joins a cluster, because one copy would then look like two.

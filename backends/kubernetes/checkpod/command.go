@@ -116,8 +116,8 @@ func retry(ctx context.Context, probe func(context.Context, string) error, addre
 	return report.OneLine(last)
 }
 
-// handshake completes a TLS handshake with address. A TCP connection alone would prove nothing, because the proxy of a
-// service mesh accepts every connection. No data is sent, so the server's certificate need not be verified.
+// handshake completes a TLS handshake with the given address. A TCP connection alone would prove nothing, because the
+// proxy of a service mesh accepts every connection. No data is sent, so the server's certificate need not be verified.
 func handshake(ctx context.Context, address string) error {
 	dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}
 
@@ -132,8 +132,8 @@ func handshake(ctx context.Context, address string) error {
 	return conn.Close()
 }
 
-// lookUp resolves the name of the kubernetes Service through the pod's DNS search path, as an application would. server
-// is only used in the error message.
+// lookUp resolves the name of the kubernetes Service through the pod's DNS search path, as an application would. The
+// server argument is only used in the error message.
 func lookUp(ctx context.Context, server string) error {
 	const name = "kubernetes.default.svc"
 

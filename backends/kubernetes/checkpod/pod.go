@@ -154,8 +154,8 @@ func shorten(message string) string {
 	return message
 }
 
-// Result derives the result of a check from the Pod's status and Events. It returns nil while the Pod is still starting
-// or testing.
+// Result derives the outcome of a check Pod's tests from the Pod's status and Events. It returns nil while the Pod is
+// still starting or testing.
 func Result(pod *corev1.Pod, events []corev1.Event, now time.Time) *v1alpha1.CheckPodResult {
 	switch reason := pod.Status.Reason; {
 	case pod.DeletionTimestamp != nil:

@@ -126,7 +126,7 @@ func (a AgentPods) down(ctx context.Context, c client.Reader) (func(node string)
 	return func(node string) bool { return !alive[node] }, nil
 }
 
-// listNodes returns all cached Nodes by name, with agentDown set from the agents' Pods.
+// listNodes returns all cached Nodes by name. It marks each Node that has no ready agent Pod.
 func (a AgentPods) listNodes(ctx context.Context, c client.Reader) (map[string]*nodeInfo, error) {
 	isDown, err := a.down(ctx, c)
 	if err != nil {
@@ -151,8 +151,8 @@ func listNodesWithAgents(
 	return nodes, err
 }
 
-// watch adds a watch to b that calls enqueue when an agent's Pod is created or deleted, or when the result of IsAlive
-// changes for the Pod.
+// watch adds a watch for the agents' Pods to a controller. The watch calls the given event handler when such a Pod is
+// created or deleted, or when the result of IsAlive changes for the Pod.
 func (a AgentPods) watch(b *builder.Builder, enqueue handler.EventHandler) *builder.Builder {
 	if a.Namespace == "" {
 		return b
@@ -175,7 +175,7 @@ func AgentSelector() labels.Selector {
 	return labels.NewSelector().Add(*isAgent)
 }
 
-// IsAlive reports whether the Pod of an agent is ready, and is not being deleted. pod may be nil.
+// IsAlive reports whether the Pod of an agent is ready, and is not being deleted. The Pod may be nil.
 func IsAlive(pod *corev1.Pod) bool {
 	if pod == nil || pod.DeletionTimestamp != nil {
 		return false

@@ -96,7 +96,7 @@ func (r *CheckPodReconciler) keepOnly(ctx context.Context, node, name string) (k
 	return kept, nil
 }
 
-// create creates the check Pod for a request, and normally returns a nil result. It returns an "untested" result if
+// create creates the check Pod for a request. The result is nil if that succeeds. It is a checkpod.Untested result if
 // there is no image to use, or if the API server refuses the Pod.
 func (r *CheckPodReconciler) create(ctx context.Context, node string, request v1alpha1.CheckPodRequest) (*v1alpha1.CheckPodResult, error) {
 	image, err := r.imageOn(ctx, node)

@@ -35,8 +35,9 @@ const (
 	reasonClusterUnreachable = "ClusterUnreachable"
 )
 
-// setReadiness sets the Ready condition, and the Stalled and Reconciling conditions that kstatus defines. An object
-// that is not ready is either Stalled or Reconciling. Each of these two is present only while it is true.
+// setReadiness sets the Ready condition, and the Stalled and Reconciling conditions of kstatus, the Kubernetes
+// convention for reporting whether an object is ready. An object that is not ready is either Stalled or Reconciling.
+// Each of these two is present only while it is true.
 func setReadiness(conditions *[]metav1.Condition, ready metav1.Condition, stalled bool) {
 	ready.Type = v1alpha1.ReadyCondition
 	meta.SetStatusCondition(conditions, ready)

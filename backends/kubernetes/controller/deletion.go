@@ -20,7 +20,7 @@ import (
 
 // explainDeletions finds out why NodeConfigs have vanished, and returns the value for rollout.Cluster.Deletions. An
 // entry is true if the NodeConfig was deleted on purpose, and false if it disappeared together with its CRD. The
-// function bypasses the cache, because a wrong answer would prune the NodeConfig from the nodes.
+// function bypasses the cache, because an outdated answer could make the nodes remove what a NodeConfig has installed.
 func explainDeletions(ctx context.Context, api client.Reader, vanished []v1alpha1.Prunable) (map[types.UID]bool, error) {
 	if len(vanished) == 0 {
 		return nil, nil
@@ -60,8 +60,8 @@ func explainDeletions(ctx context.Context, api client.Reader, vanished []v1alpha
 }
 
 // pruneOptOuts remembers the NodeConfigs that did not ask for pruning at the moment of their deletion. A reconcile may
-// never see that last version: a kubectl patch that turns pruning off and a kubectl delete can follow each other within
-// milliseconds.
+// never see the final spec of such a NodeConfig, because a kubectl patch that turns pruning off and a kubectl delete
+// can follow each other within milliseconds.
 type pruneOptOuts struct {
 	mu   sync.Mutex
 	uids []types.UID // oldest first
@@ -85,8 +85,8 @@ func (o *pruneOptOuts) record(e event.DeleteEvent) bool {
 	return true
 }
 
-// overrule sets the entry of each remembered NodeConfig in deletions to false, so that the NodeConfig is not pruned. It
-// returns the updated map, which is the value for rollout.Cluster.Deletions.
+// overrule prevents the pruning of the NodeConfigs that had turned pruning off when they were deleted. It sets their
+// entries in the deletions map to false, and returns the map for use as rollout.Cluster.Deletions.
 func (o *pruneOptOuts) overrule(deletions map[types.UID]bool, prunable []v1alpha1.Prunable) map[types.UID]bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

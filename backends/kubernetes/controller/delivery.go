@@ -7,7 +7,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// claim is the request of a KataConfig or ScheduledMachine (the owner) to deliver the content of a source to a Node.
+// claim is the request of a KataConfig or ScheduledMachine (the owner) to deliver the content of a ConfigMap or Secret
+// to a Node.
 type claim struct {
 	owner  ownerRef
 	ref    kata.Ref
@@ -23,7 +24,7 @@ type claim struct {
 }
 
 // refAnnotation returns the value that the Node's reference annotation should have. If the current value is equivalent,
-// it is returned verbatim. Otherwise, two controllers that order the keys differently would overwrite each other's
+// it is returned verbatim. Otherwise, two controllers that order the JSON keys differently would overwrite each other's
 // value forever.
 func (c *claim) refAnnotation(n *nodeInfo) string {
 	value := c.ref.String()
@@ -49,8 +50,9 @@ func (n *nodeInfo) assignment() assignment {
 	return assignment{label: n.labels[kata.Label], ref: n.ref, owner: n.owner, rollout: n.rollout}
 }
 
-// desiredAssignment returns the assignment that a Node should have. c is the oldest claim on the Node, or nil. A Node
-// whose owner is outside scope keeps its current assignment.
+// desiredAssignment returns the label and annotations that a Node should have, given the oldest claim on the Node. The
+// claim is nil if there is none. If the Node's current owner is outside the given scope, the Node keeps its current
+// values.
 func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 	current := n.ownership()
 	switch {
@@ -80,8 +82,9 @@ func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 	return kept
 }
 
-// assign returns the assignment that delivers the source of c to a Node. If there is a conflict, or if a Node that c
-// does not own yet is NotReady, the Node keeps its current reference.
+// assign returns the label and annotations that deliver a claim's content to a Node. The Node keeps its current
+// reference in two cases: another controller or program conflicts with the claim, or the Node is NotReady and does not
+// receive this owner's content yet.
 func assign(n *nodeInfo, c *claim) assignment {
 	// A Node that already receives this owner's content is eligible even while it is NotReady. The last content may
 	// have broken the Node, and a fix must still reach it.
@@ -111,9 +114,9 @@ func assign(n *nodeInfo, c *claim) assignment {
 	return assignment{label: kata.Enabled, ref: ref, owner: next.encode(), rollout: c.rollout}
 }
 
-// release returns the assignment for a Node that should no longer have the file. It removes the reference but keeps the
-// label, because the label keeps the agent's pod running. The agent removes the label after it has deleted the file,
-// and only then does release drop the owner annotation.
+// release returns the assignment for a Node that should no longer have the containerd drop-in. It removes the reference
+// but keeps the label, because the label keeps the agent's pod running. The agent removes the label after it has
+// deleted the file, and only then does release drop the owner annotation.
 func release(n *nodeInfo) assignment {
 	a := n.assignment()
 	current := n.ownership()
@@ -140,7 +143,8 @@ func release(n *nodeInfo) assignment {
 	return a
 }
 
-// conflict describes why another controller or program prevents a claim, or returns "".
+// conflict describes how another controller or program keeps a claim from being delivered to a Node. It returns "" if
+// nothing does.
 func conflict(n *nodeInfo, c *claim) string {
 	current, err := n.decodeOwnership()
 
@@ -164,8 +168,8 @@ func conflict(n *nodeInfo, c *claim) string {
 	return ""
 }
 
-// deliveryState returns the reason and message that describe how far the delivery of c to a Node has progressed. oldest
-// is the oldest claim on that Node. timedOut is true if the agent has made no progress within its timeout.
+// deliveryState returns the reason and message that describe how far the delivery of a claim to a Node has progressed.
+// The caller also passes the oldest claim on that Node, and whether the agent has made no progress within its timeout.
 func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, message string) {
 	if oldest.owner != c.owner {
 		return reasonConflict, "owned by " + oldest.owner.String() + ", which is older"

@@ -42,8 +42,8 @@ type nodeDrain struct {
 	remaining error
 }
 
-// sync starts an eviction attempt for each drain in the decision, unless an attempt is still running. It cancels the
-// drains that the decision no longer lists.
+// sync starts an eviction attempt for each drain that the rollout decision lists, unless an attempt is still running.
+// It cancels the drains that the decision no longer lists.
 func (d *drainer) sync(ctx context.Context, decision rollout.Decision, nodes map[string]*corev1.Node) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -152,8 +152,8 @@ func (e evictor) evictPods(ctx context.Context, node string, ready bool) error {
 	return fmt.Errorf("pod %s/%s is terminating", pods[0].Namespace, pods[0].Name)
 }
 
-// evictAllOrNone evicts the pods if a dry run shows that each of them can be evicted. Otherwise it returns the first
-// refusal.
+// evictAllOrNone evicts the pods if a dry run shows that each of them can be evicted. Otherwise it returns the error of
+// the first pod that cannot be evicted.
 func evictAllOrNone(helper drain.Helper, pods []corev1.Pod) error {
 	evict := func(pod corev1.Pod, strategy cmdutil.DryRunStrategy) error {
 		helper.DryRunStrategy = strategy
@@ -196,8 +196,8 @@ func (e evictor) keepController(pod corev1.Pod) drain.PodDeleteStatus {
 	return drain.MakePodDeleteStatusOkay()
 }
 
-// keepDamaged is a drain filter that skips pods that are not Ready, if the drain is for a repair. Such pods serve no
-// traffic, and their PodDisruptionBudget would block the repair that they need.
+// keepDamaged is a drain filter that skips pods that are not Ready, if the drain is for an update that repairs the
+// node. Such pods serve no traffic, and their PodDisruptionBudget would block the repair that they need.
 func (e evictor) keepDamaged(pod corev1.Pod) drain.PodDeleteStatus {
 	isNotReady := func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodReady && c.Status == corev1.ConditionFalse

@@ -25,9 +25,9 @@ type kataClaim struct {
 	selector labels.Selector
 }
 
-// newKataClaim returns the claim of a KataConfig, and takes the state of the source from the KataConfig's status. The
-// source is treated as unresolved while that status is outdated, and until the KataConfig has the finalizer that
-// guarantees the teardown.
+// newKataClaim returns the claim of a KataConfig. It reads the state of the referenced ConfigMap or Secret from the
+// KataConfig's status. That source counts as unresolved while the status is outdated. It also counts as unresolved
+// until the KataConfig has its finalizer, which guarantees that the Nodes are cleaned up after a deletion.
 func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
 	owner := ownerRef{kataScope(), kc.Name}
 	c := &kataClaim{
@@ -100,15 +100,15 @@ type kataSummary struct {
 	message string
 }
 
-// stalled reports whether the KataConfig needs an operator's attention. A missing source is no reason for that, because
-// GitOps tools may create the source after the KataConfig.
+// stalled reports whether the KataConfig needs an operator's attention. A missing ConfigMap or Secret does not count,
+// because GitOps tools may create it after the KataConfig.
 func (s kataSummary) stalled() bool {
 	invalid := s.reason == reasonInvalidReference || s.reason == reasonInvalidContent
 
 	return s.counts.Failed > 0 || s.reason == reasonRolloutHalted || s.reason == reasonRolloutStalled || invalid
 }
 
-// summarizeDelivery counts the Nodes that c selects by their delivery state, and picks the most severe state as the
+// summarizeDelivery counts the Nodes that a claim selects, grouped by delivery state. The most severe state becomes the
 // reason of the summary.
 func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo, timedOut func(*nodeInfo) bool) kataSummary {
 	var counts v1alpha1.NodeCounts
@@ -141,8 +141,8 @@ func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo,
 	return kataSummary{counts: counts, reason: reason, message: message}
 }
 
-// summaryReason returns the most important reason, with a message. examples maps each reason to the description of one
-// Node that is in that state.
+// summaryReason returns the most important condition reason among a KataConfig's Nodes, with a message. The examples
+// argument maps each reason to the description of one Node in that state.
 func (c *kataClaim) summaryReason(counts v1alpha1.NodeCounts, examples map[string]string) (reason, message string) {
 	if !c.source.available() {
 		return c.source.reason, c.source.message
@@ -164,8 +164,8 @@ func (c *kataClaim) summaryReason(counts v1alpha1.NodeCounts, examples map[strin
 	return reasonReady, fmt.Sprintf("all %d nodes have the content", counts.Matched)
 }
 
-// during returns the summary, adjusted to show the state of an unfinished rollout. It returns s unchanged if progress
-// is nil, or if s reports something that the rollout does not explain, such as a missing source.
+// during returns the summary, adjusted to show the state of an unfinished rollout. The summary is unchanged if there is
+// no such rollout, or if the summary reports something that the rollout does not explain, such as a missing source.
 func (s kataSummary) during(progress *v1alpha1.RolloutProgress) kataSummary {
 	concernsNodes := slices.Contains([]string{reasonReady, reasonPending, reasonRestartFailed, reasonNotManagedByK0s}, s.reason)
 	if progress == nil || progress.State == v1alpha1.RolloutFinished || !concernsNodes {
@@ -183,7 +183,7 @@ func (s kataSummary) during(progress *v1alpha1.RolloutProgress) kataSummary {
 	return s
 }
 
-// awaitingTeardown returns the names of a KataConfig's Nodes that may still have its file.
+// awaitingTeardown returns the names of a KataConfig's Nodes that may still have its containerd drop-in.
 func awaitingTeardown(kc *v1alpha1.KataConfig, nodes map[string]*nodeInfo) (names []string) {
 	for name, n := range nodes {
 		owned := n.ownership().ownerRef == ownerRef{kataScope(), kc.Name}

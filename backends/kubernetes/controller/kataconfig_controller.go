@@ -37,7 +37,7 @@ type KataConfigReconciler struct {
 	timers map[string]*kataTimers // by KataConfig name; needs no lock, because there is a single worker
 }
 
-// kataTimers is the in-memory state for one KataConfig.
+// kataTimers holds the timers that the reconciler keeps in memory for one KataConfig.
 type kataTimers struct {
 	uid      types.UID
 	throttle statusThrottle
@@ -135,7 +135,8 @@ func (r *KataConfigReconciler) reconcileNormal(
 	return r.patchStatus(ctx, kc, base, delivery.during(rollout.Progress(policy, kc.RolloutSubject())))
 }
 
-// reconcileDelete removes the finalizer once all Nodes are torn down or the timeout expires.
+// reconcileDelete handles a KataConfig that is being deleted. It removes the finalizer once the drop-in is gone from
+// all Nodes, or once the wait for that has timed out.
 func (r *KataConfigReconciler) reconcileDelete(
 	ctx context.Context,
 	kc *v1alpha1.KataConfig,

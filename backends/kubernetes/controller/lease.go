@@ -46,9 +46,9 @@ func (w *LeaseWatch) Read(ctx context.Context, c client.Reader, now time.Time, n
 	return state, nil
 }
 
-// Evaluate returns the status that a Lease indicates at the local time now. The controller's clock may differ from the
-// local clock, so Evaluate relies on the Lease's timestamp only until it has seen the Lease change. From then on, it
-// measures the time since the last change that it saw.
+// Evaluate returns the status that a Lease indicates at the given local time. The controller's clock may differ from
+// the local clock, so Evaluate relies on the Lease's timestamp only until it has seen the Lease change. From then on,
+// it measures the time since the last change that it saw.
 func (w *LeaseWatch) Evaluate(lease coordinationv1.LeaseSpec, now time.Time) LeaseStatus {
 	if lease.RenewTime == nil {
 		return LeaseStatus{}

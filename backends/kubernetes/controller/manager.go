@@ -219,7 +219,7 @@ func enqueueAll(c client.Reader, emptyList client.ObjectList) handler.EventHandl
 	})
 }
 
-// lockedMergeFrom returns a merge patch that fails if the object has changed since base was read.
+// lockedMergeFrom returns a merge patch that fails if the object has changed since the given base version was read.
 func lockedMergeFrom(base client.Object) client.Patch {
 	return client.MergeFromWithOptions(base, client.MergeFromWithOptimisticLock{})
 }

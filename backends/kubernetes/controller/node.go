@@ -73,7 +73,8 @@ func newNodeInfo(n *corev1.Node) *nodeInfo {
 	}
 }
 
-// nodeChanged filters out Node updates that leave nodeInfo unchanged, such as heartbeats.
+// nodeChanged returns a watch predicate that filters out Node updates that leave nodeInfo unchanged, such as
+// heartbeats.
 func nodeChanged() builder.Predicates {
 	return builder.WithPredicates(predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
 		before := newNodeInfo(e.ObjectOld.(*corev1.Node))

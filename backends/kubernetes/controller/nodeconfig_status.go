@@ -20,7 +20,7 @@ import (
 // maxClockSkew is the tolerated difference between a node's clock and the API server's.
 const maxClockSkew = 5 * time.Minute
 
-// nodeState holds the fields of a NodeState that the summary needs.
+// nodeState holds the fields of a NodeState that are needed to compute a NodeConfig's status.
 type nodeState struct {
 	owner    types.UID                      // the Node's UID
 	results  map[string]v1alpha1.NodeStatus // by NodeConfig name, like the maps below
@@ -51,8 +51,8 @@ func latestResult(
 	return latest, ok
 }
 
-// predates reports whether a result was written before the Node or the NodeConfig was created, allowing for
-// maxClockSkew.
+// predates reports whether a result was written before the Node or the NodeConfig was created. It allows the clocks to
+// differ by up to maxClockSkew.
 func predates(s v1alpha1.NodeStatus, nc *v1alpha1.NodeConfig, n *nodeInfo) bool {
 	last := s.LastRunTime.Add(maxClockSkew)
 	return last.Before(n.created) || last.Before(nc.CreationTimestamp.Time)
@@ -166,9 +166,9 @@ func currentDigest(results []nodeResult, now time.Time) (current string) {
 	return current
 }
 
-// exemptNodes returns the names of the pending nodes if the Ready condition need not wait for them, because all of them
-// are NotReady for reasons unrelated to nc. It returns nil if Ready has to wait for even one node, or if the policy's
-// maxNotReady does not allow that many exemptions.
+// exemptNodes returns the names of the pending nodes for which a NodeConfig's Ready condition need not wait. Nodes are
+// exempt only if every pending node is NotReady for a reason unrelated to the NodeConfig, and the policy's maxNotReady
+// allows that many. Otherwise the result is nil.
 func exemptNodes(nc *v1alpha1.NodeConfig, results []nodeResult, policy *v1alpha1.RolloutPolicy, now time.Time) []string {
 	if isStuck(rollout.Progress(policy, nc)) || nc.Spec.Suspend {
 		return nil
@@ -208,14 +208,14 @@ func exemptNodes(nc *v1alpha1.NodeConfig, results []nodeResult, policy *v1alpha1
 	return names
 }
 
-// hasApplied reports whether the node's last result is a complete success for digest, even if that result is from an
-// earlier boot.
+// hasApplied reports whether the node's last result is a complete success for the given digest, even if that result is
+// from an earlier boot.
 func (r nodeResult) hasApplied(digest string) bool {
 	return r.Reason == v1alpha1.ReasonApplied && r.TriggerDigest == digest && !r.RestartPending
 }
 
-// classify returns the reason under which a node is counted in the summary. Unless the reason is Applied, it also
-// returns an explanation. digest is the result of currentDigest.
+// classify returns the reason under which a node is counted in the NodeConfig's status. Unless the reason is Applied,
+// it also returns an explanation. The digest argument is the result of currentDigest.
 func (r nodeResult) classify(digest string) (reason v1alpha1.Reason, detail string) {
 	switch {
 	case r.LastResult == "":
@@ -241,7 +241,7 @@ func (r nodeResult) classify(digest string) (reason v1alpha1.Reason, detail stri
 	return v1alpha1.ReasonApplied, ""
 }
 
-// summarize computes the counts and conditions of a NodeConfig. nodes must hold all Nodes.
+// summarize computes the counts and conditions of a NodeConfig. The caller must pass all Nodes of the cluster.
 func summarize(
 	nc *v1alpha1.NodeConfig,
 	nodes map[string]*nodeInfo,
@@ -289,7 +289,7 @@ func isStuck(progress *v1alpha1.RolloutProgress) bool {
 	return progress.Is(v1alpha1.RolloutStalled) || isHalted(progress)
 }
 
-// countResults counts the nodes by state, and describes the first node for each reason.
+// countResults counts the nodes by state. For each reason, it also describes one node as an example.
 func countResults(
 	results []nodeResult,
 	suspended bool,

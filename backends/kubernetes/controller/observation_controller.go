@@ -23,7 +23,7 @@ import (
 // worker for seconds when packets are dropped.
 const observationWorkers = 128
 
-// ObservationReconciler answers the observation requests of the nodes that are updating.
+// ObservationReconciler probes a node and its pods from outside, when the node's agent asks for that during an update.
 type ObservationReconciler struct {
 	client.Client
 	Observer observation.Observer

@@ -45,7 +45,7 @@ func describeOrphaned(name string, nodes map[string]*nodeInfo, states map[string
 	return fmt.Sprintf("orphaned on %s: %s", handler.Listed(holders), states[holders[0]].orphaned[name])
 }
 
-// WithPruneHint appends the command that the user should run to a description from Orphaned. wasPruned is true if
+// WithPruneHint takes a description from Orphaned, and appends the command that the user should run. Set wasPruned if
 // pruning has already run and has kept the objects.
 func WithPruneHint(description, name string, wasPruned bool) string {
 	if wasPruned {

@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// ownerScope identifies the owners that one reconciler is authoritative for: all KataConfigs,
-// or the ScheduledMachines of one workload cluster.
+// ownerScope identifies the objects whose Nodes one reconciler may change: all KataConfigs, or the ScheduledMachines of
+// one workload cluster.
 type ownerScope struct {
 	Kind      string `json:"kind"`
 	Namespace string `json:"namespace,omitempty"`

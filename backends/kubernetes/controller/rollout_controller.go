@@ -39,8 +39,8 @@ const (
 	rolloutWorkers = 16
 )
 
-// RolloutReconciler carries out the decisions of package rollout. All rollouts share the same budgets, so it handles
-// them together, under a single request that names the RolloutPolicy.
+// RolloutReconciler carries out the decisions of package rollout. All rollouts share the same limits on unavailable
+// nodes, so it handles them together, under a single request that names the RolloutPolicy.
 type RolloutReconciler struct {
 	client.Client
 	Timing
@@ -186,8 +186,8 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 	return in, errors.Join(err, setComponents(ctx, r.Client, in.Nodes))
 }
 
-// recordDeletion remembers whether the agent had accepted the slot of a deleted NodeState. It is used as a watch
-// predicate, and always returns true.
+// recordDeletion is a watch predicate for deleted NodeStates. It remembers whether the node's agent had accepted its
+// update slot, and always returns true.
 func (r *RolloutReconciler) recordDeletion(e event.DeleteEvent) bool {
 	state := e.Object.(*v1alpha1.NodeState)
 	if slot := state.Spec.Slot; slot != nil && !e.DeleteStateUnknown {
@@ -198,8 +198,8 @@ func (r *RolloutReconciler) recordDeletion(e event.DeleteEvent) bool {
 	return true
 }
 
-// store writes the decision's status to the RolloutPolicy, and reports whether the decision was based on the current
-// version of the policy. If it was not, the caller must not act on the decision.
+// store writes the status from a rollout decision to the RolloutPolicy. It returns false if the decision was based on
+// an outdated version of the policy. The caller must then not act on the decision.
 func (r *RolloutReconciler) store(ctx context.Context, in rolloutInput, d rollout.Decision) (current bool, err error) {
 	policy := in.Policy.DeepCopy()
 	unchanged := equality.Semantic.DeepEqual(policy.Status, d.Status)
@@ -295,8 +295,8 @@ type objectChange struct {
 // optimistic lock.
 type changeSet map[client.Object]*objectChange
 
-// edit records an action on base, and returns the copy of base that the caller should modify. Repeated calls for the
-// same object return the same copy.
+// edit records an action on an object, and returns the copy of the object that the caller should modify. Repeated calls
+// for the same object return the same copy.
 func edit[T client.Object](changes changeSet, base T, action string) T {
 	c := changes[base]
 	if c == nil {

@@ -45,7 +45,7 @@ type secretKeyRef struct {
 	Key  string
 }
 
-// newScheduledMachine decodes a ScheduledMachine. An invalid one gets a paused claim, so its
+// newScheduledMachine decodes a ScheduledMachine. If the machine is invalid, its claim is marked as paused, so that its
 // Node is left unchanged.
 func newScheduledMachine(obj *unstructured.Unstructured) *scheduledMachine {
 	m := &scheduledMachine{object: obj}
@@ -107,7 +107,7 @@ func (m *scheduledMachine) hasNode(n *nodeInfo) bool {
 }
 
 // oldestMachineClaim returns the oldest claim on a Node, or nil. A machine that temporarily has no nodeRef keeps the
-// Node that it owns. machines must be sorted oldest first, and each must have a claim.
+// Node that it owns. The machines must be sorted oldest first, and each must have a claim.
 func oldestMachineClaim(machines []*scheduledMachine, n *nodeInfo) (previous *claim) {
 	owner := n.ownership().ownerRef
 	for _, m := range machines {

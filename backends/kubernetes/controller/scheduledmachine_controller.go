@@ -93,8 +93,8 @@ func (r *ScheduledMachineReconciler) Reconcile(ctx context.Context, req ctrl.Req
 	return r.deliver(ctx, cluster, machines, nodes)
 }
 
-// listMachines returns a cluster's machines, oldest first. It bypasses the cache, because a machine that is missing
-// from the list causes the file to be removed from its Node.
+// listMachines returns a cluster's machines, oldest first. It bypasses the cache, because the containerd drop-in is
+// removed from the Node of any machine that is missing from the list.
 func (r *ScheduledMachineReconciler) listMachines(
 	ctx context.Context,
 	cluster client.ObjectKey,
@@ -158,8 +158,8 @@ func (r *ScheduledMachineReconciler) deliver(
 	return result, nil
 }
 
-// machineState returns the reason and message that describe a machine's delivery. n is nil if the machine's Node does
-// not exist.
+// machineState returns the reason and message that describe the delivery of the drop-in to a machine's Node. The Node
+// is nil if it does not exist.
 func (r *ScheduledMachineReconciler) machineState(
 	cluster *workloadCluster,
 	m *scheduledMachine,
@@ -181,8 +181,8 @@ func (r *ScheduledMachineReconciler) machineState(
 	return reason, "node " + n.name + ": " + cmp.Or(message, "content delivered")
 }
 
-// recordChange emits an Event when a machine's state changes. A new leader does not
-// announce machines that are already ready.
+// recordChange emits an Event when a machine's state changes. A newly elected controller emits no Events for machines
+// that are already ready.
 func (r *ScheduledMachineReconciler) recordChange(
 	cluster *workloadCluster,
 	m *scheduledMachine,

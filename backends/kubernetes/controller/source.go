@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
-// sourceStatus is the result of resolving a reference. The content itself is never kept.
-// The zero value means that the source has not been resolved yet.
+// sourceStatus is the result of reading and validating a referenced ConfigMap or Secret. The content itself is never
+// kept. The zero value means that the source has not been resolved yet.
 type sourceStatus struct {
 	reason  string
 	message string

@@ -53,8 +53,8 @@ func CacheOptions() cache.Options {
 }
 
 // Survey returns the state of all NodeConfigs, in no particular order. It applies the controller's rules directly to
-// the agents' results, so it works even if no controller is running. If agentDown is nil, every agent is assumed to be
-// alive.
+// the agents' results, so it works even if no controller is running. If the agentDown function is nil, every agent is
+// assumed to be alive.
 func Survey(
 	ctx context.Context,
 	c client.Reader,
@@ -112,8 +112,8 @@ func Survey(
 	return surveys, nil
 }
 
-// SurveyKata is like Survey, but for KataConfigs. It neither reads the sources nor measures timeouts itself. It takes
-// both from the status that a controller last wrote.
+// SurveyKata is like Survey, but for KataConfigs. It neither reads the referenced ConfigMaps and Secrets nor measures
+// timeouts itself. It takes both from the status that a controller last wrote.
 func SurveyKata(
 	ctx context.Context,
 	c client.Reader,

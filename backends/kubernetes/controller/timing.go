@@ -65,7 +65,7 @@ type progress struct {
 }
 
 // idleTime returns how long the Node's delivery has made no progress. Any change to the Node's kata annotations, to its
-// readiness or to contentHash restarts the timer.
+// readiness or to the content's hash restarts the timer.
 func (t progressTracker) idleTime(n *nodeInfo, contentHash string, now time.Time) time.Duration {
 	p, ok := t[n.name]
 	progressed := p.annotations != n.kataAnnotations || p.ready != n.ready || p.contentHash != contentHash

@@ -58,7 +58,8 @@ func EditorSchema(handlers *plugin.Registry[handler.Handler]) (map[string]any, e
 	return schema, nil
 }
 
-// property returns the "properties" map of the schema that is nested at path, or of schema itself if path is empty.
+// property follows a path of field names into a schema, and returns the "properties" map that it finds there. An empty
+// path selects the top level.
 func property(schema object, path ...string) object {
 	properties := schema["properties"].(object)
 	if len(path) == 0 {
@@ -68,7 +69,7 @@ func property(schema object, path ...string) object {
 	return property(properties[path[0]].(object), path[1:]...)
 }
 
-// closeObjects modifies schema recursively so that it rejects unknown keys, as Keel does. It also removes the
+// closeObjects modifies a schema recursively so that it rejects unknown keys, as Keel does. It also removes the
 // x-kubernetes-* extensions, which only an API server understands.
 func closeObjects(schema object) {
 	maps.DeleteFunc(schema, func(key string, _ any) bool { return strings.HasPrefix(key, "x-kubernetes-") })

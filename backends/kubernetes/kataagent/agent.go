@@ -52,7 +52,7 @@ const (
 	reasonIgnored   = kata.NotManagedByK0s
 )
 
-// agent delivers the drop-in to one node.
+// agent writes the containerd drop-in (a configuration file for Kata Containers) on one node, and keeps it up to date.
 type agent struct {
 	settings settings
 	env      plugin.Env
@@ -183,8 +183,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 	return a.serve(ctx)
 }
 
-// startStager creates the stager and lets the loop advance rollouts. If an earlier agent left rollout records on the
-// host, startStager loads them, so that an interrupted update resumes.
+// startStager creates the stager, which delivers content through rollouts, and connects it to the agent's loop. If an
+// earlier agent left rollout records on the host, startStager loads them, so that an interrupted update resumes.
 func (a *agent) startStager(ctx context.Context) {
 	env := a.env
 	env.Root = a.settings.SystemRoot
@@ -366,7 +366,7 @@ func (a *agent) target() drift.Target {
 }
 
 // yieldToCorrection returns a *drift.Wait once the desired state has changed. That error aborts the wait for a
-// restarted service, so that corrected content does not have to wait until the broken content has timed out.
+// restarted service, so that the agent can apply a fix at once, without waiting for the broken content to time out.
 func (a *agent) yieldToCorrection() error {
 	if !a.api.dirty.Load() {
 		return nil
@@ -413,7 +413,7 @@ func (a *agent) event(kind, reason, message string) {
 }
 
 // hook logs each step that changes something, and emits an Event for it. The engine calls hook before a step, with a
-// nil outcome, and again afterwards. A restart is reported beforehand, because the restart may kill this agent.
+// nil outcome, and again afterwards. A service restart is reported beforehand, because the restart may kill this agent.
 func (a *agent) hook(_ context.Context, _ int, s drift.Step, o *drift.Outcome) error {
 	restarts := slices.ContainsFunc(s.Writes, func(p drift.Path) bool { return p.String() == restart.Field })
 	switch {

@@ -28,8 +28,9 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// cachedAPI implements nodeAPI with a cache of the Node and the source. A watch keeps the Node current. The source is
-// watched too if RBAC allows that, and polled otherwise.
+// cachedAPI implements nodeAPI with a cache of the Node and of the source, which is the ConfigMap or Secret that holds
+// the drop-in's content. A watch keeps the Node current. The source is watched too if RBAC allows that, and polled
+// otherwise.
 type cachedAPI struct {
 	client       *kubeclient.Client
 	nodeName     string
@@ -47,7 +48,7 @@ type cachedAPI struct {
 	cachedSource *sourceCache
 }
 
-// sourceCache holds the last known content of a source.
+// sourceCache holds the last known content of a ConfigMap or Secret.
 type sourceCache struct {
 	ref       kata.Ref
 	content   []byte
@@ -111,7 +112,7 @@ func (c *cachedAPI) watchNode(ctx context.Context) {
 	})
 }
 
-// onNode caches the Node that the watch has delivered. n is nil if the Node does not exist.
+// onNode caches the Node that the watch has delivered. The argument is nil if the Node does not exist.
 //
 // The agent is woken only when the Node appears or disappears, or when its reference, rollout annotation or boot ID
 // changes. If the agent's own annotations woke it too, they would cut short the backoff after a failed restart.
@@ -150,8 +151,8 @@ func (c *cachedAPI) wake() {
 }
 
 // watchSource discards the cached source, and starts to watch the source that the Node now references. The RBAC rules
-// that ship with Keel allow only get. If the watch is forbidden, it is stopped, and the method source polls instead.
-// The caller must hold c.mu.
+// that ship with Keel allow only get. If the watch is forbidden, it is stopped, and cachedAPI.source polls instead. The
+// caller must hold c.mu.
 func (c *cachedAPI) watchSource(ctx context.Context) {
 	if c.cachedSource != nil {
 		c.cachedSource.stopWatch()
@@ -229,9 +230,9 @@ func (c *cachedAPI) runtimeVersion() string {
 
 func resource(ref kata.Ref) string { return strings.ToLower(ref.Kind) + "s" }
 
-// node implements nodeAPI. While the watch is failing, node returns the watch's error instead of sending a request, so
-// that thousands of agents do not overload a recovering API server. It does send the request if fresh is set, or if
-// RBAC forbids the watch.
+// node implements nodeAPI by returning the cached Node. While the watch is failing, it returns the watch's error and
+// sends no request, so that thousands of agents do not overload a recovering API server. It does send a request if the
+// fresh argument is true, or if RBAC forbids the watch.
 func (c *cachedAPI) node(ctx context.Context, fresh bool) (node, error) {
 	c.mu.Lock()
 	cached := c.cachedNode
@@ -305,8 +306,8 @@ func (c *cachedAPI) patch(ctx context.Context, n node, changes map[string]any) (
 	return newNode(obj.ObjectMeta), err
 }
 
-// source implements nodeAPI. It returns nil content without an error only if the API server confirms that the object or
-// key does not exist, because the agent then deletes the drop-in.
+// source implements nodeAPI by reading the referenced ConfigMap or Secret. It returns nil content without an error only
+// if the API server confirms that the object or key does not exist, because the agent then deletes the drop-in.
 func (c *cachedAPI) source(ctx context.Context, ref kata.Ref, fresh bool) ([]byte, error) {
 	var options metav1.GetOptions
 

@@ -60,8 +60,8 @@ func (c containerd) major(tree *host.Tree) int {
 	return major
 }
 
-// awaitContainerd waits until containerd answers after unit was restarted. It fails after containerdTimeout, or earlier
-// if the unit's log shows that containerd could not start.
+// awaitContainerd waits until containerd answers after the given systemd unit was restarted. It fails after
+// containerdTimeout, or earlier if the unit's log shows that containerd could not start.
 func (t *target) awaitContainerd(ctx context.Context, unit string, verifier systemd.Verifier) error {
 	var failure error
 

@@ -82,8 +82,8 @@ func (t *target) publishDelivery(ctx context.Context) error {
 	return nil
 }
 
-// importFailure returns the failure to report if k0s does not import the drop-in, or if the agent cannot tell. ignored
-// is false if k0s imports the drop-in, or if there is no content to deliver.
+// importFailure returns the failure to report if k0s does not import the drop-in, or if the agent cannot tell. The
+// second result is false if k0s imports the drop-in, or if there is no content to deliver.
 func (t *target) importFailure() (failure kata.Failure, ignored bool) {
 	if t.desired.content == nil {
 		return failure, false
@@ -104,7 +104,7 @@ func failureMessage(err error) string {
 	return strings.ToValidUTF8(message, "") // the cut may have split a character
 }
 
-// waiting reports whether the node is waiting for an update slot. t.rollout must not be nil.
+// waiting reports whether the node is waiting for an update slot. Call it only if t.rollout is set.
 func (t *target) waiting() bool {
 	outdated, ok := errors.AsType[*update.OutdatedError](t.rollout.Outdated)
 	return ok && outdated.Phase == v1alpha1.PhaseWaiting

@@ -51,7 +51,7 @@ func readFile(tree *host.Tree) (fileState, error) {
 	return fileState{exists: true, sum: kata.Hash(content), info: info}, nil
 }
 
-// hash returns the observed value of contentField.
+// hash returns the hash of the drop-in's content, as the observed value of contentField.
 func (f fileState) hash() any {
 	switch {
 	case !f.exists:
@@ -66,8 +66,8 @@ func (f fileState) hash() any {
 // hashOrAbsent returns the file's hash, or kata.Absent if the file does not exist, as in kata.AppliedAnnotation.
 func (f fileState) hashOrAbsent() string { return cmp.Or(f.sum, kata.Absent) }
 
-// mode returns the observed permissions as text, such as "0644", or nil if the file does not exist. Special bits add a
-// suffix, so that they appear as drift. An ACL does so only if the content comes from a Secret.
+// mode returns the observed permissions as text, such as "0644", or nil if the file does not exist. Special bits such
+// as setuid add a suffix, so that they appear as drift. An ACL adds a suffix only if the content comes from a Secret.
 func (f fileState) mode(ref kata.Ref) any {
 	if !f.exists {
 		return nil
@@ -121,8 +121,8 @@ func inDirectory(err error) error {
 var errIgnored = errors.New("k0s ignores the file, because " + directory + "/containerd.toml has no line " +
 	"\"# k0s_managed=true\": remove that file, or import " + path + " there, and then restart k0s")
 
-// checkImported returns an error if containerd does not read the drop-in, or if containerd.toml is unreadable. The
-// argument containerd is the major version, or 0 if unknown.
+// checkImported returns an error if containerd does not read the drop-in, or if containerd.toml is unreadable. The last
+// argument is containerd's major version, or 0 if unknown.
 //
 // containerd reads the drop-in if k0s manages containerd.toml, or if that file imports the drop-in explicitly. k0s
 // manages the file if it is missing or contains the line "# k0s_managed=true". Since k0s 1.36, which ships containerd

@@ -36,8 +36,8 @@ func (j *journal) Load(context.Context) (restart.Record, bool, error) {
 	return r, true, nil
 }
 
-// Save records the desired content as applied. It records the restart as pending if r still lists the unit, and as done
-// otherwise.
+// Save records the desired content as applied. It records the restart as pending if the given record still lists the
+// unit, and as done otherwise.
 func (j *journal) Save(ctx context.Context, r restart.Record) error {
 	rec := kata.Restarted{Hash: j.target.desired.hash(), Unit: j.unit, State: kata.Done}
 	if before, pending := r.Units[j.unit]; pending {
@@ -52,7 +52,8 @@ func (j *journal) Save(ctx context.Context, r restart.Record) error {
 	return j.target.recordApplied(ctx, rec)
 }
 
-// Clear marks the restart as done. During teardown, it removes the agent's label and annotations instead.
+// Clear marks the restart as done. If the drop-in is being removed, it removes the agent's label and annotations
+// instead.
 func (j *journal) Clear(ctx context.Context) error {
 	if j.target.node == nil { // an earlier Save hit a conflict
 		return errConflict

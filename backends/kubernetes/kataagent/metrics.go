@@ -42,7 +42,7 @@ func newMetrics() *metrics {
 	}
 }
 
-// recordWrite counts a write of the drop-in. driftCorrection is true if the write restored content that was already
+// recordWrite counts a write of the drop-in. The argument is true if the write restored content that was already
 // recorded as applied.
 func (m *metrics) recordWrite(driftCorrection bool) {
 	m.writes.Inc()

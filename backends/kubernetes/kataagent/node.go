@@ -46,8 +46,8 @@ func newNode(m metav1.ObjectMeta) node {
 	return n
 }
 
-// ownedKeys returns the sorted keys of the label and annotations that are on the Node and that the agent removes during
-// teardown.
+// ownedKeys returns the sorted keys of the agent's label and annotations that the Node currently has. The agent removes
+// them after it has removed the drop-in.
 func (n node) ownedKeys() []string {
 	keys := []string{}
 	for key := range n.keys {
@@ -75,10 +75,10 @@ func (n node) checkFormats() error {
 }
 
 // restarted returns the record of the restart for the applied content. The result is empty if there is no record, or if
-// the record is for other content than kata.AppliedAnnotation names. That happens, for example, after 5-Spot's agent
+// the record is for content other than that in kata.AppliedAnnotation. That happens, for example, after 5-Spot's agent
 // has applied new content, because that agent does not update the record.
 //
-// malformed is true if the annotation cannot be parsed. The caller must then assume that a restart is pending.
+// The second result is true if the annotation cannot be parsed. The caller must then assume that a restart is pending.
 func (n node) restarted() (rec kata.Restarted, malformed bool) {
 	text, ok := n.keys[kata.RestartedAnnotation]
 	if !ok {
@@ -96,7 +96,7 @@ func (n node) restarted() (rec kata.Restarted, malformed bool) {
 	return rec, false
 }
 
-// unit returns the service that the restart record names, or "" without a valid record. Unlike restarted, unit also
+// unit returns the service that the restart record names, or "" without a valid record. Unlike node.restarted, it also
 // accepts a record whose content is not applied yet.
 func (n node) unit() string {
 	rec, err := kata.ParseRestarted(n.keys[kata.RestartedAnnotation])

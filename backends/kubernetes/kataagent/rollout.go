@@ -59,7 +59,7 @@ type stager struct {
 	nextSync   time.Time
 }
 
-// staged is a rollout's decision about which content one run may enforce.
+// staged says which content one run may write to the drop-in while a rollout is in effect.
 type staged struct {
 	update.Selection
 	name string
@@ -120,7 +120,7 @@ func (s *stager) open() error {
 	return nil
 }
 
-// flush sends any unsent rollout report to the NodeState. s may be nil.
+// flush sends any unsent rollout report to the NodeState. The stager may be nil.
 func (s *stager) flush(ctx context.Context) error {
 	if s == nil || s.store == nil {
 		return nil
@@ -130,7 +130,7 @@ func (s *stager) flush(ctx context.Context) error {
 }
 
 // close waits for the goroutine that writes the NodeState, and closes the host's root directory. Cancel s.lifetime
-// first, or close blocks. s may be nil.
+// first, or the call blocks. The stager may be nil.
 func (s *stager) close() {
 	if s == nil {
 		return
@@ -155,8 +155,8 @@ func (s *stager) advance(ctx context.Context) bool {
 	return len(s.updates.Advance(ctx, nil)) > 0
 }
 
-// stage publishes the node's rollout report for want, and returns the content that a run may enforce. It returns nil if
-// want is not subject to a rollout.
+// stage publishes the node's rollout report for the desired drop-in, and returns the content that a run may enforce. It
+// returns nil if no rollout applies to that drop-in.
 func (s *stager) stage(ctx context.Context, n node, want desiredState) (*staged, error) {
 	if err := s.resolve(ctx, n, want); err != nil {
 		return nil, err
@@ -207,8 +207,8 @@ func (s *stager) stage(ctx context.Context, n node, want desiredState) (*staged,
 	return result, nil
 }
 
-// resolve sets s.desired to the NodeConfig that delivers want, or to nil if no rollout applies. The removal of the
-// drop-in is never subject to a rollout.
+// resolve sets s.desired to the NodeConfig that delivers the desired drop-in, or to nil if no rollout applies. The
+// removal of the drop-in is never subject to a rollout.
 func (s *stager) resolve(ctx context.Context, n node, want desiredState) error {
 	annotation := n.keys[kata.RolloutAnnotation]
 	if annotation == "" || want.content == nil {
@@ -271,8 +271,8 @@ func (s *stager) Sync(ctx context.Context) {
 	}
 }
 
-// Names implements update.Catalog. It returns nil, because a deleted KataConfig is torn down, and no other KataConfig
-// can take over its rollout records.
+// Names implements update.Catalog. It returns nil, because no other KataConfig can take over the rollout records of a
+// deleted KataConfig. The deleted one's drop-in is simply removed.
 func (*stager) Names() []string { return nil }
 
 // Desired implements update.Catalog.

@@ -76,7 +76,8 @@ func (t *target) Forget() {
 	t.tree.Forget()
 }
 
-// desiredState is the state of the drop-in that the Node's reference and its source specify.
+// desiredState describes the drop-in that the node should have, according to the Node's reference annotation and the
+// ConfigMap or Secret that it names.
 type desiredState struct {
 	ref     kata.Ref
 	release bool   // teardown: the Node has no reference, so remove the file, annotations and label
@@ -184,12 +185,13 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, nil
 }
 
-// outdated reports whether a rollout holds the offered content back, and there is no earlier revision to enforce
-// instead.
+// outdated reports whether the run has no content to enforce. That happens if a rollout does not allow the latest
+// content on this node, and the node has no earlier revision.
 func (t *target) outdated() bool { return t.rollout != nil && t.rollout.enforced == nil }
 
-// observeOutdated returns the states for a run with no content to enforce. The file is not compared. The only possible
-// drift is a kata.AppliedAnnotation that still names content that the rollout has rolled back.
+// observeOutdated returns the declared and observed states for a run with no content to enforce. The file is not
+// compared. The only possible drift is a kata.AppliedAnnotation that still names content that the rollout has rolled
+// back.
 func (t *target) observeOutdated() (declared, observed drift.State) {
 	skip := drift.Skip{Reason: "the rollout holds the content back"}
 	declared = drift.State{{Path: drift.Path{contentField}, Value: skip}}
@@ -203,7 +205,7 @@ func (t *target) observeOutdated() (declared, observed drift.State) {
 	return declared, observed
 }
 
-// rolledBack reports whether the offered content has failed in a rollout.
+// rolledBack reports whether the latest content of the ConfigMap or Secret has failed in a rollout.
 func (t *target) rolledBack() bool {
 	if t.rollout == nil {
 		return false
@@ -255,7 +257,8 @@ func (t *target) read(ctx context.Context) error {
 	return nil
 }
 
-// readDesired reads the Node and the source that it references, and validates both. fresh bypasses the cache.
+// readDesired reads the Node and the source that it references, and validates both. If the fresh argument is true, it
+// bypasses the cache.
 func readDesired(ctx context.Context, server nodeAPI, fresh bool) (n node, want desiredState, err error) {
 	n, err = server.node(ctx, fresh)
 	if err != nil {
@@ -312,8 +315,8 @@ func (t *target) unitToRestart() string {
 	return t.unit()
 }
 
-// unit returns the service that uses the drop-in, or "" if the service is unknown. During teardown the reference is
-// gone, so the name comes from the restart record.
+// unit returns the service that uses the drop-in, or "" if the service is unknown. While the drop-in is being removed,
+// the Node's reference annotation is gone, so the name comes from the restart record.
 func (t *target) unit() string {
 	if t.desired.release {
 		return t.node.unit()
@@ -329,8 +332,8 @@ func (t *target) unrecorded() bool {
 
 const foreignReason = "no agent has recorded that it wrote the file"
 
-// foreign reports whether the existing file belongs to an operator, so that teardown must keep it. That is the case if
-// the Node has neither a reference nor any record that an agent wrote the file.
+// foreign reports whether the existing file belongs to an operator, so that the agent must not remove it. That is the
+// case if the Node has neither a reference nor any record that an agent wrote the file.
 func (t *target) foreign() bool {
 	return t.desired.release && t.file.exists && t.node.keys[kata.AppliedAnnotation] == "" && t.node.unit() == ""
 }
@@ -420,9 +423,9 @@ func (t *target) remove(context.Context) (changed bool, err error) {
 	return changed, inDirectory(err)
 }
 
-// record returns an action that records the content with the given hash as applied, without restarting the service.
-// state is kata.Done if no restart is needed, for example because 5-Spot's agent or a rollout has performed it. state
-// is kata.Pending for a file of unknown origin that is about to be removed.
+// record returns an action that records the content with the given hash as applied, without restarting the service. The
+// state argument is kata.Done if no restart is needed, for example because 5-Spot's agent or a rollout has already
+// restarted the service. It is kata.Pending for a file of unknown origin that is about to be removed.
 func (t *target) record(hash, state string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		return true, t.recordApplied(ctx, kata.Restarted{Hash: hash, Unit: t.unit(), State: state})
@@ -469,8 +472,9 @@ func (t *target) restart(unit string) func(context.Context) (bool, error) {
 	}
 }
 
-// interruptOnEdit returns an Interrupt function for the verifier that also aborts the wait when the content of the
-// source changes. The verifier's own Interrupt notices that only if the source is watched, so this function polls.
+// interruptOnEdit returns an Interrupt function for the systemd verifier. The function aborts the wait for a restarted
+// service when the ConfigMap or Secret is edited. It polls for such edits, because the verifier's own Interrupt notices
+// them only through a watch.
 //
 // The cache limits the polling to one request in each poll interval. Polling stops after the first error.
 func (t *target) interruptOnEdit(ctx context.Context) func() error {
@@ -522,8 +526,8 @@ func (t *target) checkUnit(ctx context.Context) error {
 	return nil
 }
 
-// release finishes the teardown by removing the agent's annotations and the label from the Node. Without the label, the
-// DaemonSet deletes this pod.
+// release is the last step after the drop-in was removed. It removes the agent's annotations and the label from the
+// Node. Without the label, the DaemonSet deletes this pod.
 func (t *target) release(ctx context.Context) (bool, error) {
 	if t.foreign() {
 		t.note(path + " was kept: " + foreignReason)
@@ -540,8 +544,8 @@ func (t *target) release(ctx context.Context) (bool, error) {
 }
 
 // patchNode applies changes to the Node's label and annotations. After a conflict, it reads the Node again and retries.
-// It returns errConflict if the conflicts persist, or if another writer has changed the kata label or annotations, on
-// which the plan was based.
+// It returns errConflict if the conflicts persist, or if another writer has changed the kata label or annotations,
+// because the run's steps were planned from the old values.
 func (t *target) patchNode(ctx context.Context, changes map[string]any) error {
 	const tries = 10 // conflicts are normal, because the kubelet also updates the Node
 	for range tries {

@@ -36,7 +36,8 @@ const (
 	shutdownTimeout = 10 * time.Second
 )
 
-// agent connects the stages of the pipeline.
+// agent is the node agent. It reads NodeConfigs from a source, schedules and runs them on the host, and reports the
+// results.
 type agent struct {
 	settings settings
 	env      plugin.Env
@@ -175,7 +176,7 @@ func (a *agent) heartbeat() {
 	a.health.Heartbeat(a.env.Now(), runTimeout+shutdownTimeout)
 }
 
-// prepare configures and returns the loop.
+// prepare configures and returns the agent's reconcile loop.
 func (a *agent) prepare(ctx context.Context) *drift.Loop {
 	l := &a.loop
 
@@ -232,8 +233,8 @@ func (a *agent) refresh(ctx context.Context) error {
 }
 
 // yieldToCorrection is polled while a run waits for a service. If a running or failing NodeConfig has been edited, it
-// returns a drift.Wait that defers the run, so that a fix never queues behind the problem that it fixes. The deferred
-// run later resumes from its restart journal.
+// returns a drift.Wait that defers the run. The agent can then apply the edit, which may be a fix, without waiting for
+// the broken service. The deferred run later resumes from its restart journal.
 func (a *agent) yieldToCorrection(ctx context.Context) error {
 	if a.sync(ctx) != nil {
 		return nil //nolint:nilerr // a shutdown lets the step finish
@@ -378,8 +379,8 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 	}
 }
 
-// adoptOrphans schedules the pending restarts that no NodeConfig will complete, because
-// it was deleted, is invalid or no longer selects this node.
+// adoptOrphans schedules the pending service restarts that would otherwise never happen, because their NodeConfig was
+// deleted, is invalid or no longer selects this node.
 func (a *agent) adoptOrphans(ctx context.Context) {
 	journals := a.runner.journals()
 	if len(journals) == 0 {

@@ -154,13 +154,14 @@ func (c *catalog) sync(ctx context.Context, a *nodeconfig.Applier, hostAvailable
 	return changed, deleted
 }
 
-// add inserts a NodeConfig that does not come from the source, such as a tombstone. The next sync resolves it.
+// add inserts a NodeConfig that does not come from the source, such as a tombstone (the stand-in for a deleted
+// NodeConfig that must be pruned). The next sync resolves it.
 func (c *catalog) add(config *nodeconfig.Config) {
 	c.entries[config.Name] = entry{config: config}
 	c.stale = append(c.stale, config.Name)
 }
 
-// hasDocuments reports whether the catalog has any NodeConfig other than a tombstone.
+// hasDocuments reports whether the catalog has any NodeConfig other than the tombstones of deleted NodeConfigs.
 func (c *catalog) hasDocuments() bool {
 	for _, e := range c.entries {
 		if !e.config.Deleted {
@@ -171,7 +172,8 @@ func (c *catalog) hasDocuments() bool {
 	return false
 }
 
-// remove deletes entries with their claims, and returns the names that existed.
+// remove deletes the named entries, and releases their claims on host objects such as files. It returns the names that
+// existed.
 func (c *catalog) remove(names []string, a *nodeconfig.Applier) (removed []string) {
 	for _, name := range names {
 		if _, ok := c.entries[name]; !ok {
@@ -187,7 +189,8 @@ func (c *catalog) remove(names []string, a *nodeconfig.Applier) (removed []strin
 	return removed
 }
 
-// takeStale moves the names in c.stale to dirty, and drops those whose entries no longer exist.
+// takeStale moves the names in c.stale to the set of entries to resolve again, and drops those whose entries no longer
+// exist.
 func (c *catalog) takeStale(dirty map[string]bool) {
 	for _, name := range c.stale {
 		if _, ok := c.entries[name]; ok {
@@ -199,7 +202,7 @@ func (c *catalog) takeStale(dirty map[string]bool) {
 }
 
 // refreshFacts collects the facts if the cached ones have expired. If the facts have changed, it adds the entries that
-// depend on them to dirty. After a reboot, it adds all entries.
+// depend on them to the set of entries to resolve again. After a reboot, it adds all entries.
 func (c *catalog) refreshFacts(ctx context.Context, a *nodeconfig.Applier, dirty map[string]bool) {
 	previous := c.facts.current
 	if !c.facts.refresh(ctx, c.source, &a.Tree.View, c.env.Now()) {
@@ -215,8 +218,9 @@ func (c *catalog) refreshFacts(ctx context.Context, a *nodeconfig.Applier, dirty
 	}
 }
 
-// resolve resolves the dirty entries again, and updates their claims and the set of watched ConfigMaps and Secrets. A
-// changed claim can start or end a conflict for another entry, which resolve then adds to dirty.
+// resolve resolves the entries in the dirty set again. It updates their claims on host objects, and the set of watched
+// ConfigMaps and Secrets. If a changed claim starts or ends a conflict for another entry, that entry is added to the
+// dirty set.
 func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 	for name := range dirty {
 		e := entry{config: c.entries[name].config, bootID: c.facts.current.Node.BootID}
@@ -260,8 +264,8 @@ func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 	}
 }
 
-// render returns the last valid version of e with its templates rendered, or e.config if
-// there is none.
+// render returns the last valid version of an entry's NodeConfig, with its templates rendered. If no version was valid,
+// it returns e.config.
 func (c *catalog) render(e entry) *nodeconfig.Config {
 	config := e.config
 	if config != nil && config.Effective() != nil {
@@ -276,7 +280,8 @@ func (c *catalog) render(e entry) *nodeconfig.Config {
 	return config
 }
 
-// hostChanged registers all claims with the new Applier, and discards the facts of the previous host.
+// hostChanged is called after the host root was reopened. It registers all claims with the new Applier, and discards
+// the facts of the previous host.
 func (c *catalog) hostChanged(a *nodeconfig.Applier) {
 	c.facts.invalidate()
 	for name, e := range c.entries {

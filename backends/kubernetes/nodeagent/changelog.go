@@ -58,7 +58,7 @@ func markPath(name string) string {
 	return path.Join(unreportedDir, nodeconfig.FileName(name))
 }
 
-// open loads the marks on a host.
+// open loads the changeMarks that are stored on a host.
 func (l *changeLog) open(tree *host.Tree) {
 	l.tree = tree.Own()
 	clear(l.marks)
@@ -106,8 +106,8 @@ func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.
 	l.warn(markFormat().Save(ctx, l.tree, markPath(name), m, attr))
 }
 
-// finish updates the mark of a NodeConfig after a run. It returns true if the outcome must also report a change that an
-// earlier run made and did not report.
+// finish updates the changeMark of a NodeConfig after a run. It returns true if the outcome must also report a change
+// that an earlier run made and did not report.
 func (l *changeLog) finish(o outcome) (resumed bool) {
 	m := l.marks[o.Target]
 	if m == nil || m.state == markQueued {
@@ -130,13 +130,14 @@ func (l *changeLog) finish(o outcome) (resumed bool) {
 	return resumed
 }
 
-// reported reports whether an earlier agent stored the status but left the mark behind.
+// reported checks whether the stored status already includes the marked change. That happens if an earlier agent stored
+// the status, but stopped before it removed the mark.
 func (l *changeLog) reported(m *changeMark) bool {
 	s, ok := l.store.Current(m.Name)
 	return ok && s.Changed && s.TriggerDigest == m.Digest && !s.LastRunTime.Before(&m.Time)
 }
 
-// release removes the marks whose status has been stored.
+// release removes the mark of each change that a stored status now includes.
 func (l *changeLog) release() {
 	for name, m := range l.marks {
 		if m.state == markQueued && l.store.Stored(name) {

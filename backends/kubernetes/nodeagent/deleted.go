@@ -31,8 +31,9 @@ func (s settings) sourceName() string {
 }
 
 // adoptDeleted handles the NodeConfigs that are in the host's inventory, but no longer in the source. If such a
-// NodeConfig asked for pruning, adoptDeleted adds a tombstone for it to the catalog. Otherwise it reports the objects
-// as orphaned. Call it only while the catalog is complete.
+// NodeConfig asked for pruning, adoptDeleted adds a tombstone to the catalog: a stand-in whose run removes the
+// NodeConfig's objects. Otherwise it reports the objects as orphaned. Call it only while catalog.incomplete returns
+// nil.
 func (a *agent) adoptDeleted(ctx context.Context) {
 	lists, err := a.runner.host.Inventories()
 	if err != nil {
@@ -121,9 +122,9 @@ func (a *agent) publishOrphaned(o outcome) {
 	}
 }
 
-// recordPruneSettings applies two settings of c to the inventory, without waiting for a run. If c no longer sets
-// spec.prune, it records that c must not be pruned after a deletion. If c has the v1alpha1.KeepAnnotation, it accepts
-// the objects that c has orphaned.
+// recordPruneSettings applies two settings of a NodeConfig to the inventory, without waiting for a run. If spec.prune
+// is no longer set, it records that the NodeConfig must not be pruned after a deletion. If v1alpha1.KeepAnnotation is
+// set, the orphaned objects stay on the host and are no longer reported.
 func (a *agent) recordPruneSettings(ctx context.Context, c *nodeconfig.Config) {
 	if a.settings.DryRun || a.runner.rootErr != nil {
 		return
@@ -168,8 +169,8 @@ func (a *agent) release(ctx context.Context, list *inventory.List) {
 	}
 }
 
-// removeTombstone removes the inventory and the catalog entry of a deleted NodeConfig, if o is the run that has
-// completed its pruning.
+// removeTombstone removes the inventory and the catalog entry of a deleted NodeConfig, if the given run has completed
+// its pruning.
 func (a *agent) removeTombstone(ctx context.Context, o outcome) {
 	current := a.catalog.entries[o.Target].config
 

@@ -42,8 +42,8 @@ type watchedFiles struct {
 	heldUntil  time.Time // no repair before then
 }
 
-// enable turns the watch on. After an event in a watched directory, the watch calls wake on another goroutine. The
-// caller should then call changed.
+// enable turns the watch on. After an event in a watched directory, the watch calls the given function on another
+// goroutine. The caller should then call fileWatch.changed.
 func (w *fileWatch) enable(log *slog.Logger, wake func()) {
 	w.log = log
 	w.configs = map[string]*watchedFiles{}
@@ -72,8 +72,8 @@ func (w *fileWatch) track(view *host.View, name string, e entry, now time.Time) 
 	w.accept(view, name)
 }
 
-// accept records the current versions of a NodeConfig's files as expected, so that changed does not report them. That
-// may also hide an edit that another program has just made, so the caller must observe the files afterwards.
+// accept records the current versions of a NodeConfig's files as expected, so that fileWatch.changed does not report
+// them. That may also hide an edit that another program has just made, so the caller must observe the files afterwards.
 func (w *fileWatch) accept(view *host.View, name string) {
 	if f := w.configs[name]; f != nil {
 		w.arm(view, f.paths, map[string]bool{})
@@ -81,8 +81,8 @@ func (w *fileWatch) accept(view *host.View, name string) {
 	}
 }
 
-// arm watches the nearest existing parent directory of each path. It skips the directories in done, and adds those that
-// it visits.
+// arm watches the nearest existing parent directory of each path. It skips the directories in the done set, and adds
+// those that it visits.
 func (w *fileWatch) arm(view *host.View, paths []string, done map[string]bool) {
 	for _, file := range paths {
 		for dir := path.Dir(file); !done[dir]; dir = path.Dir(dir) {
@@ -140,7 +140,8 @@ func (f *watchedFiles) refresh(view *host.View, now time.Time) bool {
 	return true
 }
 
-// backoff returns how long revision r of a NodeConfig must still wait before it may repair its files again, or 0.
+// backoff returns how long the given revision of a NodeConfig must still wait before it may repair its files again, or
+// 0.
 func (w *fileWatch) backoff(name string, r revision, now time.Time) time.Duration {
 	if f := w.configs[name]; f != nil && f.revision == r {
 		return max(f.heldUntil.Sub(now), 0)
@@ -148,8 +149,8 @@ func (w *fileWatch) backoff(name string, r revision, now time.Time) time.Duratio
 	return 0
 }
 
-// finished counts a run as a repair if it has undone another program's edit. From maxRepairs repairs in a row on, it
-// starts a backoff.
+// finished counts a run as a repair if it has undone another program's edit. After maxRepairs consecutive repairs, it
+// delays further repairs.
 func (w *fileWatch) finished(o outcome) {
 	f := w.configs[o.Target]
 	waitsWithoutChange := o.waiting() && !o.performed("")

@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// recordPass tells keel status that an agent with --source=dir is running or has stopped, and what the agent cannot
-// read. It writes the record only if the record has changed, or is due for renewal.
+// recordPass writes a record on the host for keel status, if the agent uses --source=dir. The record says whether the
+// agent is running, and what it cannot read. It is written only if it has changed, or is due for renewal.
 func (a *agent) recordPass(ctx context.Context, state lastpass.AgentState) {
 	if a.settings.Source != sourceDir || a.settings.DryRun || a.runner.rootErr != nil {
 		return

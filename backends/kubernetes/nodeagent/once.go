@@ -64,7 +64,7 @@ func (a *agent) runOnce(ctx context.Context) error {
 }
 
 // verifiedPass runs every NodeConfig once. If the pass changed the host, it then checks the successful NodeConfigs
-// again, and reports a failure for each whose state a later NodeConfig has undone.
+// again. If a later NodeConfig has undone the work of an earlier one, it reports the earlier one as failed.
 func (a *agent) verifiedPass(ctx context.Context, loop *drift.Loop) {
 	var succeeded []drift.Target
 	loop.Done = func(res drift.Result) {

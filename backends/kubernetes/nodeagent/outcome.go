@@ -57,8 +57,8 @@ func isFinal(err error) bool {
 		errors.As(err, new(*nodeconfig.DriftError))
 }
 
-// mergeSelection adds the result of the rollout logic to the outcome: the changes of an update that was applied before
-// this run, or the reason why the node does not have the latest revision.
+// mergeSelection adds information from the rollout to the outcome. If an update was applied just before this run, it
+// adds that update's changes. If the node lacks the latest revision, it adds the reason.
 func (o *outcome) mergeSelection() {
 	s := o.selection
 	if applied := s.Applied; applied != nil {
@@ -82,7 +82,8 @@ func (o *outcome) mergeSelection() {
 	}
 }
 
-// heldIn reports whether a rollout keeps the node from the latest revision, in the given phase.
+// heldIn reports whether a rollout keeps the latest revision from the node, and the node's rollout phase is the given
+// one.
 func (o outcome) heldIn(phase v1alpha1.Phase) bool {
 	held, ok := errors.AsType[*update.OutdatedError](o.Err)
 	return ok && held.Phase == phase
@@ -218,7 +219,8 @@ func (o outcome) orphaned() string {
 }
 
 // cause explains why the run changed the host, as in "drifted: /etc/motd (content, mode)". It names fields, but never
-// their values. applied is the last revision that converged. The cause is empty if the run only restarted services.
+// their values. The argument is the last revision that was applied successfully. The cause is empty if the run only
+// restarted services.
 func (o outcome) cause(applied revision) string {
 	if o.resolved == nil || !o.performed("") {
 		return ""

@@ -70,9 +70,9 @@ func newReporter(env plugin.Env, s settings, b *backend, m *metrics.Metrics) *re
 	return r
 }
 
-// starting is called before a run. If the run applies changed ConfigMap or Secret data, starting changes the reason of
-// the stored status from Applied to Outdated. Unlike an edit of the spec, new data does not change the generation, so
-// the old result would otherwise still look current.
+// starting is called before a run. If the run applies changed ConfigMap or Secret data, it changes the reason of the
+// stored status from Applied to Outdated. Unlike an edit of the spec, new data does not change the generation, so the
+// old result would otherwise still look current.
 func (r *reporter) starting(ctx context.Context, name string, e entry) {
 	if !e.managed() || len(e.resolved.DataKeys) == 0 {
 		return
@@ -135,7 +135,7 @@ func (r *reporter) forget(id string) {
 	r.pruned = false
 }
 
-// prune removes the statuses of deleted NodeConfigs. existing must yield the names of all NodeConfigs that exist.
+// prune removes the statuses of deleted NodeConfigs. The iterator must yield the names of all NodeConfigs that exist.
 func (r *reporter) prune(existing iter.Seq[string]) {
 	if !r.pruned {
 		r.pruned = true

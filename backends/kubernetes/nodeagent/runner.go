@@ -63,7 +63,8 @@ func (r *runner) checkPrivileges() error {
 	return r.env.RequireRoot("host-root")
 }
 
-// openHost opens the host root, replacing the previous one, and restores its claims.
+// openHost opens the host root, replacing the previous one, and loads the stored claims, which say which NodeConfig
+// owns which object.
 func (r *runner) openHost(ctx context.Context) error {
 	if err := r.checkPrivileges(); err != nil {
 		return err
@@ -120,7 +121,7 @@ func (r *runner) closeHost(ctx context.Context) {
 }
 
 // checkRoot reopens the host if another directory has appeared at the root path, and reports whether the root or its
-// availability changed. External commands find the root by its path, so with a stale handle the agent would observe one
+// availability changed. External commands find the root by its path, so without reopening, the agent would observe one
 // directory while the commands modify another.
 func (r *runner) checkRoot(ctx context.Context) (changed bool) {
 	replaced, err := r.host.Tree.Replaced()
@@ -177,7 +178,7 @@ func (r *runner) note(id, note string) {
 	r.env.Log.Warn("run produced a warning", "target", id, "note", note)
 }
 
-// start returns the target for a run of e. The outcome describes e even if the NodeConfig
+// start returns the target for a run of a catalog entry. The run's outcome describes that entry even if the NodeConfig
 // is edited during the run.
 func (r *runner) start(id string, e entry, s update.Selection) drift.Target {
 	r.current = id
@@ -281,8 +282,8 @@ func (r *runner) journals() []string {
 	})
 }
 
-// changeCommitted reports whether a journal records a completed change, whose restarts
-// are required regardless of the current spec.
+// changeCommitted reports whether a restart journal records a change that was completed. The service restarts for such
+// a change are required, whatever the current spec says.
 func (r *runner) changeCommitted(ctx context.Context, journal string) bool {
 	record, open, err := r.host.Journal(journal).Load(ctx)
 	return err == nil && open && record.Phase == restart.Restarting

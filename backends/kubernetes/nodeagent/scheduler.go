@@ -62,8 +62,8 @@ type trigger struct {
 	errs     string
 }
 
-// update schedules a NodeConfig if its trigger has changed. A NodeConfig does not run
-// while its data has not synced.
+// update schedules a NodeConfig if its trigger has changed. A NodeConfig does not run while its ConfigMaps and Secrets
+// have not been loaded.
 func (s *scheduler) update(name string, e entry, now time.Time) {
 	state := s.states[name]
 	if state == nil {
@@ -106,8 +106,8 @@ func (s *scheduler) update(name string, e entry, now time.Time) {
 	}
 }
 
-// shortenDelays brings delayed runs forward if their window has shrunk. The number of nodes
-// that a new NodeConfig selects is known only once the controller has counted them.
+// shortenDelays brings delayed runs forward. Nodes spread a cluster-wide change over a time window that depends on the
+// number of selected nodes. For a new NodeConfig, that window may shrink once the controller has counted the nodes.
 func (s *scheduler) shortenDelays(now time.Time) {
 	for name, arrived := range s.delayed {
 		t := s.states[name].scheduled
@@ -121,14 +121,14 @@ func (s *scheduler) shortenDelays(now time.Time) {
 }
 
 // edited makes a NodeConfig due at once because another program has changed its files. It does nothing while a change
-// of that NodeConfig is delayed by the spread, because the run would apply the change early.
+// of that NodeConfig is being delayed on purpose (see spreadFunc), because the run would apply that change early.
 func (s *scheduler) edited(name string, now time.Time) {
 	if _, delayed := s.delayed[name]; !delayed {
 		s.schedule.Request(name, now)
 	}
 }
 
-// runAfter makes a scheduled NodeConfig due after delay at the latest.
+// runAfter makes a scheduled NodeConfig due after the given delay at the latest.
 func (s *scheduler) runAfter(name string, now time.Time, delay time.Duration) {
 	if interval := s.states[name].scheduled.interval; interval > 0 {
 		s.schedule.Put(s.item(name, nodeConfigRank, interval), now, delay)
@@ -234,8 +234,8 @@ type spreadFunc func(name string, t trigger) time.Duration
 
 func noSpread(string, trigger) time.Duration { return 0 }
 
-// spreadByNode returns a spreadFunc that delays a change by a pseudo-random offset for this node. The window for the
-// offset is the shortest of a tenth of the NodeConfig's interval, maxSpread, and the result of limit.
+// spreadByNode returns a spreadFunc that delays a change by a pseudo-random offset for this node. The offset is bounded
+// by three limits: a tenth of the NodeConfig's interval, maxSpread, and the duration that the limit function returns.
 func spreadByNode(node string, limit func(name string) time.Duration) spreadFunc {
 	return func(name string, t trigger) time.Duration {
 		window := min(t.interval/10, maxSpread, limit(name))
@@ -243,7 +243,7 @@ func spreadByNode(node string, limit func(name string) time.Duration) spreadFunc
 	}
 }
 
-// jitter hashes keys to an offset within window, which is stable across restarts.
+// jitter hashes the keys to a duration within the given window. The result stays the same when the agent restarts.
 func jitter(window time.Duration, keys ...string) time.Duration {
 	sum := sha256.Sum256([]byte(strings.Join(keys, "\x00")))
 	return window * time.Duration(binary.BigEndian.Uint16(sum[:])) / (1 << 16)

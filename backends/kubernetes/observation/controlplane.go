@@ -110,9 +110,9 @@ func (o Observer) observeControlPlane(ctx context.Context, node string, pods []c
 	return all, nil
 }
 
-// advertisedIP returns the IP address at which other nodes reach the control plane on the node that runs pods. If the
-// node has several addresses, only the probes of the kube-apiserver pod show which is the right one. Without that pod,
-// advertisedIP returns the node's host IP.
+// advertisedIP returns the IP address at which other nodes reach the control plane of a node, given that node's pods.
+// If the node has several addresses, only the probes of the kube-apiserver pod show which is the right one. Without
+// that pod, advertisedIP returns the node's host IP.
 func advertisedIP(pods []corev1.Pod) string {
 	for i := range pods {
 		if address := probeAddress(&pods[i]); pods[i].Labels["component"] == "kube-apiserver" && netprobe.IsRoutable(address) {
@@ -182,8 +182,8 @@ func isHeld(lease coordinationv1.LeaseSpec, now time.Time) bool {
 	return now.Sub(lease.RenewTime.Time) < time.Duration(*lease.LeaseDurationSeconds)*time.Second
 }
 
-// connectFrom asks the agent on another node to connect to the given ports of this node. role describes the other node
-// in the keys of the result, as in "a worker".
+// connectFrom asks the agent on another node to connect to the given ports of this node. The role argument describes
+// the other node in the keys of the result, as in "a worker".
 func (m member) connectFrom(ctx context.Context, node, role string, ports []string) outcomes {
 	if node == "" {
 		return nil

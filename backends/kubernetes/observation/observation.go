@@ -110,8 +110,8 @@ func outcomeOf(passed bool) v1alpha1.Outcome {
 	return v1alpha1.OutcomeFailed
 }
 
-// hostIP returns the IP address of the node that runs pods. It takes the first address that is set, because a pod that
-// has just been scheduled has no host IP yet.
+// hostIP returns the IP address of a node, given that node's pods. It takes the first address that is set, because a
+// pod that has just been scheduled has no host IP yet.
 func hostIP(pods []corev1.Pod) (ip string) {
 	for i := range pods {
 		ip = cmp.Or(ip, pods[i].Status.HostIP)
@@ -120,8 +120,8 @@ func hostIP(pods []corev1.Pod) (ip string) {
 	return ip
 }
 
-// readLogs tests whether kubectl logs works, by reading the log of one of Keel's own pods through api. The outcome is
-// empty if there is no such pod, or if the API server only answered that it is overloaded.
+// readLogs tests whether kubectl logs works, by reading the log of one of Keel's own pods through the given client. The
+// outcome is empty if there is no such pod, or if the API server only answered that it is overloaded.
 func (o Observer) readLogs(ctx context.Context, api Pods, pods []corev1.Pod) (outcome v1alpha1.Outcome) {
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
@@ -215,8 +215,8 @@ func (o Observer) connectFromPeer(ctx context.Context, addresses []string) []v1a
 	return connections
 }
 
-// allReplicas reports whether a pod has running replicas on other nodes, and fails returns true for all of them. A
-// replica is a pod with the same controlling owner. At most maxReplicas are examined.
+// allReplicas reports whether a pod has running replicas on other nodes, and the given function reports all of them as
+// failing. A replica is a pod with the same controlling owner. At most maxReplicas are examined.
 func (o Observer) allReplicas(ctx context.Context, pod *corev1.Pod, fails func(*corev1.Pod) bool) (bool, error) {
 	owner := metav1.GetControllerOf(pod)
 	if owner == nil {
@@ -279,8 +279,9 @@ func (o Observer) observeDNS(
 	return outcomeOf(len(servers) > 0), query, nil
 }
 
-// independentServer returns an address of cluster DNS that works regardless of the state of node, or "" if there is
-// none. That is the Service address if no DNS pod runs on the node, and otherwise the IP of a DNS pod elsewhere.
+// independentServer returns an address of cluster DNS that works regardless of the state of the given node, or "" if
+// there is none. That is the Service address if no DNS pod runs on the node, and otherwise the IP of a DNS pod
+// elsewhere.
 func independentServer(node, service string, servers []corev1.Pod) string {
 	elsewhere := slices.DeleteFunc(slices.Clone(servers), func(pod corev1.Pod) bool { return pod.Spec.NodeName == node })
 

@@ -57,7 +57,8 @@ func isReady(pod *corev1.Pod) bool {
 	return ready
 }
 
-// hasFailedWith reports whether other is not Ready, and lost its readiness at about the same time as pod, or later.
+// hasFailedWith reports whether the second pod is not Ready, and lost its readiness at about the same time as the first
+// pod, or later.
 func hasFailedWith(pod, other *corev1.Pod) bool {
 	failed, _ := readySince(pod)
 	since, ready := readySince(other)
@@ -70,9 +71,10 @@ func hasSettled(pod *corev1.Pod, now time.Time) bool {
 	return ready && now.Sub(since) >= flapWindow
 }
 
-// flapsSince returns the time after which a pod's recovery is taken as a sign that the pod flaps. That is normally
-// flapWindow ago. After a more recent rollback, it is recoveryTime after the rollback: a pod that recovered because of
-// the rollback is not flapping, and is the best test for the next attempt.
+// flapsSince returns the start of the period in which a recovery marks a pod as unstable, that is, as failing and
+// recovering by itself. The period normally covers the last flapWindow. If there was a rollback in that time, the
+// period starts recoveryTime after the rollback. A pod that recovered because of the rollback is not unstable, and is
+// the best test for the next attempt.
 func flapsSince(state *v1alpha1.NodeState, now time.Time) time.Time {
 	times := []time.Time{now.Add(-flapWindow)}
 
@@ -139,8 +141,8 @@ func probeAddress(pod *corev1.Pod) string {
 
 func isStatic(pod *corev1.Pod) bool { return pod.Annotations[corev1.MirrorPodAnnotationKey] != "" }
 
-// ProbeTarget returns the HOST:PORT to which the kubelet sends a container's probe. It returns "" if probe is nil or
-// does not use the network.
+// ProbeTarget returns the HOST:PORT to which the kubelet sends a container's probe. It returns "" if the probe is nil
+// or does not use the network.
 func ProbeTarget(c corev1.Container, probe *corev1.Probe, podIP string) string {
 	var host string
 	var port intstr.IntOrString

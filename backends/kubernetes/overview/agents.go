@@ -48,7 +48,7 @@ func waitingReason(pod *corev1.Pod) string {
 	return pod.Status.Reason
 }
 
-// newAgents picks the Pods of the named DaemonSet from list. list is nil if the user may not watch Pods.
+// newAgents picks the Pods of the named DaemonSet from a list. The list is nil if the user may not watch Pods.
 func newAgents(name, namespace string, list *corev1.PodList) agents {
 	a := agents{name: name, namespace: namespace}
 	if list == nil {
@@ -79,8 +79,8 @@ func newAgents(name, namespace string, list *corev1.PodList) agents {
 // down reports whether a node is known to lack a ready agent Pod.
 func (a agents) down(node string) bool { return a.pods != nil && !controller.IsAlive(a.pods[node]) }
 
-// status returns the table cell that describes a node's agent. A missing Pod is shown as a failure only if needed is
-// true.
+// status returns the table cell that describes a node's agent. A missing Pod is shown as a failure only if the node
+// needs that agent.
 func (a agents) status(node string, needed bool) ui.Cell {
 	pod := a.pods[node]
 

@@ -103,7 +103,7 @@ func newShell(f kubeclient.Flags) (flags shell) {
 	return flags
 }
 
-// remedy returns a suggestion to run command, with the connection flags appended. command must be kubectl or keel
+// remedy returns a suggestion to run a command, with the connection flags appended. The command must be kubectl or keel
 // rollout, which accept the same flags.
 func (flags shell) remedy(purpose string, command ...string) ui.Remedy {
 	return ui.Remedy{Purpose: purpose, Command: ui.Shell(slices.Concat(command, flags)...)}

@@ -40,7 +40,8 @@ type permissions struct {
 	kataConfigs access
 }
 
-// clusterState is the result of one read. It shares its objects with the cache, so it is read-only.
+// clusterState holds the cluster's objects as they were read at one moment. It shares its objects with the cache, so it
+// is read-only.
 type clusterState struct {
 	time        time.Time
 	permissions permissions

@@ -107,8 +107,8 @@ func resultColumns(first string) []string {
 	return []string{first, "Status", "Revision", "Reported", "What differs, or why it waits"}
 }
 
-// resultCells returns the table row that describes config c on node m. name is the object that the first cell links to,
-// which is either c or m.
+// resultCells returns the table row that describes the result of a config on a node. The first cell links to the named
+// object, which is either that config or that node.
 func (f *fleet) resultCells(name ui.Ref, c *config, m *member) []ui.Cell {
 	result := c.Nodes[m.Name]
 	report := m.Report(c.Subject)

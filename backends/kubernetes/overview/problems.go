@@ -291,8 +291,8 @@ func (f *fleet) addPendingProblem(ps *ui.Problems, c *config, m *member) {
 	}, m.ref())
 }
 
-// haltedBy reports whether the config's rollout has halted and its message already covers the node. That is so if the
-// node was the first to fail, or if it was told to roll back and has done so.
+// haltedBy reports whether the config's rollout has halted with a message that already describes what happened on the
+// node. That is so if the node was the first to fail, or if it was told to roll back and has done so.
 func (c *config) haltedBy(m *member) bool {
 	if !c.progress.Is(v1alpha1.RolloutHalted) {
 		return false

@@ -12,14 +12,16 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A planner assigns new update slots. Each slot is for a repair, a join or a canary update; see v1alpha1.Purpose.
+// A planner assigns new update slots. A slot is one node's permission to update. Each slot is for a repair, a join or a
+// canary update; see v1alpha1.Purpose.
 type planner struct {
 	*decider
 	// waves holds the current wave of each revision that needs slots.
 	waves []*wave
 }
 
-// assignSlots assigns new slots in order of urgency: first for repairs, then for joins, and last for canary updates.
+// assignSlots assigns new slots in order of urgency. Repairs of broken nodes come first, then new nodes that join the
+// cluster, and last the ordinary (canary) updates.
 func (p planner) assignSlots() {
 	for _, r := range p.revisions {
 		for _, n := range r.updating {
@@ -72,8 +74,8 @@ func (p planner) assignWave(w *wave, l limits) {
 	}
 }
 
-// assign gives a node a slot for the revision of w, and for all revisions that can share the slot. Otherwise it returns
-// an error that explains why the node has to wait.
+// assign gives a node a slot for a wave's revision, and for all revisions that can share the slot. If the node has to
+// wait, it returns an error that explains why.
 func (p planner) assign(w *wave, n *Node, l limits) error {
 	if err := p.checkTurn(w, n, l); err != nil {
 		return err
@@ -93,7 +95,8 @@ func (p planner) assign(w *wave, n *Node, l limits) error {
 	return nil
 }
 
-// checkTurn returns an error if a node may not get the revision of w now, however much room the budgets have.
+// checkTurn returns an error if it is not yet a node's turn to get a wave's revision, for example because workers must
+// update first. It does not check the budgets.
 func (p planner) checkTurn(w *wave, n *Node, l limits) error {
 	r := w.revision
 
@@ -122,9 +125,9 @@ func (p planner) checkTurn(w *wave, n *Node, l limits) error {
 	return p.checkControlPlane(r, n)
 }
 
-// awaitBetterCanary returns an error if n is the controller's node, and would update first only because its agent was
-// the fastest to report. The controller cannot observe its own node from outside, so the other agents get up to
-// reportTimeout to report the revision.
+// awaitBetterCanary returns an error if the given node runs the controller, and would update first only because its
+// agent was the fastest to report. The controller cannot observe its own node from outside, so the other agents get up
+// to reportTimeout to report the revision.
 func (p planner) awaitBetterCanary(r *revision, n *Node) error {
 	isEarly := len(r.updated) == 0 && p.Now.Sub(r.ObservedTime.Time) < reportTimeout
 	if !isEarly || p.rank(r, n) != rankController {
@@ -164,7 +167,8 @@ func (p planner) checkDue(r *revision, n *Node, l limits) error {
 	return p.checkBootable(r, n)
 }
 
-// checkRoom returns an error if a budget has no room for a node, or if the node is busy with another update.
+// checkRoom returns an error if updating a node would exceed a budget for unavailable nodes, or if the node is busy
+// with another update.
 func (p planner) checkRoom(n *Node, l limits) error {
 	awaitsUncordon := n.CordonedFor != 0 && !n.failsChecks()
 	if p.busy(n) || n.State.Updating() || awaitsUncordon {
@@ -174,8 +178,8 @@ func (p planner) checkRoom(n *Node, l limits) error {
 	return l.check(n)
 }
 
-// startSlot creates a slot for a node, counts the node against the budgets, and takes the slot's first step. revisions
-// must not be empty.
+// startSlot creates a slot for a node, counts the node against the budgets, and takes the slot's first step. At least
+// one revision must be given.
 func (p planner) startSlot(n *Node, l limits, purpose v1alpha1.Purpose, revisions ...*revision) {
 	l.reserve(n)
 	p.Status.LastSlotID++
@@ -208,8 +212,8 @@ func (r *revision) assigned() v1alpha1.SlotRevision {
 	return v1alpha1.SlotRevision{NodeConfig: r.NodeConfig, Revision: r.Revision}
 }
 
-// isKata reports whether name refers to the rollout of a KataConfig. The kata agent carries out those rollouts, so they
-// never share a slot with the node agent's revisions.
+// isKata reports whether a name refers to the rollout of a KataConfig. The kata agent carries out those rollouts, so
+// they never share a slot with the node agent's revisions.
 func isKata(name string) bool { return strings.HasPrefix(name, v1alpha1.KataRolloutPrefix) }
 
 // The ranks order the nodes that wait for a slot. A node with a lower rank goes first.
@@ -230,8 +234,8 @@ const (
 	rankRepeated = rankPostponed + maxPostponed
 )
 
-// queue returns the candidates of r in the order in which they should get a slot. It omits joining nodes, which belong
-// to no wave.
+// queue returns the nodes that need a slot for a revision, in the order in which they should get one. It omits new
+// nodes that are joining the cluster, which belong to no wave.
 func (p planner) queue(r *revision) []*Node {
 	queue := slices.DeleteFunc(slices.Clone(r.candidates()), r.isJoinedBy)
 	rank := make(map[string]int64, len(queue))
@@ -269,8 +273,9 @@ func (p planner) rank(r *revision, n *Node) int64 {
 	}
 }
 
-// haltedAs returns the halted rollout that has the same content as r under another ID, or nil. Nodes that never saw the
-// halted revision report r as new content, so r is a repeat only if at least as many nodes recognize it.
+// haltedAs returns a halted rollout that has the same content as the given revision under another ID, or nil. Only the
+// nodes can tell that the content is the same, and those that never saw the halted revision report it as new. The
+// revision counts as a repeat if at least as many nodes report a repeat as report new content.
 func (p planner) haltedAs(r *revision) *revision {
 	for _, other := range p.revisions {
 		repeated := other.config == r.config && slices.Contains(other.repeatIDs, r.Revision)
@@ -282,8 +287,9 @@ func (p planner) haltedAs(r *revision) *revision {
 	return nil
 }
 
-// awaitFailedNodes returns an error while a node that failed before has not reported revision r. This keeps a faster
-// agent from taking the first slot. Otherwise each attempt at a fix would disturb another node.
+// awaitFailedNodes returns an error while a node on which an earlier update failed has not reported the given revision.
+// That node should try the fix first. If a faster agent took the first slot, each attempt at a fix would disturb
+// another node.
 func (p planner) awaitFailedNodes(r *revision) error {
 	failedEarlier := map[string]bool{}
 	for _, other := range p.revisions {

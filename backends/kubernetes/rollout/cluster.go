@@ -67,8 +67,8 @@ type Node struct {
 	State *v1alpha1.NodeState
 }
 
-// Join pairs Nodes with their NodeStates, in the order of nodes. It ignores a NodeState
-// that belongs to an earlier Node with the same name.
+// Join pairs Nodes with their NodeStates, and keeps the order of the Nodes. It ignores a NodeState that belongs to an
+// earlier Node with the same name.
 func Join(nodes []corev1.Node, states []v1alpha1.NodeState) []*Node {
 	byName := make(map[string]*v1alpha1.NodeState, len(states))
 	for i := range states {
@@ -142,8 +142,9 @@ func (n *Node) problem() string {
 
 func (n *Node) healthy() bool { return n.problem() == "" }
 
-// failsChecks reports whether the node's agent says that health checks still fail after a rollback. The report is
-// ignored unless the node has had a slot for that NodeConfig.
+// failsChecks reports whether the node's agent says that health checks still fail after a rollback. It believes the
+// agent only if the node has accepted an update slot for the NodeConfig in question, because a node can write anything
+// into its own status.
 func (n *Node) failsChecks() bool {
 	for name, report := range n.State.Status.Rollouts {
 		if report.Unhealthy && n.State.AcceptedSlot(name).ID != 0 {
@@ -154,8 +155,8 @@ func (n *Node) failsChecks() bool {
 	return false
 }
 
-// IsUpdating reports whether a node's agent says that it is updating. Unlike NodeState.Updating, it ignores the report
-// unless the node has accepted a slot for that NodeConfig.
+// IsUpdating reports whether a node's agent says that it is updating. Unlike NodeState.Updating, it believes the agent
+// only if the node has accepted an update slot for the NodeConfig in question.
 func IsUpdating(state *v1alpha1.NodeState) bool {
 	for name, report := range state.Status.Rollouts {
 		if report.Phase == v1alpha1.PhaseUpdating && state.AcceptedSlot(name).ID != 0 {
@@ -172,9 +173,9 @@ func RunsChecks(state *v1alpha1.NodeState) bool {
 	return IsUpdating(state) || (&Node{State: state}).failsChecks()
 }
 
-// WithSlot returns the spec of state with s as its new slot. The spec remembers the last accepted slot of each
-// NodeConfig, including the slot that s replaces. It drops the slots of NodeConfigs on which the agent no longer
-// reports.
+// WithSlot returns the spec of a NodeState with a new update slot. The spec also remembers the last accepted slot of
+// each NodeConfig, including the slot that is being replaced. It forgets the slots of NodeConfigs on which the agent no
+// longer reports.
 func WithSlot(state *v1alpha1.NodeState, s v1alpha1.SlotSpec) v1alpha1.NodeStateSpec {
 	spec := state.Spec
 	spec.Slot = &s
@@ -199,8 +200,8 @@ func WithSlot(state *v1alpha1.NodeState, s v1alpha1.SlotSpec) v1alpha1.NodeState
 // IsStartupTaint reports whether t is v1alpha1.StartupTaint.
 func IsStartupTaint(t corev1.Taint) bool { return t.Key == v1alpha1.StartupTaint }
 
-// Report returns the agent's report on nc, or the zero value if there is none. The report may be for an earlier
-// generation of nc.
+// Report returns the rollout status that the node's agent has reported for a NodeConfig, or the zero value if there is
+// none. The status may be for an earlier generation of the NodeConfig.
 func (n *Node) Report(nc *v1alpha1.NodeConfig) v1alpha1.NodeRollout {
 	if r := n.State.Status.Rollouts[nc.Name]; r.UID == nc.UID {
 		return r
@@ -208,9 +209,9 @@ func (n *Node) Report(nc *v1alpha1.NodeConfig) v1alpha1.NodeRollout {
 	return v1alpha1.NodeRollout{}
 }
 
-// CanUndo reports whether the node has the undo log for its current revision of nc. The log exists if that revision
-// changed the host under a slot. The slot may have been for the same content before a retry, or before the NodeConfig
-// was renamed.
+// CanUndo reports whether the node has the undo log for its current revision of a NodeConfig. The log exists if that
+// revision changed the host in an update slot. The slot may have been for the same content before a retry, or before
+// the NodeConfig was renamed.
 func (n *Node) CanUndo(nc *v1alpha1.NodeConfig) bool {
 	id := n.Report(nc).SlotID
 	latest := n.State.Spec.Slot
@@ -219,13 +220,13 @@ func (n *Node) CanUndo(nc *v1alpha1.NodeConfig) bool {
 	return id != 0 && (n.State.AcceptedSlot(nc.Name).ID != 0 || mayBeInherited)
 }
 
-// Enabled reports whether changes to nc go through a rollout.
+// Enabled reports whether changes to a NodeConfig go through a rollout.
 func Enabled(nc *v1alpha1.NodeConfig) bool {
 	return nc.Spec.Rollout != nil && nc.Spec.Mode != v1alpha1.ModeAudit
 }
 
-// Selector returns the selector for the nodes of nc. A missing selector matches all nodes. So does an invalid selector,
-// because every node reports the error.
+// Selector returns the node selector of a NodeConfig. A missing selector matches all nodes. So does an invalid
+// selector, because every node reports the error.
 func Selector(nc *v1alpha1.NodeConfig) labels.Selector {
 	s, err := metav1.LabelSelectorAsSelector(nc.Spec.NodeSelector)
 	if err == nil && nc.Spec.NodeSelector != nil {
@@ -235,7 +236,8 @@ func Selector(nc *v1alpha1.NodeConfig) labels.Selector {
 	return labels.Everything()
 }
 
-// Progress returns the newest rollout of nc's current generation, or nil. The result points into policy.
+// Progress returns the newest rollout of a NodeConfig's current generation, or nil. The result points into the given
+// policy, and is not a copy.
 func Progress(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig) *v1alpha1.RolloutProgress {
 	for i, p := range slices.Backward(policy.Status.Rollouts) {
 		if p.UID == nc.UID && p.ObservedGeneration == nc.Generation && Enabled(nc) {
@@ -246,9 +248,9 @@ func Progress(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig) *v1alpha1
 	return nil
 }
 
-// Exempt reports whether a new node may lose its startup taint without the latest revision of nc, because an operator
-// has undone that revision. The node must have the last good revision instead. A node with no revision at all is exempt
-// only if the undo sets ReleaseNewNodes.
+// Exempt reports whether a new node may lose its startup taint without the latest revision of a NodeConfig, because an
+// operator has undone that revision. The node must have the last good revision instead. A node with no revision at all
+// is exempt only if the undo sets ReleaseNewNodes.
 func Exempt(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, n *Node) bool {
 	progress := Progress(policy, nc)
 	if progress == nil || progress.Undo == nil {

@@ -54,8 +54,8 @@ func (d *decider) isChanging(n *Node) bool {
 	return d.busy(n) && !d.overdue[n.Name] && (n.Ready || IsUpdating(n.State))
 }
 
-// awaitWorkers returns an error if n is a healthy control-plane node and some workers still need the revision. It does
-// not wait for a worker that cannot update now, such as an unhealthy or postponed one.
+// awaitWorkers returns an error if the given node is a healthy control-plane node and some workers still need the
+// revision. It does not wait for a worker that cannot update now, such as an unhealthy or postponed one.
 func (p planner) awaitWorkers(r *revision, n *Node) error {
 	if !n.IsControlPlane() || p.memberProblem(n) != "" || r.reverting() {
 		return nil
@@ -85,9 +85,9 @@ func (p planner) awaitWorkers(r *revision, n *Node) error {
 	return nil
 }
 
-// awaitOnlyAPIServer applies to a cluster with a single control-plane node. It returns an error if updating n would
-// make that node and another node update at the same time. The only API server may restart during its update, which
-// would fail the other node's health checks.
+// awaitOnlyAPIServer applies to a cluster with a single control-plane node. It returns an error if the given node's
+// update would make the control-plane node and another node update at the same time. The only API server may restart
+// during its update, which would fail the other node's health checks.
 func (p planner) awaitOnlyAPIServer(n *Node) error {
 	if len(p.controlPlane) != 1 {
 		return nil
@@ -107,12 +107,12 @@ func (p planner) awaitOnlyAPIServer(n *Node) error {
 	return nil
 }
 
-// checkControlPlane returns an error if the control-plane node n may not update now. Control-plane nodes update one at
-// a time, and only while the others are healthy.
+// checkControlPlane returns an error if a control-plane node may not update now. Control-plane nodes update one at a
+// time, and only while the others are healthy.
 //
 // A node may update despite an unhealthy peer if the rollout goes back to known content, or if the node is unhealthy
 // itself. But if the peer has lost its etcd vote, a reboot or untested content could cost etcd its quorum. Such an
-// update is then allowed only if etcd is already down on n.
+// update is then allowed only if etcd is already down on the updating node.
 func (p planner) checkControlPlane(r *revision, n *Node) error {
 	if !n.IsControlPlane() || !n.Ready {
 		return nil

@@ -170,7 +170,8 @@ func compareAge(a, b *v1alpha1.NodeConfig) int {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
 }
 
-// resume adds a recorded rollout to d.revisions if its NodeConfig is in enabled.
+// resume continues a rollout that the policy records, by adding it to d.revisions. It does so only if the rollout's
+// NodeConfig is among the given ones, which have rollouts enabled.
 func (d *decider) resume(recorded v1alpha1.RolloutProgress, enabled []v1alpha1.NodeConfig) {
 	i := slices.IndexFunc(enabled, func(nc v1alpha1.NodeConfig) bool { return nc.UID == recorded.UID })
 	if i >= 0 {
@@ -189,7 +190,8 @@ func (d *decider) resume(recorded v1alpha1.RolloutProgress, enabled []v1alpha1.N
 	}
 }
 
-// observeReports adds each node to the revision of nc that it reports.
+// observeReports reads each node's rollout report for a NodeConfig, and adds the node to the rollout of the reported
+// revision.
 func (d *decider) observeReports(nc *v1alpha1.NodeConfig) {
 	selector := Selector(nc)
 
@@ -218,9 +220,9 @@ func (d *decider) observeReports(nc *v1alpha1.NodeConfig) {
 	}
 }
 
-// identify returns the ID of the revision whose rollout a report belongs to. If the same content merely has a new ID,
-// the report belongs to the original rollout, which keeps its failures and waves. The exception is an original rollout
-// that has been corrected.
+// identify returns the ID of the revision whose rollout a node's report belongs to. If the same content merely has a
+// new ID, the report belongs to the original rollout, which keeps its failures and waves. The exception is an original
+// rollout whose failed node has since received different content; see decider.corrected.
 func (d *decider) identify(nc *v1alpha1.NodeConfig, report v1alpha1.NodeRollout) string {
 	if first := d.revision(nc.Name, report.FirstRevision); first != nil && first.corrected {
 		return report.UpdateRevision
@@ -229,8 +231,8 @@ func (d *decider) identify(nc *v1alpha1.NodeConfig, report v1alpha1.NodeRollout)
 	return report.OriginalRevision()
 }
 
-// corrected reports whether a node on which r failed now has different content to try. With templates, an edit can fix
-// the content for that node and leave it unchanged for all other nodes.
+// corrected reports whether a node on which a revision failed now has different content to try. With templates, an edit
+// can fix the content for that node and leave it unchanged for all other nodes.
 func (d *decider) corrected(r *revision) bool {
 	return slices.ContainsFunc(r.Failures, func(failure v1alpha1.NodeIssue) bool {
 		n := d.node(failure.Node)
@@ -268,9 +270,10 @@ func (d *decider) findOrStart(nc *v1alpha1.NodeConfig, id string) *revision {
 	return r
 }
 
-// detectLateFailures records a failure for each node that broke after it had committed r. It ignores nodes that got r
-// in a join. An error in the agent's report is always a failure. A node that is NotReady or under pressure is excused
-// if it is under maintenance, if it was unhealthy before its update, or if the rollout has long been idle.
+// detectLateFailures records a failure for each node that broke after it had committed a revision. It ignores nodes
+// that got the revision while joining the cluster. An error in the agent's report is always a failure. A node that is
+// NotReady or under pressure is excused if it is under maintenance, if it was unhealthy before its update, or if the
+// rollout has long been idle.
 func (d *decider) detectLateFailures(r *revision) {
 	r.AlreadyNotReady = slices.DeleteFunc(r.AlreadyNotReady, func(name string) bool {
 		n := d.node(name)
@@ -322,8 +325,8 @@ func (d *decider) unavailable(n *Node) string {
 	return ""
 }
 
-// awaitReports returns an error if a selected node has not reported revision r yet. The error keeps the rollout open,
-// so that the nodes that have already updated can still be rolled back if the late node fails.
+// awaitReports returns an error if a selected node has not reported the given revision yet. The error keeps the rollout
+// open, so that the nodes that have already updated can still be rolled back if the late node fails.
 func (d *decider) awaitReports(r *revision) error {
 	// Do not wait for a revision that prunes deselected nodes. The nodes that are still selected never report it.
 	if r.idle(d.Now) || r.Leaving {
@@ -374,8 +377,9 @@ func (d *decider) record(r *revision) {
 	d.Status.Rollouts = append(d.Status.Rollouts, r.RolloutProgress)
 }
 
-// cleanUp revokes open slots that the RolloutPolicy does not list, and uncordons the nodes that no longer need Keel's
-// cordon. It also protects busy nodes from autoscalers, and ends that protection for all other nodes.
+// cleanUp revokes the slots that no agent has accepted and that the RolloutPolicy does not list. It uncordons the nodes
+// that no longer need Keel's cordon. It also protects busy nodes from autoscalers, and ends that protection for all
+// other nodes.
 func (d *decider) cleanUp() {
 	for _, n := range d.Nodes {
 		if g, open := n.State.OpenSlot(); open && !d.slotted[n.Name] {

@@ -23,7 +23,7 @@ type RevisionSummary struct {
 	RolledBack []string `json:"rolledBack"`
 }
 
-// History returns a summary of each revision of nc that any of the nodes reports or remembers, oldest first.
+// History returns a summary of each revision of a NodeConfig that any of the nodes reports or remembers, oldest first.
 func History(nc *v1alpha1.NodeConfig, nodes []*Node) []*RevisionSummary {
 	byID := map[string]*RevisionSummary{}
 

@@ -31,8 +31,8 @@ func (r *revision) isVerifiedBy(p v1alpha1.VerifiedRevision) bool {
 	return p.UID == r.UID && p.Revision == r.latestID() && p.NodeSelector == Selector(r.config).String()
 }
 
-// isJoinedBy reports whether a waiting node would get r in a join slot, outside the waves. That requires a new node and
-// a verified revision.
+// isJoinedBy reports whether a waiting node would get the revision as a newly joining node, outside the waves. The node
+// must be new, and the revision must already be verified.
 func (r *revision) isJoinedBy(n *Node) bool {
 	switch {
 	case r.halted():
@@ -45,7 +45,8 @@ func (r *revision) isJoinedBy(n *Node) bool {
 	}
 }
 
-// hasJoined reports whether the node's last accepted slot for this NodeConfig was a join.
+// hasJoined reports whether the node's last accepted slot for this NodeConfig was a join slot, which new nodes get
+// outside the waves.
 func (r *revision) hasJoined(n *Node) bool {
 	return n.State.AcceptedSlot(r.NodeConfig).Purpose == v1alpha1.PurposeJoin
 }
@@ -88,7 +89,7 @@ func (p planner) assignJoins(l limits) {
 	}
 }
 
-// join gives a new node one slot for as many of the due revisions as can share it. It returns the revisions that have
+// join gives a new node one slot for as many of the given revisions as can share it. It returns the revisions that have
 // to wait, and the reason.
 func (p planner) join(n *Node, due []*revision, l limits) (left []*revision, reason error) {
 	hasJustStarted := p.Now.Sub(n.State.CreationTimestamp.Time) < acceptTimeout
@@ -119,8 +120,8 @@ func (p planner) join(n *Node, due []*revision, l limits) (left []*revision, rea
 	return left, fmt.Errorf("%s is busy with another update", n.Name)
 }
 
-// unreported returns the NodeConfigs with a rollout that select n, but whose current generation the node agent has not
-// reported on yet.
+// unreported returns the NodeConfigs whose current generation a node's agent has not reported on yet. It considers only
+// NodeConfigs that have a rollout and select the node.
 func (p planner) unreported(n *Node) (configs []*v1alpha1.NodeConfig) {
 	for i := range p.Configs {
 		nc := &p.Configs[i]
@@ -134,8 +135,8 @@ func (p planner) unreported(n *Node) (configs []*v1alpha1.NodeConfig) {
 	return configs
 }
 
-// awaitOlderConfigs returns an error if a new node still waits for an older NodeConfig. r may depend on that
-// NodeConfig, and should not be tried without it.
+// awaitOlderConfigs returns an error if a new node still waits for an older NodeConfig. The given revision may depend
+// on that NodeConfig, and should not be tried without it.
 func (p planner) awaitOlderConfigs(r *revision, n *Node) error {
 	if r.reverting() || n.Report(r.config).CurrentRevision != "" {
 		return nil
@@ -154,9 +155,9 @@ func (p planner) awaitOlderConfigs(r *revision, n *Node) error {
 	return nil
 }
 
-// runsEverywhere reports whether all selected Ready nodes have revision r, and at least one of them has passed the
-// checks with it. After a rename or a retry, nodes adopt a revision without a slot. A report without a slot cannot be
-// trusted on its own, so all nodes must agree.
+// runsEverywhere reports whether all selected Ready nodes have the given revision, and at least one of them has passed
+// the checks with it. After a rename or a retry, nodes adopt a revision without a slot. The controller cannot verify
+// what a single node reports without a slot, so all nodes must agree.
 func (d *decider) runsEverywhere(r *revision) (works bool) {
 	selector := Selector(r.config)
 

@@ -29,8 +29,8 @@ func defaultBudgets() []v1alpha1.Budget {
 	}
 }
 
-// resolveLimit converts maxUnavailable into a number of nodes. A percentage of total is rounded down, but the result is
-// at least 1.
+// resolveLimit converts maxUnavailable into a number of nodes. A percentage of the total is rounded down, but the
+// result is at least 1.
 func resolveLimit(value intstr.IntOrString, total int) (int, error) {
 	percent, err := intstr.GetScaledValueFromIntOrPercent(&value, 100, false)
 	overHundredPercent := value.Type == intstr.String && percent > 100
@@ -59,8 +59,8 @@ type limits struct {
 	invalid error // set if the policy cannot be evaluated, which blocks all updates
 }
 
-// newLimits evaluates the budgets and maintenance windows of the cluster's RolloutPolicy at c.Now. unavailable returns
-// why a node counts against the budgets, or "".
+// newLimits evaluates the budgets and maintenance windows of the cluster's RolloutPolicy at c.Now. The given function
+// returns why a node counts against the budgets, or "".
 func newLimits(c Cluster, unavailable func(*Node) string) (l limits) {
 	invalid := func(field string, i int, err error) limits {
 		return limits{invalid: fmt.Errorf("RolloutPolicy is invalid: spec.%s[%d]: %w", field, i, err)}
@@ -132,8 +132,8 @@ func (b *budget) covers(n *Node) bool {
 	return !n.Starting && b.selector.Matches(n.Labels)
 }
 
-// budgetsFor returns the budgets in which an update of a node takes room. There are none if the node is down, or already
-// counts as unavailable.
+// budgetsFor returns the budgets against which an update of a node counts. There are none if the node is down, or
+// already counts as unavailable.
 func (l limits) budgetsFor(n *Node) []*budget {
 	if !n.healthy() || l.unavailable(n) != "" {
 		return nil
@@ -160,7 +160,8 @@ func (l limits) reserve(n *Node) {
 	}
 }
 
-// nextOpening returns the start of the first occurrence of w that has not ended by now.
+// nextOpening returns when a maintenance window next opens. If the window is open at the given time, it returns when
+// the window opened.
 func nextOpening(w v1alpha1.MaintenanceWindow, now time.Time) (time.Time, error) {
 	zone, zoneErr := time.LoadLocation(w.TimeZone)
 	from, fromErr := time.Parse("15:04", w.Start)

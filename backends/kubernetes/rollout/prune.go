@@ -19,7 +19,7 @@ const (
 	maxTombstoneAge = 30 * 24 * time.Hour
 )
 
-// PrunesOnDeletion reports whether deleting nc with its current spec would prune it from the nodes.
+// PrunesOnDeletion reports whether deleting a NodeConfig with its current spec would prune it from the nodes.
 func PrunesOnDeletion(nc *v1alpha1.NodeConfig) bool {
 	return nc.Spec.Prune && !nc.Spec.Suspend && nc.Spec.Mode != v1alpha1.ModeAudit
 }
@@ -40,9 +40,10 @@ func (c Cluster) hasConfig(name string) bool {
 	return slices.ContainsFunc(c.Configs, func(nc v1alpha1.NodeConfig) bool { return nc.Name == name })
 }
 
-// collectTombstones records the NodeConfigs that ask for pruning in Status.Prunable, and adds a tombstone to Configs
-// for each one that was deleted. A node prunes a deleted NodeConfig only when it gets a slot for the tombstone, so it
-// never mistakes an empty API server for a request to prune.
+// collectTombstones records the NodeConfigs that ask for pruning in Status.Prunable. For each one that was deleted, it
+// adds a tombstone to Configs: a stand-in whose rollout removes the NodeConfig's objects. A node prunes a deleted
+// NodeConfig only when it gets a slot for the tombstone, so it never mistakes an empty API server for a request to
+// prune.
 func (d *decider) collectTombstones() {
 	var prunable []v1alpha1.Prunable
 
@@ -86,7 +87,8 @@ func (d *decider) collectTombstones() {
 	d.Configs = slices.Concat(d.Configs, tombstones)
 }
 
-// prunedTime returns the new value of Prunable.PrunedTime, which is nil while a node may still need the tombstone.
+// prunedTime returns the new value of Prunable.PrunedTime, which is nil while a node may still have to prune the
+// deleted NodeConfig.
 func (d *decider) prunedTime(tombstone *v1alpha1.NodeConfig, recorded *metav1.Time) *metav1.Time {
 	mayNeedIt := func(n *Node) bool { return n.Report(tombstone).Phase != "" || !n.Ready || n.AgentDown }
 	if slices.ContainsFunc(d.Nodes, mayNeedIt) {

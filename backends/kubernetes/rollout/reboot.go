@@ -9,8 +9,9 @@ import (
 
 func (r *revision) reboots() bool { return r.spec().Disruption == v1alpha1.DisruptionReboot }
 
-// checkBootable returns an error if r would reboot a node into patches that have already failed on another node. These
-// are patches that the host's own updater has installed, and whose rollout through the reboot handler has halted.
+// checkBootable returns an error if a revision would reboot a node, and so activate OS patches that have already failed
+// on another node. The host's own updater installs such patches, and a NodeConfig with the reboot handler rolls them
+// out. The patches count as failed if that rollout has halted.
 func (p planner) checkBootable(r *revision, n *Node) error {
 	if !r.reboots() || n.Starting {
 		return nil

@@ -17,7 +17,8 @@ type repair struct {
 	goesBack bool
 }
 
-// repairBy returns r as a repair, and reports whether r is one.
+// repairBy reports whether a rollout is a repair, and returns it in that form. A rollout is a repair if it returns to
+// earlier content, or if it may fix a broken node.
 func (p planner) repairBy(r *revision) (repair, bool) {
 	fix := repair{decider: p.decider, rollout: r, goesBack: r.goesBack()}
 
@@ -34,9 +35,9 @@ func (r *revision) goesBack() bool {
 	return r.reverting() || (r.verification != nil && slices.ContainsFunc(r.waiting, hasOtherRevision))
 }
 
-// corrects reports whether r may fix a node that another revision of the same NodeConfig has broken. The node must be
-// unhealthy. The other revision is suspected if it was the last update on the node, if its rollback left checks
-// failing, or if the last update was a reboot, which may have put that revision into effect.
+// corrects reports whether this revision may fix a node that another revision of the same NodeConfig has broken. The
+// node must be unhealthy. The other revision is suspected if it was the last update on the node, if its rollback left
+// checks failing, or if the last update was a reboot, which may have put that revision into effect.
 func (r *revision) corrects(n *Node) bool {
 	name := r.NodeConfig
 	g := n.State.AcceptedSlot(name)

@@ -25,8 +25,8 @@ const (
 	maxJoinBackoff = time.Hour
 )
 
-// revision is the rollout of one revision of a NodeConfig. A NodeConfig can have several at once, because agents see a
-// change to a ConfigMap at different times.
+// revision tracks the rollout of one version of a NodeConfig's content. A NodeConfig can have several such rollouts at
+// once, because agents see a change to a ConfigMap at different times.
 type revision struct {
 	v1alpha1.RolloutProgress
 	config *v1alpha1.NodeConfig
@@ -165,7 +165,7 @@ func (r *revision) addActivity(activity string, isJoining bool) {
 	}
 }
 
-// postpone moves a node to the end of the queue, and returns its entry in r.Postponed.
+// postpone moves a node to the end of the queue for update slots, and returns its entry in r.Postponed.
 func (r *revision) postpone(node, message string, now time.Time) *v1alpha1.NodeIssue {
 	issue := v1alpha1.NodeIssue{Node: node, Message: message, Time: metav1.NewTime(now)}
 
@@ -182,7 +182,8 @@ func (r *revision) postpone(node, message string, now time.Time) *v1alpha1.NodeI
 }
 
 // nextAttempt returns the earliest time at which a postponed node gets another slot. The pause doubles with each failed
-// join. It quadruples with each failed drain, because every drain takes the node out of service for a while.
+// update of a newly joining node. It quadruples with each failed drain, because every drain takes the node out of
+// service for a while.
 func nextAttempt(issue v1alpha1.NodeIssue) time.Time {
 	pause := acceptTimeout
 	if issue.FailedJoins > 0 {
@@ -200,8 +201,8 @@ func nextAttempt(issue v1alpha1.NodeIssue) time.Time {
 	return issue.Time.Add(pause)
 }
 
-// stalledOn checks whether all waiting nodes are postponed after a failed drain, with no other node updating. If so, it
-// returns the entry of the first waiting node, and otherwise nil.
+// stalledOn detects a rollout that is stuck on failed drains: every waiting node is postponed after a failed drain, and
+// no node is updating. It then returns the first waiting node's entry in r.Postponed, and otherwise nil.
 func (r *revision) stalledOn() *v1alpha1.NodeIssue {
 	if len(r.waiting) == 0 || len(r.updating) > 0 || r.paused() {
 		return nil
@@ -238,8 +239,8 @@ func (r *revision) candidates() []*Node {
 	return r.waiting
 }
 
-// failedBefore reports whether the node's last update of this NodeConfig failed. The report is ignored unless the node
-// has had a slot for the NodeConfig.
+// failedBefore reports whether the node's last update of this NodeConfig failed. It believes the node's agent only if
+// the node has had an update slot for the NodeConfig.
 func (r *revision) failedBefore(n *Node) bool {
 	return n.Report(r.config).FailedBefore && n.State.AcceptedSlot(r.NodeConfig).ID != 0
 }
@@ -289,15 +290,15 @@ func (r *revision) wave() (number, remaining int) {
 	return waveAfter(passed)
 }
 
-// waveAfter returns the current wave and its remaining nodes, given the number of nodes that have passed. For example,
-// after 4 nodes the rollout is in wave 3, and 3 nodes remain.
+// waveAfter returns the number of the current wave and how many nodes remain in it, given how many nodes have passed
+// their health checks. For example, after 4 nodes the rollout is in wave 3, and 3 nodes remain.
 func waveAfter(passed int) (number, remaining int) {
 	// Each wave is twice as large as the one before, so waves 1 to n have 2^n - 1 nodes.
 	number = bits.Len(uint(passed + 1))
 	return number, (1 << number) - 1 - passed
 }
 
-// summarize sets State and Message.
+// summarize sets the State and Message fields of the rollout's status.
 func (r *revision) summarize(now time.Time) {
 	wave, _ := r.wave()
 	stalled := r.stalledOn()

@@ -24,7 +24,7 @@ func (d *decider) revisionsOf(s v1alpha1.SlotSpec) (revisions []*revision) {
 }
 
 // blamedFor returns the revisions for which a failure is recorded if the slot's node is deleted or misses its deadline.
-// The loss of a new node is not blamed on any revision.
+// The loss of a node that is still joining the cluster is not blamed on any revision.
 func (d *decider) blamedFor(slot v1alpha1.Slot) []*revision {
 	if slot.Spec.Starting || slot.Spec.Purpose == v1alpha1.PurposeJoin {
 		return nil
@@ -43,7 +43,8 @@ func deadlineOf(revisions []*revision) (deadline time.Duration) {
 	return cmp.Or(deadline, new(v1alpha1.Rollout).ProgressDeadline())
 }
 
-// disruptionOf returns the most severe disruption that any of the revisions requires. revisions must not be empty.
+// disruptionOf returns the most severe disruption that any of the revisions requires. At least one revision must be
+// given.
 func disruptionOf(revisions []*revision) v1alpha1.Disruption {
 	disruption := revisions[0].spec().Disruption
 	for _, r := range revisions {
@@ -101,8 +102,8 @@ func (d *decider) checkDeadline(slot v1alpha1.Slot, age time.Duration) {
 	}
 }
 
-// endSlot handles a slot whose outcome the node has reported. It records the time of progress, or postpones the node if
-// its join has failed.
+// endSlot handles a slot whose outcome the node has reported. It records when the rollout last made progress. If a
+// newly joining node has failed, it postpones that node instead.
 func (d *decider) endSlot(s v1alpha1.SlotSpec, n *Node) {
 	for _, r := range d.revisionsOf(s) {
 		switch cause := n.Report(r.config).JoinError; {
@@ -115,8 +116,8 @@ func (d *decider) endSlot(s v1alpha1.SlotSpec, n *Node) {
 }
 
 // resolveDeletion handles the slot of a deleted Node. It records a failure, unless the update is known not to have
-// begun. Only the last version of the NodeState shows that, and garbage collection takes a moment to delete the
-// NodeState, so the slot is kept for up to reportTimeout.
+// begun. Only the final version of the NodeState shows whether it began. Garbage collection takes a moment to delete
+// the NodeState, so the slot is kept for up to reportTimeout.
 func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
 	slot.NodeDeletedTime = cmp.Or(slot.NodeDeletedTime, new(metav1.NewTime(d.Now)))
 
@@ -138,7 +139,7 @@ func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
 	}
 }
 
-// revoked reports whether the NodeState proves that the agent can no longer accept slot s.
+// revoked reports whether the NodeState proves that the agent can no longer accept the given slot.
 func revoked(n *Node, s v1alpha1.SlotSpec) bool {
 	delivered := n.State.Spec.Slot
 	return delivered != nil && delivered.ID == s.ID && delivered.Revoked
@@ -203,7 +204,8 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 	d.slotted[n.Name] = true
 }
 
-// rebootRequest returns the ID of the agent's unconfirmed request to reboot under slot s, or 0 if there is none.
+// rebootRequest returns the ID of the agent's unconfirmed request to reboot during the given slot, or 0 if there is
+// none.
 func rebootRequest(n *Node, s v1alpha1.SlotSpec) int64 {
 	request := n.State.Status.Rollouts[s.NodeConfig].RebootRequest
 	if s.Disruption != v1alpha1.DisruptionReboot || request == n.State.Spec.ConfirmedReboot {

@@ -43,7 +43,8 @@ type slotOutcome struct {
 }
 
 // NewTimeline reconstructs the waves of the latest rollout from the history of the selected nodes, because the
-// controller keeps no record of the waves. The order of the nodes depends on their own clocks.
+// controller keeps no record of the waves. The nodes are ordered by their own timestamps, so a wrong clock can put a
+// node in the wrong wave.
 func NewTimeline(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, nodes []*Node) Timeline {
 	progress := Progress(policy, nc)
 	if progress == nil {
@@ -133,7 +134,7 @@ func slotOutcomeOf(n *Node, nc *v1alpha1.NodeConfig, progress *v1alpha1.RolloutP
 	}, true
 }
 
-// wave returns the wave with the given number, and adds it if necessary. number may be at most len(t.Waves)+1.
+// wave returns the wave with the given number, and adds it if necessary. The number may be at most len(t.Waves)+1.
 func (t *Timeline) wave(number int) *Wave {
 	if number > len(t.Waves) {
 		t.Waves = append(t.Waves, Wave{Number: number})
@@ -168,7 +169,8 @@ func (t *Timeline) addSlots(outcomes []slotOutcome) (passed int) {
 	return passed
 }
 
-// addRemaining adds the active and waiting nodes to the waves, assuming that all of them will pass.
+// addRemaining adds the updating and waiting nodes to the waves. It assumes that all of them will pass their health
+// checks.
 func (t *Timeline) addRemaining(passed int, active []string, waiting int) {
 	for waiting > 0 || len(active) > 0 {
 		number, room := waveAfter(passed)

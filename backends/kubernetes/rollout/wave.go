@@ -14,8 +14,8 @@ import (
 
 // A wave is the current step of a rollout: the nodes that wait for the revision, and how many of them may update now.
 //
-// Revisions that have passed their canary share their slots, so that a node is drained and checked once for all of
-// them. Each revision still keeps to the size of its own wave.
+// Revisions that have passed their first node (the canary) share their slots, so that a node is drained and checked
+// once for all of them. Each revision still keeps to the size of its own wave.
 type wave struct {
 	*revision
 	number    int
@@ -37,7 +37,8 @@ type slotKind struct {
 	skipChecks string
 }
 
-// currentWave returns the wave in which the rollout of r is, or an error if no node may get r for now.
+// currentWave returns the current wave of a revision's rollout. It returns an error if no node may get the revision for
+// now.
 func (p planner) currentWave(r *revision) (*wave, error) {
 	if n := r.awaitedRetry(); n != nil {
 		return nil, errors.New(n.Name + ": " + n.Report(r.config).Message)
@@ -79,22 +80,24 @@ func canariesFirst(waves []*wave) []*wave {
 func (w *wave) hasPassedCanary() bool { return w.number > 1 }
 func (w *wave) isFull() bool          { return len(w.active) >= w.remaining && !w.reverting() }
 
-// mayShareOn reports whether a node waits for the revision, and may get it together with others. A revision that has
-// failed on the node is tried there alone. After the failure of a shared slot, a retry thereby finds the culprit.
+// mayShareOn reports whether a node waits for the revision, and may get it in one slot with other revisions. A revision
+// that has failed on the node is tried there alone. If a shared slot has failed, the retries therefore show which
+// revision was the cause.
 func (w *wave) mayShareOn(n *Node) bool {
 	return w.queued.Has(n) && !w.reverting() && !isKata(w.NodeConfig) && !w.failedBefore(n)
 }
 
-// isAsTestedAs reports whether two revisions of the same slotKind are far enough to share a slot. Both must have passed
-// their canary, so that an untested revision cannot halt a tested one. A reboot takes so long that revisions with the
-// disruption Reboot also share their canary.
+// isAsTestedAs reports whether two revisions of the same slotKind are tested well enough to share a slot. Each must
+// have passed its first node (the canary), so that an untested revision cannot halt a tested one. Revisions that need a
+// reboot may share even their first node, because a reboot takes so long.
 func (w *wave) isAsTestedAs(other *wave) bool {
 	return w.hasPassedCanary() == other.hasPassedCanary() && (w.hasPassedCanary() || w.reboots())
 }
 
-// keepsPaceWith reports whether w should wait for the slots that another revision is using, because the two revisions
-// can share their next slots. Only revisions that began together wait for each other, as those of one commit do. No
-// revision waits for a rollout that has run into trouble, or whose first node has proved nothing.
+// keepsPaceWith reports whether this revision should wait for another revision's current updates, so that the two can
+// share their next slots. It waits only if both rollouts began together, as they do after one Git commit. It does not
+// wait if the other rollout has failed or postponed nodes, or if that rollout's updated nodes were too unhealthy to
+// verify it.
 func (w *wave) keepsPaceWith(other *wave) bool {
 	beganTogether := w.StartTime.Sub(other.StartTime.Time).Abs() < acceptTimeout
 	hasTrouble := len(other.Failures)+len(other.Postponed) > 0
@@ -103,8 +106,9 @@ func (w *wave) keepsPaceWith(other *wave) bool {
 	return w.hasPassedCanary() && beganTogether && isAdvancing && !hasTrouble
 }
 
-// gather returns the revisions that a node should get in the slot for w, including that of w, and oldest NodeConfig
-// first. It returns an error if the node should wait, because a later slot could hold more revisions.
+// gather returns the revisions that a node should get in one slot: the wave's own revision, and those that can share
+// the slot. The oldest NodeConfig comes first. It returns an error if the node should wait, because a later slot could
+// hold more revisions.
 func (p planner) gather(w *wave, n *Node, l limits) ([]*revision, error) {
 	together := []*revision{w.revision}
 	if !w.mayShareOn(n) {

@@ -35,8 +35,8 @@ type Claimant struct {
 	SensitiveUnits []string // the services of a sensitive NodeConfig
 }
 
-// older reports whether c wins a conflict with other. The earlier creation time wins, and then the lower name. A
-// document without a creation time loses to a document with one.
+// older reports whether this claimant wins a conflict with the other one. The earlier creation time wins, and then the
+// lower name. A document without a creation time loses to a document with one.
 func (c *Claimant) older(other *Claimant) bool {
 	switch {
 	case c.Created.IsZero() != other.Created.IsZero():
@@ -48,13 +48,14 @@ func (c *Claimant) older(other *Claimant) bool {
 	return c.Name < other.Name
 }
 
-// equivalent reports whether replacing before with c has no effect on other NodeConfigs.
+// equivalent reports whether this claimant can replace its previous version without affecting other NodeConfigs.
 func (c *Claimant) equivalent(before *Claimant) bool {
 	return c.Digest == before.Digest && c.Partial == before.Partial && slices.Equal(c.Claims, before.Claims)
 }
 
-// Of returns the known claims of a resource that h has described. The resource may be invalid. partial is true if
-// claims may be missing, because a claim contains a template or is malformed, or because h is not a Describer.
+// Of returns the known claims of a resource that its handler has described. The resource may be invalid. The second
+// result is true if claims may be missing. That happens if a claim contains a template or is malformed, or if the
+// handler is not a Describer.
 func Of(h handler.Handler, r handler.Resource) (claims []handler.Claim, partial bool) {
 	if _, ok := h.(handler.Describer); !ok {
 		return nil, true

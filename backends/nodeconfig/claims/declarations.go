@@ -18,9 +18,9 @@ type declaration [16]byte
 // Add records the declarations of a resource. The resource's parameters must be fully rendered, and must hold no
 // secret.
 //
-// reactions lists what the NodeConfig does after the resource has changed, such as the services that it restarts. For a
-// file, the reactions are part of the declaration, because only the NodeConfig that happens to write the file would
-// react to the change.
+// The last argument lists what the NodeConfig does after the resource has changed, such as the services that it
+// restarts. For a file, the reactions are part of the declaration, because only the NodeConfig that happens to write
+// the file would react to the change.
 func (d Declarations) Add(h handler.Handler, r handler.Resource, reactions []string) {
 	described, ok := h.(handler.Describer)
 	if !ok {
@@ -57,7 +57,7 @@ func statedParams(d handler.Describer, params map[string]string) (stated []strin
 	return stated
 }
 
-// Over returns a copy of older in which the entries for the given claims are replaced by the entries in d.
+// Over returns a copy of the older declarations, in which the given claims have this map's entries instead.
 func (d Declarations) Over(claims []handler.Claim, older Declarations) Declarations {
 	merged := Declarations{}
 	maps.Copy(merged, older)

@@ -75,8 +75,8 @@ func (r *Registry) Has(name string) bool {
 }
 
 // Uninvolved returns the names of the NodeConfigs that are known to claim none of the given objects. Unlike Holder, it
-// does not resolve the NodeConfigs' own paths again, so the answer may be out of date. Do not use it to decide that an
-// object can be removed.
+// does not check again where the symlinks in the NodeConfigs' paths lead, so the answer may be out of date. Do not use
+// it to decide that an object can be removed.
 func (r *Registry) Uninvolved(ids []handler.Claim) (names []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

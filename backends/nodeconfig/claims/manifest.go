@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// manifests yields the directory and the manifest of each archive among claims.
+// manifests yields two values for each claimed archive: the directory that it is unpacked into, and its manifest, which
+// lists the unpacked files.
 func manifests(claims []handler.Claim) iter.Seq2[string, string] {
 	return func(yield func(dir, manifest string) bool) {
 		for _, claim := range claims {
@@ -38,7 +39,7 @@ func (r resolver) listed(dir, manifest string) map[resource]bool {
 	return listed
 }
 
-// withoutListed returns files without the ones that belong to an archive among claims. If an archive's manifest is
+// withoutListed returns the given files, except those that belong to a claimed archive. If an archive's manifest is
 // unreadable or empty, all files below the archive's directory are assumed to belong to it.
 func (r resolver) withoutListed(files []string, claims []handler.Claim) []string {
 	for dir, manifest := range manifests(claims) {
@@ -75,8 +76,8 @@ func (r resolver) below(dir, file string) bool {
 	return true
 }
 
-// Listed returns the first of the files that belongs to an archive of a NodeConfig other than id, and that NodeConfig's
-// ID. Both results are empty if there is no such file.
+// Listed finds the first of the given files that another NodeConfig has unpacked from an archive. The id argument is
+// the NodeConfig to ignore. Listed returns the file and the other NodeConfig's ID, or two empty strings.
 func (r *Registry) Listed(id string, files []string) (file, by string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -197,7 +197,7 @@ func (r *Registry) release(m *member) {
 	}
 }
 
-// Conflict returns an error if an older NodeConfig owns a resource that the NodeConfig id claims.
+// Conflict returns an error if the given NodeConfig claims a resource that an older NodeConfig owns.
 func (r *Registry) Conflict(id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -211,8 +211,8 @@ func (r *Registry) Conflict(id string) error {
 	return nil
 }
 
-// SensitiveUnit reports whether a sensitive NodeConfig configures a unit. If so, no NodeConfig may include the unit's
-// log in its errors.
+// SensitiveUnit reports whether a NodeConfig that may hold secrets configures the unit. The unit's log could then show
+// a secret, so no NodeConfig may quote that log in its errors.
 func (r *Registry) SensitiveUnit(unit string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -227,7 +227,8 @@ func (r *Registry) SensitiveUnit(unit string) bool {
 	return false
 }
 
-// Changed returns the IDs whose Conflict has changed since the last call.
+// Changed returns the IDs of the NodeConfigs for which Conflict gives a different result than at the last call of
+// Changed.
 func (r *Registry) Changed() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -239,8 +240,8 @@ func (r *Registry) Changed() []string {
 	return ids
 }
 
-// resolveConflicts recomputes the owners of the dirty resources and of all resources
-// connected to them.
+// resolveConflicts recomputes the owners of the resources whose claimants have changed. It also recomputes every
+// resource that is linked to those through a common claimant.
 func (r *Registry) resolveConflicts() {
 	if len(r.dirty) == 0 {
 		return
@@ -262,8 +263,8 @@ func (r *Registry) resolveConflicts() {
 	}
 }
 
-// affectedMembers returns the members that claim a dirty resource, and those that are connected
-// to them through other claims.
+// affectedMembers returns the members whose conflicts must be recomputed. It starts with the claimants of each resource
+// whose claimants have changed. It then follows their other claims to further members, and so on.
 func (r *Registry) affectedMembers() (affected []*member) {
 	seen := map[resource]bool{}
 	known := map[*member]bool{}
@@ -321,8 +322,9 @@ func (m *member) compare(other *member) int {
 	return cmp.Or(cmp.Compare(m.config.Source, other.config.Source), cmp.Compare(m.id, other.id))
 }
 
-// acquire adds the member to owners for all of its resources. If one of them already has an incompatible owner, the
-// member gets none of them, and acquire returns the conflict. No conflict is returned for an invalid NodeConfig.
+// acquire records the member in the given map as the owner of all its resources. If one of them already has an
+// incompatible owner, the member gets none of them, and acquire returns the conflict. No conflict is returned for an
+// invalid NodeConfig.
 func (m *member) acquire(owners map[resource]owner) (conflict error) {
 	for _, on := range m.claims {
 		by, ok := owners[on.resource]

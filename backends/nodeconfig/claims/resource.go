@@ -78,8 +78,8 @@ func (r resolver) resources(claim handler.Claim) []resource {
 	return []resource{at}
 }
 
-// file returns the resource that name leads to after following symlinks. If they cannot be resolved, it returns the
-// resource of the path itself.
+// file returns the resource that a path leads to after following symlinks. If the symlinks cannot be resolved, it
+// returns the resource of the path itself.
 func (r resolver) file(name string) resource {
 	if r.view != nil && !r.view.IsDirect(name) {
 		if at, err := r.view.Place(name); err == nil {

@@ -19,9 +19,11 @@ import (
 // of one kubectl apply arrive one at a time.
 const quietPeriod = 30 * time.Second
 
-// Complete records whether all NodeConfigs of the host are known. missing is nil if they are, and otherwise says why
-// not. Call Complete after each batch of changes. If a NodeConfig has changed, the quiet period starts at now; pass the
-// zero time to skip it.
+// Complete records whether all NodeConfigs of the host are known. Pass nil if they are, and otherwise an error that
+// says why not. Call Complete after each batch of changes.
+//
+// After a NodeConfig has changed, Settled makes callers wait for a while, because more claims may follow. That wait
+// starts at the given time. Pass the zero time to skip it.
 func (r *Registry) Complete(missing error, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -131,8 +133,8 @@ func (r resource) lower() resource {
 	return resource{r.directory, strings.ToLower(r.rest)}
 }
 
-// sameFile reports whether spelled, a claimed name that differs from the file's name only in case, leads to the same
-// file. It also returns true if that cannot be determined.
+// sameFile reports whether two paths that differ only in case lead to the same file. The second path is the spelling in
+// a claim. It also returns true if the answer cannot be determined.
 func (r *Registry) sameFile(file, spelled string) bool {
 	if spelled == "" {
 		return false

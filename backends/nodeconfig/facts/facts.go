@@ -103,7 +103,8 @@ func Names() []string {
 	return names
 }
 
-// each calls do for every fact in f, with the struct fields of the group and the fact, and the fact's value.
+// each calls the given function once for every fact. The function receives the struct field of the fact's group (such
+// as Node), the struct field of the fact (such as Name), and the value.
 func each(f *Facts, do func(group, field reflect.StructField, value reflect.Value)) {
 	all := reflect.ValueOf(f).Elem()
 	for i := range all.NumField() {
@@ -200,8 +201,8 @@ func clone(m map[string]string) map[string]string {
 	return c
 }
 
-// Add fills the empty facts of f with the values from given. If both have different values for a fact, f keeps its own
-// value, and the name of the fact is returned.
+// Add fills in the facts that are still empty from another set of facts. If the two sets have different values for a
+// fact, the existing value is kept. Add returns the names of those facts.
 func (f *Facts) Add(given Facts) (overridden []string) {
 	if f.Vars == nil {
 		f.Vars = given.Vars

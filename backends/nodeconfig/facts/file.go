@@ -19,7 +19,7 @@ const DefaultFile = "/etc/keel/facts.yaml"
 //	  labels: {role: web}
 //	  externalIP: null # this node has none
 //
-// null means that the fact is unset, whereas an omitted fact is unknown. Unknown keys, repeated keys and values of the
+// A null marks a fact as unset, whereas an omitted fact is unknown. Unknown keys, repeated keys and values of the
 // wrong type are errors. Parse reports all errors at once, with their line numbers. The file may also contain a Node
 // and the Namespace kube-system, as kubectl prints them.
 func Parse(data []byte) (Facts, error) {

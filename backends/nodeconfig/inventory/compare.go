@@ -12,8 +12,8 @@ import (
 )
 
 // Condition compares the object's current state with its history. The object is Reverted if it is back in its original
-// state, Intact if it is as Keel left it, and Modified if someone else has changed it. If its files or parts differ in
-// that, the last of these conditions that applies is returned.
+// state, Intact if it is as Keel left it, and Modified if someone else has changed it. If its files or parts are in
+// different conditions, Modified wins over Intact, and Intact wins over Reverted.
 func (o *Object) Condition(ctx context.Context) (revert.Condition, error) {
 	_, files, err := o.fileChanges()
 	if err != nil {
@@ -112,9 +112,9 @@ func (o *Object) hasCommands() bool {
 	return slices.ContainsFunc(o.records, func(r *host.UndoRecord) bool { return r.Command != nil })
 }
 
-// liveCondition returns the condition of a change that commands have made to the running system. It has the handler
-// observe the stored parameters. The object is Intact if no field differs, and Reverted if no field still has its
-// declared value.
+// liveCondition returns the condition of a change that commands have made to the running system. It asks the handler to
+// compare the host with the stored parameters. The object is Intact if no field differs, and Reverted if no field still
+// has its declared value.
 func (o *Object) liveCondition(ctx context.Context) (revert.Condition, error) {
 	if o.Params == nil {
 		return revert.Intact, nil
@@ -156,8 +156,8 @@ func StandsAlone(h handler.Handler, e Entry) bool {
 }
 
 // Irreversible reports whether pruning an entry removes something that neither a rollback nor keel undo can bring back.
-// That includes an object that a command has made, if the handler has recorded no command that would make it again.
-// Scripts are exempt from that rule, because their handler records its own undo.
+// One case is an object that a command has created, if the handler has recorded no command to create it again. This
+// does not apply to scripts, because their handler records its own undo.
 func Irreversible(h handler.Handler, e Entry, restorations []*Restoration) bool {
 	_, reverts := h.(handler.Reverter)
 	lacksRedo := func(r *Restoration) bool { return (r.Ran || r.hasCommands()) && len(r.Redo) == 0 }

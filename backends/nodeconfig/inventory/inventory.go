@@ -118,7 +118,8 @@ func (l *List) Find(id string) *Entry {
 	return nil
 }
 
-// A Store is the inventory of one host.
+// A Store reads and writes a host's inventory, which records the objects that each NodeConfig has declared and how Keel
+// has changed them.
 type Store struct {
 	tree     *host.Tree
 	executor *handler.Executor
@@ -183,7 +184,7 @@ func (s *Store) Files() (map[string]bool, error) {
 // Lists returns all readable lists, and an error for the others.
 func (s *Store) Lists() ([]*List, error) { return s.ListsExcept(nil) }
 
-// ListsExcept is like Lists, but does not read the files whose names are in skipped.
+// ListsExcept is like Lists, but does not read the files in the given set of names.
 func (s *Store) ListsExcept(skipped map[string]bool) (lists []*List, err error) {
 	files, err := s.tree.List(listDir)
 	if host.IsMissing(err) {

@@ -114,8 +114,8 @@ func ID(identity ...string) string {
 // IDOf returns the ID of the object that a claim identifies.
 func IDOf(claim handler.Claim) string { return ID(string(claim.Kind), claim.Name, claim.In) }
 
-// Object loads the history of an object. The history is empty if Keel has never changed the object. h is the object's
-// handler, and req gives the handler access to the host.
+// Object loads the history of an object. The history is empty if Keel has never changed the object. Pass the object's
+// handler, and a request that gives the handler access to the host.
 func (s *Store) Object(id string, h handler.Handler, req handler.Request) (*Object, error) {
 	o := &Object{store: s, id: id, log: s.tree.UndoLog(path.Join(objectDir, id)), handler: h, request: req}
 
@@ -179,8 +179,8 @@ func (o *Object) Forget(ctx context.Context) error {
 }
 
 // CopyHistoryTo copies the history to the object with the given ID, which represents the same thing from now on. The
-// undo log is not copied, so o must have no copies of files. If Keel has already changed the other object, that object
-// keeps its own history.
+// undo log is not copied, so the history must not contain saved copies of files. If Keel has already changed the other
+// object, that object keeps its own history.
 func (o *Object) CopyHistoryTo(ctx context.Context, id string) error {
 	successor, err := o.store.Object(id, o.handler, o.request)
 	if err != nil || successor.Changed() || !o.Changed() {
@@ -293,8 +293,8 @@ func hasPath(paths [][]byte, file string) bool {
 	return slices.ContainsFunc(paths, func(other []byte) bool { return string(other) == file })
 }
 
-// sealed returns the state in which Keel left each file. If a file is still in its Previous state, the announced write
-// never happened, and that state is returned instead.
+// sealed returns the state in which Keel left each file. Keel may store that state before it writes the file. If the
+// file is still in its Previous state, the write never happened, and the Previous state is returned instead.
 func (o *Object) sealed() map[string]host.Fingerprint {
 	states := map[string]host.Fingerprint{}
 	for _, f := range o.Files {
@@ -348,7 +348,7 @@ func (o *Object) compact() error {
 	return nil
 }
 
-// then merges e and the following edit of the same file into one edit.
+// then merges this edit and the next edit of the same file into one edit.
 func (e edit) then(next edit) edit {
 	next.Created = next.Created || e.Created
 	next.Origin = e.Origin

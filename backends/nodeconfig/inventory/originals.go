@@ -21,8 +21,8 @@ func (o *Object) offeredVersions(file string) map[string]string {
 	return checksums
 }
 
-// changeOf merges the undo records of one file into a single change. left is the state in which Keel left the file, and
-// now is its current state.
+// changeOf merges the undo records of one file into a single change. The two fingerprints are the state in which Keel
+// left the file, and the file's current state.
 func changeOf(records []*host.UndoRecord, left, now host.Fingerprint) revert.Change {
 	// The first record has the original attributes, and the last the original content.
 	sum := *records[len(records)-1]

@@ -14,7 +14,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Preview shows what Restore would do. Effects may hold secrets, and the other fields are safe to print.
+// A Preview shows what Restore would do. Its Effects field may hold secrets. The other fields are safe to print.
 type Preview struct {
 	// Actions are phrases such as "remove /etc/motd".
 	Actions []string
@@ -24,8 +24,8 @@ type Preview struct {
 	Loss string
 }
 
-// PreviewOf returns what Restore would do with the restorations. If a handler would keep an object, PreviewOf adds that
-// to the Kept of the object's restoration.
+// PreviewOf returns what Restore would do with the restorations. If a handler would leave an object on the host,
+// PreviewOf notes that in the Kept field of the object's Restoration.
 func PreviewOf(ctx context.Context, all []*Restoration) (p Preview, err error) {
 	if err := p.addEdits(all); err != nil {
 		return p, err

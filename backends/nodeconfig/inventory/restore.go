@@ -35,8 +35,8 @@ type Restoration struct {
 	files map[string]revert.Change // the files to restore, by path
 }
 
-// Prepare decides which parts of the object can be restored, and changes nothing. label names the object in messages.
-// If Acts is false for the result, the whole object is kept.
+// Prepare decides which parts of the object can be restored, and changes nothing. The label is the object's name in
+// messages. If the result's Acts method returns false, the whole object stays on the host.
 func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed) (*Restoration, error) {
 	r := &Restoration{Object: o, label: label}
 
@@ -113,19 +113,20 @@ func (r *Restoration) chooseFiles(changes map[string]revert.Change, files []stri
 	return nil
 }
 
-// LeaveTo returns a Restoration that changes nothing, and only passes the history on to the object with the ID
-// successor.
+// LeaveTo returns a Restoration that changes nothing on the host. It only passes the history on to the successor, which
+// is given as an object ID.
 func (o *Object) LeaveTo(label, successor string) *Restoration {
 	return &Restoration{Object: o, label: label, Successor: successor}
 }
 
-// Repeat returns a Restoration for a command that watches other resources, and whose effect the object with the ID
-// successor still needs. Restore then runs the command once more instead of its undo script.
+// Repeat returns a Restoration that runs a command once more instead of running its undo script. Use it for a command
+// that watches other resources, if another object still needs the command's effect. The successor argument is that
+// object's ID.
 func (o *Object) Repeat(label, successor string) *Restoration {
 	return &Restoration{Object: o, label: label, Successor: successor, files: map[string]revert.Change{}}
 }
 
-// Decline keeps the whole object, for the given reason.
+// Decline cancels the restoration for the given reason, so that the whole object stays on the host.
 func (r *Restoration) Decline(why string) {
 	r.files = nil
 	r.keep(r.label, why)
@@ -138,7 +139,8 @@ func (r *Restoration) Acts() bool {
 	return r.files != nil && (len(r.files) > 0 || hasMoreThanFiles || r.Pruning)
 }
 
-// Stays reports whether the object itself is kept, and not only a part of it.
+// Stays reports whether the object itself remains on the host after pruning. It returns false if only a part of the
+// object remains.
 func (r *Restoration) Stays() bool {
 	return slices.ContainsFunc(r.Kept, func(kept string) bool {
 		return strings.HasPrefix(kept, r.label+": ") || strings.HasPrefix(kept, r.label+" as it is: ")
@@ -158,8 +160,8 @@ func (r *Restoration) keep(what, why string) {
 	}
 }
 
-// Restore prunes objects of one handler by reverting Keel's changes to them. It is safe to repeat. c gives the handler
-// access to the host. Restore records its own changes, so that a rollback can bring the objects back.
+// Restore prunes objects of one handler by reverting Keel's changes to them. It is safe to repeat. The Call gives the
+// handler access to the host. Restore records its own changes, so that a rollback can bring the objects back.
 func Restore(ctx context.Context, c handler.Call, all []*Restoration) error {
 	for _, r := range all {
 		if err := r.begin(ctx, c); err != nil {

@@ -91,8 +91,8 @@ func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
 	return c, o.save(ctx)
 }
 
-// noteSupersededPart sets Superseded if a repair is about to overwrite someone else's version of a part. That version
-// is newer than the original, so pruning must not restore the original.
+// noteSupersededPart checks whether someone else has changed the part of a file that Keel is about to overwrite. If so,
+// it sets Superseded. Their version is newer than the saved original, so pruning must not restore the original.
 func (c *Change) noteSupersededPart(ctx context.Context) error {
 	if !c.Declared.ID.IsPart() || c.Before.Absent() || c.Superseded {
 		return nil
@@ -119,8 +119,9 @@ func (c *Change) noteObsoleteFile(ctx context.Context, found *host.FileState) er
 	return c.noteVersion(ctx, c.byPath[file], c.sealedAs, found.Fingerprint())
 }
 
-// noteVersion marks the original of a file as obsolete if found is someone else's version, that is, neither the
-// original nor what Keel has written. records are the undo records of that file.
+// noteVersion marks the saved original of a file as obsolete if someone else has written the version that was found on
+// the host. That is so if the version is neither the original nor what Keel has written. Pass the undo records of that
+// file only.
 func (o *Object) noteVersion(ctx context.Context, records []*host.UndoRecord, sealed map[string]host.Fingerprint, found host.Fingerprint) error {
 	if len(records) == 0 {
 		return nil
@@ -188,8 +189,9 @@ func (c *Change) Record(ctx context.Context, change host.Change) error {
 	}
 }
 
-// needsUndo reports whether a handler.Undoer has to prune the change. For a script that is always so, because every run
-// may have a new effect. For other objects a repair is excluded, because it only brings back what was there.
+// needsUndo reports whether pruning must ask the handler, a handler.Undoer, to undo this change. That is always so for
+// a script, because every run may have a new effect. For other objects, a repair of drift needs no undo, because it
+// only brings back what was there.
 func (c *Change) needsUndo() bool {
 	_, isUndoer := c.handler.(handler.Undoer)
 
@@ -294,8 +296,8 @@ func (c *Change) recordLoss(ctx context.Context, file string) error {
 }
 
 // mayCopy reports whether the original content of a file may be copied into the inventory. Secret data is never copied.
-// Without KeepAll, neither are large or removed files, because a file may be removed to free its space or to get rid of
-// a secret.
+// Large files and removed files are copied only if KeepAll is set. A file may be removed to free its space or to get
+// rid of a secret, and a copy would defeat that.
 func (c *Change) mayCopy(change host.Change) bool {
 	if c.WasSecret {
 		return false
@@ -339,8 +341,8 @@ func (c *Change) noteParams() {
 }
 
 // Seal ends the change and stores the object's current state, so that later changes by others can be told apart from
-// Keel's. changed and succeeded are the result of the handler. After a failure, Seal does not update the state of
-// anything that the handler has not touched.
+// Keel's. The two flags say whether the handler changed the host, and whether it succeeded. After a failure, Seal does
+// not update the state of anything that the handler has not touched.
 func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
 	unrecorded := !c.Repair && !c.Changed() && !handler.HasStates(c.handler)
 

@@ -11,9 +11,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Merge combines two versions of a stored list when keel undo reverts a change. It returns the current list, plus the
-// entries of the earlier version that have since been dropped or pruned, because the undo brings their objects back. It
-// returns nil if file is not a list, or cannot be decoded.
+// Merge combines two versions of a stored inventory list when keel undo reverts a change. It starts from the current
+// version. It adds the entries of the earlier version that have since been dropped or pruned, because the undo brings
+// their objects back. It returns nil if the file is not an inventory list, or cannot be decoded.
 func Merge(file string, earlier, now []byte) []byte {
 	var before, list List
 
@@ -38,9 +38,9 @@ func Merge(file string, earlier, now []byte) []byte {
 	return merged
 }
 
-// NoteOverwritten marks the original of a file as obsolete after keel undo has overwritten someone else's later
-// version, which lost describes. The undo leaves the file as Keel had written it, so pruning could otherwise not detect
-// that the file's package has been upgraded.
+// NoteOverwritten marks the saved original of a file as obsolete. Call it after keel undo has overwritten someone
+// else's later version, and pass that version's fingerprint. The undo leaves the file as Keel had written it. Without
+// the mark, pruning could therefore not detect that a package upgrade had replaced the file.
 func NoteOverwritten(ctx context.Context, tree *host.Tree, file string, lost host.Fingerprint) error {
 	s := Open(tree, new(handler.Executor))
 
@@ -99,8 +99,9 @@ func NeededByOthers(tree *host.Tree, undone []string) func(*host.UndoRecord) str
 	}
 }
 
-// keysOf returns the keys under which NeededByOthers looks up the object of a record: its path, or its subject and the
-// traits of its undo script.
+// keysOf returns the keys under which NeededByOthers looks up the object of an undo record. For a file, the key is the
+// path. Otherwise the keys are the record's subject and the strings that identify its undo script (see
+// handler.Script.Traits).
 func keysOf(r *host.UndoRecord) []string {
 	if r.File != nil {
 		return []string{r.Path()}

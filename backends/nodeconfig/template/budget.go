@@ -12,8 +12,8 @@ type budget struct {
 	work  int // the number of bytes processed so far
 }
 
-// count charges n actions against maxSteps. It returns an empty string, so that templates can call it as a hook without
-// producing output.
+// count adds executed template actions to the total, and fails once the total exceeds maxSteps. It returns an empty
+// string, so that templates can call it without producing output.
 func (b *budget) count(n int) (string, error) {
 	b.steps += n
 	if b.steps > maxSteps {
@@ -26,7 +26,7 @@ func (b *budget) count(n int) (string, error) {
 	return "", nil
 }
 
-// spend charges n bytes against maxWork.
+// spend adds processed bytes to the total, and fails once the total exceeds maxWork.
 func (b *budget) spend(n int) error {
 	b.work = add(b.work, n)
 	if b.work > maxWork {

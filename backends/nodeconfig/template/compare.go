@@ -9,7 +9,7 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// eq reports whether v equals any of others, which must have the same type.
+// eq reports whether the first argument equals any of the others. All arguments must have the same type.
 func (r *Run) eq(v any, others ...any) (bool, error) {
 	if len(others) == 0 {
 		return false, failure("eq", "there is nothing to compare with")
@@ -43,7 +43,7 @@ func (r *Run) same(function string, a, b any) (bool, error) {
 	return a == b, r.budget.spend(len(s))
 }
 
-// ordered returns the comparison function called name: lt, le, gt or ge. The function accepts only numbers, because as
+// ordered returns the named comparison function: lt, le, gt or ge. The function accepts only numbers, because as
 // strings "9" would come after "10".
 func (r *Run) ordered(name string) func(a, b any) (bool, error) {
 	return func(a, b any) (bool, error) {

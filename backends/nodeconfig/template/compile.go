@@ -192,7 +192,8 @@ func calls(cmd *parse.CommandNode, function string) bool {
 	return ok && name.Ident == function
 }
 
-// command walks a command. piped is true if it receives the previous result.
+// command checks one command of a pipeline and inserts its hooks. Pass true if the command receives the result of the
+// previous one.
 func (c *compiler) command(cmd *parse.CommandNode, piped bool) {
 	first := cmd.Args[0]
 	c.checkIndex(cmd)

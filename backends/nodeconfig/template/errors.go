@@ -22,8 +22,8 @@ func (e *funcError) Error() string {
 	return e.function + ": " + e.text
 }
 
-// failure returns the error of a template function. The text may contain a value, so explain withholds it if the
-// NodeConfig reads Secrets.
+// failure returns the error of a template function. The text may contain a secret value, so it is hidden from the user
+// if the NodeConfig reads Secrets; see explain.
 func failure(function, format string, args ...any) error {
 	return &funcError{function: function, text: fmt.Sprintf(format, args...)}
 }

@@ -10,8 +10,9 @@ import (
 )
 
 // functions returns the functions that templates can call. Each function returns an error for a value of the wrong
-// kind, for invalid text, or for a result that is too long. An error that may contain a value is never marked as safe,
-// so explain can withhold it. No function sleeps, or depends on time, randomness or environment variables.
+// kind, for invalid text, or for a result that is too long. An error that may contain a value is never marked as safe
+// to print, so it is hidden if the NodeConfig reads Secrets. No function sleeps, or depends on time, randomness or
+// environment variables.
 func (r *Run) functions() template.FuncMap {
 	text := textFunctions{&r.budget}
 
@@ -64,7 +65,7 @@ func (r *Run) functions() template.FuncMap {
 	}
 }
 
-// ask turns a method of HostQuerier into the template function called name.
+// ask turns a method of HostQuerier into a template function with the given name.
 func (r *Run) ask(name string, question func(HostQuerier, string) (bool, error)) func(string) (bool, error) {
 	// Each call is charged as this many actions, so that the templates of a NodeConfig query the host at most 200
 	// times.
@@ -93,7 +94,8 @@ func (r *Run) hasSetting(path, setting string) (bool, error) {
 	return r.ask("hasSetting", question)(setting)
 }
 
-// orElse implements the template function default. It returns value, or other if value is empty.
+// orElse implements the template function "default". It returns its second argument, or the first if the second is
+// empty.
 func (r *Run) orElse(other, value string) string {
 	if value == "" {
 		return other
@@ -101,7 +103,7 @@ func (r *Run) orElse(other, value string) string {
 	return value
 }
 
-// required returns value, or an error if it is empty.
+// required returns the given value, or an error if the value is empty.
 func (r *Run) required(message string, value any) (any, error) {
 	n, err := r.len(value)
 	if err != nil {

@@ -40,7 +40,7 @@ func (c *compiler) pipePath(p *parse.PipeNode) []string {
 	return c.staticPath(p.Cmds[0].Args[0])
 }
 
-// walkAt walks a list with the dot set to place.
+// walkAt walks a list of actions in which "." refers to the given data path.
 func (c *compiler) walkAt(place []string, l *parse.ListNode) {
 	before := c.dot
 	c.dot = place

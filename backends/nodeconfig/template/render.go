@@ -75,8 +75,8 @@ func New(d Data) *Run {
 // SetItem sets the value of .Item for the following calls of Value.
 func (r *Run) SetItem(item *string) { r.data.Item = item }
 
-// Value renders one value of a NodeConfig. A value that is not a template is returned unchanged. secret reports whether
-// the template has accessed .Secrets, so that the result may contain Secret data.
+// Value renders one value of a NodeConfig. A value that is not a template is returned unchanged. The second result is
+// true if the template has accessed .Secrets, so the text may contain Secret data.
 func (r *Run) Value(value string) (text string, secret bool, err error) {
 	if !v1alpha1.IsTemplate(value) {
 		return value, false, nil

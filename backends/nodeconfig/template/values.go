@@ -48,8 +48,8 @@ func (r *Run) optionalField(from any, names ...string) (any, error) {
 	}
 }
 
-// field implements the hook for lookups. It follows a path of names, starting at from, and returns an error if a name
-// does not exist.
+// field implements the hook for lookups such as .A.B. It starts at the given value and looks up each name in turn. It
+// returns an error if a name does not exist.
 func (r *Run) field(from any, names ...string) (any, error) {
 	path := ""
 	if _, ok := from.(*root); ok {

@@ -83,7 +83,8 @@ func (p LoginPolicy) Level(a Account) Level {
 	return Login
 }
 
-// possibleLevel is like Level, but assumes that the account has access wherever the files leave a doubt.
+// possibleLevel is like Level, but assumes that the account has access whenever the host's files do not settle the
+// question.
 func (p LoginPolicy) possibleLevel(a Account) Level {
 	groups := a.AllGroups()
 	sshd := p.sshd.ForGroups(groups)
@@ -106,8 +107,8 @@ func (p LoginPolicy) possibleLevel(a Account) Level {
 	return Login
 }
 
-// isEnabled reports whether an account could log in if it had credentials. That requires a working sshd and shell, no
-// nologin file or session limit that excludes the account, and that it is neither expired nor locked.
+// isEnabled reports whether an account could log in if it had credentials. Both sshd and the account's shell must work.
+// No nologin file or session limit may exclude the account. The account must be neither expired nor locked.
 func (p LoginPolicy) isEnabled(a Account) bool {
 	if p.lost[SSHDProgram] || p.lacks(a.Shell) || (p.onlyRoot && a.UID != 0) {
 		return false
@@ -138,8 +139,8 @@ var (
 	onlyLoopback = regexp.MustCompile(`(?i)from="(?:(?:127\.[0-9./*]+|::1|localhost),?)+"`)
 )
 
-// opensShell reports whether a line of authorized_keys lets a client on another machine get a shell. A key does not if
-// it has a forced command, is restricted to loopback, or has expired.
+// opensShell reports whether a line of authorized_keys lets a client on another machine get a shell. It returns false
+// if the key has a forced command, is restricted to loopback, or has expired.
 func (p LoginPolicy) opensShell(line string) bool {
 	key, ok := accounts.ParseKey(line)
 	if !ok || strings.Contains(strings.ToLower(key.Options), `command="`) || onlyLoopback.MatchString(key.Options) {
@@ -150,7 +151,7 @@ func (p LoginPolicy) opensShell(line string) bool {
 	return expiry == nil || expiry[1] > p.now.Format("20060102")
 }
 
-// CheckChange returns an error if changing an account to after would remove a level of access that no other account
+// CheckChange returns an error if giving an account the new state would remove a level of access that no other account
 // has. For example, it refuses to remove the keys of the last administrator.
 func (p LoginPolicy) CheckChange(after Account) error {
 	before, exists := p.Accounts[after.Name]
@@ -191,8 +192,8 @@ func (p LoginPolicy) CheckChange(after Account) error {
 		after.Name)
 }
 
-// with returns a copy of the policy in which after replaces the account of that name. Other accounts that share its
-// home directory and key files get its new keys too.
+// with returns a copy of the policy in which the given account replaces the account of the same name. Other accounts
+// that share its home directory and key files get its new keys too.
 func (p LoginPolicy) with(after Account) LoginPolicy {
 	keysChange := !slices.Equal(p.Accounts[after.Name].Keys, after.Keys)
 	files := p.keyFiles(after)
@@ -219,6 +220,6 @@ func (p LoginPolicy) best() (level Level) {
 	return level
 }
 
-// RejectsLocked reports whether sshd refuses key logins for an account whose password is locked, as it is for a new
-// account.
+// RejectsLocked reports whether sshd refuses key logins for an account whose password is locked. The password of a new
+// account is always locked.
 func (p LoginPolicy) RejectsLocked() bool { return p.sshd.RejectsLocked() }

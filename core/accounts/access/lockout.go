@@ -65,7 +65,7 @@ func (p LoginPolicy) CheckTransition(after LoginPolicy) error {
 	return nil
 }
 
-// CheckFiles reads the later state from files, and then acts like CheckTransition.
+// CheckFiles is like CheckTransition, but reads the later state of the host from the given files.
 func (p LoginPolicy) CheckFiles(files Files) error {
 	after, err := Read(Source{Files: files, OnlyLogins: true, Now: p.now})
 
@@ -79,8 +79,9 @@ func (p LoginPolicy) CheckFiles(files Files) error {
 	}
 }
 
-// CheckDraft returns an error if the changes in a draft would lock the administrators out. If the host's present state
-// is unreadable, CheckDraft accepts the draft, because the draft may be what repairs the host.
+// CheckDraft returns an error if a draft, which holds planned changes to the host's files, would lock the
+// administrators out. If the host's present state is unreadable, CheckDraft accepts the draft, because the draft may be
+// what repairs the host.
 func CheckDraft(view *host.View, draft *host.Draft, now time.Time) error {
 	if h, err := Read(Source{Files: host.NewDraft(view), OnlyLogins: true, Now: now}); err == nil {
 		return h.CheckFiles(draft)

@@ -55,9 +55,9 @@ func (p LoginPolicy) readRootRules(files Files) (map[string]accounts.Sudoers, er
 	return map[string]accounts.Sudoers{localSudoProgram: sudo, localDoasProgram: doas}, cmp.Or(sudoErr, doasErr)
 }
 
-// lacks reports whether a program that a login needs cannot run. Usually only a program that the change removes is
-// treated as missing (see programs). FreeBSD ships without sudo and bash, so on a FreeBSD root that has sshd, the
-// program must really be installed.
+// lacks reports whether a program that a login needs cannot run. Usually only a program that the planned change removes
+// is treated as missing. FreeBSD is stricter, because it ships without sudo and bash: if the machine has sshd, a
+// program that is not installed is missing too.
 func (p LoginPolicy) lacks(program string) bool {
 	works, isKnown := p.programs[program]
 
@@ -85,7 +85,7 @@ func (p LoginPolicy) becomesRoot(a Account) (possibly, certainly bool) {
 }
 
 // maySu reports whether an account can become root with su on FreeBSD. It follows the default /etc/pam.d/su, which
-// requires membership of wheel, and root's password unless that is empty.
+// requires membership of the group wheel. It also requires root's password, unless that password is empty.
 func (p LoginPolicy) maySu(a Account) bool {
 	root := p.Accounts["root"]
 

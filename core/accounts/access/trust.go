@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// FileTrust holds the rules on owners and modes, such as StrictModes, by which sshd ignores an authorized_keys file.
+// FileTrust holds the rules, such as StrictModes, by which sshd checks the owner and mode of an authorized_keys file.
+// If a file breaks these rules, sshd ignores it.
 type FileTrust struct {
 	files       Files
 	strictModes bool
@@ -40,8 +41,8 @@ type UntrustedPath struct {
 }
 
 // Distrusts returns the file or directory that makes sshd ignore a key file of the account, or nil if sshd accepts the
-// file. sshd reads the file with the user's permissions. With StrictModes, it also requires that only the user and root
-// can write to the file, and to its directories up to the home directory.
+// file. The server reads the file with the user's permissions. With StrictModes, it also requires that only the user
+// and root can write to the file, and to its directories up to the home directory.
 func (t FileTrust) Distrusts(a Account, file string) *UntrustedPath {
 	for name := file; name != "/"; name = path.Dir(name) {
 		info, err := t.files.Stat(name)

@@ -20,7 +20,7 @@ import (
 
 var errOldConnection = errors.New("this connection was opened before the change, so it does not prove that new logins work")
 
-// A Moment is a number of clock ticks since the boot, as in the starttime of proc_pid_stat(5).
+// A Moment is a number of clock ticks since the machine booted, like the field starttime in proc_pid_stat(5).
 type Moment uint64
 
 // Now returns the current Moment. It starts a process and reads the start time of that process, because in some
@@ -173,8 +173,8 @@ func (s Session) CheckProvesAccess(after Moment) error {
 	return nil
 }
 
-// checkConnection returns an error if the SSH connection of the process at index server comes from this host, or was
-// opened before the given moment.
+// checkConnection returns an error if the SSH connection of the sshd process at the given index comes from this host,
+// or was opened before the given moment.
 func (s Session) checkConnection(server int, after Moment) error {
 	for _, p := range s[:server] {
 		if p.connection == nil {

@@ -86,8 +86,8 @@ func translate(files *host.View, account Account, argv []string) ([]command.Cmd,
 
 func (t translation) has(option string) bool { return slices.Contains(t.options, option) }
 
-// shared returns those of the named options that the command has, each with its value. Use it for options that mean the
-// same to pw as to the shadow suite.
+// shared picks the named options from the command, and returns each with its value. Use it for options that mean the
+// same to pw as to useradd and the related Linux tools.
 func (t translation) shared(names ...string) (options []string) {
 	for _, name := range names {
 		if at := slices.Index(t.options, name); at >= 0 {
@@ -210,7 +210,8 @@ func (t translation) otherUserOfGroup() string {
 }
 
 // idOption returns the option that sets the ID of a new account, if one is needed. A system account without an explicit
-// ID gets the highest free number below firstPerson, as with useradd. The low numbers are reserved for packages.
+// ID gets the highest free number below the range for people, as with useradd. The low numbers are reserved for
+// packages.
 func (t translation) idOption(option string) ([]string, error) {
 	const lowest = 100
 

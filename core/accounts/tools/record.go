@@ -148,8 +148,8 @@ func Recording(run command.Runner, tree *host.Tree, to host.Recorder) command.Ru
 	})
 }
 
-// Record records the intended change to an account, calls change to make it, and then records the actual result. The
-// result is recorded even if change fails.
+// Record records the intended change to an account, runs the callback that makes it, and then records the actual
+// result. The result is recorded even if the callback fails.
 func Record(
 	ctx context.Context,
 	files accounts.Files,
@@ -200,7 +200,7 @@ func newHome(tree *host.View, argv []string, change *host.AccountState) []string
 // pwSkeleton is FreeBSD's template for home directories. It has files such as dot.profile, which pw copies to .profile.
 const pwSkeleton = "/usr/share/skel"
 
-// copiesOf returns the paths that copying a template to name creates.
+// copiesOf returns the paths that are created when a template, such as /etc/skel, is copied to the given path.
 func copiesOf(tree *host.View, template, name string) []string {
 	all := []string{name}
 

@@ -172,8 +172,8 @@ func (r *Reversal) Lock() {
 	}
 }
 
-// Grants returns the fields whose reversal would give a user more access: a primary group other than the user's own, a
-// password that is not locked, or a login shell.
+// Grants returns the fields that would give a user more access if they were restored. Such a field is a primary group
+// other than the user's own, a password that is not locked, or a login shell.
 func (r *Reversal) Grants() []string {
 	grants := map[string]bool{
 		gidKey:      r.Want[gidKey] != r.Now[ownGroupKey],
@@ -184,8 +184,8 @@ func (r *Reversal) Grants() []string {
 	return slices.DeleteFunc(r.Now.differences(r.Want), func(key string) bool { return !grants[key] })
 }
 
-// Commands returns the commands, such as usermod, that change the account from Now to Want. Run them with a Native
-// runner. A password hash never appears in their arguments.
+// Commands returns the commands, such as usermod, that change the account from its current state to the state to
+// restore. Run them with a Native runner. A password hash never appears in their arguments.
 func (r *Reversal) Commands() []command.Cmd {
 	switch {
 	case maps.Equal(r.Now, r.Want):
@@ -243,8 +243,8 @@ func (r *Reversal) removeUser() (all []command.Cmd) {
 	return slices.Concat(all, []command.Cmd{tool(r.Name, "userdel")}, r.ownGroup())
 }
 
-// ownGroup returns the command that creates the group named after the user, if Want has such a group. The command does
-// nothing if the group exists.
+// ownGroup returns the command that creates the group named after the user, if the state to restore has such a group.
+// The command does nothing if the group exists.
 func (r *Reversal) ownGroup() []command.Cmd {
 	if r.Want[ownGroupKey] == "" {
 		return nil
@@ -308,8 +308,8 @@ func (r *Reversal) shadowCommands() (all []command.Cmd) {
 	return append(all, tool(r.Name, chage...))
 }
 
-// Combine merges several changes to the same account, given oldest first, into one change with the same effect. The
-// result does not include what someone else changed between them.
+// Combine merges several changes to the same account into one change with the same effect. The changes must be given
+// oldest first. The result leaves out what someone else changed between them.
 func Combine(changes []*host.AccountState) (sum *host.AccountState) {
 	for i, next := range changes {
 		hasResult := next.Predicted && i+1 < len(changes) && !changes[i+1].Predicted

@@ -9,9 +9,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Simulate stages in a draft the changes that a command such as useradd would make on the host. Beyond the result of
-// Predict, it stages the IDs that the tool would choose, the user's own group, and a new home directory. It does
-// nothing for a command that Predict does not know.
+// Simulate predicts what a command such as useradd would change, and writes that to an in-memory draft of the host's
+// files. In addition to the result of Predict, it writes the IDs that the tool would choose, the user's own group, and
+// a new home directory. It does nothing for a command that Predict does not know.
 func Simulate(draft *host.Draft, argv []string) error {
 	change, err := Predict(draft, argv)
 	if change == nil || err != nil {
@@ -50,7 +50,8 @@ const (
 	primaryColumn = 3
 )
 
-// chooseIDs replaces each unknownID of a new account with the number that useradd or groupadd would choose.
+// chooseIDs fills in each ID of a new account that is not known yet. It uses the number that useradd or groupadd would
+// choose.
 func chooseIDs(change *host.AccountState, users, groups table, isSystem bool) {
 	after := State(change.After)
 

@@ -81,8 +81,8 @@ const (
 	ownGroupKey = "own group"
 )
 
-// columns returns the State key for each field of an account file, starting after the name. A field that a State omits
-// has the key "".
+// columns returns the State key for each field of an account file, starting after the name. A field that is not stored
+// in a State has the key "".
 func columns(file string) []string {
 	switch file {
 	case passwdFile:
@@ -242,7 +242,7 @@ func (a Account) noteGroup(s State, group []string) {
 	}
 }
 
-// Stage writes a state of the account to the account files of a draft, without changing the host.
+// Stage writes a state of the account to an in-memory draft of the account files. It does not change the host.
 func (a Account) Stage(draft *host.Draft, s State) error {
 	for _, file := range a.files(draft) {
 		err := stageTable(draft, file, func(t table) table {

@@ -32,8 +32,8 @@ func (f *Forecast) Try(ctx context.Context, s Step) error {
 	return f.checkEarlier(ctx, s)
 }
 
-// checkEarlier returns an error if s removes a user or a group that an earlier step needs. The real run would fail when
-// it verifies that earlier step.
+// checkEarlier returns an error if the step removes a user or a group that an earlier step needs. The real run would
+// fail when it verifies that earlier step.
 func (f *Forecast) checkEarlier(ctx context.Context, s Step) error {
 	earlier := f.passed
 	f.passed = append(f.passed, s)
@@ -77,9 +77,9 @@ func (f *Forecast) check(ctx context.Context, s Step, found observation, effects
 	return nil
 }
 
-// Recheck handles a step that is in sync on the real host, but that the earlier steps may affect. It marks the fields
-// in observed that would drift after those steps. If the step would then be refused, Recheck returns the reason
-// instead.
+// Recheck handles a step that is in sync on the real host, but that the earlier steps may affect. If those steps would
+// make a field drift, Recheck marks that field in the observed state. If they would cause the step to be refused,
+// Recheck returns the reason instead.
 func (f *Forecast) Recheck(ctx context.Context, s Step, observed drift.State) error {
 	found := s.observe(ctx, f.draft)
 	if found.obstacle != nil {
@@ -95,8 +95,9 @@ func (f *Forecast) Recheck(ctx context.Context, s Step, observed drift.State) er
 	return nil
 }
 
-// lasting returns the obstacle that a step found in the draft, if the real run is certain to meet that obstacle too. If
-// an earlier step may provide what is missing, it returns only the conflicts.
+// lasting returns the error that blocked a step in the draft, if the real run is certain to fail with it too. An
+// earlier step may provide something that is missing, such as a user. In that case lasting ignores what is missing, and
+// returns only conflicts.
 func (f *Forecast) lasting(ctx context.Context, s Step, found observation) error {
 	if found.obstacle == nil || f.did.anyOf(ranScript) {
 		return nil
@@ -132,9 +133,9 @@ func (f *Forecast) mayResolve(s Step, found observation) bool {
 	}
 }
 
-// Revise edits observed, an observation of the real host, to remove the obstacles that the earlier steps resolve.
-// Otherwise the dry run would advise the user to do something that the document already declares, such as creating a
-// group. If a package or a script may resolve an obstacle, Revise only says that the real run decides.
+// Revise edits an observation of the real host, and removes the problems that the earlier steps would solve. Otherwise
+// the dry run would advise the user to do something that the document already declares, such as creating a group. If a
+// package or a script may solve a problem, Revise only says that the real run decides.
 func (f *Forecast) Revise(ctx context.Context, s Step, observed drift.State) {
 	later := s.observe(ctx, f.draft).report
 	isUnit := s.manages(handler.KindUnit)
@@ -166,8 +167,8 @@ const undecided = "decided in the real run, after the earlier package or script"
 // step lacks.
 func (f *Forecast) isOpenEnded() bool { return f.did.anyOf(ranScript | installed) }
 
-// checkOwners returns an error if the ownership rule of host.View is certain to refuse the effect e on a path that the
-// step manages.
+// checkOwners returns an error if the ownership rule of host.View is certain to refuse the given effect. It checks only
+// the paths that the step manages.
 func (f *Forecast) checkOwners(s Step, e drift.Effect) error {
 	isOfFile := e.Path != "" && len(s.Objects) > 0 && s.Objects[0].ID.Location() != ""
 	if !isOfFile || f.did.anyOf(ranScript) || f.draft.CheckOwners(e.Path, lastOf(e)) == nil {
@@ -184,8 +185,9 @@ func (f *Forecast) checkOwners(s Step, e drift.Effect) error {
 	return fmt.Errorf("change %s: %w", e.Path, err)
 }
 
-// Validate runs the validate command of an effect on the new content. The command sees the real host and not the draft.
-// So if an earlier step could change its verdict, Validate reports a rejection as a note and returns nil.
+// Validate runs the validate command of an effect on the file's new content. The command sees the real host, without
+// the changes of the earlier steps. If those changes could alter its verdict, Validate reports a rejection only as a
+// note, and returns nil.
 func (f *Forecast) Validate(ctx context.Context, s Step, e drift.Effect) error {
 	if e.Validator == "" || e.Absent || e.Content == nil {
 		return nil
@@ -235,7 +237,7 @@ func (f *Forecast) askHandler(ctx context.Context, s Step) error {
 	return dryRunner.DryRun(ctx, s.Call.Request)
 }
 
-// tryRemoval asks the package manager whether it can remove the packages that s removes, together with those that the
+// tryRemoval asks the package manager whether it can remove the step's packages, together with the packages that the
 // earlier steps remove.
 func (f *Forecast) tryRemoval(ctx context.Context, s Step) error {
 	var labels []string

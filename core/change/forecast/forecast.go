@@ -76,9 +76,9 @@ func (f *Forecast) Add(ctx context.Context, s Step) {
 	f.add(s, effects, isKnown && s.observe(ctx, f.draft).obstacle == nil)
 }
 
-// add applies the effects of a step to the forecast. isExact is false if the effects are unknown, or if the step met an
-// obstacle in the draft. If such a step succeeds in the real run at all, the host must differ from the draft, so add
-// marks the step's paths as unknown.
+// add applies the effects of a step to the forecast. Pass false for isExact if the effects are unknown, or if the step
+// cannot run in the draft. The step's paths are then marked as unknown, because the step can only succeed on a host
+// that differs from the draft.
 func (f *Forecast) add(s Step, effects []drift.Effect, isExact bool) {
 	f.steps++
 
@@ -103,8 +103,8 @@ func (f *Forecast) add(s Step, effects []drift.Effect, isExact bool) {
 	}
 }
 
-// AddPruning adds a step that prunes the object o, which is described as it was last declared. files are the paths that
-// the pruning may change, and effects are its known effects.
+// AddPruning adds a step that prunes an object which is no longer declared. Pass the object's last declaration, the
+// paths that the pruning may change, and the known effects of the pruning.
 func (f *Forecast) AddPruning(o handler.Object, files []string, effects []drift.Effect) {
 	f.steps++
 

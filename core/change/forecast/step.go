@@ -41,7 +41,8 @@ func (s Step) canObserveDraft() bool {
 	return len(s.Objects) > 0 && s.Objects[0].Script == nil && !s.manages(handler.KindPackage) && !handler.IsPlain(s.Handler)
 }
 
-// An observation is the result of observing a step's resource in a draft.
+// An observation is the state in which a handler finds a step's resource in a draft, with any error that blocks the
+// step.
 type observation struct {
 	report drift.Report
 	// obstacle is the reason why the step would be refused, or nil. conflict is the same reason, limited to the fields
@@ -76,7 +77,8 @@ func (s Step) observe(ctx context.Context, draft *host.Draft) (o observation) {
 	return o
 }
 
-// effects returns the effects that the step would have on a draft. isKnown is false if the handler cannot predict them.
+// effects returns the effects that the step would have on a draft. The second result is false if the handler cannot
+// predict them.
 func (s Step) effects(ctx context.Context, draft *host.Draft) (_ []drift.Effect, isKnown bool) {
 	previewer, ok := s.Handler.(handler.Previewer)
 	if !ok {

@@ -21,8 +21,8 @@ type Baseline struct {
 // TakeBaseline runs the checks before a change, and records which of them fail. A check that fails BaselineAttempts
 // times is skipped for this change. A check whose command is not found is deferred, because the change may install it.
 //
-// isOwed, which may be nil, reports whether an earlier change broke the named check. Such a check is deferred too, so
-// it must pass after this change.
+// The isOwed callback reports whether an earlier change broke the named check. Such a check is deferred too, so it must
+// pass after this change. The callback may be nil.
 func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) bool, log *slog.Logger) (b Baseline) {
 	checks = slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.PassedBefore })
 

@@ -15,9 +15,9 @@ type Watchdog interface {
 	Heartbeat(ctx context.Context, failure error) error
 }
 
-// Probe runs the checks once and passes the result to the watchdog. confirmed is true if every check passed, without
-// any ErrUnconfirmed. failure is the first decisive failure, or else the first other failure, or else the error from
-// the watchdog.
+// Probe runs the checks once and passes the result to the watchdog. It returns true if every check passed and none
+// returned ErrUnconfirmed. If several checks fail, the error is the first decisive failure (see IsDecisive), or the
+// first failure if none is decisive. If no check fails, Probe returns the watchdog's error, if any.
 func Probe(ctx context.Context, w Watchdog, checks []Check, applied bool) (confirmed bool, failure error) {
 	errs := RunAll(ctx, checks, applied)
 	for _, err := range errs {
@@ -77,9 +77,9 @@ func (w Watch) Until(ctx context.Context, checks []Check) error {
 	}
 }
 
-// AwaitRecovery verifies a rollback by repeating the checks until they pass. It returns the last failure after one
-// minute, or after limit if that is shorter. The time starts again while a check reports an expected restart.
-// AwaitRecovery calls progress before each round.
+// AwaitRecovery verifies a rollback by repeating the checks until they pass. It gives up after one minute, or after the
+// given limit if that is shorter, and returns the last failure. The timeout starts again while a check reports an
+// expected restart. The progress callback is called before each round.
 func AwaitRecovery(
 	ctx context.Context,
 	checks []Check,

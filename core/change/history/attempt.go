@@ -18,8 +18,9 @@ type Attempt struct {
 	Continues int `json:"continues,omitempty"`
 }
 
-// NoteAttempt records an Attempt. Without that record, keel undo after a refused command would revert the change before
-// it, which is not what the user means. NoteAttempt writes nothing on a host without a history.
+// NoteAttempt records that a command tried to change the host but created no entry. Without that record, keel undo
+// after a refused command would revert the change before it, which is not what the user means. NoteAttempt writes
+// nothing on a host without a history.
 func (s *Store) NoteAttempt(ctx context.Context, continues int) error {
 	newest := s.Newest()
 	if newest == 0 {
@@ -72,7 +73,8 @@ func (s *Store) Resolve(ctx context.Context, documents []string) error {
 	})
 }
 
-// NoteLeft records what an undo has left of each part, and adds the documents of those parts to Unresolved.
+// NoteLeft records what an incomplete undo could not revert. The map holds a description for each affected document of
+// an entry. NoteLeft also adds those documents to Unresolved.
 func (s *Store) NoteLeft(ctx context.Context, left map[Part]string) error {
 	if len(left) == 0 {
 		return nil
@@ -98,8 +100,8 @@ func (s *Store) NoteLeft(ctx context.Context, left map[Part]string) error {
 	}))
 }
 
-// interrupted finds the named documents whose change in the newest entry was interrupted, and maps each of them to the
-// result Applied. It skips documents that a watchdog still supervises.
+// interrupted finds the named documents whose change in the newest entry was interrupted. It returns a map that gives
+// each of them the result Applied. It skips documents that a watchdog still supervises.
 func (s *Store) interrupted(documents []string) map[Part]Result {
 	newest := s.Newest()
 	if i, err := s.loadIndex(); err != nil || i.Last == newest { // the newest entry was closed normally
@@ -118,7 +120,7 @@ func (s *Store) interrupted(documents []string) map[Part]Result {
 	return results
 }
 
-// noteUnresolved adds the documents of e whose change went wrong to index.Unresolved. The caller must hold the
+// noteUnresolved adds each document of the entry to index.Unresolved if its change went wrong. The caller must hold the
 // history's lock.
 func (s *Store) noteUnresolved(ctx context.Context, e *Entry) error {
 	i, changed, err := s.editedIndex(func(i *index) {
@@ -135,8 +137,8 @@ func (s *Store) noteUnresolved(ctx context.Context, e *Entry) error {
 	return format().Save(ctx, s.tree, indexFile, i, host.Attr{})
 }
 
-// editIndex applies edit to the index and saves the result. It takes the history's lock only if the edit changes
-// something, so edit may be called twice.
+// editIndex changes the index with the given function and saves the result. It takes the history's lock only if the
+// function changes something, so the function may be called twice.
 func (s *Store) editIndex(ctx context.Context, edit func(*index)) error {
 	if _, changed, err := s.editedIndex(edit); !changed {
 		return err

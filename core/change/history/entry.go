@@ -142,7 +142,7 @@ func (d *Document) State() Result {
 	return d.Result
 }
 
-// Problem returns what an incomplete undo has left, or else Error.
+// Problem returns the description of what an incomplete undo could not revert. If there is none, it returns d.Error.
 func (d *Document) Problem() string {
 	if d.Result == PartlyUndone && d.Left != "" {
 		return d.Left
@@ -162,16 +162,17 @@ func (e *Entry) Document(name string) *Document {
 	return nil
 }
 
-// repairs reports whether the record r belongs to a document of e that only corrected drift.
+// repairs reports whether the undo record belongs to one of the entry's documents that only corrected drift.
 func (e *Entry) repairs(r *host.UndoRecord) bool {
 	d := e.Document(r.Document)
 	return d != nil && d.Repair
 }
 
-// Follow sets d.Repair and d.RetryOf by comparing d with latest, the previous change of the same document. number is
-// the number of the entry that contains latest, and latest may be nil.
+// Follow sets d.Repair and d.RetryOf by comparing this change with the previous change of the same document. Pass that
+// previous change, or nil, and the number of its history entry.
 //
-// If both declare the same, d is a repair if latest was applied, and a retry if latest stopped halfway.
+// If the declaration is unchanged, the previous result decides. After an applied change, this one is a repair. After a
+// change that stopped halfway, this one is a retry.
 func (d *Document) Follow(latest *Document, number int) {
 	if latest == nil || d.Digest == "" || d.Digest != latest.Digest {
 		return

@@ -57,8 +57,8 @@ func (s *Store) trim() error {
 	}
 }
 
-// candidates returns the entries that may be removed, oldest first, split into normal and routine entries. size is
-// their total size in bytes.
+// candidates returns the entries that may be removed, oldest first, and their total size in bytes. Routine entries,
+// such as repairs of drift, are returned in a list of their own; see Entry.isRoutine.
 func (s *Store) candidates() (changes, routine []candidate, size int64) {
 	isUndecided := func(d *Document) bool { return d.Watchdog != "" }
 
@@ -99,8 +99,8 @@ func (s *Store) sizeOf(number int) (size int64) {
 	return size
 }
 
-// oldestOfMostFrequent returns the index of the oldest candidate of the document with the most candidates. That way, a
-// document that is repaired all the time displaces only its own entries.
+// oldestOfMostFrequent finds the document that has the most candidates, and returns the index of its oldest candidate.
+// That way, a document that is repaired all the time displaces only its own entries.
 func oldestOfMostFrequent(all []candidate) (at int) {
 	counts := map[string]int{}
 	for _, c := range all {
@@ -116,9 +116,10 @@ func oldestOfMostFrequent(all []candidate) (at int) {
 	return at
 }
 
-// eraseSecrets erases outdated copies of Secrets from the history, after the new entry e has changed files that hold a
-// Secret. For each such file it keeps only the latest copy, and no copy if e removed the file. If e only repaired the
-// file, the copy from the last rotation of the Secret is kept too, because an undo of that rotation needs it.
+// eraseSecrets erases outdated copies of Secrets from the history, after a new entry has changed files that hold a
+// Secret. It keeps only the latest copy of each such file, and no copy if the new entry removed the file. If the entry
+// only repaired the file, the copy from the Secret's last rotation is kept too, because an undo of that rotation needs
+// it.
 //
 // eraseSecrets also updates i.Secrets, the list of paths that hold a Secret.
 func (s *Store) eraseSecrets(ctx context.Context, e *Entry, records []*host.UndoRecord, i *index) (err error) {

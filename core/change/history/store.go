@@ -187,7 +187,7 @@ func (s *Store) completeUnfinished(e *Entry) error {
 
 func (s *Store) isRunning(number int) bool { return s.tree.IsLocked(dirOf(number)) }
 
-// locked calls f while no other process updates the history.
+// locked calls f while it holds the history's lock, so that no other process updates the history.
 func (s *Store) locked(ctx context.Context, f func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, lockTimeout)
 	defer cancel()
@@ -228,8 +228,8 @@ func (s *Store) update(ctx context.Context, edit func(*Entry) (changed bool)) er
 }
 
 // Settle records the outcome of the changes that the named watchdog supervised, and clears their Document.Watchdog. If
-// result is empty, the changes keep their results. Otherwise they get result, with cause as their error, and if one of
-// them was an undo, Settle reopens the change that it had undone.
+// the result argument is empty, the changes keep their results. Otherwise Settle stores the given result, and the cause
+// as their error. If one of those changes was an undo, Settle then also reopens the change that it had undone.
 func (s *Store) Settle(ctx context.Context, watchdog string, result Result, cause string) error {
 	undone := 0
 

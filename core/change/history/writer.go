@@ -21,8 +21,8 @@ type Writer struct {
 	unlock func()
 }
 
-// Write returns a Writer for a new entry. e must have no documents yet: pass those to Writer.Close, which must be
-// called afterwards.
+// Write returns a Writer for a new entry. The given entry must have no documents yet. The caller must call Writer.Close
+// afterwards, and pass the documents there.
 func (s *Store) Write(e Entry) *Writer { return &Writer{Entry: e, store: s} }
 
 // Record implements host.Recorder.
@@ -93,8 +93,8 @@ func (w *Writer) Records() ([]*host.UndoRecord, error) {
 	return w.log.Records()
 }
 
-// Close completes the entry with those of the documents that changed something, and removes old entries that exceed the
-// history's limits. If no document changed anything, or if the documents only repeated an earlier failure, Close
+// Close completes the entry. It stores the given documents that changed something, and removes old entries that exceed
+// the history's limits. If no document changed anything, or if the documents only repeated an earlier failure, Close
 // removes the entry and sets Number to 0.
 func (w *Writer) Close(ctx context.Context, documents ...*Document) error {
 	if w.log == nil {
@@ -190,8 +190,9 @@ func (w *Writer) countAsRetry(ctx context.Context, effects map[string][]*host.Un
 	return w.store.save(ctx, first) == nil
 }
 
-// Effects returns the records that describe a real change to the host, by the name of their document. It omits void
-// records, Keel's own bookkeeping files, and files or accounts that ended in the same state in which they began.
+// Effects returns the records that describe a real change to the host, grouped by the name of their document. It omits
+// records that are marked Void, and records of Keel's own bookkeeping files. It also omits files and accounts that
+// ended in the state in which they began.
 func Effects(records []*host.UndoRecord) map[string][]*host.UndoRecord {
 	first := map[string]*host.UndoRecord{}
 	last := map[string]*host.UndoRecord{}

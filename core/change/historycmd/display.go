@@ -36,7 +36,7 @@ func (s displaySettings) newDisplay(b Backends, tree *host.Tree) (display, error
 	return display{displaySettings: s, files: &tree.View, secrets: secrets, redact: b.Redact}, err
 }
 
-// A version is the state of a path before or after a change. text is nil if the content is not available.
+// A version is the state of a path before or after a change. Its text field is nil if the content is not available.
 type version struct {
 	host.Fingerprint
 	text []byte

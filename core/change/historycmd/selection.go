@@ -64,8 +64,8 @@ func newestInEffect(store *history.Store) *history.Entry {
 	return nil
 }
 
-// inEffect returns the documents of an entry that are still in effect, and so can be undone. If only is not empty, the
-// result is limited to the documents with those names.
+// inEffect returns the documents of an entry that are still in effect, and so can be undone. If any document names are
+// given, the result is limited to those documents.
 func inEffect(e *history.Entry, only []string) []*history.Document {
 	return slices.DeleteFunc(slices.Clone(e.Documents), func(d *history.Document) bool {
 		return !d.Result.InEffect() || (len(only) > 0 && !slices.Contains(only, d.Name))
@@ -83,8 +83,8 @@ type selection struct {
 	superseded map[string]string
 }
 
-// selectChange selects the documents of a change that are still in effect, and their retries. If only is not empty, it
-// selects only the documents with those names. If again is set, it also selects documents that are already undone.
+// selectChange selects the documents of a change that are still in effect, and their retries. If any document names are
+// given, it selects only those documents. With the again flag, it also selects documents that are already undone.
 func selectChange(store *history.Store, number int, only []string, again bool) (*selection, error) {
 	entry, err := store.Load(number)
 	if err != nil {
@@ -117,8 +117,9 @@ func selectChange(store *history.Store, number int, only []string, again bool) (
 	return s, nil
 }
 
-// add adds the selected documents of e to the selection. If e is a later change, add notes the subjects that it
-// supersedes. Call add with the newest entry first.
+// add adds an entry's documents to the selection, if they belong to the selected change or retry it. For a later
+// change, it also notes the settings that this change has set again, in s.superseded. Call add with the newest entry
+// first.
 func (s *selection) add(e *history.Entry, only []string) {
 	var versions []history.Version
 

@@ -128,8 +128,8 @@ func (s *undoSettings) meansUndecided(env plugin.Env, tree *host.Tree, number in
 	return number == 0 || slices.ContainsFunc(e.Documents, func(d *history.Document) bool { return d.Watchdog != "" })
 }
 
-// mayRunPrograms reports whether the undo may run programs from the root. A root other than / may come from an
-// untrusted source, so it requires --run-root-tools.
+// mayRunPrograms reports whether the undo may run programs that are installed below the managed root directory. A root
+// other than / may be an untrusted image with malicious programs, so it requires --run-root-tools.
 func (s *undoSettings) mayRunPrograms(env plugin.Env) bool { return s.RunRootTools || env.Root == "/" }
 
 func abort(ctx context.Context, env plugin.Env, tree *host.Tree) error {

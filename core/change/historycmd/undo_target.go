@@ -197,8 +197,9 @@ func errUntrusted(root string) error {
 	return fmt.Errorf("this would run programs from %s as root: if you trust that tree, add --run-root-tools", root)
 }
 
-// checkPrograms returns an error if the undo would run programs from an untrusted root, would run a command that
-// --confirm-within could not revert, or has to restart units on a host without systemd or rc.d.
+// checkPrograms returns an error in three cases. The undo would run programs from an untrusted root directory. Or it
+// would run a command that --confirm-within could not revert. Or it must restart units on a host without systemd or
+// rc.d.
 func (u *undo) checkPrograms() error {
 	runsPrograms := u.units != nil
 
@@ -223,9 +224,9 @@ func (u *undo) checkPrograms() error {
 	return nil
 }
 
-// checkAccess returns an error if the administrators would be locked out after the undo. That can happen although they
-// could log in before the change, because later changes may rely on it. If a lockout is allowed, checkAccess only
-// warns.
+// checkAccess returns an error if the administrators would be locked out after the undo. Even a return to a state that
+// once worked can lock them out, because later changes may rely on the change that is undone. If a lockout is allowed,
+// checkAccess only warns.
 func (u *undo) checkAccess(ctx context.Context) error {
 	err := errors.Join(
 		access.CheckDraft(&u.tree.View, u.plan.Draft(), u.env.Now()),
@@ -257,7 +258,7 @@ func (u *undo) effects(context.Context) (effects []drift.Effect) {
 }
 
 // do applies the plan. Objects that are kept or cannot be undone cause no error here, because an error could roll back
-// the rest of the undo. summarize reports them.
+// the rest of the undo. The summarize method reports them later.
 func (u *undo) do(ctx context.Context) error {
 	u.ran = true
 	errs := u.plan.Apply(ctx, u.units)
@@ -277,8 +278,8 @@ func (u *undo) mayForce() bool {
 	})
 }
 
-// recordOutcome updates the results of the selected changes in the history, to Undone or PartlyUndone. If the undo was
-// itself rolled back, it reopens the change instead. number is the number of the undo's own entry.
+// recordOutcome marks the selected changes in the history as Undone or PartlyUndone. If the undo was itself rolled
+// back, it marks them as in effect again instead. The number argument identifies the undo's own history entry.
 func (u *undo) recordOutcome(ctx context.Context, res drift.Result, number int) (err error) {
 	own, _ := u.store.Load(number) // has no documents if the undo changed nothing
 	isPartlyBack := len(own.Documents) > 0 && own.Documents[0].Result == history.PartlyUndone

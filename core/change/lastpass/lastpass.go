@@ -23,7 +23,7 @@ const (
 	maxAge = time.Hour + 2*Renewal
 )
 
-// A Record describes one pass.
+// A Record describes the outcome of the latest pass over a host's documents, by an agent or by a one-off command.
 type Record struct {
 	Time   time.Time `json:"time"`
 	Folder string    `json:"folder"`
@@ -61,8 +61,9 @@ func Load(tree *host.Tree) (r Record, _ error) {
 	return Record{}, nil
 }
 
-// Save stores a record. A single pass does not replace the record of a live agent. If a single pass had no problem,
-// Save only removes the earlier record, so that an apply without changes writes nothing.
+// Save stores a record. The record of a one-off run, such as keel apply, does not replace the record of a live agent.
+// If a one-off run had no problem, Save only removes the earlier record, so that an apply without changes writes
+// nothing.
 func Save(ctx context.Context, tree *host.Tree, r Record) error {
 	stored, loadErr := Load(tree) // a corrupt record is replaced
 

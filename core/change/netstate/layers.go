@@ -163,7 +163,8 @@ func parseAddresses(output string) (settings, error) {
 	return found, err
 }
 
-// staticLines returns the lines of output that do not match dynamic, with their words separated by single spaces.
+// staticLines returns the lines of a command's output, except those that match the pattern for dynamic settings. In the
+// result, words are separated by single spaces.
 func staticLines(output string) (lines []string) {
 	for line := range strings.Lines(output) {
 		if !dynamic.MatchString(line) {

@@ -32,15 +32,15 @@ type Snapshot struct {
 // settings are the tables, addresses or routes of one layer. Each key is a text that identifies the setting.
 type settings map[string]setting
 
-// A setting is one table, address or route. Add and Remove are the input for the layer's load command that creates the
-// setting and that deletes it. Either may be empty.
+// A setting is one table, address or route. Add is the input that makes the layer's load command create the setting,
+// and Remove is the input that deletes it. Either may be empty.
 type setting struct {
 	Add    string `json:"add,omitempty"`
 	Remove string `json:"remove,omitempty"`
 }
 
-// A layer is one kind of setting, such as IPv4 routes. The command list prints all settings of the layer, and the
-// command load reads changes from its standard input.
+// A layer is one kind of setting, such as IPv4 routes. It has two commands: "list" prints all settings of the layer,
+// and "load" reads changes from its standard input.
 type layer struct {
 	name  string
 	list  string
@@ -83,8 +83,8 @@ func (s *Snapshot) Seal(ctx context.Context, run command.Runner) {
 	s.Left, _ = readFirewall(ctx, run) // if a layer is unreadable, a rollback restores all its tables
 }
 
-// Around calls rollBack, which restores files, packages and units, and restores the kernel's state from the snapshot.
-// If s is nil, it only calls rollBack.
+// Around runs the given rollback function, which restores files, packages and units. Around itself restores the
+// kernel's firewall and network state from the snapshot. If the snapshot is nil, it only runs the function.
 func (s *Snapshot) Around(ctx context.Context, run command.Runner, rollBack func()) error {
 	if s == nil {
 		rollBack()
@@ -155,7 +155,7 @@ func (s *Snapshot) restoreNetwork(ctx context.Context, run command.Runner) (errs
 	return errs
 }
 
-// without returns the settings of s that are not in others, sorted by key.
+// without returns the settings that are in s but not in the given set, sorted by key.
 func (s settings) without(others settings) (rest []setting) {
 	for _, key := range keysOf(s, nil) {
 		if _, exists := others[key]; !exists {
@@ -221,8 +221,9 @@ var (
 	networkCommand  = regexp.MustCompile(`(/usr)?(/s?bin/)?ip( -[46])? (address|addr|route|rule)` + plainArguments)
 )
 
-// Covers reports whether restoring s reverts the whole effect of a shell script. That is the case if the script only
-// runs commands such as nft -f or ip route add, and s has all layers that those commands can change. s may be nil.
+// Covers reports whether restoring the snapshot reverts the whole effect of a shell script. The script may only run
+// commands such as nft -f or ip route add, and the snapshot must include every layer that those commands can change.
+// The snapshot may be nil.
 func (s *Snapshot) Covers(script string) bool {
 	if s == nil || script == "" {
 		return false

@@ -43,8 +43,8 @@ func (d *decider) decideAccount() error {
 	return nil
 }
 
-// withholdAccess limits the reversal of a user so that it grants no access. A field whose earlier value would give the
-// user more access keeps its current value, and a removed user is not created again.
+// withholdAccess keeps the undo of a change to a user from granting any access. If a field's earlier value would give
+// the user more access, the field keeps its current value. A removed user is not created again.
 func (d *decider) withholdAccess() {
 	r := d.Account
 

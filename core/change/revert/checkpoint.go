@@ -41,9 +41,9 @@ type FileCopy struct {
 	Content []byte         `json:"content,omitempty"`
 }
 
-// NewCheckpoint copies the accounts of the administrators, and the files that access.Read has read through consulted.
-// It copies only files in /etc, /usr/local/etc and the administrators' homes. It omits unreadable files, which cannot
-// have granted access.
+// NewCheckpoint copies the administrators' accounts, and the files that decide whether they can log in. Those are the
+// files that access.Read has read through the given draft. Only files in /etc, /usr/local/etc and the administrators'
+// homes are copied. Unreadable files are omitted, because they cannot have granted access.
 func NewCheckpoint(ctx context.Context, tree *host.Tree, administrators []access.Account, consulted *host.Draft) *Checkpoint {
 	c := new(Checkpoint)
 	places := []string{"/etc/", "/usr/local/etc/"}
@@ -92,8 +92,8 @@ func (c *Checkpoint) addFile(_ context.Context, change host.Change) error {
 	return err
 }
 
-// Unrecorded returns the changes to accounts and files that were made since the checkpoint, but are missing from
-// records. The caller adds them to the undo log, so that a Plan reverts them too.
+// Unrecorded returns the changes to accounts and files that were made since the checkpoint, but are missing from the
+// given undo records. The caller adds them to the undo log, so that a Plan reverts them too.
 func (c *Checkpoint) Unrecorded(tree *host.Tree, records []*host.UndoRecord, now time.Time) []host.Change {
 	files := slices.Concat(c.Files, c.newFiles(tree, now))
 
@@ -115,8 +115,8 @@ func (c *Checkpoint) newFiles(tree *host.Tree, now time.Time) (absent []FileCopy
 	return absent
 }
 
-// changedFiles returns a change for each file that differs from its copy, unless a record explains the difference. The
-// changes are in the reverse order of files, because a Plan reverts the last change first.
+// changedFiles returns a change for each file that differs from its saved copy, unless an undo record explains the
+// difference. The result lists the files in reverse order, because a Plan reverts the last change first.
 func changedFiles(tree *host.Tree, files []FileCopy, records []*host.UndoRecord) (changes []host.Change) {
 	for _, file := range slices.Backward(files) {
 		change := file.change()

@@ -59,8 +59,8 @@ func (d *Decision) decline(verb Verb, reason string) {
 	d.Reason = reason
 }
 
-// Decide works out how to revert the change c to a file, a symlink, a directory, a part of a file or an account. It
-// reads the current state from files, and changes nothing. Undos, rollbacks and pruning all use it.
+// Decide works out how to revert a change to a file, a symlink, a directory, a part of a file or an account. It reads
+// the current state from the given draft, and changes nothing. Undos, rollbacks and pruning all use it.
 func Decide(mode Mode, files *host.Draft, c Change) (Decision, error) {
 	d := decider{Change: c, mode: mode, files: files}
 
@@ -107,8 +107,8 @@ type decider struct {
 	files *host.Draft
 }
 
-// decide sets the Decision, Object and Err of an action, based on the state of the host in files. It discards any
-// earlier decision.
+// decide sets the Decision, Object and Err of an action, based on the state of the host in the given draft. It discards
+// any earlier decision.
 func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 	*a = Action{Record: a.Record, later: a.later, older: a.older, blocked: a.blocked}
 

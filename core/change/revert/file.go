@@ -34,8 +34,9 @@ func (d *decider) checkOrigin() error {
 	}
 }
 
-// checkFstab returns an error if the decision would bring back an entry of fstab whose paths a user can redirect.
-// Refusing the mount command is not enough, because the next boot mounts the entry without Keel.
+// checkFstab returns an error if the decision would restore an fstab entry whose paths an untrusted user can redirect,
+// for example with a symlink. Refusing the mount command is not enough, because the next boot mounts the entry without
+// Keel.
 func (d *decider) checkFstab() error {
 	if !d.Acts() || d.File.WantText == nil {
 		return nil
@@ -55,7 +56,8 @@ func (d *decider) checkFstab() error {
 	return d.files.View().CheckFstab(string(d.File.NowText), string(d.File.WantText))
 }
 
-// Compare returns the condition of the path of c.Record, given that now is the path's current state.
+// Compare takes the current state of the changed path. It reports whether the path is back in its original state, is
+// still as Keel left it, or was modified by someone else.
 func (c Change) Compare(now host.Fingerprint) Condition {
 	wasEarlier := func(older *host.UndoRecord) bool { return now.Equal(older.File.Fingerprint()) }
 
@@ -237,8 +239,9 @@ func (d *decider) decideEdit(edit Edit) {
 	}
 }
 
-// decideConflict handles a path that someone has changed since, and that cannot be merged. Depending on the mode, the
-// path is either kept as it is or restored as a whole.
+// decideConflict handles a path that someone has changed after Keel did, when the two changes cannot be merged. If the
+// mode keeps later edits, the path stays as it is. Otherwise it is restored as a whole, except that mode Overwrite
+// keeps Keel's own files.
 func (d *decider) decideConflict(reason string) {
 	r := d.Record
 	d.Condition = Modified
@@ -251,7 +254,7 @@ func (d *decider) decideConflict(reason string) {
 	d.Overwrites = !r.IsOwn() && (d.mode == Overwrite || !r.File.OnlyMetadata())
 }
 
-// merge decides to write text, which is the file without Keel's edit but with the later edits of others.
+// merge decides to write the given text, which is the file without Keel's edit but with the later edits of others.
 func (d *decider) merge(text []byte) {
 	d.Verb = Restore
 	d.Reason = "lines that were edited later are kept"
@@ -313,7 +316,7 @@ func (f *FileReversal) readTexts(r *host.UndoRecord, files *host.Draft) {
 	}
 }
 
-// isAsLeft reports whether a path, whose current state is now, is still as the change in r left it.
+// isAsLeft reports whether the given current state of a path is still the state that the recorded change left.
 func isAsLeft(r *host.UndoRecord, now host.Fingerprint) bool {
 	switch {
 	case r.IsOwn() && (r.After == nil || now.Absent):

@@ -29,8 +29,8 @@ func errNoHandler(r *host.UndoRecord) error {
 	return fmt.Errorf("this build of Keel cannot revert a change of the handler %s", r.Reversal.Handler)
 }
 
-// ValidateFirst runs the validate command of the plan's first change, if that restores a file. It is for a dry run.
-// Later files are not validated, because their commands may depend on the actions before them.
+// ValidateFirst lets a dry run validate the plan's first action. If that action restores a file, it runs the file's
+// validate command. Later files are not validated, because their commands may depend on the actions before them.
 func (p *Plan) ValidateFirst(ctx context.Context) error {
 	actions := p.Actions()
 	if at := slices.IndexFunc(actions, (*Action).Acts); at >= 0 && actions[at].File != nil {

@@ -225,9 +225,9 @@ func (p *Plan) simulate(ctx context.Context) {
 }
 
 // holdDependents blocks the actions that depend on a change which is not reverted, and reports whether it blocked any.
-// For example, if the file of a setting is kept, the command that undoes the setting must not run. In the same way, a
-// new home directory is kept with its user, a configuration with its package, and Keel's own files with the objects
-// that they describe.
+// For example, if the file of a setting is kept, the command that undoes the setting must not run. Likewise, a new home
+// directory stays if its user stays, and a configuration file stays if its package stays. Keel's own files stay if the
+// objects that they describe stay.
 func (p *Plan) holdDependents() (found bool) {
 	if p.Mode == Rollback {
 		return false

@@ -24,12 +24,12 @@ const (
 	Modified
 )
 
-// isIntact reports whether a path can safely be restored to found, the state before Keel's change. Normally the current
-// state must equal left, the state after that change.
+// isIntact reports whether a path can safely be restored to the state in which Keel found it. Normally the path must
+// still be exactly as Keel's change left it.
 //
-// If Keel changed only the attributes, the content may have changed since, as long as the earlier attributes have the
-// same owner and group and add no permissions. Otherwise the restore could expose the new content, or make it look as
-// if another owner had written it.
+// If Keel changed only the attributes, the content may have changed since. In that case the earlier attributes must
+// have the same owner and group, and must add no permissions. Otherwise the restore could expose the new content, or
+// make it look as if another owner had written it.
 func isIntact(found *host.FileState, left, now host.Fingerprint) bool {
 	onlyRestricts := found.UID == now.UID && found.GID == now.GID && found.Mode&^now.Mode == 0
 
@@ -47,7 +47,8 @@ type Object struct {
 	Left   string
 }
 
-// Compare returns the condition of the object, given that now is its current state.
+// Compare takes the object's current state. It reports whether the object is back in its original state, is still as
+// Keel left it, or was modified by someone else.
 func (o Object) Compare(now handler.ObjectState) Condition {
 	switch {
 	case maps.Equal(now, o.Before):
@@ -84,8 +85,8 @@ type EditReversal struct {
 	Forced []byte
 }
 
-// Revert removes the edit from current, the current text of the file. It returns an error if the handler cannot parse
-// that text, or if the result would be a damaged YAML, TOML or JSON file.
+// Revert removes the edit from the current text of the file. It returns an error if the handler cannot parse that text,
+// or if the result would be a damaged YAML, TOML or JSON file.
 func (e Edit) Revert(current []byte) (r EditReversal, err error) {
 	hasTexts := e.Editor == nil || e.After != nil
 

@@ -29,8 +29,9 @@ func (p *Plan) ApplyEarly(ctx context.Context) {
 	p.pass(ctx, func(a *Action) bool { return a.File != nil || a.Account != nil })
 }
 
-// Apply performs the actions, and then restarts or reloads the units. units is nil if no init system is running. Apply
-// returns only the errors of the units, and ErrUnconfigured; see Problems for the errors of the actions.
+// Apply performs the actions, and then restarts or reloads the given units. Pass nil for the units if no init system is
+// running. Apply returns only the errors of the units, and ErrUnconfigured. Call Problems for the errors of the
+// actions.
 func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	p.pass(ctx, func(a *Action) bool { return !a.Record.Deferred })
 
@@ -56,7 +57,7 @@ func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	return errs
 }
 
-// pass attempts the unfinished actions for which selected returns true.
+// pass attempts each unfinished action that the given filter accepts.
 //
 // If the action on a file fails, pass skips the actions on the file's parent directories and on its older records. If
 // an older record were restored, a retry of the failed action would overwrite it with newer content.

@@ -51,7 +51,7 @@ func startedBy(records ...*host.UndoRecord) (units []string) {
 	return units
 }
 
-// WithoutStopped returns listed without the units that the plan stops.
+// WithoutStopped returns the given units, except for those that the plan stops.
 func (p *Plan) WithoutStopped(listed restart.Units) restart.Units {
 	isStopped := func(unit string) bool {
 		return slices.ContainsFunc(p.actions, func(a *Action) bool {
@@ -81,8 +81,8 @@ func (u *Units) note(err error) {
 	}
 }
 
-// restore restarts or reloads the listed units, so that they read the restored files. It then starts the Active units
-// that are down, and verifies that they stay up.
+// restore restarts or reloads the listed units, so that they read the restored files. It then starts any unit in
+// u.Active that is down, and verifies that the units stay up.
 func (u *Units) restore(ctx context.Context) []error {
 	defer wait.Announce(ctx, cmp.Or(u.Listed.String(), "start the units again"))()
 
@@ -141,8 +141,9 @@ func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
 	return touched
 }
 
-// startActiveUnits starts the Active units that are down or crash-looping. It returns the invocations to verify: those
-// of the units that it started, and those of the Active units in touched.
+// startActiveUnits starts each unit in u.Active that is down or crash-looping. It returns the starts that the caller
+// must verify. Those include the units of u.Active that the caller has just restarted or reloaded, which it passes as
+// the last argument.
 func (u *Units) startActiveUnits(ctx context.Context, touched []string) (started []*systemd.Invocation) {
 	client := u.manager()
 	verifier := u.Verifier

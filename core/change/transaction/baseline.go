@@ -45,7 +45,7 @@ func newBaseline(ctx context.Context, env plugin.Env, tree *host.Tree, who acces
 	return b
 }
 
-// servers returns the SSH server units that were running. b may be nil.
+// servers returns the SSH server units that were running before the change. The baseline may be nil.
 func (b *baseline) servers() []string {
 	if b == nil {
 		return nil
@@ -54,8 +54,8 @@ func (b *baseline) servers() []string {
 	return b.server.active
 }
 
-// check compares the host with the baseline, and returns an error if the administrators have lost access. If sensitive
-// is set, the error omits the output of sshd.
+// check compares the host with the baseline, and returns an error if the administrators have lost access. For a
+// sensitive document, the error omits the output of sshd.
 func (b *baseline) check(ctx context.Context, sensitive bool) error {
 	if b.checkpoint == nil {
 		return nil
@@ -98,8 +98,9 @@ func (b *baseline) sudoAgrees(ctx context.Context, who access.LoginPolicy) bool 
 	})
 }
 
-// recordDifferences compares the host with the checkpoint, and records the differences that entry has no record of,
-// such as a script's changes. A rollback then restores the administrators' access too.
+// recordDifferences finds changes to accounts and login files that are missing from the history entry, such as those
+// that a script made. It compares the host with the checkpoint, and passes each such change to the recorder. A rollback
+// then restores the administrators' access too.
 func (b *baseline) recordDifferences(ctx context.Context, entry *history.Writer, to host.Recorder) error {
 	records, err := entry.Records()
 	errs := []error{err}

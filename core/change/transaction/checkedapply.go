@@ -282,7 +282,8 @@ func (a *checkedApply) verify(ctx context.Context) error {
 	return nil
 }
 
-// abortAndRollBack rolls the change back, and returns the error to report. unlock releases the host lock.
+// abortAndRollBack rolls the change back, and returns the error to report. The unlock argument is the function that
+// releases the host lock.
 func (a *checkedApply) abortAndRollBack(ctx context.Context, unlock func(), cause error) error {
 	c := a.change
 

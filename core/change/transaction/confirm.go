@@ -126,8 +126,8 @@ func armConfirmation(ctx context.Context, env plugin.Env, tree *host.Tree, withi
 	return c, nil
 }
 
-// beat restarts the time allowed for the confirmation. Its second heartbeat stores the text that the watchdog reports
-// as the cause if that time runs out.
+// beat restarts the time that the user has to run keel confirm. It sends the watchdog two heartbeats. The first resets
+// the timer, and the second stores the message to report if the time runs out.
 func (c *confirmation) beat(ctx context.Context) error {
 	if err := c.watchdog.Heartbeat(ctx, nil); err != nil {
 		return err
@@ -245,8 +245,8 @@ func Abort(ctx context.Context, env plugin.Env, tree *host.Tree, cause string) (
 	return result, nil
 }
 
-// abort aborts the update of w and rolls it back. This process and the watchdog's process both attempt the rollback,
-// and whichever gets the host lock first performs it.
+// abort aborts the watchdog's update and rolls it back. This process and the watchdog's process both attempt the
+// rollback, and whichever gets the host lock first performs it.
 func abort(ctx context.Context, w *watchdog.Watchdog, cause string) (watchdog.Result, error) {
 	ctx = context.WithoutCancel(ctx)
 

@@ -66,7 +66,7 @@ func (g *guard) read(files *host.Draft) access.LoginPolicy {
 	return h
 }
 
-// concerns reports whether a change to path may affect who can log in. path must contain no symlinks.
+// concerns reports whether a change to the given path may affect who can log in. The path must contain no symlinks.
 func (g *guard) concerns(files *host.Draft, path string) bool {
 	if g.consulted == nil {
 		g.read(files)
@@ -75,8 +75,8 @@ func (g *guard) concerns(files *host.Draft, path string) bool {
 	return g.consulted.DependsOn(path)
 }
 
-// try calls stage to make one change in the draft files, and returns an error if that change locks the administrators
-// out.
+// try makes one change in the draft by calling the given function. It returns an error if that change locks the
+// administrators out.
 func (g *guard) try(files *host.Draft, stage func() error) error {
 	before := g.read(files)
 	defer g.forget()
@@ -197,7 +197,7 @@ func (g *guard) staging(files *host.Draft, e drift.Effect) (stage func() error, 
 }
 
 // check is called before each change, and returns an error if the change would lock the administrators out. If the
-// change may affect access, check also takes the baseline for the review.
+// change may affect access, check also saves a baseline, which guard.review later compares with the host.
 func (g *guard) check(ctx context.Context, c host.Change) error {
 	files := host.NewDraft(&g.tree.View)
 	if c.File != nil && !g.concerns(files, c.Path()) && !isServerFile(c.Path()) {
@@ -239,7 +239,8 @@ func readAtMost(r io.ReadSeeker, limit int64) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(r, limit))
 }
 
-// remember takes the baseline for the next review, unless that has been done already.
+// remember saves a baseline of who can log in now, for the next call of guard.review. It does nothing if a baseline is
+// already saved.
 func (g *guard) remember(ctx context.Context) {
 	if g.before == nil {
 		who := g.read(host.NewDraft(&g.tree.View))

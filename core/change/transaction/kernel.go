@@ -18,9 +18,9 @@ var storesSettings = regexp.MustCompile(`\b(ufw (--force )?(enable|default|deny|
 	`|firewall-cmd [^;&|\n]*--(remove|set|change|panic|add-rich)[\w-]*|nmcli c\w* (add|mod|del)\w*|netplan set|netfilter-persistent save` +
 	`|systemctl (--now )?(enable (--now )?(` + firewalls + `|` + networkServices + `)|(disable|mask) (--now )?(` + networkServices + `)))\b`)
 
-// checkRevertible returns an error if the change will wait for keel confirm, but includes a script that matches
-// storesSettings and has no undo. Keel would promise to revert the change, and could not end a lockout that the script
-// causes.
+// checkRevertible refuses a change that will wait for keel confirm but could not be reverted. That is the case if the
+// change has a script that stores settings (see storesSettings) and has no undo. Keel would promise an automatic
+// rollback, but could not end a lockout that the script causes.
 func (t *Transaction) checkRevertible(c *change, effects []drift.Effect) error {
 	waits := t.ConfirmWithin > 0 || (t.DryRun && t.ConfirmAtTerminal && t.atRemoteTerminal())
 

@@ -12,7 +12,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A log is a history.Writer or a host.UndoLog.
+// A log is a destination for undo records: a history.Writer or a host.UndoLog.
 type log interface {
 	host.Recorder
 	Seal(ctx context.Context) error

@@ -49,7 +49,7 @@ var (
 )
 
 // patternOf returns a regular expression that matches the configuration files, units, packages and service commands of
-// the given services, or any of the further expressions.
+// the given services. Any further arguments are added to the expression as alternatives.
 func patternOf(services string, further ...string) string {
 	return strings.Join(append(further,
 		`/(etc|etc/default|etc/sysconfig|systemd/system)/(`+services+`)([.@]|$)`,
@@ -61,8 +61,8 @@ func patternOf(services string, further ...string) string {
 // credentials matches the files that let an account log in or become root.
 var credentials = regexp.MustCompile(`/(authorized_keys2?|sudoers(\.d/.*)?)$`)
 
-// affectsRemoteAccess reports whether the document d, with the given effects, changes sshd, a firewall, the network,
-// SSH keys or the rules of sudo.
+// affectsRemoteAccess reports whether a document with the given effects changes sshd, a firewall, the network, SSH keys
+// or the rules of sudo.
 func affectsRemoteAccess(d *history.Document, effects []drift.Effect) bool {
 	isAffected := func(area *regexp.Regexp) bool { return affects(area, d, effects) }
 

@@ -16,7 +16,7 @@ type Settings struct {
 	SkipRollout   bool   `flag:"skip-rollout" usage:"ignore spec.rollout, with its health checks and its rollback; for the first boot"`
 }
 
-// Options converts the flags to the Options for a command on the host in files. If a flag is invalid, the error carries
+// Options converts the flags to the Options for a command on the given host. If a flag is invalid, the error carries
 // the exit code report.ExitUsage.
 func (s Settings) Options(files *host.View, command string, dryRun bool) (o Options, err error) {
 	within, err := time.ParseDuration(cmp.Or(s.ConfirmWithin, "0"))

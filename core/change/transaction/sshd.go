@@ -34,7 +34,7 @@ func isServerFile(path string) bool {
 }
 
 // servers is the state of the SSH servers on a running host. It is the zero value if the host is not running or has no
-// sshd. known is false if the init system did not answer.
+// sshd. Its "known" field is false if the init system did not answer.
 type servers struct {
 	known   bool
 	active  []string
@@ -78,8 +78,9 @@ func isServerConfig(file string) bool {
 	return file == accounts.SSHDConfigFile || (path.Dir(file) == accounts.SSHDConfigFile+".d" && path.Ext(file) == ".conf")
 }
 
-// syntaxError asks sshd to check text as the content of file, and returns the error that sshd reports about a line of
-// that text, or "". Other errors are ignored, because sshd sees the rest of the host without the planned changes.
+// syntaxError asks sshd to check a new text for the named configuration file. It returns the error that sshd reports
+// about a line of that text, or "". Other errors are ignored, because sshd sees the rest of the host without the
+// planned changes.
 func syntaxError(ctx context.Context, env plugin.Env, tree *host.Tree, file string, text []byte) (invalid string) {
 	if !hasServer(env, tree) {
 		return ""
@@ -127,9 +128,9 @@ func readServerUnits(ctx context.Context, run command.Runner) (s servers) {
 	return s
 }
 
-// checkBecoming compares the state s before a change with the state after it. It returns an *access.LockoutError if SSH
-// worked before but no longer does, or would not work after the next boot. If sensitive is set, the error omits the
-// output of sshd.
+// checkBecoming compares the state of the SSH servers before a change (the receiver) with their state after it. It
+// returns an *access.LockoutError if SSH worked before but no longer does, or would not work after the next boot. For a
+// sensitive document, the error omits the output of sshd.
 func (s servers) checkBecoming(after servers, sensitive bool) error {
 	rejects := s.invalid == "" && after.invalid != ""
 

@@ -84,8 +84,8 @@ func restartsAtOnce(s drift.Step) bool {
 	return !s.Deferred && !s.Internal && slices.ContainsFunc(s.Writes, drift.Path{restart.Field}.Covers)
 }
 
-// warnIfBlind warns if the effects change the configuration of a running sshd, but the guard knows of no administrator.
-// The guard then cannot detect a lockout.
+// warnIfBlind warns if the effects change the configuration of a running sshd, but the lockout guard has found no
+// administrator who can log in. The guard then cannot detect a lockout.
 func (t *Transaction) warnIfBlind(c *change, effects []drift.Effect) {
 	isOfLogins := func(e drift.Effect) bool { return strings.Contains(e.Path, "/sshd_config") }
 
@@ -178,11 +178,11 @@ func (t *Transaction) WithRemedy(lockout error) error {
 // IsLockout reports whether err means that the lockout guard has refused a change.
 func IsLockout(err error) bool { return errors.As(err, new(*access.LockoutError)) }
 
-// Supervise implements drift.Supervisor. It calls part, and then checks that the administrators can still log in. It
-// rolls back all changes of the document in two cases:
+// Supervise implements drift.Supervisor. It calls the given function, which performs a part of the change, and then
+// checks that the administrators can still log in. It rolls back all changes of the document in two cases:
 //
-//   - part has caused a lockout that could not be predicted, for example through a script.
-//   - part has failed after it changed something that concerns access, so that change may be only half complete.
+//   - The function has caused a lockout that could not be predicted, for example through a script.
+//   - The function has failed after it changed something that affects logins, so that change may be half complete.
 //
 // If Options.Watchdog is set, Supervise leaves the rollback to that watchdog.
 func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part func() error) (reverted bool, err error) {
@@ -241,8 +241,8 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 	return reverted, err
 }
 
-// mustNotStayHalfway reports whether the failed change c must be rolled back at once, even though its document does not
-// ask for rollbacks.
+// mustNotStayHalfway reports whether a failed change must be rolled back at once, even though its document does not ask
+// for rollbacks. The main case is a change that affects logins and is not a repair of drift.
 func (t *Transaction) mustNotStayHalfway(c *change, failure error) bool {
 	waits := errors.As(failure, new(*drift.Wait)) || errors.As(failure, new(*handler.RebootRequiredError))
 	resumes := t.Agent && errors.Is(failure, context.Canceled)
@@ -256,8 +256,8 @@ func (t *Transaction) mustNotStayHalfway(c *change, failure error) bool {
 	return (c.touchedAccess && !c.Repair) || errors.Is(failure, revert.ErrUnconfigured)
 }
 
-// rollBack reverts the changes of a document in this process, without a watchdog. active are the units that must be
-// running afterwards. It returns cause, wrapped in an error that describes the outcome of the rollback.
+// rollBack reverts the changes of a document in this process, without a watchdog. The active argument lists the units
+// that must be running afterwards. The returned error wraps the given cause, and describes the outcome of the rollback.
 func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, cause error) (complete bool, _ error) {
 	records, err := t.writer.Records()
 	records = slices.DeleteFunc(records, func(r *host.UndoRecord) bool { return r.Document != c.Name })

@@ -113,14 +113,14 @@ type change struct {
 }
 
 // A pausedChange is a change that an agent rolled back because it locked the administrators out. Until the pause ends,
-// Admit refuses the same version of the document with err.
+// Admit refuses the same version of the document with the stored error.
 type pausedChange struct {
 	digest string
 	until  time.Time
 	err    error
 }
 
-// New returns a Transaction for the host at env.Root. tree must be open on that root.
+// New returns a Transaction for the host at env.Root. The tree must be open on that root.
 func New(env plugin.Env, tree *host.Tree, o Options) *Transaction {
 	if env.Note == nil {
 		env.Note = func(string, string) {}
@@ -142,7 +142,8 @@ func (t *Transaction) watchWith(w *watchdog.Watchdog) {
 	}
 }
 
-// Env returns a copy of env from which to build the targets, so that their handlers record changes in t.
+// Env returns a copy of the environment in which handlers record their changes in this transaction. Build the targets
+// from that copy.
 func (t *Transaction) Env(env plugin.Env) plugin.Env {
 	env.Recorder = t
 	env.AllowLockout = t.AllowLockout
@@ -376,9 +377,9 @@ func (t *Transaction) noteAttempt(ctx context.Context, documents []*history.Docu
 	}
 }
 
-// NoteRefusal records a history.Attempt on the host at root, for a command that failed before it had a target to run,
-// for example because of an invalid document. A following keel undo then does not mistake the previous change for that
-// command's.
+// NoteRefusal records a history.Attempt on the host with the given root directory. Call it if a command fails before it
+// has a target to run, for example because a document is invalid. A following keel undo then does not revert the
+// previous command's change by mistake.
 func NoteRefusal(ctx context.Context, root string) {
 	if tree, err := host.OpenTree(root); err == nil {
 		_ = history.Open(tree).NoteAttempt(ctx, 0) // a user who cannot write the history cannot undo either

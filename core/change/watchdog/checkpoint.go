@@ -16,8 +16,8 @@ import (
 // effects.
 const checkpointFile = "checkpoint"
 
-// SetCheckpoint stores a checkpoint, from which a rollback can restore the administrators' access if Keel dies before
-// it has reviewed the effects of a script. A nil c removes the checkpoint.
+// SetCheckpoint stores a copy of the accounts and files that let the administrators log in. If Keel dies before it has
+// checked what a script did, a rollback restores access from that copy. Passing nil removes the checkpoint.
 func (w *Watchdog) SetCheckpoint(ctx context.Context, c *revert.Checkpoint) error {
 	if c == nil {
 		return w.remove(checkpointFile)
@@ -32,9 +32,9 @@ func (w *Watchdog) isAdministered() bool {
 	return err == nil && len(who.Administrators()) > 0
 }
 
-// completeLog adds the records that are missing from log if Keel died during a script. It uses the stored checkpoint to
-// record the commands that refresh the SSH servers, and any changes that have locked the administrators out. Without a
-// checkpoint, it does nothing.
+// completeLog adds the records that are missing from the undo log if Keel died during a script. Using the stored
+// checkpoint, it records any changes that have locked the administrators out. It also records the commands that make
+// the SSH servers read the restored files. Without a checkpoint, it does nothing.
 func (w *Watchdog) completeLog(ctx context.Context, log *host.UndoLog) error {
 	var checkpoint revert.Checkpoint
 
@@ -75,8 +75,8 @@ func (w *Watchdog) completeLog(ctx context.Context, log *host.UndoLog) error {
 // obsolete after a boot, which rebuilds the kernel's state from the configuration files.
 func (w *Watchdog) kernelFile() string { return w.service().heartbeatFile() + ".kernel" }
 
-// SetKernel stores a snapshot, so that a rollback also restores the running firewall and network. A nil s removes the
-// snapshot.
+// SetKernel stores a snapshot, so that a rollback also restores the running firewall and network. Passing nil removes
+// the snapshot.
 func (w *Watchdog) SetKernel(ctx context.Context, s *netstate.Snapshot) error {
 	if s == nil {
 		return Format().Remove(w.tree, w.kernelFile())

@@ -23,8 +23,8 @@ func (w *Watchdog) group(u Update) group {
 	return members
 }
 
-// storedGroup returns the group of the stored update, if that is committed or aborted. Otherwise the group contains
-// only w.
+// storedGroup returns the watchdogs that share the outcome of the stored update. If that update is neither committed
+// nor aborted, the group contains only this watchdog.
 func (w *Watchdog) storedGroup() group {
 	var u Update
 	if file, _ := w.first(string(Committed), string(Aborted)); file != "" {

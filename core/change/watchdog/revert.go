@@ -32,9 +32,9 @@ const (
 	rebootTimeout = 10 * time.Minute
 )
 
-// noteRunningState adds the current state of the host to u, as far as a rollback needs it and the undo log does not
-// record it: the units that are running, and whether an administrator can log in. It also removes the journals that
-// already exist from u.Journals.
+// noteRunningState saves facts in the update that a rollback needs, but that the undo log does not record: which units
+// are running, and whether an administrator can log in. It also removes the journals that already exist from
+// u.Journals.
 func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 	const properties = "ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires"
 
@@ -114,7 +114,8 @@ func (w *Watchdog) RevertAndClose(ctx context.Context) (Result, error) {
 }
 
 // revert rolls back an aborted update as far as it can, and stores the Result. It can be interrupted and repeated at
-// any point. If early is set, it only restores files and accounts, and skips the steps that need a booted system.
+// any point. The early flag is for the start of a boot: revert then only restores files and accounts, and skips the
+// steps that need a booted system.
 func (w *Watchdog) revert(ctx context.Context, early bool) error {
 	unlock, err := w.lock(ctx)
 	if err != nil {
@@ -210,7 +211,8 @@ func (r *reverter) note(errs ...error) {
 	}
 }
 
-// revertLog reverts the records in the undo logs of the update's group, and returns the result. See revert for early.
+// revertLog reverts the records in the undo logs of all watchdogs that share the update, and returns the result. With
+// the early flag, it only restores files and accounts.
 func (r *reverter) revertLog(ctx context.Context, early bool) Result {
 	records, errs := r.Watchdog.group(r.update).records(ctx)
 	r.note(errs...)

@@ -134,7 +134,7 @@ func (w *Watchdog) expired(ctx context.Context) error {
 	return nil
 }
 
-// diagnose returns the error of the first crashed unit of the update, or "". The watchdog looks for that itself,
+// diagnose returns the error of the first crashed unit of the update, or "". The watchdog checks the units itself,
 // because the agent may have died before it could report the error.
 func (w *Watchdog) diagnose(ctx context.Context, u Update) string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)

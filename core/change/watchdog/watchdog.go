@@ -112,7 +112,8 @@ type Update struct {
 	With []string `json:"with,omitempty"`
 }
 
-// include adds the units, journals and sensitivity of the documents in the undo log to u.
+// include adds the units of the given documents to the update, and marks the update as sensitive if a document hides
+// its output. Unless u.Late is set, it also adds the documents' journals.
 func (u *Update) include(documents []*history.Document) {
 	for _, d := range documents {
 		u.Units = u.Units.With(d.Units)
@@ -245,7 +246,7 @@ func (w *Watchdog) CheckFormat() error {
 	return nil
 }
 
-// first returns the first of the files that exists, or "".
+// first returns the first of the named files that exists in the watchdog's directory, or "".
 func (w *Watchdog) first(files ...string) (string, error) {
 	for _, file := range files {
 		if _, err := w.tree.Lstat(w.path(file)); !host.IsMissing(err) {
@@ -404,8 +405,8 @@ func (w *Watchdog) Delete() error {
 	return errors.Join(w.Log().Clear(), w.tree.RemoveFlat(w.path("")))
 }
 
-// MoveTo moves the directory of w to the name of another watchdog in Dir, whose own files are deleted. Both watchdogs
-// must be Idle.
+// MoveTo replaces the other watchdog's directory with this watchdog's directory. The other watchdog's files are
+// deleted. Both watchdogs must be Idle.
 func (w *Watchdog) MoveTo(other *Watchdog) error {
 	if err := other.Delete(); err != nil {
 		return err

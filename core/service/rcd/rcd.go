@@ -102,8 +102,8 @@ func isStoppedStatus(out string) bool {
 }
 
 // running returns the state of a service whose script has reported the given process IDs. If daemon(8) supervises the
-// service, the script reports only daemon's own process, which keeps running even if the program crashes again and
-// again. So running also looks for daemon's child.
+// service, the script reports only the supervisor's process. That process keeps running even if the program crashes
+// again and again, so this method also looks for its child.
 func (c Client) running(ctx context.Context, pids []string) (systemd.State, error) {
 	argv := []string{"ps", "-ax", "-o", "pid=", "-o", "ppid=", "-o", "etimes=", "-o", "comm="}
 

@@ -17,7 +17,7 @@ func Command(verb, unit string) []string {
 	return []string{"service", Name(unit), verb}
 }
 
-// ParseCommand is the inverse of Command. verb is "" for any other command line.
+// ParseCommand is the inverse of Command. It returns an empty verb for any other command line.
 func ParseCommand(argv []string) (verb, unit string) {
 	if len(argv) != 3 || argv[0] != "service" {
 		return "", ""

@@ -13,8 +13,8 @@ import (
 // units of early boot.
 const maxDependents = 64
 
-// recordDependents saves in the journal which active units systemd will stop along with a unit in state s. If the
-// restart fails, systemd leaves those dependents stopped even after the unit recovers, so Keel must start them.
+// recordDependents saves in the journal which active units systemd will stop along with the unit that is restarted. If
+// the restart fails, systemd leaves those dependents stopped even after the unit recovers, so Keel must start them.
 func (r *restarter) recordDependents(ctx context.Context, s systemd.State) error {
 	if r.Plain {
 		return nil

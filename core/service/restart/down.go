@@ -20,7 +20,7 @@ func (r *Record) setDown(name string, down bool) {
 	}
 }
 
-// recordDown saves in the journal whether a unit, now in state s, is down after its restart or reload. A crash-looping
+// recordDown saves in the journal whether a unit is down, given its state after its restart or reload. A crash-looping
 // unit is not recorded as down, because it becomes inactive only if an operator stops it.
 func (r *restarter) recordDown(ctx context.Context, name string, s systemd.State) error {
 	failed := s.ActiveState == "failed"
@@ -51,7 +51,7 @@ func (r *restarter) checkDown(ctx context.Context, name string) error {
 
 // unloaded handles a unit that systemd has unloaded right after its restart, so that the result of the start is lost.
 // If the unit has no start conditions, it must have exited, which is a failure. Otherwise a condition may have
-// prevented the start, and the unit is dropped with a note.
+// prevented the start, so the unit is removed from the pending restarts with a note.
 func (r *restarter) unloaded(ctx context.Context, name string, s systemd.State) error {
 	if !r.Plain {
 		conditional, err := r.manager().HasConditions(ctx, name)

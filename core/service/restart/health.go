@@ -46,8 +46,9 @@ func (p Pending) health(ctx context.Context, units Units) (declared, observed dr
 	return declared, observed
 }
 
-// healthSteps returns one step for each unhealthy unit in r. The step changes nothing, and fails if the unit is still
-// unhealthy at the end of the pass. It waits until then because another target may be about to repair the unit.
+// healthSteps returns one step for each unit that the drift report lists as unhealthy. The step changes nothing, and
+// fails if the unit is still unhealthy at the end of the pass. It waits until then because another target may be about
+// to repair the unit.
 func (p Pending) healthSteps(r drift.Report) (steps []drift.Step) {
 	for _, f := range r {
 		if !isHealthField(f) || f.Verdict != drift.Drift {

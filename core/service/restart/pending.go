@@ -25,7 +25,7 @@ const (
 	ReloadUnits = "reload"
 )
 
-// A Forecast knows the earlier steps of a dry run. Package forecast implements it.
+// A Forecast predicts how the earlier steps of a dry run would affect the units. Package forecast implements it.
 type Forecast interface {
 	// MayChangeUnit reports whether the earlier steps could create the named unit or, if it exists, change its state.
 	MayChangeUnit(name string, exists bool) bool
@@ -75,8 +75,9 @@ type Pending struct {
 	ordered bool
 }
 
-// resuming returns a copy of p for resuming a record that an earlier run left behind. If no unit went down, that run
-// was only interrupted and did not fail, so the order of the units is still enforced.
+// resuming returns a copy of p for completing the restarts that an earlier run left in the journal. The copy enforces
+// the order of the units only if none of them is recorded as down. In that case the earlier run was only interrupted,
+// and did not fail.
 func (p Pending) resuming(rec Record) Pending {
 	p.ordered = len(rec.Down) == 0
 	return p
@@ -91,7 +92,7 @@ type Units struct {
 // All returns the units to restart, and then those to reload.
 func (u Units) All() []string { return slices.Concat(u.Restart, u.Reload) }
 
-// With returns u plus the units of other. If one of them reloads a unit and the other restarts it, the result restarts
+// With returns the union of two sets of units. If one set reloads a unit and the other restarts it, the result restarts
 // the unit, because a reload may not pick up every change.
 func (u Units) With(other Units) Units {
 	without := func(units, known []string) []string {
@@ -149,8 +150,8 @@ func (l leftover) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error
 	return nil, nil
 }
 
-// dropUnknownUnits drops units that systemd does not know. An orphaned record cannot be edited, so
-// the restart of a misspelt unit would otherwise stay pending forever.
+// dropUnknownUnits removes the units that systemd does not know from the pending restarts. The document that declared
+// them is gone, so the user cannot correct a misspelt name, and its restart would stay pending forever.
 func (l leftover) dropUnknownUnits(ctx context.Context, rec *Record) error {
 	rec.Down = nil // a unit that always exits would also stay pending forever
 	for _, name := range rec.Names() {
@@ -186,8 +187,8 @@ func (p Pending) field(ctx context.Context) (declared, observed drift.Field) {
 	return declared, observed
 }
 
-// step returns the step that restarts and reloads the units, and then verifies them. The step first calls update, which
-// adjusts the stored record to what is still required.
+// step returns the step that restarts and reloads the units, and then verifies them. The step first calls the given
+// function, which adjusts the stored record to what is still required.
 func (p Pending) step(units Units, update func(context.Context, *Record) error) drift.Step {
 	step := drift.Step{
 		Text:     units.String(),
@@ -305,8 +306,8 @@ func (p Pending) dryRun(ctx context.Context, units Units) error {
 	return nil
 }
 
-// foresee checks, for a dry run, whether a unit in state s is stopped, masked or missing. It returns an error if the
-// restart is certain to fail, and otherwise only emits a note.
+// foresee checks, for a dry run, whether the given state shows that a unit is stopped, masked or missing. It returns an
+// error if the restart is certain to fail, and otherwise only emits a note.
 func (p Pending) foresee(name string, s systemd.State, reload bool) error {
 	exists := s.LoadState != "not-found"
 	isCertain := p.Forecast != nil && !p.Final
@@ -341,7 +342,7 @@ func (p Pending) removeHint() string {
 	return cmp.Or(p.RemoveHint, "remove it from services")
 }
 
-// withDropHint appends the command that drops the pending restart to err.
+// withDropHint extends an error with the command that the user can run to cancel the pending restart.
 func (p Pending) withDropHint(err error) error {
 	if p.Name == "" {
 		return err

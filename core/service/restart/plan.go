@@ -73,8 +73,8 @@ type Plan struct {
 	made     bool // a tracked step has changed something
 }
 
-// Plan reads the journal, and returns the Plan for this run. found must be the comparison of the fields that WithUnits
-// returns.
+// Plan reads the journal, and returns the Plan for this run. The report must be the comparison of the fields that
+// WithUnits returns.
 func (c *Change) Plan(ctx context.Context, found drift.Report) *Plan {
 	p := &Plan{change: c, found: found}
 
@@ -241,7 +241,7 @@ func (c *Change) resume(rec Record) drift.Step {
 	return c.Pending.resuming(rec).step(rec.units(), c.syncRecord)
 }
 
-// newRecord returns the record to save before a change. It copies what the existing record, before, knows about the
+// newRecord returns the record to save in the journal before a change. It keeps what the existing record says about the
 // units.
 func (c *Change) newRecord(before Record) Record {
 	rec := Record{
@@ -271,8 +271,8 @@ func (c *Change) syncRecord(ctx context.Context, rec *Record) error {
 }
 
 // syncUnits updates the record to the units that are declared now. It drops units that are no longer declared. It adds
-// and returns the newly declared units, because they too still run with the old configuration. A unit that was already
-// handled, and so removed from rec.Units, is not added again.
+// and returns the newly declared units, because they too still run with the old configuration. It does not add a unit
+// again whose restart is already done.
 func (c *Change) syncUnits(rec *Record) (added []string) {
 	units := map[string]string{}
 	for _, unit := range c.Units.All() {

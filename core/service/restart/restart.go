@@ -92,7 +92,7 @@ func (p Pending) Verify(ctx context.Context) error {
 	return run.finish(ctx)
 }
 
-// start restarts and reloads the units of a record. Call finish on the result to verify them.
+// start restarts and reloads the units of a record. To verify them, call the finish method of the result.
 func (p Pending) start(ctx context.Context, rec Record) (run *restarter, err error) {
 	if rec.Phase == Ensuring {
 		if err := p.recordChange(ctx, &rec, rec.Names()); err != nil {
@@ -140,7 +140,8 @@ func (p Pending) start(ctx context.Context, rec Record) (run *restarter, err err
 	return run, nil
 }
 
-// finish waits for the stability window, starts stopped dependents and clears the journal.
+// finish waits until the restarted units have stayed up for long enough. It then starts stopped dependents and clears
+// the journal.
 func (r *restarter) finish(ctx context.Context) error {
 	err := r.Verifier.Await(ctx, r.manager(), r.started...)
 	if err == nil && r.Confirm != nil && len(r.started) > 0 {
@@ -169,8 +170,8 @@ func (r *restarter) finish(ctx context.Context) error {
 	return r.close(ctx, err)
 }
 
-// close clears the journal, unless err is set and the record still has work to retry. It returns err, joined with any
-// error from clearing.
+// close clears the journal. It keeps the journal if an error is given and the record still has work to retry. It
+// returns the given error, joined with any error from clearing.
 func (r *restarter) close(ctx context.Context, err error) error {
 	if err == nil || r.rec.empty() {
 		return errors.Join(err, r.Journal.Clear(ctx))
@@ -178,7 +179,7 @@ func (r *restarter) close(ctx context.Context, err error) error {
 	return err
 }
 
-// empty reports whether the record requires nothing.
+// empty reports whether the record has no pending work.
 func (r Record) empty() bool { return !r.Reload && len(r.Units)+len(r.Dependents) == 0 }
 
 // load reads the record and checks it.
@@ -263,9 +264,9 @@ func (r Record) valid() error {
 	return nil
 }
 
-// readable checks a record that was loaded from a file. In addition to the checks of valid, it rejects a record in
-// phase "restarting" that has neither a units key nor a daemon-reload. An empty map of units is valid, because the last
-// unit may have been removed from the record.
+// readable returns an error if a record that was loaded from a file is invalid. It applies the checks of Record.valid.
+// It also rejects a record in phase "restarting" that has neither a "units" key nor a pending daemon-reload. An empty
+// map of units is valid, because the last unit may have been removed from the record.
 func (r Record) readable() error {
 	if r.Phase == Restarting && !r.Reload && r.Units == nil {
 		return errors.New("phase restarting without units")

@@ -106,9 +106,9 @@ func (r *restarter) unit(ctx context.Context, name string) error {
 	return r.track(ctx, name, s, nil)
 }
 
-// outOfOrder reports whether a unit in state s must be restarted again, because it was last started before the unit
-// that precedes it in the record. It returns false if systemd restarts that predecessor along with the unit, because
-// the wrong order is then unavoidable.
+// outOfOrder reports whether a unit must be restarted again, because its state shows that it was last started before
+// the unit that precedes it in the record. It returns false if systemd restarts that predecessor along with the unit,
+// because the wrong order is then unavoidable.
 func (r *restarter) outOfOrder(s systemd.State) bool {
 	startedEarlier := 0 < s.StartedAt && s.StartedAt < r.previousAt
 	restartsPrevious := slices.Contains(s.Dependents, systemd.FullName(r.previous))
@@ -179,8 +179,8 @@ func (r *restarter) afterRestart(ctx context.Context, name string, s systemd.Sta
 		s.ActiveState, old)
 }
 
-// afterFailedRestart explains why systemctl failed, and records what is left to do. service
-// is the unit that had to be stopped for the restart, if any.
+// afterFailedRestart explains why systemctl failed to restart a unit, and records what is left to do. If the unit is a
+// socket, the service argument names the service that had to be stopped for the restart. Otherwise it is empty.
 func (r *restarter) afterFailedRestart(ctx context.Context, name, service string, s systemd.State, failed error) error {
 	started := s.StartedSince(r.rec.Units[name])
 	refusal := refused(failed)
@@ -215,9 +215,9 @@ func (r *restarter) afterFailedRestart(ctx context.Context, name, service string
 	return r.withDropHint(errors.New(refusal + ", or " + r.removeHint()))
 }
 
-// requestRestart makes systemd restart a unit. For a socket, service is the service that must be restarted with it, or
-// "". Unless Plain is set, requestRestart first resets the unit's start counter, because systemd would stop a unit that
-// has hit its start limit, and not start it again.
+// requestRestart makes systemd restart a unit. For a socket, the service argument names the service that must be
+// restarted with it, and may be empty. Unless Pending.Plain is set, the unit's start counter is reset first. Otherwise
+// systemd would stop a unit that has hit its start limit, and not start it again.
 func (r *restarter) requestRestart(ctx context.Context, name, service string) error {
 	if !r.Plain {
 		if err := r.manager().ResetFailed(ctx, name); err != nil {
@@ -268,8 +268,8 @@ func (r *restarter) activated(ctx context.Context, name string) (service string,
 	return service, nil
 }
 
-// track starts the stability window of a restarted unit, or returns an error if the unit has already failed. jobErr is
-// the error of the restart job, or nil.
+// track begins to watch whether a restarted unit stays up, or returns an error if the unit has already failed. The last
+// argument is the error of the restart job, or nil.
 func (r *restarter) track(ctx context.Context, name string, s systemd.State, jobErr error) error {
 	if s.Skipped() && !s.Succeeded() {
 		return r.drop(ctx, name, skipReason(inactiveAfterRestart))
@@ -335,8 +335,8 @@ func refused(failed error) string {
 	return ""
 }
 
-// drop removes a unit from the record, and saves the record. It returns the error from saving, if any, and otherwise
-// err.
+// drop removes a unit from the record, and saves the record. If saving fails, it returns that error. Otherwise it
+// returns the error that it was given.
 func (r *restarter) drop(ctx context.Context, name string, err error) error {
 	delete(r.rec.Units, name)
 	delete(r.rec.ReloadUnits, name)

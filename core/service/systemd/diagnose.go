@@ -46,7 +46,7 @@ func (e *UnitError) Error() string {
 	return text + strings.Join(e.Log, "; earlier: ")
 }
 
-// Diagnose explains the latest failure of a unit whose current state is s, with the last lines from the unit's journal.
+// Diagnose explains the latest failure of a unit, using the unit's current state and the last lines from its journal.
 // If the journal is unavailable, the error contains only what systemd reports.
 func (v Verifier) Diagnose(ctx context.Context, m Manager, unit string, s State) *UnitError {
 	failure := &UnitError{Unit: unit, State: s, Cause: cmp.Or(s.Exit, s.Result)}
@@ -93,7 +93,7 @@ func (v Verifier) Diagnose(ctx context.Context, m Manager, unit string, s State)
 }
 
 // ExplainReload wraps the error of a failed reload in an error that quotes what the unit has logged since the reload
-// began. It returns failure unchanged if the unit logged nothing, or if its log is sensitive.
+// began. It returns the error unchanged if the unit logged nothing, or if its log is sensitive.
 func (v Verifier) ExplainReload(ctx context.Context, m Manager, unit string, failure error) error {
 	c, hasJournal := m.(Client)
 	if !hasJournal || (v.Sensitive != nil && v.Sensitive(unit)) {
@@ -185,8 +185,8 @@ func (c Client) LastMatch(ctx context.Context, unit string, pattern *regexp.Rege
 	return ""
 }
 
-// addJournal fills in e.Cause and e.Log from the journal entries of one invocation. entries must be sorted newest
-// first. If invocation is empty, it uses the last invocation that exited.
+// addJournal fills in e.Cause and e.Log from the journal entries of one invocation (one start of the unit). The entries
+// must be sorted newest first. If no invocation ID is given, it uses the last invocation that exited.
 func (e *UnitError) addJournal(entries []journalEntry, invocation string) {
 	for _, entry := range entries {
 		ofInvocation := invocation == "" || invocation == entry.Subject

@@ -88,9 +88,9 @@ func (s State) Down() bool {
 // SSHSocket is the unit that listens for sshd on Ubuntu, and optionally on Debian.
 const SSHSocket = "ssh.socket"
 
-// DiesOnReload reports whether a unit in state s must be restarted instead of reloaded. That is the case for a
-// socket-activated sshd: after SIGHUP, Debian's sshd tries to bind the port that SSHSocket holds, and exits. A restart
-// keeps both the port and the sessions open.
+// DiesOnReload reports whether the unit with the given state must be restarted instead of reloaded. That is the case
+// for a socket-activated sshd: after SIGHUP, Debian's sshd tries to bind the port that SSHSocket holds, and exits. A
+// restart keeps both the port and the sessions open.
 func DiesOnReload(ctx context.Context, m Manager, s State) (bool, error) {
 	if !slices.Contains(strings.Fields(s.TriggeredBy), SSHSocket) {
 		return false, nil
@@ -183,8 +183,8 @@ func (c Client) UnitsLoadedAt(ctx context.Context) (string, error) {
 	return p["UnitsLoadTimestampMonotonic"], err
 }
 
-// Show returns properties of the units that match the patterns, as a map from unit name to property name to value.
-// properties is a comma-separated list. A glob pattern matches only units that are not inactive.
+// Show returns properties of the units that match the patterns, as a map from unit name to property name to value. The
+// property names are given as a comma-separated list. A glob pattern does not match inactive units.
 func (c Client) Show(ctx context.Context, properties string, patterns ...string) (map[string]map[string]string, error) {
 	// The root slice is always active. If it is missing from the output, systemctl has not reached systemd.
 	const rootSlice = "-.slice"

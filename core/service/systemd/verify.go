@@ -68,8 +68,8 @@ type Invocation struct {
 	stable  bool
 }
 
-// Track starts the stability window of a unit whose current state is s. Pass the result to Await. The windows of
-// several units run concurrently.
+// Track starts the period for which a unit must stay up (Verifier.Window), given the unit's current state. Pass the
+// result to Await. The periods of several units run concurrently.
 func (v Verifier) Track(unit string, s State) *Invocation {
 	stable := s.Succeeded() || (s.Active() && v.Window == 0)
 
@@ -81,8 +81,8 @@ func (v Verifier) Track(unit string, s State) *Invocation {
 	return invocation
 }
 
-// Await blocks until all units have stayed active for the window. It returns a *UnitError
-// as soon as one fails, exits or is restarted automatically.
+// Await blocks until all units have stayed active for Verifier.Window. It returns a *UnitError as soon as one fails,
+// exits or is restarted automatically.
 func (v Verifier) Await(ctx context.Context, manager Manager, units ...*Invocation) error {
 	timeout := time.After(startTimeout + v.Window)
 	units = slices.DeleteFunc(slices.Clone(units), func(i *Invocation) bool { return i.stable })
@@ -156,8 +156,8 @@ func (v Verifier) Pause(ctx context.Context) error {
 	return v.Interrupt()
 }
 
-// Do runs a verb on a unit like Manager.Do, but lets Interrupt abort the wait for the job. The job itself then
-// continues.
+// Do runs a verb such as "restart" on a unit, like Manager.Do. Verifier.Interrupt can abort the wait for the job, but
+// the job itself then continues.
 func (v Verifier) Do(ctx context.Context, manager Manager, verb, unit string) error {
 	if v.Interrupt == nil {
 		return manager.Do(ctx, verb, unit)

@@ -71,8 +71,8 @@ func Encode(version int, value any) ([]byte, error) {
 	return append(data, members...), nil
 }
 
-// CheckVersion returns a *NewerError if the version of data is higher than supported, and a
-// *CorruptError if it has none. It reads no further than the version, so data may be truncated.
+// CheckVersion returns a *NewerError if a record's format version is higher than the supported one, and a *CorruptError
+// if the record has no version. It reads no further than the version, so the record may be truncated.
 func CheckVersion(name string, data []byte, supported int) error {
 	version := findVersion(data)
 
@@ -117,8 +117,8 @@ func findVersion(data []byte) int {
 	return 0
 }
 
-// Decode checks the version of data and decodes it into the struct that into points to. With
-// strict, an unknown key is an error. Errors are a *NewerError or a *CorruptError.
+// Decode checks a record's format version, and decodes the record into a struct, which is passed as a pointer. In
+// strict mode, an unknown key is an error. Errors are a *NewerError or a *CorruptError.
 func Decode(name string, data []byte, supported int, strict bool, into any) error {
 	if err := CheckVersion(name, data, supported); err != nil {
 		return err
@@ -168,7 +168,7 @@ func withoutVersion(data []byte) ([]byte, error) {
 	return json.Marshal(members)
 }
 
-// reason describes a decoder's error without its text, which may quote a secret.
+// reason describes an error of the JSON decoder. It does not use the error's own text, which may quote a secret.
 func reason(err error) string {
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return fmt.Sprintf("invalid JSON at byte %d", syntax.Offset)

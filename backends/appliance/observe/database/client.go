@@ -23,7 +23,7 @@ type client struct {
 }
 
 // A clientParser extracts the database settings from an application's configuration file. If the settings cannot be
-// parsed or cannot be expressed in a spec, invalid gives the reason.
+// parsed or cannot be expressed in a spec, the second result says why.
 type clientParser func(text string) (c client, invalid string)
 
 // ReadClient reads database.client from the configuration file of the first supported application that it finds.

@@ -78,8 +78,8 @@ func readMariaDB(ctx context.Context, insp observe.Inspector) (s server, problem
 	return s, nil
 }
 
-// column returns the values in the first column of the output of "mariadb --batch", and reports whether the column's
-// heading is name. Empty output is valid, because mariadb prints no heading for an empty result.
+// column returns the values in the first column of the output of "mariadb --batch", and reports whether the column has
+// the given heading. Empty output is valid, because mariadb prints no heading for an empty result.
 func column(text, name string) (values []string, ok bool) {
 	if text == "" {
 		return nil, true

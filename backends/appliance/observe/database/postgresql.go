@@ -91,9 +91,9 @@ func includesFile(r conf.HBARule) bool {
 // replicationOrigins returns the remote addresses from which one of the roles may replicate, according to the rules of
 // pg_hba.conf.
 //
-// PostgreSQL uses the first matching rule, so an address is omitted if an earlier reject rule covers it completely. If
-// a reject rule may cover only some of the clients of a later rule, a list of addresses cannot describe the result, and
-// unknown gives the reason.
+// PostgreSQL uses the first matching rule, so an address is omitted if an earlier reject rule covers it completely. A
+// reject rule may also cover only some clients of a later rule. No list of addresses can describe that, so the second
+// result then explains why the addresses are unknown.
 func replicationOrigins(rules []conf.HBARule, roles []string) (origins []string, unknown string) {
 	all := conf.HBAName{Text: "all"}
 	mayReplicate := func(n conf.HBAName) bool {
@@ -138,9 +138,9 @@ func replicationOrigins(rules []conf.HBARule, roles []string) (origins []string,
 	return origins, unknown
 }
 
-// relate reports whether the pg_hba.conf address a includes all clients of the address b (covers), and whether the two
-// may have a client in common (overlaps). Keel does not resolve host names, so a name or keyword is assumed to overlap
-// every address.
+// relate compares two addresses from pg_hba.conf. The first result is true if the first address includes all clients of
+// the second. The second result is true if the two may have a client in common. Keel does not resolve host names, so a
+// name or keyword is assumed to overlap every address.
 func relate(a, b string) (covers, overlaps bool) {
 	outer, errA := netip.ParsePrefix(a)
 	inner, errB := netip.ParsePrefix(b)

@@ -103,7 +103,7 @@ func ReadServer(ctx context.Context, insp observe.Inspector) []observe.Reading {
 	return all
 }
 
-// installedEngines returns the engines that are installed on the host, in the order of engines(). binaries holds the
+// installedEngines returns the engines that are installed on the host, in the order of engines(). It also returns the
 // path of each engine's executable, for messages.
 func installedEngines(insp observe.Inspector) (installed []engine, binaries []string, problem *drift.Unknown) {
 	for _, e := range engines() {
@@ -158,8 +158,8 @@ func (s server) readOnlyReading() observe.Reading {
 	return r
 }
 
-// portReading returns the reading of a configured port. If port is empty, the reading has the engine's default port,
-// and is listed only if the spec declares the field.
+// portReading returns the reading of a database's configured port. If no port is configured, the reading has the
+// engine's default port, and is shown only if the spec declares the field.
 func portReading(port, engineName, source string, path ...string) observe.Reading {
 	known := engines()
 	i := slices.IndexFunc(known, func(e engine) bool { return e.name == engineName })

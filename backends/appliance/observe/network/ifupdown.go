@@ -61,8 +61,8 @@ func (r *interfacesReader) file(name string, depth int) *drift.Unknown {
 	return nil
 }
 
-// follow reads the files that match pattern, which is one argument of the source or source-directory statement s. A
-// relative pattern is resolved against dir.
+// follow reads the files that a source or source-directory statement includes. The pattern is one argument of that
+// statement. A relative pattern is resolved against the given directory.
 func (r *interfacesReader) follow(s conf.Stanza, dir, pattern string, depth int) *drift.Unknown {
 	if strings.ContainsAny(pattern, "$`~\"'\\{}|&;<>()") {
 		return observe.Unknownf(drift.Unsupported, "%s names %q, which only a shell can expand", s.Source, pattern)

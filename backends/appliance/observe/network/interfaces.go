@@ -194,8 +194,8 @@ func dhcpOrAuto(ctx context.Context, insp observe.Inspector, i conf.Interface, m
 	return observe.Unreadable(problem, method.Path...)
 }
 
-// advertised returns a global address that SLAAC has assigned to the named interface, or "" if there is none. text is
-// the output of "ip addr show".
+// advertised returns a global address that SLAAC has assigned to the named interface, or "" if there is none. The text
+// to search is the output of "ip addr show".
 func advertised(text, name string) string {
 	current := ""
 	for line := range strings.Lines(text) {
@@ -252,7 +252,8 @@ func configuredInterfaces(insp observe.Inspector) ([]conf.Interface, *drift.Unkn
 	}
 }
 
-// besides returns the entries of managed whose interface name does not occur in known. It modifies managed in place.
+// besides removes from the first list the interfaces whose names occur in the second list, and returns the rest. It
+// modifies the first list in place.
 func besides(managed, known []conf.Interface) []conf.Interface {
 	return slices.DeleteFunc(managed, func(i conf.Interface) bool {
 		return slices.ContainsFunc(known, func(other conf.Interface) bool { return other.Name == i.Name })
@@ -287,8 +288,9 @@ func managedInterfaces(insp observe.Inspector) ([]conf.Interface, *drift.Unknown
 	return append(found, besides(legacy, found)...), cmp.Or(networkdProblem, profileProblem, legacyProblem)
 }
 
-// startsAtBoot checks that the service that configures the interface is enabled. If the service is disabled,
-// startsAtBoot adds a running value to the method reading, which makes the field drift.
+// startsAtBoot checks that the service that configures the interface is enabled. It returns the given reading of the
+// interface's method. If the service is disabled, it first sets the reading's Running value, so that keel diff reports
+// drift.
 func startsAtBoot(ctx context.Context, insp observe.Inspector, i conf.Interface, method observe.Reading) observe.Reading {
 	if !insp.Booted() || i.Method == "manual" {
 		return method

@@ -50,8 +50,8 @@ func ReadNameservers(_ context.Context, insp observe.Inspector) []observe.Readin
 	return []observe.Reading{effective.reading(insp)}
 }
 
-// reading returns the reading of network.nameservers. If the spec lists exactly these servers in the order of the
-// files, that order is kept. Otherwise the IPv6 servers come first.
+// reading returns the name servers as the value of network.nameservers. The IPv6 servers normally come first. If the
+// spec lists exactly these servers in the order of the host's files, that order is kept instead.
 func (all nameservers) reading(insp observe.Inspector) observe.Reading {
 	// Specs conventionally list IPv6 first, but a spec that uses the order of the files must not drift.
 	equal := func(a netip.Addr, s string) bool {
@@ -121,8 +121,8 @@ func findNameservers(insp observe.Inspector) (nameservers, *drift.Unknown) {
 		file.Source, addressStrings(local)[0])
 }
 
-// upstream reads the servers that systemd-resolved forwards queries to. For messages, source names the resolv.conf that
-// lists stub, the local address of systemd-resolved.
+// upstream reads the servers that systemd-resolved forwards queries to. Two arguments serve only for messages: the path
+// of resolv.conf, and the local address of systemd-resolved that this file lists.
 func upstream(insp observe.Inspector, source string, stub netip.Addr) (nameservers, *drift.Unknown) {
 	file := insp.ReadFile(upstreams)
 	switch {
@@ -215,9 +215,9 @@ func dnsOptions(insp observe.Inspector) (found []server, hint string, problem *d
 	return found, "", nil
 }
 
-// resolvConfManager returns the name of the program that generates the resolv.conf at the path name, whose content is
-// text. The program is recognized by the target of the symlink or by the comments in the file. The result is "" if no
-// program is recognized, in which case the file may be hand-written.
+// resolvConfManager returns the name of the program that generates a resolv.conf, given the file's path and content.
+// The program is recognized by the target of the symlink or by the comments in the file. The result is "" if no program
+// is recognized, in which case the file may be hand-written.
 func resolvConfManager(insp observe.Inspector, name, text string) string {
 	target := insp.ResolveLinks(name)
 	var comments strings.Builder

@@ -63,8 +63,8 @@ func networkdInterfaces(insp observe.Inspector) ([]conf.Interface, *drift.Unknow
 const otherConditions = " has [Match] conditions other than Name=, which keel does not evaluate"
 
 // matchedNames returns the interface names that the files list literally in Name=. If the files may also match other
-// interfaces, incomplete gives the first reason. A pattern such as eth* is no such reason on the live system, where the
-// caller tests the patterns against the kernel's list of interfaces.
+// interfaces, the second result says why. A pattern such as eth* makes the list incomplete only on an offline root. On
+// the live system, the caller tests the patterns against the kernel's list of interfaces.
 func matchedNames(files []networkFile, live bool) (names []string, incomplete *drift.Unknown) {
 	for _, f := range files {
 		for _, name := range f.Names {
@@ -135,9 +135,9 @@ func networkFiles(insp observe.Inspector) ([]networkFile, *drift.Unknown) {
 	return files, nil
 }
 
-// layeredFiles returns the paths of the files whose names end in suffix, sorted by file name. It searches the
-// subdirectory named by below in each of dirs, or dirs themselves if below is empty. As in systemd, a file hides the
-// files with the same name in later directories.
+// layeredFiles returns the paths of the files with the given suffix, sorted by file name. It searches the given
+// subdirectory of each directory, or the directories themselves if no subdirectory is given. As in systemd, a file
+// hides the files with the same name in later directories.
 func layeredFiles(insp observe.Inspector, dirs []string, below, suffix string) ([]string, *drift.Unknown) {
 	pathOf := map[string]string{}
 	for _, dir := range dirs {

@@ -163,8 +163,8 @@ func selectedNames(insp observe.Inspector, p conf.Profile) (names []string, prob
 	return names, problem
 }
 
-// profileNameservers returns the name servers that netplan and NetworkManager configure. complete is false if DHCP or
-// the configuration of systemd-resolved may add more servers.
+// profileNameservers returns the name servers that netplan and NetworkManager configure. The second result is false if
+// DHCP or the configuration of systemd-resolved may add more servers.
 func profileNameservers(insp observe.Inspector) (found nameservers, complete bool) {
 	profiles, _ := loadProfiles(insp) // ReadInterfaces reports the problem
 	complete = true

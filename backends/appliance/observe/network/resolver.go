@@ -55,7 +55,7 @@ func inetAton(s string) (a netip.Addr, ok bool) {
 	return netip.AddrFrom4([4]byte{byte(all >> 24), byte(all >> 16), byte(all >> 8), byte(all)}), true
 }
 
-// readServer parses word as the address of a name server, as libc's resolver does. ok is false if the resolver would
+// readServer parses the address of a name server, as libc's resolver does. It returns false if the resolver would
 // ignore the address.
 func readServer(source, word string) (s server, ok bool) {
 	a, err := apispec.ParseAddress(word)
@@ -70,8 +70,8 @@ func readServer(source, word string) (s server, ok bool) {
 }
 
 // resolvers returns the name servers of a resolv.conf in file order. It parses the file as libc does: the keyword must
-// start the line, only spaces and tabs separate words, and invalid addresses are ignored. hint names the first line
-// that looks valid but that libc ignores, such as an indented line or a line that ends in CRLF.
+// start the line, only spaces and tabs separate words, and invalid addresses are ignored. The returned hint names the
+// first line that looks valid but that libc ignores, such as an indented line or a line that ends in CRLF.
 func resolvers(source, text string) (found []server, hint string) {
 	number := 0
 	for line := range strings.Lines(text) {

@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// runningAddress checks on the live system that the interface has the address in the reading r. If not, the interface's
-// current addresses become the running value of r, which makes the field drift.
+// runningAddress checks on the live system that the interface really has its configured address, which the reading
+// holds. If not, it stores the current addresses in the reading's Running field, so that keel diff reports drift.
 func runningAddress(ctx context.Context, insp observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
 	if !insp.Live {
 		return r
@@ -47,8 +47,9 @@ func runningAddress(ctx context.Context, insp observe.Inspector, i conf.Interfac
 	return requireRunning(r, running, out)
 }
 
-// runningGateway checks on the live system that the gateway in the reading r is a default gateway of the interface. If
-// not, the interface's current default gateways become the running value of r, which makes the field drift.
+// runningGateway checks on the live system that the interface really uses its configured default gateway, which the
+// reading holds. If not, it stores the current gateways in the reading's Running field, so that keel diff reports
+// drift.
 func runningGateway(ctx context.Context, insp observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
 	if !insp.Live {
 		return r
@@ -71,8 +72,9 @@ func runningGateway(ctx context.Context, insp observe.Inspector, i conf.Interfac
 	return requireRunning(r, running, out)
 }
 
-// requireRunning returns r unchanged if r.Value is among the running values, which were parsed from out. Otherwise it
-// adds those values to r, or the problem if the command failed.
+// requireRunning checks that a reading's configured value is among the values of the running system. The caller has
+// parsed those from the given command output. If so, the reading is returned unchanged. Otherwise its Running field
+// gets the running values, or the problem if the command failed.
 func requireRunning(r observe.Reading, running []string, out observe.Content) observe.Reading {
 	switch {
 	case !out.OK():
@@ -93,10 +95,9 @@ func wordAfter(words []string, key string) string {
 	return ""
 }
 
-// runningWireGuard adds the kernel's state of the device to all, the readings from a wg-quick file. If the interface is
-// down, that fact is reported as status and is not drift. The same applies to the age of each peer's latest handshake,
-// because a spec can declare neither. Endpoints are not compared with the kernel's, because a peer's endpoint changes
-// when the peer roams.
+// runningWireGuard adds the kernel's state of a WireGuard device to the readings from its wg-quick file. It reports
+// whether the interface is down, and the age of each peer's latest handshake. A spec can declare neither, so neither
+// counts as drift. Endpoints are not compared with the kernel's, because a peer's endpoint changes when the peer roams.
 func runningWireGuard(
 	ctx context.Context,
 	insp observe.Inspector,

@@ -173,7 +173,7 @@ func (m hostsMatch) fqdn() string {
 	return ""
 }
 
-// whyUnqualified explains why the lookup of name in hosts gave no fully qualified name.
+// whyUnqualified explains why /etc/hosts gives no fully qualified name for the given host name.
 func (m hostsMatch) whyUnqualified(hosts observe.Content, name string) string {
 	switch {
 	case hosts.Absent():
@@ -186,8 +186,8 @@ func (m hostsMatch) whyUnqualified(hosts observe.Content, name string) string {
 	return fmt.Sprintf("%s has no fully qualified name for %s", hosts.Source, name)
 }
 
-// lookup searches hosts, the content of /etc/hosts, for name as the resolver does: "#" starts a comment, a line without
-// a valid address is ignored, and the first line that lists the name wins.
+// lookup searches the content of /etc/hosts for a name, as the resolver does. A "#" starts a comment, a line without a
+// valid address is ignored, and the first line that lists the name wins.
 func lookup(hosts, name string) hostsMatch {
 	var found hostsMatch
 	number := 0

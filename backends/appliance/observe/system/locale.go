@@ -67,8 +67,8 @@ func ReadTimezone(_ context.Context, insp observe.Inspector) []observe.Reading {
 }
 
 // identifyZone handles an /etc/localtime that is a copy of a zone file instead of a symlink. It sets r.Value to the
-// first candidate zone whose file equals content. If no candidate matches, the value is "a copy of another zone". If
-// there is no candidate file to compare with, the value is unknown.
+// first candidate zone whose file has the given content. If no candidate matches, the value is "a copy of another
+// zone". If there is no candidate file to compare with, the value is unknown.
 func identifyZone(insp observe.Inspector, r *observe.Reading, content []byte, candidates ...string) {
 	r.Value = *observe.Unknownf(drift.Unsupported,
 		"%s is not a symlink into %s, and there is no zone to compare its content with",

@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Undeliverable returns the reason why the host cannot deliver mail to address, together with a remedy. The result is
-// "" if no obstacle is found or the host is not booted. Undeliverable examines only the local mail configuration and
+// Undeliverable returns the reason why the host cannot deliver mail to an address, together with a remedy. The result
+// is "" if no obstacle is found or the host is not booted. Undeliverable examines only the local mail configuration and
 // sends no mail, so it cannot detect that a remote server would reject the address.
 func Undeliverable(ctx context.Context, insp observe.Inspector, address string) (string, *drift.Unknown) {
 	if !insp.Booted() {
@@ -83,8 +83,8 @@ func Undeliverable(ctx context.Context, insp observe.Inspector, address string) 
 }
 
 // bypassesAliases returns an explanation if virtual_alias_maps redirects root's mail to somewhere other than root or
-// address, and "" otherwise. Postfix consults virtual_alias_maps before /etc/aliases, so such an entry overrides root's
-// alias. The keys are tried as described under TABLE SEARCH ORDER in virtual(5).
+// the given address, and "" otherwise. Postfix consults virtual_alias_maps before /etc/aliases, so such an entry
+// overrides root's alias. The keys are tried as described under TABLE SEARCH ORDER in virtual(5).
 func bypassesAliases(
 	ctx context.Context,
 	insp observe.Inspector,
@@ -147,8 +147,8 @@ func isRecipient(insp observe.Inspector, name string) bool {
 	return err == nil
 }
 
-// deliverableAlerts checks that the host can deliver mail to the address in r, the reading of security.alerts. If not,
-// it adds a running value to r, which makes the field drift. Only a single address is checked, not a list.
+// deliverableAlerts checks that the host can deliver mail to the address in the reading of security.alerts. If not, it
+// sets the reading's Running value, so that keel diff reports drift. A list of several addresses is not checked.
 func deliverableAlerts(ctx context.Context, insp observe.Inspector, r observe.Reading) observe.Reading {
 	address, _ := r.Value.(string)
 	if !strings.Contains(address, "@") || strings.Contains(address, ",") {
@@ -167,9 +167,9 @@ func deliverableAlerts(ctx context.Context, insp observe.Inspector, r observe.Re
 	return r
 }
 
-// LocalRecipients returns the recipients of root's alias, without those on other hosts. If a recipient is itself an
-// alias that expands to a remote address, that recipient is replaced by the local recipients that it expands to.
-// LocalRecipients deletes the entry for root from aliases.
+// LocalRecipients returns the recipients of root's alias, without those on other hosts. A recipient may itself be an
+// alias that expands to a remote address. Such an alias is replaced by its local recipients. As a side effect,
+// LocalRecipients deletes root's entry from the given map.
 func LocalRecipients(aliases map[string]conf.Alias) (kept []string) {
 	root := aliases["root"]
 	delete(aliases, "root") // within root's own alias, the name root means the local mailbox

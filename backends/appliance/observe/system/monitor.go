@@ -169,8 +169,8 @@ func (c *checks) service(s conf.MonitService) {
 	}
 }
 
-// threshold records the upper limit that the service s sets for a resource, divided by unit. If the test is missing or
-// uses an operator other than ">", threshold records a description instead. A description never equals the declared
+// threshold records the upper limit that a Monit service sets for a resource, divided by the given unit. If the test is
+// missing or uses an operator other than ">", it records a description instead. A description never equals the declared
 // number, so the field drifts.
 func (c *checks) threshold(s conf.MonitService, resource string, unit float64, path ...string) {
 	tests := slices.DeleteFunc(slices.Clone(s.Tests), func(t conf.MonitTest) bool {

@@ -57,8 +57,8 @@ func StaleAliases(insp observe.Inspector) bool {
 	return postfix && errSource == nil && errCompiled == nil && compiled.ModTime().Before(source.ModTime())
 }
 
-// runningAlerts adds root's recipients in the compiled alias database to r as the running value. Postfix reads that
-// database, not /etc/aliases.
+// runningAlerts looks up root's recipients in the compiled alias database, and stores them in the reading's Running
+// field. Postfix reads that database, not /etc/aliases.
 func runningAlerts(ctx context.Context, insp observe.Inspector, r observe.Reading) observe.Reading {
 	out := insp.Query(ctx, "postalias", "-s", AliasesFile)
 	if !out.OK() {

@@ -134,7 +134,7 @@ func (p keyPolicy) authorizedKeys(insp observe.Inspector, user access.Account) o
 }
 
 // listKeys returns the keys in an authorized_keys file. A line that looks like a key but is not valid is returned as a
-// placeholder with the line number. hasOtherLines reports whether the file has lines that are neither keys nor
+// placeholder with the line number. The second result reports whether the file has lines that are neither keys nor
 // comments.
 func listKeys(text string) (keys []string, hasOtherLines bool) {
 	for i, line := range strings.Split(text, "\n") {

@@ -115,8 +115,8 @@ func (g groupFile) account(entry []string) access.Account {
 	return user
 }
 
-// membership returns the reading of a user's supplementary groups. gid is the ID of the user's primary group, which is
-// mentioned only in the hint.
+// membership returns the reading of a user's supplementary groups. The ID of the user's primary group is needed only
+// for the reading's hint.
 func (g groupFile) membership(user, gid string) observe.Reading {
 	r := observe.Found(nil, g.source, "users", user, "groups")
 	switch {

@@ -67,8 +67,8 @@ func limitsOf(spec *apijail.IngressSpec) limits {
 	}
 }
 
-// newSite returns a site without routes. It divides hosts into the names that the certificate covers and the rest. pair
-// is nil if there is no certificate yet.
+// newSite returns a site without routes. It divides the host names into those that the certificate covers and the rest.
+// The certificate is nil if none has been issued yet.
 func newSite(name string, hosts []string, pair *acme.Pair) site {
 	s := site{Name: name}
 	for _, host := range hosts {
@@ -92,7 +92,7 @@ func newPlainSite(name string, hosts []string) site {
 	return site{Name: name, IsPlain: true, Hosts: hosts, File: name + plainSuffix}
 }
 
-// uses reports whether the site needs a file of the directory.
+// uses reports whether the named file is the site's certificate or one of its password files.
 func (s site) uses(file string) bool {
 	return s.File == file || slices.ContainsFunc(s.Access, func(rule accessRule) bool { return rule.File == file })
 }

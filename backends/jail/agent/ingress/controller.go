@@ -116,8 +116,8 @@ func (c *Controller) Jail() *apijail.Jail {
 }
 
 // Update sets the Ingresses and the Services of a cluster as the desired state. It does not block. Until the node has
-// received both its assignments and the network, Update does nothing, and nginx keeps its current configuration. The
-// arguments must not be modified afterwards.
+// received both its assignments and the cluster's network, Update does nothing, and nginx keeps its current
+// configuration. The arguments must not be modified afterwards.
 func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Network) {
 	if a == nil || !network.ClusterCIDR.IsValid() {
 		return
@@ -128,7 +128,7 @@ func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Networ
 }
 
 // DirectBackends returns the names of the Services that nginx reaches at their [driver.DirectAddress], which bypasses
-// the relay.
+// the service proxy.
 func (c *Controller) DirectBackends() map[string]bool {
 	want := c.desired.Load()
 	if want == nil || c.options.ShortenKeepAlive == nil {
@@ -168,8 +168,8 @@ func (c *Controller) CheckPorts() error {
 // Report returns the result of the last pass. It is safe for concurrent use.
 func (c *Controller) Report() clusterapi.IngressReport { return *c.report.Load() }
 
-// Run reconciles nginx and the certificates until ctx is done. It calls changed whenever the state of an Ingress in the
-// Report changes. nginx keeps running after Run returns.
+// Run reconciles nginx and the certificates until ctx is done. It calls the given function whenever the state of an
+// Ingress in [Controller.Report] changes. The nginx jail keeps running after Run returns.
 func (c *Controller) Run(ctx context.Context, changed func()) {
 	defer c.options.Certificates.Wait()
 
@@ -234,8 +234,8 @@ func (c *Controller) confirmTraffic(want *desired, passErr error) {
 	}
 }
 
-// publish builds the Report from the results of converge, and logs new errors. sharedErr is the error that affects all
-// Ingresses, if there is one.
+// publish builds the Report from the results of converge, and logs new errors. The sharedErr argument is the error that
+// affects all Ingresses, if there is one.
 func (c *Controller) publish(want *desired, states map[string]clusterapi.IngressState, sharedErr error) {
 	previous := c.Report()
 	next := clusterapi.IngressReport{ACME: previous.ACME, Synced: previous.Synced, States: states}
@@ -295,8 +295,8 @@ func blocked(state clusterapi.IngressState, cause error) clusterapi.IngressState
 }
 
 // converge requests the certificates, opens the firewall to the backends, and configures nginx. It returns the state of
-// every assigned Ingress. A problem of a single Ingress is part of its state, and the error is for a problem that
-// affects all Ingresses.
+// every assigned Ingress. A problem of a single Ingress appears in that Ingress's state. Only a problem that affects
+// all Ingresses is returned as an error.
 func (c *Controller) converge(ctx context.Context, want *desired) (map[string]clusterapi.IngressState, error) {
 	documents, states := validate(want.Ingresses)
 	if c.options.Unsupported != "" {
@@ -503,9 +503,9 @@ func certificateRequests(
 	return requests
 }
 
-// certificate returns the certificate that an Ingress should use. That is cert if the Ingress uses ACME, and otherwise
-// the certificate in its spec. If the certificate cannot be parsed or nginx has rejected it, the result contains only
-// the error.
+// certificate returns the certificate that an Ingress should use. An Ingress with ACME uses the given certificate, and
+// any other uses the certificate in its spec. If the certificate cannot be parsed or nginx has rejected it, the result
+// contains only the error.
 func (c *Controller) certificate(doc *apijail.Ingress, cert acme.Status) acme.Status {
 	if doc.Spec.Protocol == apijail.HTTP {
 		return acme.Status{Current: true}
@@ -574,8 +574,8 @@ func (c *Controller) resolve(
 	return routes, first
 }
 
-// describe returns the state that an Ingress will have once nginx serves the site. problem is the error from resolving
-// the site's backends and passwords, or nil.
+// describe returns the state that an Ingress will have once nginx serves the site. The problem argument is the error
+// from resolving the site's backends and passwords, or nil.
 func describe(s site, cert acme.Status, problem error, now time.Time) (state clusterapi.IngressState) {
 	if s.pair != nil {
 		leaf := s.pair.Leaf

@@ -77,11 +77,11 @@ func redirectsOf(hosts []string, all []apijail.Redirect) []apijail.Redirect {
 	})
 }
 
-// spareName returns the name under which the host serves one of its own Ingresses if the cluster has assigned an
-// Ingress with the same name.
+// spareName returns a substitute name for one of the host's own Ingresses. The host uses it when the cluster has
+// assigned an Ingress with the same name.
 func spareName(name string) string { return fmt.Sprintf("local-%.6x", sha256.Sum256([]byte(name))) }
 
-// divideHosts splits host names into those that no Ingress of d uses, and those that are taken.
+// divideHosts splits host names into those that no desired Ingress uses, and those that are taken.
 func (d *desired) divideHosts(hosts []string) (free, taken []string) {
 	var served []string
 

@@ -187,8 +187,9 @@ func (n *nginx) test(ctx context.Context, sites []site) error {
 // the sites again without that certificate.
 var errIsolated = errors.New("nginx rejected a certificate")
 
-// isolate handles a failed configuration test. It tests each site with a new certificate on its own, and records the
-// certificates that nginx rejects. It returns errIsolated if it has found one, and otherwise cause.
+// isolate looks for the certificates that made a configuration test fail. It tests each site with a new certificate on
+// its own, and records the certificates that nginx rejects. It returns errIsolated if it has found one, and otherwise
+// the original error.
 //
 // Only certificates are suspected, because validation rules out other problems of a single Ingress. A certificate that
 // nginx already serves is never blamed.

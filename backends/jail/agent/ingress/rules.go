@@ -35,8 +35,8 @@ type accessRule struct {
 	passwords string
 }
 
-// rulesOf converts the rules of a valid Ingress. passwords holds an htpasswd file for each Secret. If a file is
-// missing, its rule admits nobody, and err says so.
+// rulesOf converts the rules of a valid Ingress. The passwords argument holds an htpasswd file for each Secret. If a
+// file is missing, its rule admits nobody, and the returned error says so.
 func rulesOf(doc *apijail.Ingress, passwords map[string]string) (r rules, err error) {
 	spec := &doc.Spec
 	r = rules{TrustedProxies: parseNetworks(spec.TrustedProxies), Headers: spec.ResponseHeaderModifier}

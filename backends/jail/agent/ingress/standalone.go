@@ -46,8 +46,8 @@ type Standalone struct {
 	node *Controller // set by KeepServing on a cluster node; otherwise nil
 }
 
-// OpenStandalone returns the store for the Ingresses of a single host. It does no I/O. files is the agent's state
-// directory.
+// OpenStandalone returns the store for the Ingresses of a single host, given the agent's state directory. It does no
+// I/O.
 func OpenStandalone(files *host.Tree) *Standalone {
 	return &Standalone{files: files, wake: wait.NewSignal()}
 }
@@ -89,8 +89,8 @@ func (r standaloneRecord) checkHosts(doc *apijail.Ingress) error {
 	return nil
 }
 
-// compare compares a document with the stored version of the same Ingress. ready says whether the stored version is
-// ready.
+// compare compares a document with the stored version of the same Ingress. The ready argument says whether the stored
+// version is ready.
 func (r standaloneRecord) compare(doc *apijail.Ingress, ready bool) jailapi.Comparison {
 	stored, exists := r.Ingresses[doc.Metadata.Name]
 	old := cmp.Or(stored.Ingress, &apijail.Ingress{})
@@ -216,8 +216,8 @@ func noIngress(name string) error {
 	return jailapi.NotFound.Errorf("there is no ingress %s: keel get ingresses lists them", document.Quote(name))
 }
 
-// Compare returns what Apply would change. served is the Report of the Controller. replacing lists objects such as
-// "ingress/old" that the caller is going to remove, so that their host names cause no conflict.
+// Compare returns what Apply would change, given the Controller's current Report. The replacing argument lists objects
+// such as "ingress/old" that the caller is going to remove. Their host names cause no conflict.
 func (s *Standalone) Compare(
 	doc *apijail.Ingress, served clusterapi.IngressReport, replacing ...string,
 ) (jailapi.Comparison, error) {
@@ -233,7 +233,7 @@ func (s *Standalone) Compare(
 	return record.compare(doc, record.status(doc.Metadata.Name, record.withOwnNames(served)).Ready), nil
 }
 
-// List returns the status of all Ingresses, sorted by name. served is the Report of the Controller.
+// List returns the status of all Ingresses, sorted by name. It needs the Controller's current Report.
 func (s *Standalone) List(served clusterapi.IngressReport) ([]clusterapi.Ingress, error) {
 	record, err := s.load()
 	if err != nil {
@@ -361,7 +361,7 @@ func (r standaloneRecord) desired(backendOf backendLookup) *desired {
 	return &desired{Assignments: &clusterapi.Assignments{Ingresses: served}, jails: backends}
 }
 
-// withPasswords adds the password files to the host's own Ingresses, and returns d, which may be nil.
+// withPasswords adds the password files to the host's own Ingresses, and returns its receiver. The receiver may be nil.
 func (d *desired) withPasswords(lookup secret.Lookup) *desired {
 	if d == nil {
 		return nil
@@ -375,9 +375,9 @@ func (d *desired) withPasswords(lookup secret.Lookup) *desired {
 	return d
 }
 
-// portOf returns the port on which a jail receives the requests of a route. When a release changes that port, the jail
-// and its Ingress are not updated at the same moment. So if the spec of the serving jail declares a port for the same
-// host and path, that port takes precedence over the port in the Ingress.
+// portOf returns the port on which a jail receives the requests of a route. If the jail's spec declares a port for the
+// same host and path, that port takes precedence over the port in the Ingress. The two can differ during a release that
+// changes the port, because the jail and its Ingress are not updated at the same moment.
 func portOf(status jailapi.JailStatus, request apijail.HTTPGetAction) int {
 	declared := status.Record.Spec.Spec.Update.Request()
 	if declared != nil && declared.Host == request.Host && declared.Path == request.Path {

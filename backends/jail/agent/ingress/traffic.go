@@ -33,8 +33,9 @@ type Traffic struct {
 	left     map[string]time.Time // when each former backend stopped receiving new requests
 }
 
-// NewTraffic returns a Traffic for the Ingresses of a single host. isConnectedTo is [driver.Driver.IsConnectedTo]. If
-// it is nil, Traffic cannot see open connections, and waits for the whole grace period while nginx is running.
+// NewTraffic returns a Traffic for the Ingresses of a single host. The isConnectedTo argument is
+// [driver.Driver.IsConnectedTo]. If it is nil, Traffic cannot see open connections, and waits for the whole grace
+// period while nginx is running.
 func NewTraffic(stored *Standalone, isConnectedTo func(int, netip.Addr) (bool, error), now func() time.Time) *Traffic {
 	return &Traffic{
 		stored:        stored,
@@ -64,9 +65,9 @@ func (t *Traffic) IsBackend(jail string) bool {
 	return false
 }
 
-// IsDrained reports whether a jail can be stopped without interrupting requests. That is the case if nginx no longer
-// sends new requests to the jail, and either has closed its connections to the jail or has had the grace period to do
-// so.
+// IsDrained reports whether a jail can be stopped without interrupting requests. Two conditions must hold. First, nginx
+// sends no new requests to the jail. Second, nginx has closed its connections to the jail, or the grace period has
+// passed.
 func (t *Traffic) IsDrained(jail string, address netip.Addr, grace time.Duration) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

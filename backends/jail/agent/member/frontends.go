@@ -28,8 +28,8 @@ func (o Options) relayPort() uint16 {
 	return 0
 }
 
-// gateway returns the node's gateway address on FreeBSD, and the zero value elsewhere. The proxy and the probes use it
-// as their source address. Linux nodes require that source address, and a FreeBSD route cannot select it.
+// gateway returns the node's gateway address on FreeBSD, and the zero value elsewhere. The proxy and the probes set it
+// explicitly as their source address. Linux nodes require that source address, and on FreeBSD a route cannot select it.
 func (o Options) gateway() netip.Prefix {
 	if o.runs("freebsd") {
 		return apijail.Gateway(o.Subnet)
@@ -82,8 +82,8 @@ func (m *Member) frontends(network clusterapi.Network) []driver.Frontend {
 	return all
 }
 
-// frontendOf returns the Frontend for one port of a service. routed is the service's entry in the result of
-// [proxy.KernelPath.Route], which says which replicas get new flows and which are draining.
+// frontendOf returns the Frontend for one port of a service. The routed argument is the service's entry in the result
+// of [proxy.KernelPath.Route]. It says which replicas get new flows and which are draining.
 func frontendOf(service clusterapi.Endpoints, port clusterapi.Port, routed driver.Frontend) driver.Frontend {
 	frontend := driver.Frontend{Address: netip.AddrPortFrom(service.VIP.Addr(), port.Number), Protocol: "tcp"}
 
@@ -110,8 +110,8 @@ func frontendOf(service clusterapi.Endpoints, port clusterapi.Port, routed drive
 	return frontend
 }
 
-// datagramTargets returns the replicas that receive a service's UDP traffic. If routed has no active replicas, it falls
-// back on the draining replicas that the service still lists, as the proxy does for TCP.
+// datagramTargets returns the replicas that receive a service's UDP traffic. If no replica is active, it falls back on
+// the draining replicas that the service still lists, as the proxy does for TCP.
 func datagramTargets(service clusterapi.Endpoints, routed driver.Frontend) []netip.AddrPort {
 	if len(routed.Replicas) > 0 {
 		return routed.Replicas

@@ -154,9 +154,9 @@ func (m *Member) renewCertificate(ctx context.Context) {
 	}
 }
 
-// pause returns the time until the next heartbeat. Each step of a rolling update waits for a heartbeat. To speed
-// updates up, the interval is shorter while a new replica is being monitored, and for a while afterwards, in which the
-// old replica stops.
+// pause returns the time until the next heartbeat. The interval is shorter during a rolling update, because each step
+// of the update waits for a heartbeat. It is shortened while a new replica is being monitored, and remains short for a
+// while afterwards, when the old replica stops.
 func (s *heartbeatState) pause() time.Duration {
 	const speedUp = 4
 
@@ -177,8 +177,8 @@ func (s *heartbeatState) pause() time.Duration {
 	return s.interval / speedUp
 }
 
-// attach adds a report to a heartbeat: the complete report if the control plane has none, a delta if the report has
-// changed, and otherwise only the hash.
+// attach adds the node's status report to a heartbeat. It sends the complete report if the control plane has none, and
+// only the differences if the report has changed. Otherwise it sends only the report's hash.
 func (s *heartbeatState) attach(beat *clusterapi.Heartbeat, observed *clusterapi.Report) {
 	data, _ := json.Marshal(observed) // cannot fail for plain data
 	beat.ReportHash = pki.Fingerprint(data)
@@ -247,8 +247,8 @@ func (m *Member) serviceProblem(service string) string {
 	}
 }
 
-// jailState converts the status of a jail for the report. It leaves out the document and the back-off, which the
-// control plane does not need.
+// jailState converts the status of a jail for the node's status report. It leaves out the document and the back-off,
+// which the control plane does not need.
 func (m *Member) jailState(status jailapi.JailStatus) clusterapi.JailState {
 	reported := clusterapi.JailState{Generation: m.generation(status), Status: status}
 	if status.Record.Spec != nil {

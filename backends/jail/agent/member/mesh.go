@@ -38,7 +38,7 @@ func (m *Member) guard(ctx context.Context, network clusterapi.Network) error {
 }
 
 // routes returns how to reach the subnets of the other nodes: a gateway for each subnet in a routed network, or a
-// WireGuard mesh in an encrypted network. Fenced subnets are left out.
+// WireGuard mesh in an encrypted network. It leaves out the subnets that applyFencing has cut off.
 func (m *Member) routes(network clusterapi.Network) (map[netip.Prefix]netip.Addr, *driver.Mesh) {
 	peers := maps.Clone(network.Routes)
 	delete(peers, m.Subnet)
@@ -104,8 +104,8 @@ func (m *Member) applyFencing(fenced []netip.Prefix) {
 	}
 }
 
-// checkOwnRoute returns an error if the route that other nodes have for this node's subnet does not lead to this host,
-// for example because the host's address or WireGuard key has changed.
+// checkOwnRoute returns an error if other nodes route this node's subnet to the wrong place. That happens, for example,
+// after the host's address or WireGuard key has changed.
 func (m *Member) checkOwnRoute(network clusterapi.Network) error {
 	if key := network.Routes[m.Subnet].Key; key != "" && key != m.TunnelKey.Public() {
 		return fmt.Errorf("the node's WireGuard key is not the one that it joined with: "+

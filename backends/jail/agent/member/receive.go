@@ -29,8 +29,8 @@ const (
 	stallTimeout = 2 * time.Minute
 )
 
-// receive fetches the volumes of a move from the source. It fetches them in parallel, because the jails are stopped
-// once for all volumes.
+// receive fetches the volumes of a move from the source node. It fetches them in parallel, because the jails are
+// stopped once for all volumes.
 func (t *transfers) receive(task *transferTask, transfer clusterapi.Transfer) error {
 	for _, follower := range transfer.Jails {
 		if err := t.Manager.CheckArrival(follower); err != nil {

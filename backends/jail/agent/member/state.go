@@ -98,8 +98,9 @@ func (s state) with(update clusterapi.Update) state {
 	return s
 }
 
-// keepWithheldIngresses keeps the previous document of each Ingress whose new document is withheld. Jails do not need
-// this, because the Manager stores a record for each jail, but nginx is configured from the assignments alone.
+// keepWithheldIngresses keeps the previous document of each Ingress whose new document the control plane has withheld
+// from this node. This is needed because nginx is configured from the assignments alone. Jails do not need it, because
+// the Manager stores a record for each jail.
 func keepWithheldIngresses(next, previous *clusterapi.Assignments) {
 	for name, assignment := range next.Ingresses {
 		if assignment.Withheld != "" {
@@ -111,8 +112,8 @@ func keepWithheldIngresses(next, previous *clusterapi.Assignments) {
 }
 
 // receive merges an update into the state and wakes the workers. It never waits for the disk. Routes and endpoints take
-// effect at once. Assignments only take effect after they are saved, because the store's position is saved with them,
-// and that position protects the jails from a control plane with an older store.
+// effect at once. Assignments only take effect after they are saved, together with their position in the control
+// plane's store. That saved position protects the jails from a control plane whose store is older.
 func (m *Member) receive(update clusterapi.Update) {
 	if update.Assignments == nil && update.Network == nil {
 		return

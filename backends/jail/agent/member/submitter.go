@@ -84,9 +84,9 @@ func (s *submitter) endPass() map[string]string {
 // complete reports whether the Manager has accepted or rejected every change of this pass.
 func (s *submitter) complete() bool { return len(s.pending) == 0 }
 
-// submit calls change, and waits up to submitTimeout for the result. It reports whether the Manager is known to have
-// accepted the change. It does not call change if an earlier call for the jail is still pending. If an earlier call
-// with the same assignment has finished since the previous pass, submit uses that call's result.
+// submit runs the given change to a jail, and waits up to submitTimeout for the result. It reports whether the Manager
+// is known to have accepted the change. It does not run the change while an earlier one for the jail is still pending.
+// If an earlier call with the same assignment has finished since the previous pass, submit uses that call's result.
 func (s *submitter) submit(ctx context.Context, name string, assignment clusterapi.Assignment, change func() error) bool {
 	if s.pending[name] != nil {
 		return false

@@ -72,7 +72,7 @@ func (m *Member) syncJails(ctx context.Context) {
 // InventoryChanged tells the Member that a volume or an image was added or removed. It does not block.
 func (m *Member) InventoryChanged() { m.wakeJails.Notify() }
 
-// takeInventory fills in the host's name, capacity, volumes, images and disk space. If it fails, it leaves inventory
+// takeInventory fills in the host's name, capacity, volumes, images and disk space. If it fails, it leaves the report
 // unchanged.
 func (m *Member) takeInventory(ctx context.Context, inventory *clusterapi.Report) error {
 	volumes, err := m.Manager.Volumes.Catalog.List(ctx)
@@ -109,8 +109,8 @@ func rounded(bytes int64) int64 {
 	return bytes >> shift << shift
 }
 
-// usable returns the digests, or else the names, of the images that new jails can use. Images that have lost their tag
-// are left out.
+// usable identifies the images that new jails can use. It returns each image's digest, or its name if it has no digest.
+// Images that have lost their tag are left out.
 func usable(images []jailapi.Image) (ids []string) {
 	for _, image := range images {
 		if image.Name != "" {
@@ -164,7 +164,7 @@ func (m *Member) converge(
 	return changes.endPass()
 }
 
-// apply labels a jail as owned by the cluster, and submits it to the Manager. old is nil for a new jail.
+// apply labels a jail as owned by the cluster, and submits it to the Manager. The old document is nil for a new jail.
 func (m *Member) apply(ctx context.Context, assignment clusterapi.Assignment, old *apijail.Jail) error {
 	// Only check the volumes that are new to the jail. The Manager itself knows which volumes the jail already had.
 	added := slices.DeleteFunc(slices.Clone(assignment.Volumes), func(name string) bool {

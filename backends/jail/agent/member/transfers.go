@@ -73,7 +73,8 @@ func (t *transfers) sync(ctx context.Context, wanted map[string]clusterapi.Trans
 	return states
 }
 
-// assign starts and cancels tasks to match wanted. It returns the newly started tasks that unfence volumes.
+// assign starts and cancels tasks to match the wanted transfers. It returns the newly started tasks for the step
+// clusterapi.Keep, which let jails use their volumes on this node again.
 func (t *transfers) assign(ctx context.Context, wanted map[string]clusterapi.Transfer) (lifting []*transferTask) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -115,8 +116,8 @@ func (t *transfers) assign(ctx context.Context, wanted map[string]clusterapi.Tra
 	return lifting
 }
 
-// continuesWith reports whether an existing task also performs the given step, so that no new task is needed. task may
-// be nil.
+// continuesWith reports whether an existing task also performs the given step, so that no new task is needed. The
+// receiver may be nil.
 func (task *transferTask) continuesWith(step clusterapi.TransferStep) bool {
 	if task == nil || task.ctx.Err() != nil {
 		return false
@@ -127,8 +128,8 @@ func (task *transferTask) continuesWith(step clusterapi.TransferStep) bool {
 	return task.assigned.Step == step || finishes
 }
 
-// start runs a new task in the background. The task first cancels previous, the earlier task of the same move, and
-// waits for it to end. previous may be nil.
+// start runs a new task in the background. If the same move has a previous task, the new task first cancels it and
+// waits for it to end.
 func (t *transfers) start(
 	ctx context.Context, id string, transfer clusterapi.Transfer, previous *transferTask,
 ) *transferTask {
@@ -178,7 +179,7 @@ func (t *transfers) perform(task *transferTask, transfer clusterapi.Transfer) {
 	}
 }
 
-// update calls change while holding the lock that guards the tasks.
+// update calls the given function while holding the lock that guards the tasks.
 func (t *transfers) update(change func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -213,8 +214,9 @@ func (t *transfers) repeat(task *transferTask, step func(context.Context, volume
 	}
 }
 
-// send performs the steps Send and Finish on the source. It lets the target open streams until the control plane orders
-// Finish, and then fences the volumes. It returns after all streams have ended.
+// send performs the steps Send and Finish on the source node of a move. It lets the target node open streams until the
+// control plane orders Finish. It then fences the volumes, so that no jail can start on them here. It returns after all
+// streams have ended.
 func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
 	defer task.streams.Wait()
 	defer t.update(func() { task.serving = false })

@@ -35,14 +35,16 @@ type probed struct {
 	unanswered int       // the number of consecutive probes without any answer
 }
 
-// NewKernelPath returns a KernelPath that sends its probes from the address source, if that address is set. The
-// KernelPath calls changed whenever a probe changes the state of a replica, so that the caller can call Route again.
+// NewKernelPath returns a KernelPath that sends its probes from the given source address, if that address is set. The
+// KernelPath calls the changed function whenever a probe changes the state of a replica, so that the caller can call
+// Route again.
 func NewKernelPath(source netip.Addr, now func() time.Time, changed func()) *KernelPath {
 	return &KernelPath{dialer: dialer{source: source}, changed: changed, now: now, replicas: map[driver.Flow]*probed{}}
 }
 
-// Route returns a Frontend for each virtual IP, with only Replicas and Draining set. services must contain all services
-// that use the kernel path. Call Route regularly, because it also updates the set of replicas to probe.
+// Route decides, for each virtual IP, which replicas get new connections and which are draining. It sets only the
+// fields Replicas and Draining of each Frontend. The argument must contain every service that uses the kernel path.
+// Call Route regularly, because it also updates the set of replicas to probe.
 func (k *KernelPath) Route(services []clusterapi.Endpoints) map[netip.Addr]driver.Frontend {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -73,8 +75,8 @@ func (k *KernelPath) Route(services []clusterapi.Endpoints) map[netip.Addr]drive
 	return frontends
 }
 
-// track updates the set of probed replicas to match services. The result has an entry for each listed replica, which is
-// false if the replica is on standby.
+// track updates the set of probed replicas to match the given services. It returns a map with an entry for each replica
+// of those services. The value is false if the replica is on standby.
 func (k *KernelPath) track(services []clusterapi.Endpoints) (inRotation map[driver.Flow]bool) {
 	inRotation = map[driver.Flow]bool{}
 

@@ -17,9 +17,9 @@ type localServers struct {
 	stop map[string]func() // stops a running part; the key contains all settings of the part
 }
 
-// update starts and stops parts to match local, and returns the errors of the parts that failed to start. Unchanged
-// parts keep running. Established TCP connections continue even if their part stops, and relays tracks them until they
-// end.
+// update starts and stops parts to match the given configuration, and returns the errors of the parts that failed to
+// start. Unchanged parts keep running. Established TCP connections continue even if their part stops, and the WaitGroup
+// tracks them until they end.
 func (s *localServers) update(ctx context.Context, local driver.Local, relays *sync.WaitGroup) Problems {
 	type part struct {
 		key   string

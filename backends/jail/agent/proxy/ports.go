@@ -56,7 +56,7 @@ func servePort(ctx context.Context, port driver.PortRelay, relays *sync.WaitGrou
 }
 
 // A udpRelay forwards the datagrams of a published UDP port to a jail. It keeps one flow, which is a socket connected
-// to the jail, for each recent client. Only the goroutine that executes run accesses flows.
+// to the jail, for each recent client. Only the goroutine of the run method may access the flows field.
 type udpRelay struct {
 	socket *net.UDPConn
 	target netip.AddrPort

@@ -43,11 +43,12 @@ func (c Config) digest() string {
 	return pki.Fingerprint(data)
 }
 
-// Run is the main function of the proxy process. It answers requests on the control socket, which listen must open at
-// the path socket. If another proxy process already serves that path, Run first takes over its configuration and its
-// listening sockets.
+// Run is the main function of the proxy process. It answers requests on the control socket, which the listen function
+// must open at the given path. If another proxy process already serves that path, Run first takes over its
+// configuration and its listening sockets.
 //
-// Run returns when ctx is done, or when this process has been released in turn and its connections have finished.
+// Run returns when ctx is done. It also returns once this process has been told to close its listeners and its
+// connections have finished.
 func Run(ctx context.Context, socket, version string, listen func() (net.Listener, error)) error {
 	process := controlled{status: response{Version: version}}
 	defer process.proxy.Release(ctx)
@@ -147,8 +148,9 @@ func call(ctx context.Context, socket string, message request) (response, error)
 	return exchange(ctx, socket, message, &unwanted)
 }
 
-// exchange sends a request to the proxy process and returns the response. Unlike call, it keeps the listening sockets
-// that arrive with the response, by adding them to sockets. A new process uses this to take over from the old one.
+// exchange sends a request to the proxy process and returns the response. Unlike the call function, it keeps the
+// listening sockets that arrive with the response, by adding them to the given set. A new process uses this to take
+// over from the old one.
 func exchange(ctx context.Context, socket string, message request, sockets *inheritedSockets) (res response, err error) {
 	conn, err := net.DialTimeout("unix", socket, controlTimeout)
 	if err != nil {

@@ -117,8 +117,9 @@ func (l *listener) relay(ctx context.Context, client *net.TCPConn, sequence int)
 	}
 }
 
-// join copies data in both directions until both have ended, and then closes server. If one side finishes sending, join
-// half-closes the other connection. If copying fails, join resets the connection that it was writing to.
+// join copies data in both directions until both have ended, and then closes the connection to the server. If one side
+// finishes sending, join half-closes the other connection. If copying fails, join resets the connection that it was
+// writing to.
 func (b *buffers) join(client, server *net.TCPConn) {
 	var halfClosed atomic.Bool
 	pipe := func(to, from *net.TCPConn) {
@@ -182,9 +183,9 @@ func (l *listener) connect(ctx context.Context, client *net.TCPConn, sequence in
 	return nil, nil
 }
 
-// choose returns the next replica to try for a connection, or nil if all replicas are in failed. It prefers healthy
-// replicas on nodes where no attempt has failed, then other healthy replicas, and finally the avoided ones. Within each
-// group, standby replicas come last, and sequence gives the round-robin position.
+// choose returns the next replica to try for a connection, or nil if all replicas have already failed for it. It
+// prefers healthy replicas on nodes where no attempt has failed, then other healthy replicas, and finally the unhealthy
+// ones. Within each group, standby replicas come last. The sequence argument gives the round-robin position.
 func (t *target) choose(sequence int, failed []*replica) *replica {
 	untried := func(r *replica) bool { return !slices.Contains(failed, r) }
 	accepting := func(r *replica) bool { return !r.avoided.Load() && untried(r) }

@@ -81,9 +81,9 @@ func (d dialer) reaches(ctx context.Context, jail netip.Addr) bool {
 	return d.probe(ctx, netip.AddrPortFrom(jail, closedPort)) != unanswered
 }
 
-// examine probes a replica's service port and a closed port concurrently. accepts reports whether the service port
-// accepted the connection. reachable is false only if neither port answered, because a busy program may leave
-// connections to its own port unanswered.
+// examine probes a replica's service port and a closed port concurrently. The first result says whether the service
+// port accepted the connection. The second result is false only if neither port answered, because a busy program may
+// leave connections to its own port unanswered.
 func (d dialer) examine(ctx context.Context, address netip.AddrPort) (accepts, reachable bool) {
 	if address.Port() == 0 { // the service has no TCP port
 		reachable = d.reaches(ctx, address.Addr())
@@ -205,8 +205,9 @@ func (r *replica) probe(ctx context.Context) {
 	}
 }
 
-// answers reports whether the replica's jail is reachable, and updates r.avoided. It connects to the application only
-// if the replica is avoided, or the closed port does not answer.
+// answers reports whether the replica's jail is reachable, and updates whether the proxy avoids the replica. It
+// normally probes only a closed port of the jail. It also connects to the application if that port does not answer, or
+// if the replica is being avoided.
 func (r *replica) answers(ctx context.Context) bool {
 	if !r.avoided.Load() && r.dialer.reaches(ctx, r.address.Addr()) {
 		return true

@@ -171,8 +171,8 @@ func (r *jailResolver) forward(ctx context.Context, from origin, query *dns.Msg)
 	return withAddressesOf(query, r.forwarder.forward(ctx, from, qualified, r.upstream))
 }
 
-// lookupHosts answers a question from the content of a hosts file with an address and one name on each line. known
-// reports whether the file contains the name, even if there is no record of the requested type.
+// lookupHosts answers a question from the content of a hosts file with an address and one name on each line. The second
+// result says whether the file contains the name, even if there is no record of the requested type.
 func lookupHosts(hosts string, question dns.Question) (records []dns.RR, known bool) {
 	header := dns.RR_Header{Name: question.Name, Rrtype: question.Qtype, Class: dns.ClassINET, Ttl: jailTTL}
 

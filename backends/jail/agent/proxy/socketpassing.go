@@ -16,9 +16,9 @@ import (
 // socketsPerMessage is below the limits of Linux and FreeBSD for SCM_RIGHTS, see unix(7).
 const socketsPerMessage = 100
 
-// sendSockets sends the listening sockets of the services and of the cluster's DNS over conn. The payload of each
-// message is a single space, which the receiver's JSON decoder skips. If a socket cannot be sent, the successor opens a
-// new one.
+// sendSockets sends the listening sockets of the services and of the cluster's DNS to the proxy process that replaces
+// this one. The payload of each message is a single space, which the receiver's JSON decoder skips. If a socket cannot
+// be sent, the new process opens its own.
 func (p *Proxy) sendSockets(conn *net.UnixConn) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()

@@ -84,9 +84,9 @@ func exchangeUndecoded(ctx context.Context, conn *dns.Conn, query *dns.Msg) ([]b
 	}
 }
 
-// withAddressesOf builds a response to query from the IPv4 addresses in other, which is the response to a query for a
-// different name. Other record types are dropped, because the cluster's zone has none. It returns nil if other is
-// missing or malformed.
+// withAddressesOf builds a response to a query by copying the IPv4 addresses from the response to a query for a
+// different name. Other record types are dropped, because the cluster's zone has none. It returns nil if the other
+// response is missing or malformed.
 func withAddressesOf(query *dns.Msg, other []byte) []byte {
 	var parser dnsmessage.Parser
 

@@ -52,8 +52,8 @@ func (b boundary) check(key, file string) error {
 	}
 }
 
-// checkNamed is like check, for files that the operator has named. Such files may lie anywhere, so checkNamed only
-// checks a file whose path passes through a symlink that a jail could have planted. That is a symlink in a subdirectory
+// checkNamed is like check, for files that the operator has named. Such files may lie anywhere, so a file is only
+// checked if its path passes through a symlink that a jail could have planted. That means a symlink in a subdirectory
 // of the project, or in a directory that a jail has mounted.
 func (b boundary) checkNamed(key string, files []string) error {
 	for _, file := range files {
@@ -82,7 +82,7 @@ func (b boundary) checkNamed(key string, files []string) error {
 }
 
 // isPlainlyOutside reports whether a path lies outside the project as written, such as /etc/app.env. It is false for a
-// path that only gets there through the project's directory or a suspicious symlink.
+// path that only gets there through the project's directory or through a symlink that a jail could have planted.
 func isPlainlyOutside(file, project string) bool {
 	passesProject := slices.Contains(rootfs.Follow(file).Entries, realPath(project))
 

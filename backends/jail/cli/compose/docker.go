@@ -22,7 +22,7 @@ func DockerRoot() string {
 }
 
 // DataInDocker returns a warning for each volume that Keel would create empty although Docker has data in a volume of
-// the same name. existing lists the names of Keel's existing volumes.
+// the same name. The caller passes the names of Keel's existing volumes.
 func DataInDocker(project *types.Project, dockerRoot string, existing []string) (warnings []Finding) {
 	c := &converter{project: project}
 

@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// decodeExtension decodes the x-keel block among extensions into a struct, if there is such a block. at is the key of
-// the enclosing object, such as "services.web", or "" for the top level.
+// decodeExtension decodes an object's x-keel block into a struct, if the object has such a block. The first argument is
+// the object's key, such as "services.web", or "" for the top level.
 func (c *converter) decodeExtension(at string, extensions types.Extensions, into any) {
 	raw := extensions[apijail.ExtensionKey]
 	if raw == nil {

@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// checkOtherKeys reports every key that is set in object but is not listed in converted. object is a struct of the
-// library, and at is its path in the Compose file. A key from harmlessKeys is a warning, and any other key is an error.
+// checkOtherKeys reports the keys of a Compose object that are set, but that Keel does not convert. The caller passes
+// the object's path in the Compose file, its compose-go struct, and the keys that are converted. A key from
+// harmlessKeys causes a warning, and any other key causes an error.
 func (c *converter) checkOtherKeys(at string, object any, converted ...string) {
 	value := reflect.ValueOf(object)
 

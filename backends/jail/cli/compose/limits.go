@@ -29,7 +29,7 @@ const (
 )
 
 // checkAliases refuses YAML whose aliases expand endlessly, or to an unreasonable size. It accepts invalid YAML,
-// because the library reports that with a better error.
+// because compose-go reports that with a better error.
 func checkAliases(content []byte) error {
 	counter := nodeCounter{open: map[*yaml.Node]bool{}}
 
@@ -80,7 +80,7 @@ func (c *nodeCounter) add(node *yaml.Node) error {
 	return nil
 }
 
-// limitPorts is a loader option that makes the library refuse large port ranges before it expands them. The check is
+// limitPorts is a loader option that makes compose-go refuse large port ranges before it expands them. The check is
 // registered as a type cast for interpolated values. That is the only hook that sees the values of variables, and also
 // applies to included and extended files.
 func limitPorts(o *loader.Options) {
@@ -113,8 +113,8 @@ func rangeSize(ports string) int {
 }
 
 // A budget limits the time and memory for loading an application. It is the last line of defence, for cases that the
-// other checks miss. The library opens included files by name, so a jail can replace a file after it was checked.
-// Variables, includes and extends can also multiply each other in too many ways to check each of them.
+// other checks miss. The compose-go library opens included files by name, so a jail can replace a file after it was
+// checked. Variables, includes and extends can also multiply each other in too many ways to check each of them.
 type budget struct {
 	time   time.Duration
 	memory uint64 // bytes
@@ -122,8 +122,8 @@ type budget struct {
 
 func defaultBudget() budget { return budget{time: 30 * time.Second, memory: 256 << 20} }
 
-// run calls load, and abandons it once the budget is used up. The library cannot be interrupted and may keep running,
-// so the program should exit after an error.
+// run calls the load function, and stops waiting for it once the time or memory is used up. The compose-go library
+// cannot be interrupted and may keep running, so the program should exit after an error.
 func (b budget) run(ctx context.Context, load func(context.Context) (loaded, error)) (loaded, error) {
 	const remedy = "look for variables, includes or extends that multiply each other, and for files that a service replaces"
 

@@ -60,8 +60,8 @@ var libraryLock sync.Mutex //nolint:gochecknoglobals // what it guards is global
 
 // Load reads an application, and also returns warnings, such as for a variable that is not set.
 //
-// Concurrent calls take turns. After an error, the library may still be running in the background, so the program
-// should exit.
+// Concurrent calls take turns. After an error, the compose-go library may still be running in the background, so the
+// program should exit.
 func Load(ctx context.Context, source Source) (*types.Project, []Finding, error) {
 	libraryLock.Lock()
 	defer libraryLock.Unlock()
@@ -71,7 +71,7 @@ func Load(ctx context.Context, source Source) (*types.Project, []Finding, error)
 	return result.project, result.warnings, err
 }
 
-// loaded is the result of Load. After an error, project must not be used.
+// loaded is the result of Load. After an error, its project field must not be used.
 type loaded struct {
 	project  *types.Project
 	warnings []Finding
@@ -246,7 +246,7 @@ func (r *reading) discover(ctx context.Context) (*cli.ProjectOptions, error) {
 	)
 }
 
-// withoutValue truncates an error of the library at the point where it would quote a value, which may be a password.
+// withoutValue truncates an error from compose-go at the point where it would quote a value, which may be a password.
 func withoutValue(err error) error {
 	if errors.As(err, new(Finding)) {
 		return err
@@ -271,7 +271,7 @@ func withoutValue(err error) error {
 	return errors.New(strings.ReplaceAll(text, "\n", " "))
 }
 
-// A logCollector is a logrus.Hook that collects the library's warnings, without duplicates.
+// A logCollector is a logrus.Hook that collects the warnings of compose-go, without duplicates.
 type logCollector struct{ warnings []Finding }
 
 func (*logCollector) Levels() []logrus.Level { return []logrus.Level{logrus.WarnLevel} }

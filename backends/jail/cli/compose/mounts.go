@@ -176,9 +176,9 @@ func (s *service) convertDeviceBind(source string, mount types.ServiceVolumeConf
 	}
 }
 
-// lacksTimeZone reports whether source is /etc/timezone or /etc/localtime, and this system has no such file. For
-// example, Debian 13 no longer has /etc/timezone. The mount is then skipped. Docker would create a directory in the
-// file's place, which breaks the host's own tools.
+// lacksTimeZone reports whether the source of a mount is /etc/timezone or /etc/localtime, and this system has no such
+// file. For example, Debian 13 no longer has /etc/timezone. The mount is then skipped. Docker would create a directory
+// in the file's place, which breaks the host's own tools.
 func lacksTimeZone(source string) bool {
 	info, err := os.Stat(source)
 	isNoFile := errors.Is(err, fs.ErrNotExist) || (err == nil && info.IsDir())
@@ -301,8 +301,8 @@ func (s *service) copyFile(source, target string) bool {
 	return true
 }
 
-// addVolume adds a volume to the spec. source is the volume's key or host path in the Compose file. If the service
-// already mounts that volume, addVolume adds an extra mount instead.
+// addVolume adds a volume to the spec. The source argument is the volume's key or host path in the Compose file. If the
+// service already mounts that volume, addVolume adds an extra mount instead.
 //
 // In a cluster, a volume with data is shared: it has the same name in every replica, and all its users run on one node.
 func (s *service) addVolume(volume apijail.Volume, source string) {

@@ -43,7 +43,7 @@ func (c *converter) nameOf(service string) string {
 }
 
 // metadata returns the metadata of a document. The labels mark the document as part of the application, and of a
-// service unless service is empty.
+// service if one is named.
 func (c *converter) metadata(name, service string) apijail.Metadata {
 	labels := map[string]string{apijail.ApplicationLabel: c.project.Name}
 	if service != "" {
@@ -109,8 +109,8 @@ func (c *converter) jailNames(service string) (names []string) {
 // maxJails is the maximum number of replicas of a service that is converted to Jails.
 const maxJails = 100
 
-// claim records that a generated name belongs to owner, and reports an error if it already belongs to another owner.
-// For example, the services my_db and my-db would get the same name.
+// claim reserves a generated name for an owner, such as a service. It reports an error if another owner already has
+// that name. For example, the services my_db and my-db would get the same name.
 func (c *converter) claim(key, kind, name, owner string) {
 	earlier, taken := c.owners[kind+" "+name]
 	if taken && earlier != owner {

@@ -13,8 +13,8 @@ import (
 )
 
 // OneOff returns the documents for keel compose run: a Jail that runs a service's command once, and its Secret if it
-// needs one. config is a copy of the service with the changes from the command line. The jail mounts the service's
-// named volumes, but gets neither the service's network aliases nor its backups.
+// needs one. The config argument is a copy of the service with the changes from the command line. The jail mounts the
+// service's named volumes, but gets neither the service's network aliases nor its backups.
 func OneOff(project *types.Project, config types.ServiceConfig, target Target) (Result, error) {
 	component := config.Name
 

@@ -19,8 +19,8 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// parse reads and parses the Compose files. It replaces the library's LoadProject, which has no way to check or change
-// a file between reading and parsing it.
+// parse reads and parses the Compose files. It replaces compose-go's LoadProject, which has no way to check or change a
+// file between reading and parsing it.
 func (r *reading) parse(ctx context.Context, options *cli.ProjectOptions) (*types.Project, error) {
 	dir, err := options.GetWorkingDir()
 	if err != nil {
@@ -103,7 +103,7 @@ var (
 	undeclared = regexp.MustCompile(`^(.* refers to undefined (volume|network) (\S+)): invalid compose project$`)
 )
 
-// reword replaces the errors of the library that name no cause or no remedy with clearer messages.
+// reword replaces unhelpful errors from compose-go with messages that name the cause or the remedy.
 func reword(err error) error {
 	if match := unknownKey.FindStringSubmatch(err.Error()); match != nil {
 		return fmt.Errorf("%s: Compose has no such key: check its spelling and indentation", match[1])
@@ -119,7 +119,7 @@ func reword(err error) error {
 }
 
 // withTextKeys quotes the keys in x- blocks that are numbers or booleans, because podman-compose accepts such keys and
-// the library does not. A file without such keys is returned unchanged, so that the line numbers in errors remain
+// compose-go does not. A file without such keys is returned unchanged, so that the line numbers in errors remain
 // correct.
 func withTextKeys(content []byte) []byte {
 	var out bytes.Buffer

@@ -64,8 +64,8 @@ func readStreams(ctx context.Context, names []string) (map[string][]byte, error)
 	return streams, nil
 }
 
-// read returns the content of a regular file of limited size. key is the Compose key that names the file, and may be
-// empty. The error is a [Finding], unless the file is missing.
+// read returns the content of a regular file of limited size. The caller passes the Compose key that names the file, or
+// "". The error is a [Finding], unless the file is missing.
 func (r *reading) read(ctx context.Context, key, file string) ([]byte, error) {
 	if content, isStream := r.streams[file]; isStream {
 		return content, nil
@@ -154,8 +154,8 @@ func firstOf(mappings ...types.Mapping) dotenv.LookupFn {
 	}
 }
 
-// admit fails unless the application may read a file. isOutside is true for a file that lies outside the boundary, and
-// is admitted only because of TrustsPaths.
+// admit fails unless the application may read a file. With TrustsPaths, it also accepts a path that is written as lying
+// outside the project, such as /etc/app.env. The result isOutside is true in that case.
 func (r *reading) admit(key, file string) (isOutside bool, err error) {
 	if r.Purpose == ToFind {
 		return false, nil
@@ -248,7 +248,7 @@ func (r *reading) admitFilesOf(project *types.Project, service *types.ServiceCon
 	return errors.Join(errs...)
 }
 
-// resolveEnvironment merges a service's env files into its environment. It replaces the library's
+// resolveEnvironment merges a service's env files into its environment. It replaces compose-go's
 // WithServicesEnvironmentResolved, which would open the files itself and so bypass the checks.
 func (r *reading) resolveEnvironment(ctx context.Context, project *types.Project, service *types.ServiceConfig) error {
 	declared := service.Environment.Resolve(project.Environment.Resolve)
@@ -266,7 +266,7 @@ func (r *reading) resolveEnvironment(ctx context.Context, project *types.Project
 	return nil
 }
 
-// resolveLabels merges a service's label files into its labels. It replaces the library's WithServicesLabelsResolved,
+// resolveLabels merges a service's label files into its labels. It replaces compose-go's WithServicesLabelsResolved,
 // which would open the files itself and so bypass the checks.
 func (r *reading) resolveLabels(ctx context.Context, service *types.ServiceConfig) error {
 	labels := types.Mapping{}

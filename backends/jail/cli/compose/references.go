@@ -23,8 +23,8 @@ import (
 
 const extendsKey = "extends.file"
 
-// references walks and checks the files that include and extends refer to. The library opens those files itself, and
-// does not report which files it has opened.
+// references walks and checks the files that the Compose keys "include" and "extends" refer to. The compose-go library
+// opens those files itself, and does not report which files it has opened.
 type references struct {
 	*reading
 
@@ -68,8 +68,8 @@ func (r *reading) checkReferences(ctx context.Context, details *types.ConfigDeta
 	return err
 }
 
-// follow visits the files that a Compose file includes or extends. variables is nil within an included file, which has
-// its own variables that are not known here.
+// follow visits the files that a Compose file includes or extends. The variables argument is nil within an included
+// file, because such a file has its own variables, which are not known here.
 func (r *references) follow(ctx context.Context, content []byte, from reference, variables types.Mapping) {
 	includes, bases, err := parseReferences(content)
 	r.errs = append(r.errs, err)

@@ -252,7 +252,7 @@ func (s *service) convertFiles() {
 }
 
 // mountedFile returns the path, mode and owner for a secret or a config, without the content. A relative target is
-// placed in dir. As in Compose, the file is readable by all users unless the reference sets a mode.
+// placed in the given directory. As in Compose, the file is readable by all users unless the reference sets a mode.
 func mountedFile(reference types.FileReferenceConfig, dir string) apijail.File {
 	file := apijail.File{
 		Path:  cmp.Or(reference.Target, reference.Source),
@@ -319,8 +319,8 @@ func Withholding(values []string) *strings.Replacer {
 	return strings.NewReplacer(replacements...)
 }
 
-// LoginSecret returns the Secret that holds the registry logins of an application. login has the format of Docker's
-// config.json.
+// LoginSecret returns the Secret that holds the registry logins of an application. The login must have the format of
+// Docker's config.json.
 func LoginSecret(application string, login []byte) *apijail.Secret {
 	return &apijail.Secret{
 		APIVersion: apijail.APIVersion,

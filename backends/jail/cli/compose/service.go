@@ -295,7 +295,8 @@ func (c *converter) isAwaited(name, condition string) bool {
 	return false
 }
 
-// isServer reports whether the file shows that a service is meant to keep running, even without a restart policy.
+// isServer reports whether a service is meant to keep running, even without a restart policy. The signs are ports, a
+// health check, settings for replicas or updates, or an Ingress that routes to the service.
 func (c *converter) isServer(config types.ServiceConfig) bool {
 	isReplicated := config.Scale != nil || (config.Deploy != nil && (config.Deploy.Replicas != nil || config.Deploy.UpdateConfig != nil))
 	isChecked := (config.HealthCheck != nil && !config.HealthCheck.Disable) || c.isAwaited(config.Name, types.ServiceConditionHealthy)

@@ -13,10 +13,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// escapingLink returns the first symlink in the path of a file that points outside the directory that contains the
-// symlink, or "" if there is none. A jail may have planted such a symlink through a mount that the Compose file no
-// longer has. Symlinks directly in the project's directory are trusted, because whoever can write there can also change
-// the Compose file.
+// escapingLink looks for a symlink in a file's path that points out of the symlink's own directory. It returns the
+// first such symlink, or "". A jail may have planted the symlink through a mount that the Compose file no longer has.
+// Symlinks directly in the project's directory are trusted, because whoever can write there can also change the Compose
+// file.
 func escapingLink(file, project string) string {
 	toProject := rootfs.Follow(project).Entries
 

@@ -114,7 +114,7 @@ func (s *service) deadlineSeconds() int {
 }
 
 // rollsBackByDefault reports whether the services without a failure_action take part in automatic rollbacks. They do if
-// any service sets failure_action: rollback, or is behind an Ingress and sets no failure_action.
+// any service sets "failure_action: rollback". They also do if a service behind an Ingress sets no failure_action.
 func (c *converter) rollsBackByDefault() bool {
 	for name, config := range c.project.Services {
 		action := updateConfigOf(config).FailureAction

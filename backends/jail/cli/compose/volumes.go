@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/application"
 )
 
-// volumeName returns Keel's name for the top-level volume with the given key. An explicit name: in the Compose file is
-// not prefixed with the project, because it is meant to identify the same volume in other applications.
+// volumeName returns Keel's name for the top-level volume with the given key. A name that the Compose file sets
+// explicitly is not prefixed with the project, because it is meant to identify the same volume in other applications.
 func (c *converter) volumeName(key string) string {
 	if name := c.project.Volumes[key].Name; name != c.project.Name+"_"+key {
 		return pinnedName(name)
@@ -24,7 +24,7 @@ func (c *converter) volumeName(key string) string {
 
 var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// pinnedName converts an explicit name: of a volume to Keel's name. The file may give Keel's own name, such as
+// pinnedName converts the value of a volume's "name" key to Keel's name. The file may give Keel's own name, such as
 // shop-data, or Docker's PROJECT_KEY, such as shop_data.
 func pinnedName(name string) string {
 	switch project, key, _ := strings.Cut(name, "_"); {
@@ -37,8 +37,9 @@ func pinnedName(name string) string {
 	}
 }
 
-// CheckPinnedVolumes fails if the name: of a volume is Docker's name for an existing volume, but Keel would create an
-// empty one. That can happen with a name such as my_shop_data, which does not say where the project's name ends.
+// CheckPinnedVolumes fails if a volume's "name" key refers to an existing volume by Docker's name, and Keel would
+// create an empty volume instead. That can happen with a name such as my_shop_data, which does not say where the
+// project's name ends.
 func CheckPinnedVolumes(project *types.Project, existing []string) error {
 	c := &converter{project: project}
 
@@ -59,8 +60,8 @@ func CheckPinnedVolumes(project *types.Project, existing []string) error {
 	return nil
 }
 
-// anonymousName returns the name for an anonymous volume mounted at target. A VOLUME of the image at the same path gets
-// the same name, so that the service keeps its data when such a mount is added to the Compose file.
+// anonymousName returns the name for an anonymous volume mounted at the given path. A VOLUME of the image at the same
+// path gets the same name, so that the service keeps its data when such a mount is added to the Compose file.
 func (c *converter) anonymousName(config types.ServiceConfig, target string) string {
 	owner := application.Object{Kind: apijail.Kind, Metadata: c.metadata(c.nameOf(config.Name), config.Name)}
 	if c.isService(config) {

@@ -37,7 +37,8 @@ func (f *fleet) findReleases(ctx context.Context) {
 	}
 }
 
-// addReleaseProblem reports an unattended update that was rolled back, with the way to the data from before it.
+// addReleaseProblem adds a warning if an unattended update of the named application was rolled back. The warning
+// includes the command that restores the volumes to their state before the update.
 func (d diagnosis) addReleaseProblem(ps *ui.Problems, name string) {
 	release := d.fleet.releases[name]
 	if release.State != jailapi.ReleaseRolledBack || len(release.Volumes) == 0 {
@@ -55,7 +56,7 @@ func (d diagnosis) addReleaseProblem(ps *ui.Problems, name string) {
 	})
 }
 
-// applicationStatus returns the status cell of an application. The cell has the state of the jail that is worst off.
+// applicationStatus returns the status cell of an application. The cell shows the worst state of any of its jails.
 func (pg *pages) applicationStatus(summary application.Summary, jails []jailapi.JailStatus) ui.Cell {
 	status := ui.Cell{Text: fmt.Sprintf("%d/%d ready", summary.Ready, summary.Jails-summary.Stopped), State: ui.OK}
 	if summary.Stopped == summary.Jails {

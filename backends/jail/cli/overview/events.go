@@ -8,8 +8,8 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// eventTable lists the events of the objects for which concerns returns true, newest first. For an event about the
-// whole cluster, concerns receives the zero Ref.
+// eventTable lists the events of the objects that a filter accepts, newest first. For an event about the whole cluster,
+// the filter receives the zero Ref.
 func (pg *pages) eventTable(concerns func(ui.Ref) bool) ui.Table {
 	t := ui.Table{Title: "Events", Columns: []string{"Time", "Object", "Reason", "Message"}, Ordered: true}
 

@@ -98,7 +98,7 @@ func (pg *pages) Page(ctx context.Context, object ui.Ref) (ui.Page, bool) {
 	return ui.Page{}, false
 }
 
-// Outage implements ui.Fleet.
+// Outage implements ui.Fleet. It returns the command to suggest when the agent or the control plane cannot be reached.
 func (pg *pages) Outage() ui.Remedy {
 	if !pg.fleet.IsCluster {
 		return daemonStatus("Check the agent", "keel-jail-agent", runtime.GOOS)
@@ -113,8 +113,8 @@ func (pg *pages) Outage() ui.Remedy {
 		"On the control plane's host", "keel-controlplane", platform)
 }
 
-// daemonStatus returns a remedy that shows the status of a daemon. unit is the name of its systemd unit. For a platform
-// such as freebsd/amd64, the remedy uses the corresponding rc.d service instead.
+// daemonStatus returns a remedy that shows the status of a daemon. The caller passes the name of the daemon's systemd
+// unit. For a platform such as freebsd/amd64, the remedy uses the corresponding rc.d service instead.
 func daemonStatus(purpose, unit, platform string) ui.Remedy {
 	command := ui.Shell("systemctl", "status", unit)
 	if strings.HasPrefix(platform, "freebsd") {

@@ -59,7 +59,7 @@ func (f *fleet) declaredBackup(v jailapi.Volume) apijail.Backup {
 }
 
 // isOverdue reports whether a volume's backup is late. A backup that is due gets one backup interval to finish, but at
-// most maxBackupDelay. v.Backup must not be nil.
+// most maxBackupDelay. The volume's Backup field must not be nil.
 func (f *fleet) isOverdue(v jailapi.Volume) bool {
 	delay := maxBackupDelay
 	if every, err := time.ParseDuration(cmp.Or(f.declaredBackup(v).Every, v.Backup.Every)); err == nil {
@@ -141,7 +141,7 @@ func (pg *pages) volumeTable(volumes []jailapi.Volume) ui.Table {
 	return pg.withoutNodes(t)
 }
 
-// isMissing reports whether jails wait for a volume that their node no longer has.
+// isMissing reports whether a volume is missing from its node, although jails still need it.
 func (f *fleet) isMissing(v jailapi.Volume) bool { return v.Missing && len(v.Jails) > 0 }
 
 func (d diagnosis) recoveryRemedies(v jailapi.Volume) []ui.Remedy {

@@ -78,7 +78,8 @@ func checkUnit(ctx context.Context, section string) error {
 	return nil
 }
 
-// start enables and restarts the service of a section, and waits up to a minute until works returns nil.
+// start enables and restarts the daemon that belongs to a section of the configuration file. It then waits up to a
+// minute for the given check to succeed.
 func start(ctx context.Context, section string, works func() error) error {
 	for _, verb := range []string{"enable", "restart"} {
 		if err := systemctl(ctx, verb, section); err != nil {

@@ -169,8 +169,9 @@ func (r Repository) Save(ctx context.Context, stateDir string, archive Archive, 
 	return id, err
 }
 
-// Prune thins out the older backups of the version's cluster and era. It leaves other eras alone: if this control plane
-// is only a restore drill, their backups belong to the real control plane.
+// Prune thins out the older backups that have the same cluster and era as the given version. Each restore begins a new
+// era. Backups of other eras are kept, because this control plane may only be a test of a restore. Those backups then
+// belong to the real control plane.
 func (r Repository) Prune(ctx context.Context, version Version) error {
 	return r.keepOnly(ctx, version, "--keep-last=30", "--keep-hourly=24", "--keep-daily=30")
 }

@@ -13,9 +13,9 @@ import (
 var ErrNotEmpty = errors.New("the store is not empty")
 
 // Restore writes the archive's records into an empty store. If it is interrupted, it can be repeated. The restored
-// store gets an era of at least era: see [state.Meta].
+// store gets at least the given era number: see [state.Meta].
 //
-// If prepare is not nil, Restore calls it once the store is known to be empty, and before anything is written.
+// If a prepare function is given, Restore calls it once the store is known to be empty, and before anything is written.
 func (a Archive) Restore(ctx context.Context, db store.Store, era int64, prepare func() error) error {
 	const electionTimeout = 15 * time.Second
 

@@ -21,7 +21,7 @@ const (
 var ErrSuperseded = errors.New("this is a former control plane")
 
 // Support says how many of the cluster's nodes send their heartbeats to this control plane: none, a minority or a
-// majority. It distinguishes the real control plane from a copy that was restored as a drill.
+// majority. It distinguishes the real control plane from a copy that was restored only to test the backups.
 type Support int
 
 // The levels of Support.
@@ -48,8 +48,8 @@ type storage interface {
 }
 
 // A Schedule backs up a control plane for as long as that control plane is the leader. It makes a backup soon after
-// each change, because after a restore, an operator must approve every node that has seen a change which the backup
-// lacks.
+// each change. Restoring an outdated backup causes extra work, because an operator must approve every node that has
+// seen a later change.
 type Schedule struct {
 	Repository storage
 	Source     Source

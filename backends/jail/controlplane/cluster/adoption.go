@@ -10,7 +10,7 @@ import (
 
 // CheckAdoption protects the data of an application that ran on a host before the host joined the cluster. It refuses a
 // new service that would write to that data while the host's own jail still does, or that would start without the data.
-// imageVolumes lists the paths that the service's image declares with VOLUME.
+// The imageVolumes argument lists the paths that the service's image declares with VOLUME.
 func (s Services) CheckAdoption(document *apijail.Service, imageVolumes []string) error {
 	name := document.Metadata.Name
 	if document.Metadata.Application() == "" || s.state.Services[name] != nil {
@@ -84,9 +84,9 @@ func (i Ingresses) checkLocalName(name string) error {
 	return nil
 }
 
-// LocateDirectories records node as the location of the spec's shared hostPath volumes that have no node yet. The
-// caller passes a node that has agreed to mount these directories. The scheduler could not choose such a node, because
-// it knows neither the files nor the permissions of nodes.
+// LocateDirectories records that the spec's shared hostPath volumes are on the given node, unless they already have a
+// node. The caller passes a node that has agreed to mount these directories. The scheduler could not choose such a
+// node, because it knows neither the files nor the permissions of nodes.
 func (s Services) LocateDirectories(spec *apijail.Spec, node string) {
 	for _, other := range s.state.Nodes {
 		if other.Restored && !other.Fenced() {

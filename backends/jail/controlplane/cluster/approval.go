@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Approve allows a node that is awaiting approval to converge to this store, although the node has seen writes that the
-// store lacks. Approve does not check for changed images; see [Nodes.CheckImages].
+// Approve lets a node that awaits approval accept assignments again. A node awaits approval if it has seen changes that
+// this store lacks, for example after a restore. Approve does not check for changed images; see [Nodes.CheckImages].
 func (n Nodes) Approve(name string) (changed bool, err error) {
 	node, err := n.find(name)
 	if err != nil || node.Alive() {

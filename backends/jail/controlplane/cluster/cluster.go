@@ -174,6 +174,6 @@ func (c *Cluster) noteTimeouts(input scheduler.Input) {
 	}
 }
 
-// Stage prepares the assignments and the network that nodes get with their next heartbeats. Call publish once all
-// queued writes are durable, and before the next Stage.
+// Stage prepares the assignments and the network that nodes get with their next heartbeats. Call the returned function
+// once all queued writes are durable, and before the next Stage.
 func (c *Cluster) Stage() (publish func()) { return c.monitor.Stage() }

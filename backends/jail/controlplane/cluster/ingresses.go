@@ -18,8 +18,8 @@ type Ingresses struct {
 }
 
 // Check returns an error if a valid document conflicts with the cluster. A missing backend service is not an error
-// here, because a dry run does not create the services. Conflicts with the objects whose IDs are in replacing, such as
-// "ingress/web", are ignored too.
+// here, because a dry run does not create the services. The replacing argument lists the IDs of objects that are about
+// to be replaced, such as "ingress/web". Conflicts with those objects are ignored too.
 func (i Ingresses) Check(document *apijail.Ingress, replacing ...string) error {
 	if err := i.checkNode(document.Metadata.Name, document.Spec.Node); err != nil {
 		return err

@@ -112,8 +112,8 @@ func (j Jails) DryRun(document *apijail.Jail, node string, recreate bool) error 
 	return err
 }
 
-// nextGeneration checks the wanted record, and returns the jail to store, on a node if one is available. It returns nil
-// if the jail is unchanged.
+// nextGeneration checks the requested record of a jail, and returns the jail to store. The result is assigned to a node
+// if one is available. It is nil if the jail is unchanged.
 func (j Jails) nextGeneration(wanted state.JailRecord) (*state.Jail, error) {
 	if err := j.Check(&wanted.Document, wanted.Requested, wanted.Recreate); err != nil {
 		return nil, err
@@ -167,7 +167,7 @@ func (j Jails) checkUpdateFits(next *state.Jail) error {
 	return nil
 }
 
-// Delete starts deleting a standalone jail. If node is set, the jail must be on that node.
+// Delete starts deleting a standalone jail. If a node is named, the jail must be on that node.
 func (j Jails) Delete(name, node string) error {
 	jail := j.state.Jails[name]
 

@@ -183,8 +183,8 @@ func (n Nodes) Label(name string, request clusterapi.LabelRequest) (changed bool
 	return changed, nil
 }
 
-// DeclareLost marks a dead node as lost, which removes its route and its endpoints. If the node returns, it remains
-// fenced until it has stopped the jails that run elsewhere by then.
+// DeclareLost marks a dead node as lost, which removes its route and its endpoints. If the node returns, it gets no
+// traffic until it has stopped the jails that were moved to other nodes.
 func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 	node, err := n.find(name)
 	if err != nil || node.Lost {
@@ -379,7 +379,7 @@ func (n Nodes) Resolvers(workload string, spec *apijail.Spec, tiedTo string) (na
 	return names
 }
 
-// possibleResolvers returns the reachable nodes that may resolve the image of a workload. A resolver receives the
+// possibleResolvers returns the reachable nodes that may resolve the image of a workload. The chosen node receives the
 // workload's registry logins. A spec with logins is therefore limited to the nodes that already run the workload, or
 // else to the nodes on which it may be placed. If a spec has no logins and no node matches its nodeSelector, all
 // reachable nodes are returned, so that the workload can be stored and its status can say why it is pending.

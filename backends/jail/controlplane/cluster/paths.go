@@ -24,7 +24,7 @@ func describePaths(paths []clusterapi.BrokenPath) string {
 	return "cannot reach the jails of " + strings.Join(peers, ", ") + ": " + paths[0].Cause
 }
 
-// pathProblem returns why the jails or Ingresses on the node from cannot reach a replica of a service, or "". A path
+// pathProblem returns why the jails or Ingresses on the given node cannot reach a replica of a service, or "". A path
 // that only loses large packets is ignored.
 func pathProblem(cluster *state.State, from *state.Node, service *state.Service) string {
 	if len(from.Jails)+len(from.Ingresses) == 0 {
@@ -47,7 +47,7 @@ func (n Nodes) CountBrokenPaths() (count int) {
 }
 
 // checkNetworkMode returns an error if the configured network mode, routed or wireguard, would cut a node off from the
-// cluster. stored is nil for a new cluster.
+// cluster. The stored argument is nil for a new cluster.
 func checkNetworkMode(cluster *state.State, stored *state.Meta) error {
 	beginsToEncrypt := cluster.Encrypted && stored != nil && !stored.Encrypted
 

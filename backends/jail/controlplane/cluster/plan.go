@@ -136,8 +136,8 @@ func recordMove(cluster *state.State, old, next *state.Jail) {
 	}
 }
 
-// evict unassigns a jail from its node, which makes the jail pending. It also forgets the jail's volumes, which the
-// node never created, so that they do not tie the jail to that node.
+// evict unassigns a jail from its node, which makes the jail pending. It must only be used if the node has never
+// created the jail's volumes. It deletes the records of those volumes, so that they do not tie the jail to that node.
 func evict(cluster *state.State, jail *state.Jail) {
 	pending := jail.Next()
 	pending.Node = ""

@@ -62,7 +62,7 @@ func checkNoSplitBrain(cluster *state.State, volumes ...string) error {
 }
 
 // CheckPromotion checks whether an operator may make the copy of a volume on a node the primary. It returns that node,
-// and the lowest epoch that the promoted copy may get. node may be empty if the volume has only one copy.
+// and the lowest epoch that the promoted copy may get. The node's name may be omitted if the volume has only one copy.
 func (v Volumes) CheckPromotion(name, node string) (chosen string, epoch uint64, err error) {
 	copies := v.state.Volumes.Copies(name)
 	if node == "" && len(copies) == 1 {

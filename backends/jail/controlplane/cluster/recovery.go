@@ -64,9 +64,9 @@ type BackupSource struct {
 	optional bool                   // the volume was never created, and is only restored if it has backups
 }
 
-// Choose selects a backup for each of the Sources with [backup.Select]. It first removes the sources of volumes that
-// were never created and have no backups. available lists the backups by [BackupSource.From], and ids names the backups
-// that the operator has asked for.
+// Choose selects a backup for each of the plan's Sources with [backup.Select]. It first removes the sources of volumes
+// that were never created and have no backups. The caller passes the available backups, keyed by [BackupSource.From],
+// and the IDs of any backups that the operator has asked for.
 func (p *RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
 	p.Sources = slices.DeleteFunc(p.Sources, func(s BackupSource) bool { return s.optional && len(available[s.From]) == 0 })
 
@@ -335,8 +335,8 @@ func (r Recoveries) checkVersions(jails []*state.Jail) error {
 	return nil
 }
 
-// confineTo makes node, on which volume is recorded, the destination of the recovery. It fails if another destination
-// is already set.
+// confineTo makes the node the destination of the recovery, because the named volume is already recorded there. It
+// fails if another destination is already set.
 func (p *RecoveryPlan) confineTo(node, volume string) error {
 	if p.request.Node != "" && p.request.Node != node {
 		return jailapi.Conflict.Errorf("volume %s belongs on node %s, which is Alive: leave out --node", volume, node)
@@ -425,8 +425,8 @@ func (r Recoveries) sourceOf(volume string, jails []*state.Jail, request Recover
 	return source, nil
 }
 
-// destination returns the node that reads the repository. The node must fit all of the jails, because it receives the
-// Secret of their backups.
+// destination chooses the node on which the volumes are restored. That node receives the Secret of the jails' backups,
+// so it must be a node on which all of the jails can run.
 func (r Recoveries) destination(request RecoveryRequest, jails []*state.Jail) (string, error) {
 	if request.Node != "" && r.state.Nodes[request.Node] == nil {
 		return "", clusterapi.Missing("node", request.Node)

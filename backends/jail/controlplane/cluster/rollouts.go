@@ -35,8 +35,8 @@ func templateID(record *state.ServiceRecord) uint64 {
 // not to a revision.
 func sameTemplate(a, b apijail.Template) bool { return same(a.WithoutBackups(), b.WithoutBackups()) }
 
-// beginUpdate archives the current revision of a service, and stores next as a new revision. why is the text for the
-// event.
+// beginUpdate archives the current revision of a service, and stores the given record as a new revision. The last
+// argument is the reason to show in the event log.
 func beginUpdate(cluster *state.State, service *state.Service, next state.ServiceRecord, why string) {
 	previous := service.Current()
 	switch previous.Rollout.State {
@@ -163,9 +163,9 @@ func (s Services) findChangeable(name string) (*state.Service, error) {
 	}
 }
 
-// Restart begins an update that replaces all replicas. The new replicas use the current values of the Secrets, and
-// image, to which the caller has just resolved reference. Restart fails if the service's image reference has changed
-// meanwhile.
+// Restart begins an update that replaces all replicas of a service. The new replicas use the given image and the
+// current values of the Secrets. The caller also passes the reference from which it has resolved that image. Restart
+// fails if the service's image reference has changed meanwhile.
 func (s Services) Restart(name, reference string, image clusterapi.Image) (changed bool, err error) {
 	service, err := s.findChangeable(name)
 	if err != nil {
@@ -220,8 +220,8 @@ func (s Services) Undo(name string, number int) (changed bool, err error) {
 	return true, nil
 }
 
-// tryAgain stores next, whose template must be the service's current template, without creating a revision. It resumes
-// a halted update, and clears the failure of an update that was rolled back.
+// tryAgain stores a service's record without creating a revision, so the record must have the current template. It
+// resumes a halted update, and clears the failure of an update that was rolled back.
 func (s Services) tryAgain(service *state.Service, next state.ServiceRecord) (changed bool) {
 	resumes := service.Rollout.State == clusterapi.Halted
 	if resumes {

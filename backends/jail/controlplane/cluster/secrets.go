@@ -123,7 +123,7 @@ func (s Secrets) affectedBy(document *apijail.Secret, replacing []string) (affec
 }
 
 // Apply stores a Secret, and begins to update every workload that runs with different values. Applying the same Secret
-// again therefore repeats an update that was rolled back. For replacing, see [jailapi.Replacing].
+// again therefore repeats an update that was rolled back. For the replacing argument, see [jailapi.Replacing].
 func (s Secrets) Apply(document *apijail.Secret, replacing ...string) (change jailapi.SecretChange, err error) {
 	affected, err := s.affectedBy(document, replacing)
 	if err != nil {

@@ -20,8 +20,8 @@ type Services struct {
 	state *state.State
 }
 
-// Check returns an error if a valid document cannot be applied to the cluster. It assumes that the objects whose IDs
-// are in leaving, such as "service/web", are deleted first.
+// Check returns an error if a valid document cannot be applied to the cluster. The leaving argument lists the IDs of
+// objects that will be deleted first, such as "service/web".
 func (s Services) Check(document *apijail.Service, leaving ...string) error {
 	old := s.state.Services[document.Metadata.Name]
 	if old == nil || slices.Contains(leaving, "service/"+old.Name()) {

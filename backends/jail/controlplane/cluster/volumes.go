@@ -58,8 +58,8 @@ func (v Volumes) Get(name string) (jailapi.Volume, error) {
 	return volume, nil
 }
 
-// Locate returns the node to which a request for a volume must be forwarded. node is the node that the request names,
-// or empty. If no node is named, Locate fails unless it is clear which node has the volume.
+// Locate returns the node to which a request for a volume must be forwarded. The request may name a node itself. If it
+// does not, Locate fails unless it is clear which node has the volume.
 func (v Volumes) Locate(name, node string) (string, error) {
 	nodes := v.state.Volumes.Nodes(name)
 

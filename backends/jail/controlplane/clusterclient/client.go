@@ -34,8 +34,8 @@ type Client struct {
 	leader    atomic.Int64 // index of the server that responded last
 }
 
-// New returns a client that waits at most timeout for the response header of each server. [Client.Renew] saves the
-// renewed context in the file at path.
+// New returns a client for the cluster in the given context. The timeout limits the wait for each server's response
+// header. The path names the file in which [Client.Renew] saves the renewed context.
 func New(c Context, path string, timeout time.Duration) *Client {
 	client := &Client{path: path}
 	c.Servers = split(c.Servers)
@@ -102,7 +102,7 @@ func (c *Client) Renew(ctx context.Context, now time.Time) error {
 }
 
 // Do sends a request with a JSON body to each server in turn, until one is available. It starts with the server that
-// answered last. headers alternate between names and values. The caller closes the response body.
+// answered last. The headers alternate between names and values. The caller closes the response body.
 func (c *Client) Do(ctx context.Context, method, path string, body any, headers ...string) (*http.Response, error) {
 	var data []byte
 	if body != nil {
@@ -156,7 +156,7 @@ func (c *Client) Do(ctx context.Context, method, path string, body any, headers 
 }
 
 // Stream sends a request to the leading control plane exactly once, and does not time out. Use it for requests that may
-// take long and must not be repeated. body may be nil. The caller closes the response body.
+// take long and must not be repeated. The body may be nil. The caller closes the response body.
 func (c *Client) Stream(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
 	// Find the leader first, with a harmless request. A standby answers every request with 503, whereas the leader
 	// answers that it has no such endpoint.
@@ -188,8 +188,8 @@ func (c *Client) Stream(ctx context.Context, method, path string, body io.Reader
 	return res, nil
 }
 
-// Call sends a request to the endpoint with the given pattern, for the object called name, and decodes the JSON
-// response into the value that into points to. It gives up after a minute.
+// Call sends a request about the named object to the endpoint with the given pattern. It decodes the JSON response into
+// the last argument, which must be a pointer. It gives up after a minute.
 func (c *Client) Call(ctx context.Context, pattern, name string, body, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

@@ -72,8 +72,8 @@ func Load(path string) (Context, error) {
 	return loaded, nil
 }
 
-// Join redeems a token, and saves the resulting context at path. Repeating it with the same token has no effect. node
-// describes the host of a joining node, and is the zero value for a user.
+// Join redeems a token, and saves the resulting context at path. Repeating it with the same token has no effect. The
+// node argument describes the host of a joining node, and is the zero value for a user.
 func Join(
 	ctx context.Context, path string, servers []string, token, name string, node clusterapi.NodeInfo,
 ) (Context, error) {

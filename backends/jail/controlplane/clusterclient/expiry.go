@@ -10,7 +10,7 @@ import (
 )
 
 // checkExpiry returns an error with instructions if the context's certificate has expired. TLS only reports that as a
-// failed handshake. path is the file in which the context is stored.
+// failed handshake. The path names the file in which the context is stored.
 func (c Context) checkExpiry(path string) error {
 	certificate, _ := x509.ParseCertificate(c.Certificate) // there is no certificate before joining
 	if certificate == nil || time.Until(certificate.NotAfter) > 0 {

@@ -14,9 +14,9 @@ import (
 // leaseInterval is the time between two requests for a lease that another node holds.
 const leaseInterval = 500 * time.Millisecond
 
-// WithLease calls create while this node holds the lease for a backup repository, so that no other node creates the
-// same repository at once. If another node holds the lease, WithLease waits for up to [clusterapi.LeaseDuration]. The
-// client must have the credentials of a node.
+// WithLease calls the given function while this node holds the lease for a backup repository, so that no other node
+// creates the same repository at once. If another node holds the lease, WithLease waits for up to
+// [clusterapi.LeaseDuration]. The client must have the credentials of a node.
 func (c *Client) WithLease(ctx context.Context, repository string, create func(context.Context) error) error {
 	node := c.context.Load().Name
 	request := clusterapi.LeaseRequest{Repository: repository}

@@ -13,8 +13,8 @@ import (
 )
 
 // Stage prepares the assignments and the network that nodes get with their next heartbeats. Nothing is sent until the
-// caller calls publish, which it must do after all queued writes are durable and before the next Stage. publish may run
-// concurrently with other access to the state.
+// returned function is called. Call that function after all queued writes are durable, and before the next Stage. It
+// may run concurrently with other access to the state.
 func (m *Monitor) Stage() (publish func()) {
 	shared := &view{position: m.state.Position(), fenced: m.state.FencedSubnets.Subnets()}
 	if !m.Waiting() {
@@ -146,7 +146,7 @@ func (m *Monitor) assignment(node *state.Node, jail *state.Jail) clusterapi.Assi
 	return assignment
 }
 
-// addPull tells a node to pull the image ref ahead of time, with the registry logins of spec.
+// addPull tells a node to pull an image ahead of time, with the spec's registry logins.
 func (m *Monitor) addPull(all *clusterapi.Assignments, node *state.Node, ref string, spec *apijail.Spec) {
 	all.Images = append(all.Images, ref)
 

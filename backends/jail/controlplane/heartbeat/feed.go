@@ -22,7 +22,8 @@ type version struct {
 	routes  digest
 }
 
-// since returns the delta from base to v. If the digests of the routes match, it skips comparing the routes.
+// since returns the changes from an older version of the network to this version. If the digests of the routes match,
+// it skips comparing the routes.
 func (v version) since(base version) *clusterapi.Network {
 	from := *base.network
 	to := *v.network
@@ -47,7 +48,8 @@ func newSection(network *clusterapi.Network) section {
 	}
 }
 
-// next returns a new feed that serves latest, and keeps f's recent versions as bases for deltas. f may be nil.
+// next returns a new feed that serves the given version of the network. The new feed keeps this feed's recent versions,
+// so that it can compute deltas from them. The receiver may be nil.
 func (f *networkFeed) next(latest version) *networkFeed {
 	var recent []version
 	if f != nil {

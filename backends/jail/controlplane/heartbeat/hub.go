@@ -61,9 +61,9 @@ type view struct {
 	fenced   []netip.Prefix
 }
 
-// pendingApproval returns the answer for a node that has seen a position which this store lacks. If the node follows a
-// later era, this is a former control plane. It then returns an error, because it must not tell the node to fence
-// anyone.
+// pendingApproval returns the answer for a node that has seen writes which this store lacks. The answer lists the
+// subnets that the node must stop routing to. If the node follows a store that was restored later, this control plane
+// has been replaced and must not cut off any nodes. In that case, pendingApproval returns an error instead.
 func (v *view) pendingApproval(node string, seen clusterapi.Position) (*clusterapi.PendingApproval, error) {
 	reason := ApprovalMessage(node, seen, v.position)
 
@@ -162,8 +162,8 @@ func (h *Hub) checkNewAddress(own *mailbox, address netip.AddrPort) error {
 	return nil
 }
 
-// ApprovalMessage returns a message that tells an operator why a node awaits approval, and what to do. seen is the
-// position that the node has seen, and own is the position of this store.
+// ApprovalMessage returns a message that tells an operator why a node awaits approval, and what to do. The caller
+// passes the latest store position that the node has seen, and the position of this store.
 func ApprovalMessage(node string, seen, own clusterapi.Position) string {
 	if state.EraOf(seen) > state.EraOf(own) {
 		return "this is a former control plane, and the node follows the restored one: stop this control plane, " +

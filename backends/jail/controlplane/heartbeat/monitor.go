@@ -24,7 +24,7 @@ type Monitor struct {
 	graceUntil time.Duration
 }
 
-// A member is a node as the Monitor sees it.
+// A member is the Monitor's bookkeeping for one node, such as the mailbox that receives the node's heartbeats.
 type member struct {
 	node     *state.Node
 	mailbox  *mailbox

@@ -63,8 +63,8 @@ type routeTable struct {
 	shared    bool
 }
 
-// routeTo returns the route to a node's subnet, or the zero value if the node is fenced. An unreachable node keeps its
-// route, because its jails may still work.
+// routeTo returns the route to a node's subnet, or the zero value if the node is revoked or declared lost. An
+// unreachable node keeps its route, because its jails may still work.
 func (t *routeTable) routeTo(node *state.Node) clusterapi.NodeRoute {
 	switch {
 	case node.Fenced():
@@ -123,8 +123,8 @@ func newPublisher(encrypted bool) publisher {
 // Network returns the latest version of the routes and endpoints, or nil. It must not be modified.
 func (m *Monitor) Network() *clusterapi.Network { return m.network.current }
 
-// UpdateNetwork makes a new version of the network if routes, endpoints or groups have changed. It does not
-// look at the replicas of settled services.
+// UpdateNetwork makes a new version of the network if routes, endpoints or groups have changed. It skips the replicas
+// of settled services, which have no pending changes.
 func (m *Monitor) UpdateNetwork() { m.network.update(m.state) }
 
 func (p *publisher) update(cluster *state.State) {

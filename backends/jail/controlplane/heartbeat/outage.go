@@ -84,9 +84,9 @@ func (m *Monitor) announceOutage(unreachable, total int) {
 	}
 }
 
-// isGone reports whether the outage detection ignores a node, because it is fenced or has been unreachable for
-// OutageTimeout. An UnreachableSince far in the future has the same effect: it was stored with a wrong clock, and must
-// not suspend moves until then.
+// isGone reports whether the outage detection ignores a node. It ignores a node that is revoked, is declared lost, or
+// has been unreachable for OutageTimeout. It also ignores a node whose UnreachableSince lies far in the future. That
+// time was stored with a wrong clock, and would otherwise suspend rescheduling until then.
 func (m *Monitor) isGone(node *state.Node, clock time.Time) bool {
 	if node.Fenced() {
 		return true

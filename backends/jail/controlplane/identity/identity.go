@@ -92,8 +92,9 @@ func (r *Registry) Authenticate(peer pki.Peer) error {
 	}
 }
 
-// Remove revokes a node, and remembers its key, so that the node is told to stop serving if it ever returns. No other
-// refusal makes a node stop, because a control plane with an old store also refuses nodes that are in production.
+// Remove revokes a node and remembers its key, so that the node is told to stop serving if it ever returns. A node only
+// stops for this explicit answer, and not merely because it is refused. A control plane with an outdated store may
+// refuse nodes that are still in production.
 func (r *Registry) Remove(name string) error {
 	if _, err := r.Revoke(name); err != nil {
 		return err
@@ -128,8 +129,8 @@ func (r *Registry) Revoke(name string) (changed bool, err error) {
 	return true, nil
 }
 
-// CheckJoin validates a join request, and returns the identity that the request is entitled to. It changes nothing.
-// nodeExists says whether the cluster has a node with the requested name.
+// CheckJoin validates a join request, and returns the identity that the request is entitled to. It changes nothing. The
+// nodeExists argument says whether the cluster has a node with the requested name.
 func (r *Registry) CheckJoin(
 	request clusterapi.JoinRequest, nodeExists bool, now time.Time,
 ) (clusterapi.Identity, error) {

@@ -28,8 +28,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Evidence is the input of an election: the copies that nodes have reported, and which nodes have not reported yet and
-// could have a newer copy.
+// Evidence holds the facts from which the primary copy of a volume is chosen. It lists the copies that nodes have
+// reported. It also says which nodes have not reported yet, and could have a newer copy.
 type Evidence struct {
 	state *state.State
 
@@ -93,7 +93,7 @@ func (e election) decide() state.VolumeRecord {
 	return e.record // each half of the table ends with a row that always applies
 }
 
-// home returns the recorded node, or nil.
+// home returns the node that the volume's record names, or nil.
 func (e election) home() *state.Node { return e.state.Nodes[e.record.Node] }
 
 // homeCopy returns the copy on the recorded node, or the zero value if that node reports none.
@@ -122,8 +122,8 @@ func (e election) candidates() []jailapi.NodeCopy {
 	return slices.DeleteFunc(slices.Clone(e.copies), func(c jailapi.NodeCopy) bool { return c.Epoch < highest[c.ID] })
 }
 
-// candidate returns the only candidate and its node. Earlier rows of the table must have ensured that there is exactly
-// one.
+// candidate returns the only copy that may be the newest, and its node. The caller must know from the earlier rules of
+// the decision table that there is exactly one such copy.
 func (e election) candidate() (jailapi.NodeCopy, *state.Node) {
 	only := e.candidates()[0]
 

@@ -79,9 +79,10 @@ func candidateIsAnotherVolume(e election) bool {
 	return e.record.ID != "" && newest.ID != e.record.ID && !isNewStart
 }
 
-// aLostNodeMayHaveTakenOver reports whether a node that is now lost may have had a newer copy than the candidate. The
-// candidate's node may itself have been declared lost before the restore, without learning of it. The sign of that is
-// that its routes differ from those of a node that is ahead of the store.
+// aLostNodeMayHaveTakenOver reports whether a node that is now lost may have had a newer copy than the newest reported
+// one. The node with the reported copy may have been declared lost before the restore, without learning of it. Another
+// node may then have taken over the volume. The function suspects this if the reporting node's routes differ from those
+// of a node that awaits approval.
 func aLostNodeMayHaveTakenOver(e election) bool {
 	_, node := e.candidate()
 

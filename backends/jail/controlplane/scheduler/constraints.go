@@ -27,8 +27,8 @@ func unschedulable(node *state.Node) string {
 	}
 }
 
-// misfit implements [Misfit]. Each element of homes lists the nodes that have one of the jail's volumes, and the target
-// must be in every list.
+// misfit implements [Misfit]. Each element of the homes argument lists the nodes that have one of the jail's volumes,
+// and the target must be in every list.
 func misfit(target host, jail *state.Jail, homes [][]string) string {
 	node := target.node
 
@@ -107,8 +107,7 @@ func hasImage(node *state.Node, jail, older *state.Jail) bool {
 	return canBePulled || inUse || slices.Contains(node.Report.Images, jail.Image.Local)
 }
 
-// anyPortTaken reports whether one of the host ports is in use by an Ingress or a jail, not counting the jail named
-// owner.
+// anyPortTaken reports whether one of the host ports is in use by an Ingress or a jail, not counting the named jail.
 func (h *host) anyPortTaken(ports []apijail.Port, owner string) bool {
 	return slices.ContainsFunc(ports, func(port apijail.Port) bool { return h.portTaken(port, owner) })
 }
@@ -141,8 +140,8 @@ type rejections struct {
 	tooOld []string       // the nodes that would fit if their agent were upgraded
 }
 
-// admit reports whether a node can be chosen, and otherwise records why not. reason is the result of the caller's own
-// checks, or "" if the node passed them. admit adds the check that the node's agent is new enough.
+// admit reports whether a node can be chosen, and otherwise records why not. The caller passes the reason for which its
+// own checks reject the node, or "". In addition, admit checks that the node's agent is new enough.
 func (r *rejections) admit(node *state.Node, reason string) bool {
 	switch {
 	case reason != "":

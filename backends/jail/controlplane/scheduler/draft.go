@@ -43,8 +43,8 @@ func (d *draft) host(node *state.Node) host {
 	return newHost(node)
 }
 
-// editHost applies edit to the planned state of the named node, and updates the ranking. It does nothing if there is no
-// such node, as for the empty node name of a pending jail.
+// editHost applies a change to the planned state of the named node, and updates the ranking. It does nothing if there
+// is no such node, as for the empty node name of a pending jail.
 func (d *draft) editHost(name string, edit func(*host)) {
 	node := d.cluster.Nodes[name]
 	if node == nil {
@@ -66,8 +66,8 @@ func (d *draft) editHost(name string, edit func(*host)) {
 	d.ranking.Move(node, freeBefore, changed.free)
 }
 
-// save adds a step that stores next as the new generation of a jail, and accounts for its resources and volumes.
-// previous is nil for a new jail.
+// save adds a step that stores a new generation of a jail, and accounts for its resources and volumes. For a new jail,
+// the previous generation is nil.
 func (d *draft) save(action Action, previous, next *state.Jail) {
 	d.add(Step{
 		Action: action,
@@ -129,8 +129,8 @@ func (d *draft) homes(jail *state.Jail) (homes [][]string) {
 	return homes
 }
 
-// pick returns the best node for a jail, or "" and the reasons why no node fits. siblings holds the number of replicas
-// of the same service on each node. pick prefers the node with the fewest siblings, and among those the node with the
+// pick returns the best node for a jail, or "" and the reasons why no node fits. The siblings map holds the number of
+// replicas of the same service on each node. The best node has the fewest such replicas. Ties go to the node with the
 // most free capacity.
 func (d *draft) pick(jail *state.Jail, siblings map[string]int) (best string, rejected rejections) {
 	return d.pickAmong(d.homes(jail), jail, siblings)
@@ -169,9 +169,9 @@ func (d *draft) pickAmong(
 	return best, rejected
 }
 
-// costOf rates a node for a jail; lower is better. The cost grows with the number of siblings on the node. A node that
-// recently failed to start another workload loses a tie. A node that recently failed to start this workload ranks
-// behind all other nodes.
+// costOf rates a node for a jail; lower is better. The cost grows with the number of replicas of the same service on
+// the node. A node that recently failed to start another workload loses a tie. A node that recently failed to start
+// this workload ranks behind all other nodes.
 func costOf(node *state.Node, jail *state.Jail, siblings int) int {
 	cost := 2 * siblings
 

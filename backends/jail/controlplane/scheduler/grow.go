@@ -6,8 +6,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// grow creates a missing replica. While the current template is not proven yet, the replica gets the last good template
-// if possible, and the update replaces the replica later.
+// grow creates a missing replica. If the current template is not yet known to work, the replica gets the last good
+// template where possible. The rolling update then replaces the replica later.
 func (d *serviceDraft) grow(index int) {
 	good := d.cluster.GoodReplica(&d.service, index)
 	if good != nil && d.mayStartGood(good) {

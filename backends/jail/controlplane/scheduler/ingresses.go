@@ -78,8 +78,8 @@ func (d *draft) placeIngress(ingress *state.Ingress) {
 	d.editHost(best.node.Name, func(h *host) { h.ingressCount++ })
 }
 
-// suitsBetter reports whether candidate is a better node for an Ingress than best. If a certificate has to be ordered,
-// a node with a DNS provider wins, because such a node can get the certificate before DNS points at it.
+// suitsBetter reports whether a candidate suits an Ingress better than the best node so far. If a certificate has to be
+// ordered, a node with a DNS provider wins, because such a node can get the certificate before DNS points at it.
 func suitsBetter(candidate, best host, spec *apijail.IngressSpec) bool {
 	hasProvider := candidate.node.Report.Ingress.ACME
 	if spec.TLS.Email != "" && hasProvider != best.node.Report.Ingress.ACME {

@@ -142,9 +142,9 @@ func (d *draft) unapprovedNodeOf(jail *state.Jail) (name string) {
 	return name
 }
 
-// mayAdopt reports whether a workload may be assigned to an unapproved node because the node reports that it already
-// runs the workload. Only a node that was marked by the restore is trusted. Otherwise any node could claim to have seen
-// another store, and would receive the secrets of whatever it claims to run.
+// mayAdopt reports whether a node that awaits approval may be assigned a workload which it claims to run already. This
+// is only allowed for a node that was marked when the store was restored. Otherwise a compromised node could pretend to
+// await approval, claim to run any workload, and receive that workload's Secrets.
 func mayAdopt(node *state.Node, needs state.Requirement) bool {
 	return node.Restored && !node.Cordoned && node.Understands(needs)
 }

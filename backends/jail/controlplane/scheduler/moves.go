@@ -12,7 +12,7 @@ import (
 )
 
 // NextPhase returns the phase that a move should enter, or the current phase if the move has to wait. If the move has
-// to be aborted, failure says why.
+// to be aborted, the second result says why.
 func NextPhase(input Input, move *state.Move) (phase clusterapi.MovePhase, failure string) {
 	cluster := input.State
 	source := cluster.Nodes[move.From]
@@ -209,7 +209,7 @@ func Unready(cluster *state.State, move *state.Move) *state.Jail {
 }
 
 // keepsCopy reports whether the source may still have its old copy of one of the volumes. It returns false once an
-// operator has deleted all of these copies. source is nil if the node was removed.
+// operator has deleted all of these copies. The source is nil if that node was removed.
 func keepsCopy(source *state.Node, move *state.Move) bool {
 	if source == nil {
 		return false
@@ -307,8 +307,8 @@ func immovableJail(cluster *state.State, jail *state.Jail) string {
 	}
 }
 
-// PickTarget returns the best node for volumes and jails that must move together, or the reason why none fits. If
-// requested is set, only that node is considered.
+// PickTarget returns the best node for volumes and jails that must move together, or the reason why none fits. If the
+// operator has requested a node, only that node is considered.
 func PickTarget(
 	cluster *state.State, source *state.Node, volumes []string, jails []*state.Jail, requested string,
 ) (best, reason string) {

@@ -20,7 +20,7 @@ func (d *serviceDraft) fail(format string, args ...any) {
 }
 
 // checkNewReplicas fails the update if a new replica has crashed, or if the deadline has passed without progress. If no
-// update is running, it checks whether the last update has to be rolled back after all.
+// update is running, it checks whether the last completed update has failed since, and has to be rolled back.
 func (d *serviceDraft) checkNewReplicas() {
 	if !d.updating() {
 		d.failure = d.lateFailure()
@@ -41,8 +41,9 @@ func (d *serviceDraft) checkNewReplicas() {
 	}
 }
 
-// lateFailure returns why a completed update has to be rolled back during its soak period, or "". All declared replicas
-// must be failing. If one replica still works, or if a dependency is down, the new version may not be the cause.
+// lateFailure returns why a completed update has to be rolled back, or "". This applies during the soak period, in
+// which the new version is still watched. All declared replicas must be failing. If one replica still works, or if a
+// dependency is down, the new version may not be the cause.
 func (d *serviceDraft) lateFailure() (failure string) {
 	if d.input.Now >= d.service.SoakEnd || d.input.Frozen || d.cluster.LacksData(&d.service) {
 		return ""
@@ -60,8 +61,8 @@ func (d *serviceDraft) lateFailure() (failure string) {
 	return failure
 }
 
-// lastProgress returns the time at which the update last made progress. The moment at which a replica became proven is
-// progress too, because an interruption may have delayed that moment until after the deadline.
+// lastProgress returns the time at which the update last made progress. It also counts the moment at which a replica
+// had been ready for long enough to be trusted. An interruption may have delayed that moment until after the deadline.
 func (d *serviceDraft) lastProgress() time.Duration {
 	last := d.service.Progress
 
@@ -143,8 +144,8 @@ func (d *serviceDraft) proven(replica *state.Jail) bool {
 	return d.cluster.Available(&d.service, replica)
 }
 
-// anyProving reports whether a new replica is ready, and only has to stay ready to become proven. The update does not
-// time out meanwhile, even if the replica started late because it had to wait for capacity.
+// anyProving reports whether a new replica is ready, but has not yet been ready for minReadySeconds. The update does
+// not time out meanwhile, even if the replica started late because it had to wait for capacity.
 func (d *serviceDraft) anyProving() bool {
 	// Ignore replicas that became ready after the deadline. Otherwise flapping replicas could take turns, and extend
 	// the update forever.
@@ -165,7 +166,8 @@ func (d *serviceDraft) anyProving() bool {
 	return false
 }
 
-// allProven reports whether all declared replicas have the current template and are proven.
+// allProven reports whether all declared replicas have the current template, and have been ready for long enough to be
+// trusted.
 func (d *serviceDraft) allProven() bool {
 	for index := range d.service.Indexes(false) {
 		replica := d.service.Replicas[index]
@@ -178,9 +180,9 @@ func (d *serviceDraft) allProven() bool {
 }
 
 // conclude adds the step that fails or completes the update, once the result is known. A halted update also completes
-// if all replicas have the current template and become proven after all, for example because the database of a new
-// service came up late. An update of a service with zero replicas has tested nothing, so it remains open until the
-// service is scaled up.
+// if all replicas have the current template and turn out to work, for example because the database of a new service
+// came up late. An update of a service with zero replicas has tested nothing, so it remains open until the service is
+// scaled up.
 func (d *serviceDraft) conclude() {
 	hasReplicas := d.service.Document.Spec.Replicas > 0
 

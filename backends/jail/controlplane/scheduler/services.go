@@ -106,7 +106,7 @@ func (d *serviceDraft) checkDependencies() {
 	}
 }
 
-// setReplica records what the replica at an index will be after the plan. next is nil if the replica will be deleted.
+// setReplica records what the replica at an index will be after the plan. Pass nil if the replica will be deleted.
 func (d *serviceDraft) setReplica(index int, next *state.Jail) {
 	if previous := d.service.Replicas[index]; previous != nil {
 		d.siblings[previous.Node]--
@@ -133,7 +133,7 @@ func (d *serviceDraft) wanted() iter.Seq[int] { return d.service.Indexes(d.surgi
 
 // needsExtra reports whether the service needs an extra replica. It does while there are outdated replicas that may run
 // at the same time as their successors. An extra replica that may be serving is also kept until all declared replicas
-// are proven.
+// are known to work.
 func (d *serviceDraft) needsExtra() bool {
 	// Even if the extra replica is on an unreachable node, it may be the only replica that works.
 	extraCovers := d.extra() != nil && d.canCover(d.extra())
@@ -174,7 +174,8 @@ func (d *serviceDraft) canCover(surplus *state.Jail) bool {
 	return true
 }
 
-// fitsInPlaceOf reports whether the pending replica would fit on the node of other, once other is stopped.
+// fitsInPlaceOf reports whether a pending replica would fit on another replica's node, once that other replica is
+// stopped.
 func (d *serviceDraft) fitsInPlaceOf(pending, other *state.Jail) bool {
 	node := d.cluster.Nodes[other.Node]
 	if node == nil || unschedulable(node) != "" || !node.Understands(pending.Needs) {
@@ -347,8 +348,8 @@ func (d *serviceDraft) mustStopFirst(old *state.Jail) bool {
 	return old.Template != d.service.Template && !d.service.MayOverlap(&old.Document.Spec)
 }
 
-// withdraw takes a replica out of rotation, and reports whether the replica can be stopped now. See [Input] for how
-// long that takes.
+// withdraw stops new traffic to a replica, and reports whether the replica can be stopped now. See [Input] for how long
+// that takes.
 func (d *serviceDraft) withdraw(replica *state.Jail) (canStop bool) {
 	d.add(Step{Action: Withdraw, Name: replica.Name()})
 
@@ -367,7 +368,7 @@ func (d *serviceDraft) withdraw(replica *state.Jail) (canStop bool) {
 	return waited >= d.input.MinWithdrawal && d.cluster.Propagated(&d.service)
 }
 
-// restoreExcept puts all wanted replicas back into rotation, apart from except, which may be nil.
+// restoreExcept lets all needed replicas receive traffic again, apart from the given replica, which may be nil.
 func (d *serviceDraft) restoreExcept(except *state.Jail) {
 	for index := range d.wanted() {
 		if replica := d.service.Replicas[index]; replica != except {

@@ -139,9 +139,9 @@ func (d *serviceDraft) toRetire() *state.Jail {
 	})
 }
 
-// toWithdrawEarly returns the replica to retire next if the extra replica is about to become proven, and otherwise nil.
-// Withdrawing the old replica early lets it finish its requests during the rest of the wait. The old replica keeps
-// running, and the proxies fall back on it if no other replica answers.
+// toWithdrawEarly returns the old replica that should stop getting new traffic already, or nil. There is such a replica
+// when the extra replica has almost been ready for long enough to replace it. The old replica can then finish its
+// requests during the rest of that wait. It keeps running, and the proxies fall back on it if no other replica answers.
 func (d *serviceDraft) toWithdrawEarly() *state.Jail {
 	spec := &d.service.Document.Spec
 	extra := d.extra()
@@ -167,8 +167,8 @@ func (d *serviceDraft) toWithdrawEarly() *state.Jail {
 }
 
 // unreliability rates how likely a replica is to fail. The result is 0 for a replica that is known to work, and highest
-// for a replica that is not ready. An unproven replica comes just below that. A ready replica from an abandoned update
-// gets that update's revision number, because a later revision has been tested less.
+// for a replica that is not ready. A replica that has not been ready for long enough comes just below that. A ready
+// replica from an abandoned update gets that update's revision number, because a later revision has been tested less.
 func (d *serviceDraft) unreliability(replica *state.Jail) int {
 	switch {
 	case !d.cluster.Ready(replica):
@@ -244,8 +244,8 @@ func (d *serviceDraft) successor(update progress) *state.Jail {
 	return nil
 }
 
-// pulled reports whether a node has pulled the image of the update. If the pull has failed, failure says why. Both
-// results are zero while the pull is still running.
+// pulled reports whether a node has pulled the image of the update. If the pull has failed, the second result says why.
+// Both results are zero while the pull is still running.
 func (d *serviceDraft) pulled(node *state.Node, old *state.Jail) (done bool, failure string) {
 	if !d.service.MustPull(old) {
 		return true, ""
@@ -291,8 +291,8 @@ func (d *serviceDraft) successorElsewhere(old, next *state.Jail, failure string)
 	return next
 }
 
-// lessCrowded returns a node with fewer replicas of the service than the node of old, or "". The update starts the
-// successor there, to spread the service more evenly.
+// lessCrowded returns a node that has fewer replicas of the service than the old replica's node, or "". The update
+// starts the successor there, to spread the service more evenly.
 func (d *serviceDraft) lessCrowded(old, next *state.Jail) string {
 	if !old.Movable() || d.siblings[old.Node] < 2 {
 		return ""

@@ -7,9 +7,9 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// WithRepositories returns values, the Secret values that a jail runs with, plus the current values of the Secrets that
-// the spec's backups use. Backup Secrets are not part of a revision, so changing one restarts nothing, and undoing an
-// update does not bring back an old repository.
+// WithRepositories returns a jail's Secret values, extended by the current values of the Secrets that its backups use.
+// Backup Secrets are not part of a revision, so changing one restarts nothing, and undoing an update does not bring
+// back an old repository.
 func (s Secrets) WithRepositories(spec *apijail.Spec, values apijail.SecretValues) apijail.SecretValues {
 	for _, volume := range spec.Volumes {
 		if !volume.Backup.IsSet() {

@@ -39,8 +39,8 @@ func (r Requirements) ofIngress(spec apijail.IngressSpec) Requirement {
 	return Requirement{Version: version, Field: field}
 }
 
-// Unmet returns a message saying that the agents on some nodes are too old for the document. nodes is the text that
-// names those nodes in the message.
+// Unmet returns a message saying that the agents on some nodes are too old for the document. The argument names those
+// nodes, and is inserted into the message.
 func (r Requirement) Unmet(nodes string) string {
 	return fmt.Sprintf("the agent on %s is too old for the field %s: upgrade Keel there", nodes, r.Field)
 }

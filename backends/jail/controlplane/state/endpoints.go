@@ -11,7 +11,7 @@ import (
 )
 
 // Endpoints returns the description of a service that is sent to the nodes: its virtual IP, its ports and the addresses
-// of its replicas. If no replica is ready, the standby replicas take their place.
+// of its replicas. If no replica is ready, it uses the replicas that were ready once and are not known to have failed.
 func (s *State) Endpoints(service *Service) clusterapi.Endpoints {
 	endpoints := clusterapi.Endpoints{
 		VIP:      netip.AddrPortFrom(service.VIP, uint16(service.Document.Spec.MainPort())),
@@ -204,9 +204,9 @@ func (s *State) MayServe(replica *Jail) bool {
 	return s.Ready(replica) || serves(s.Nodes[replica.Node]) || slices.ContainsFunc(s.Copies(replica), serves)
 }
 
-// mayServe reports whether proxies should still try the named jail. It is false if the node is fenced, or if the node
-// reports that the jail does not work. The last report of an unreachable node is ignored, because its jails may have
-// recovered since.
+// mayServe reports whether proxies should still try the named jail. It is false if the node is revoked or declared
+// lost, or if the node reports that the jail does not work. The last report of an unreachable node is ignored, because
+// its jails may have recovered since.
 func (n *Node) mayServe(name string) bool {
 	switch {
 	case n.Fenced():

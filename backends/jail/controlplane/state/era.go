@@ -22,8 +22,8 @@ func BeginEra(stored map[string][]byte, era int64) error {
 	return nil
 }
 
-// NameTerm returns the name of a new term: unique, followed by "@ERA" if the store has ever been restored. Nodes report
-// the term in their position, so [EraOf] can tell which era a node follows.
+// NameTerm returns the name of a new term of leadership. The name is the given unique string, followed by "@ERA" if the
+// store has ever been restored. Nodes report the term in their position, so [EraOf] can tell which era a node follows.
 func NameTerm(records *Records, unique string) string {
 	if records.Meta == nil || records.Meta.Era == 0 {
 		return unique

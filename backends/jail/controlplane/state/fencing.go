@@ -23,8 +23,8 @@ type FencedSubnets struct {
 	record FencedRecord
 }
 
-// Add records the subnet of a node, if any node awaits approval or still might after a restore. Call it before the node
-// is revoked, removed or declared lost.
+// Add records the subnet of a node that is about to be revoked, removed or declared lost. It does nothing unless some
+// node awaits approval, or may yet turn out to need approval after a restore.
 func (s *FencedSubnets) Add(node *Node) {
 	for _, other := range s.state.Nodes {
 		mayBeHeld := other.Restored || other.Status == clusterapi.AwaitingApproval

@@ -96,7 +96,8 @@ func (g *Groups) index(node string, record AccessRecord) {
 	}
 }
 
-// toggle adds an address to the group for access, or removes the address if it is already there.
+// toggle adds an address to the group of jails with the given application and networks. If the address is already in
+// that group, toggle removes it.
 func (g *Groups) toggle(address netip.Addr, access apijail.Access) {
 	key := clusterapi.GroupKey(access)
 

@@ -123,7 +123,7 @@ func (s *State) ForgetJail(jail *Jail) {
 	s.unindexJail(jail)
 }
 
-// Withdraw takes a replica out of rotation, if that has not happened yet. It always requests another scheduling pass,
+// Withdraw stops new traffic to a replica, if that has not happened yet. It always requests another scheduling pass,
 // because the next step depends on how much time has passed.
 func (s *State) Withdraw(replica *Jail, now time.Duration) {
 	if replica.Withdrawn == 0 {

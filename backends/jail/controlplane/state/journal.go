@@ -16,9 +16,9 @@ type History []clusterapi.Position
 
 const maxHistory = 1000
 
-// Includes reports whether the store has ever been at position. current is the store's position now. The result is
-// false if the store was restored from a backup that predates position, or if position comes from another control plane
-// that has taken over.
+// Includes reports whether the store has ever been at a given position. The first argument is the store's current
+// position, and the second is the position to look for. The result is false if the store was restored from an older
+// backup, or if the position comes from another control plane that has taken over.
 func (h History) Includes(current, position clusterapi.Position) bool {
 	if position == (clusterapi.Position{}) {
 		return true

@@ -70,7 +70,8 @@ func (r Ranges) CheckNetwork(host clusterapi.NodeInfo) error {
 // traffic. Loopback addresses are exempt, because simulated nodes may share one.
 func SameHost(a, b netip.AddrPort) bool { return a.Addr() == b.Addr() && !a.Addr().IsLoopback() }
 
-// AddressTaken returns the error for a node that claims an address which belongs to the node named holder.
+// AddressTaken returns the error for a node that claims the address of another node. The holder argument names that
+// other node.
 func AddressTaken(address netip.AddrPort, holder string) error {
 	return jailapi.Conflict.Errorf("the address %s belongs to node %s: correct advertise-addr, or wait until that node is Dead",
 		address.Addr(), holder)

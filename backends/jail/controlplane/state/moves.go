@@ -154,7 +154,7 @@ func (s *State) AddMove(record MoveRecord) *Move {
 	return move
 }
 
-// AdvanceMove stores the next phase of a move. failure is only recorded if the move has no earlier failure.
+// AdvanceMove stores the next phase of a move. The given failure is only recorded if the move has no earlier failure.
 func (s *State) AdvanceMove(move *Move, phase clusterapi.MovePhase, failure string) {
 	move.Phase = phase
 	move.Since = s.Now

@@ -38,7 +38,8 @@ func (r Ranges) CheckNodeAddress(address netip.AddrPort) error {
 	return nil
 }
 
-// FreeSubnet returns an unused subnet for a new node. If wanted is valid, it returns that subnet or an error.
+// FreeSubnet returns an unused subnet for a new node. If the caller asks for a particular subnet, it returns that
+// subnet or an error.
 func (s *State) FreeSubnet(node string, wanted netip.Prefix) (netip.Prefix, error) {
 	if holder := s.subnets[wanted]; holder != nil {
 		return netip.Prefix{}, jailapi.Conflict.Errorf("the subnet %s belongs to node %s: %s", wanted, holder.Name, newKeyRemedy)
@@ -83,8 +84,9 @@ func (s *State) FreeVIP(service string) (netip.Addr, error) {
 	return vip, nil
 }
 
-// probe finds a free block of addresses in pool, and returns the block's first address. Blocks have the prefix length
-// bits. The search starts at the block to which name hashes, and wraps around.
+// probe finds a free block of addresses in a pool, and returns the block's first address. The bits argument is the
+// prefix length of a block. A hash of the name selects the first block to try, and the search wraps around at the end
+// of the pool.
 func probe(pool netip.Prefix, bits int, name string, free func(netip.Addr) bool) (netip.Addr, bool) {
 	hash := fnv.New32a()
 	_, _ = hash.Write([]byte(name)) // a hash never fails

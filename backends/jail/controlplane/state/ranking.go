@@ -51,7 +51,7 @@ func (r Ranking) All(yield func(*Node) bool) {
 // Clone returns an independent ranking of the same nodes, in constant time.
 func (r Ranking) Clone() Ranking { return Ranking{tree: r.tree.Clone()} }
 
-// Move ranks a node as if its free resources had changed from before to after. Only call it on a clone.
+// Move changes a node's rank, given its old and its new free resources. Only call it on a clone.
 func (r Ranking) Move(node *Node, before, after clusterapi.Resources) {
 	r.replace(rankOf(node, before), rankOf(node, after))
 }

@@ -119,8 +119,8 @@ type NodeRecord struct {
 	Restored bool `json:"restored,omitzero"`
 }
 
-// A ServingRecord lists the replicas that have been ready on a node, and may still run there. A new leader learns from
-// it the addresses of the replicas on an unreachable node.
+// A ServingRecord lists the replicas that have been ready on a node, and may still run there. If the node is
+// unreachable, a new leader reads the addresses of those replicas from this record.
 type ServingRecord struct {
 	Replicas map[string]netip.Addr `json:"replicas"` // the address of each replica, by name
 }

@@ -13,8 +13,8 @@ func (n *Node) Fenced() bool { return n.Revoked || n.Lost }
 // RelocationKey holds a [Relocation] while that relocation is being carried out.
 const RelocationKey = "relocation"
 
-// A Relocation makes the copies of some volumes on Node the primaries, for example after a recovery. It is stored
-// before the changes that it describes, so that a new leader can finish an interrupted relocation.
+// A Relocation makes the copies of some volumes on one node the primary copies, for example after a recovery. It is
+// stored before the changes that it describes, so that a new leader can finish an interrupted relocation.
 type Relocation struct {
 	Node    string   `json:"node"`
 	Volumes []string `json:"volumes,omitempty"` // volumes of which Node has a copy
@@ -29,8 +29,8 @@ type Relocation struct {
 }
 
 // Relocate records a new node for some volumes, and removes the jails that use them from other nodes. A crash may store
-// only the first few of these writes. The first write is therefore the Relocation itself, from which the next term
-// completes the rest.
+// only the first few of these writes. The Relocation itself is therefore written first, so that the next leader can
+// complete it.
 func (s *State) Relocate(relocation Relocation) {
 	s.journal.Put(RelocationKey, relocation)
 

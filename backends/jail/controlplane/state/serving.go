@@ -64,8 +64,8 @@ func (s *State) loadServing(records map[string]ServingRecord) {
 	}
 }
 
-// leaveCopy is called when a jail is assigned to destination, which is empty if the jail becomes pending. If the jail
-// is a replica that was serving on another node, leaveCopy remembers that node in [State.Copies].
+// leaveCopy remembers in [State.Copies] that a replica may still be serving on the node that it is leaving. Call it
+// when a jail is assigned to a node. The destination is empty if the jail becomes pending.
 func (s *State) leaveCopy(old *Jail, destination string) {
 	if old.Node == destination {
 		return

@@ -68,8 +68,8 @@ type NodeSummary struct {
 	OldestNetwork uint64
 }
 
-// New builds a State from the stored records, and finishes an interrupted [Relocation]. key decrypts the Secrets, and
-// may be nil. If the records are inconsistent, the error wraps [store.ErrCorrupt].
+// New builds a State from the stored records, and finishes an interrupted [Relocation]. The key decrypts the Secrets,
+// and may be nil. If the records are inconsistent, the error wraps [store.ErrCorrupt].
 func New(
 	journal *Journal,
 	ranges Ranges,

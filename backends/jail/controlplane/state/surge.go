@@ -10,7 +10,7 @@ import (
 // SurgeIndex returns the index at which an update starts an extra replica. A service with N replicas uses the indexes
 // from 0 to N, except for this one.
 //
-// Once the extra replica has proved itself, it becomes a regular replica, and the index of an old replica becomes the
+// Once the extra replica is known to work, it becomes a regular replica, and the index of an old replica becomes the
 // SurgeIndex. No new replica therefore has to start twice. For example, a service with one replica alternates between
 // web-0 and web-1.
 func (s *Service) SurgeIndex() int {
@@ -46,7 +46,7 @@ func (s *Service) Indexes(withExtra bool) iter.Seq[int] {
 	}
 }
 
-// MayOverlap reports whether a replica with the spec old may run at the same time as its successor, which has the
+// MayOverlap reports whether a replica with the given old spec may run at the same time as its successor, which has the
 // current template. If both write to a volume, only the operator can know whether that is safe, so the service must
 // then set updateOrder to StartFirst.
 func (s *Service) MayOverlap(old *apijail.Spec) bool {
@@ -62,7 +62,7 @@ func (s *Service) MayOverlap(old *apijail.Spec) bool {
 	}
 }
 
-// Surges reports whether an update starts an extra replica before it replaces a replica with the spec old.
+// Surges reports whether an update starts an extra replica before it replaces a replica with the given old spec.
 func (s *Service) Surges(old *apijail.Spec) bool {
 	return s.MayOverlap(old) && !hasOwnData(&s.Document.Spec.Template)
 }

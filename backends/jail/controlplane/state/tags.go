@@ -46,7 +46,7 @@ func (t Tags) Lookup(application, ref string) (image clusterapi.ResolvedImage, e
 	return image, false
 }
 
-// Move pins an image tag to a digest, for one application. It does nothing if application is empty.
+// Move pins an image tag to a digest, for one application. It does nothing if no application is named.
 func (t Tags) Move(application, ref string, image clusterapi.ResolvedImage) {
 	if old, _ := t.Lookup(application, ref); application == "" || old.Image == image.Image {
 		return

@@ -140,8 +140,8 @@ func (v Volumes) Nodes(volume string) (nodes []string) {
 	return nodes
 }
 
-// replaceReported updates the index of copies when a node's list of volumes changes from before to after. It reports
-// whether the node has gained a copy of a recorded volume.
+// replaceReported updates the index of copies, given a node's old and new lists of volumes. It reports whether the node
+// has gained a copy of a recorded volume.
 func (v Volumes) replaceReported(node string, before, after []jailapi.Volume) (hasGained bool) {
 	had := make(map[string]bool, len(before))
 

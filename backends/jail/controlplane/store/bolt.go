@@ -51,7 +51,8 @@ func guard(f func() error) (err error) {
 	return f()
 }
 
-// view calls f in a read-only transaction, unless the store is empty. Unlike update, it never modifies the file.
+// view calls f in a read-only transaction, unless the store is empty. Unlike the update method, it never modifies the
+// file.
 func (s boltStore) view(f func(*bbolt.Bucket) error) error {
 	return guard(func() error {
 		return s.View(func(tx *bbolt.Tx) error {

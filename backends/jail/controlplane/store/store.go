@@ -39,8 +39,7 @@ type Commit func(ctx context.Context, writes []Write) error
 var ErrCorrupt = errors.New(
 	"the store is corrupt: restore a backup into an empty store with keel cluster restore or import")
 
-// seal returns value with a checksum of the key and the value in front, because bbolt has no checksums for its data
-// pages.
+// seal prefixes a value with a checksum of the key and the value, because bbolt has no checksums for its data pages.
 func seal(key string, value []byte) []byte {
 	sum := crc32.Update(crc32.ChecksumIEEE([]byte(key)), crc32.IEEETable, value)
 	return append(binary.BigEndian.AppendUint32(nil, sum), value...)

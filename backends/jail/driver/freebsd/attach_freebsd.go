@@ -4,7 +4,7 @@ import (
 	"syscall"
 )
 
-// attach moves this process into the jail with jail_attach(2), and then switches to the user and groups of p.
+// attach moves this process into the jail with jail_attach(2), and then switches to the command's user and groups.
 func attach(p processSpec) error {
 	if _, _, errno := syscall.Syscall(syscall.SYS_JAIL_ATTACH, uintptr(p.JailID), 0, 0); errno != 0 {
 		return errno

@@ -141,8 +141,9 @@ func nextHops(c driver.Cluster) map[netip.Prefix][]string {
 	return hops
 }
 
-// routeCommands returns the route(8) commands that turn the existing routes into those that c needs. It returns an
-// error if a route that is not Keel's is in the way. The returned commands are safe to run even then.
+// routeCommands returns the route(8) commands that turn the existing routes into those that the cluster needs. It
+// returns an error if a needed route conflicts with a route that Keel did not add. The returned commands are safe to
+// run even then.
 func routeCommands(c driver.Cluster, routes []route) (commands [][]string, err error) {
 	wanted := nextHops(c)
 	missing := maps.Clone(wanted)

@@ -116,9 +116,9 @@ func (d datasets) clone(ctx context.Context, snapshot, target string, quota int6
 	return errors.Join(err, d.releaseOrigin(ctx, snapshot))
 }
 
-// releaseOrigin marks a snapshot for deferred destruction, so that ZFS destroys it once it has no clone. It also gives
-// the snapshot a unique name, because a hold or a replica may keep the snapshot for longer, and the next clone needs
-// the old name.
+// releaseOrigin marks a snapshot for deferred destruction, so that ZFS destroys it once it has no clone. It also
+// renames the snapshot, because the next clone needs the old name. A ZFS hold or a replica could otherwise keep that
+// name in use.
 func (d datasets) releaseOrigin(ctx context.Context, snapshot string) error {
 	if err := pool(d).change(ctx, "destroy", "-d", snapshot); err != nil {
 		return err
@@ -277,7 +277,7 @@ func (d datasets) Mount(ctx context.Context, name string) error {
 	return nil
 }
 
-// mountDataset mounts the dataset whose mount point, as Datasets.Path returns it, is path.
+// mountDataset mounts the dataset that has the given mount point, which must be a result of Datasets.Path.
 func (s *system) mountDataset(ctx context.Context, path string) error {
 	return pool{s}.mount(ctx, strings.TrimPrefix(path, "/"))
 }

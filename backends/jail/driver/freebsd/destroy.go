@@ -161,9 +161,9 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 	return nil
 }
 
-// release tries to free a busy root. If the agent crashed just after removing a jail, the jail's runtime mounts are
-// still there, and release unmounts them. It changes nothing if an active jail uses the root, and returns ErrHeld if a
-// dying jail does.
+// release tries to free a jail's root file system that is busy. It unmounts /dev and the other runtime mounts, which
+// remain if the agent crashed just after removing the jail. It changes nothing if an active jail uses the root. It
+// returns ErrHeld if a removed jail that still exists in the kernel uses the root.
 func (d datasets) release(ctx context.Context, root string) (hasJail bool, err error) {
 	out, err := d.query(ctx, jlsCommand("-d")...)
 	if err != nil {

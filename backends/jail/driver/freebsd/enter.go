@@ -33,7 +33,8 @@ type processSpec struct {
 	StopSignal string   `json:"stopSignal"`
 }
 
-// prepare writes the processSpec for a command to file, and returns the command line that runs it in the jail.
+// prepare writes the processSpec for a command to the given file. It returns the command line that runs the command in
+// the jail.
 func (j jails) prepare(ctx context.Context, file string, in jailInfo, c driver.Command) ([]string, error) {
 	u, err := rootfs.LookupUser(path.Join(j.Root, in.root), c.User)
 	if err != nil {
@@ -67,8 +68,8 @@ func readProcessSpec(file string) (p processSpec, err error) {
 	return p, err
 }
 
-// Enter reads the description of a command from file, moves the current process into the command's jail, and executes
-// the command in place of this program. It returns only on failure.
+// Enter reads the description of a command from the given file. It then moves the current process into the command's
+// jail, and executes the command in place of this program. It returns only on failure.
 func Enter(ctx context.Context, file string) error { return enter(ctx, file, attach) }
 
 func enter(ctx context.Context, file string, attach func(processSpec) error) error {

@@ -53,7 +53,8 @@ func writeFile(ctx context.Context, file, content string) error {
 // text, and removes it after unmounting.
 const placeholder = "Keel mounts a file here.\n"
 
-// storeFile creates the file f at the host path source. It looks up f.Owner among the accounts in root.
+// storeFile writes one of a jail's files to the given path on the host. It looks up the file's owner among the accounts
+// in the jail's root.
 func (m mounts) storeFile(ctx context.Context, source, root string, f driver.File) error {
 	if f.Source != "" {
 		return linkFile(f.Source, source)
@@ -73,7 +74,7 @@ func (m mounts) storeFile(ctx context.Context, source, root string, f driver.Fil
 	return err
 }
 
-// linkFile makes link a hard link to an existing file. The driver mounts the link instead of the original, because
+// linkFile creates a hard link to an existing file. The driver mounts the link instead of the original, because
 // isRuntimeMount recognizes a jail's files by the path of the mount's source.
 func linkFile(existing, link string) error {
 	if err := os.MkdirAll(path.Dir(link), 0o700); err != nil {
@@ -87,8 +88,8 @@ func linkFile(existing, link string) error {
 	return os.Link(existing, link)
 }
 
-// mountFile stores f at the host path source, and mounts it read-only in a root that no jail uses yet. This keeps the
-// content out of the root and its backups. nullfs(4) can mount single files since FreeBSD 13.2.
+// mountFile stores a file on the host, and mounts it read-only in a root that no jail uses yet. This keeps the content
+// out of the root and its backups. FreeBSD's nullfs(4) can mount single files since release 13.2.
 func (m mounts) mountFile(ctx context.Context, source, root string, f driver.File) error {
 	if err := m.storeFile(ctx, source, root, f); err != nil {
 		return err

@@ -24,8 +24,8 @@ type firewall struct{ *system }
 
 func (f firewall) file() string { return cmp.Or(f.RunDir, f.Dir) + "/anchor.json" }
 
-// read returns the stored state of the anchor. exists is false if Keel has loaded nothing into the anchor since the
-// host booted.
+// read returns the stored state of the anchor. The result exists is false if Keel has loaded nothing into the anchor
+// since the host booted.
 func (f firewall) read() (r anchorState, exists bool, err error) {
 	err = stateFormat().LoadFile(f.file(), &r)
 	if err != nil || r.Links == nil {
@@ -42,7 +42,8 @@ func (f firewall) read() (r anchorState, exists bool, err error) {
 	}
 }
 
-// unlessNoPF returns nil if err is how pfctl of FreeBSD 14 or 15 reports that pf.ko is not loaded, and err otherwise.
+// unlessNoPF returns nil if the error only says that the kernel module pf.ko is not loaded. It recognizes the messages
+// of pfctl on FreeBSD 14 and 15, and returns other errors unchanged.
 func unlessNoPF(err error) error {
 	return unless(err, "/dev/pf: No such file or directory", "Failed to open netlink")
 }
@@ -66,9 +67,9 @@ func (f firewall) loaded(ctx context.Context) (text string, err error) {
 	return text, nil
 }
 
-// tablesInUse returns the table names that the rules refer to, and drops the others. pf keeps listing the tables of
-// replaced rules until it has purged those rules. That takes a few seconds, or as long as one of their connections
-// lasts.
+// tablesInUse filters a list of table names down to those that the rules refer to. This is needed because pf keeps
+// listing the tables of replaced rules until it has purged those rules. That takes a few seconds, or as long as one of
+// their connections lasts.
 func tablesInUse(names, rules string) string {
 	isUnused := func(name string) bool { return !strings.Contains(rules, "<"+name+">") }
 
@@ -112,7 +113,7 @@ func (f firewall) remedy(ctx context.Context) (string, error) {
 
 const ineffective = "pf is off or bypasses the anchor " + pf.Anchor + ", which isolates jails and publishes their ports: "
 
-// require returns an error with the remedy if pf is off or bypasses the anchor.
+// require returns an error if pf is off or bypasses Keel's anchor. The error tells the operator how to fix that.
 func (f firewall) require(ctx context.Context) error {
 	remedy, err := f.remedy(ctx)
 	if remedy != "" {
@@ -122,7 +123,8 @@ func (f firewall) require(ctx context.Context) error {
 	return err
 }
 
-// list fills in the firewall's fields of net. It reports the policy and the published ports only if they are in effect.
+// list adds the state of the firewall to a listing of the network. It adds the isolation policy and the published ports
+// only if they are in effect.
 func (f firewall) list(ctx context.Context, net *driver.Net) error {
 	f.anchorMu.Lock()
 	defer f.anchorMu.Unlock()
@@ -219,8 +221,8 @@ func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Por
 	})
 }
 
-// update applies change to the stored state and reloads the anchor. If the state is unchanged, it reloads the anchor
-// only if the rules in the kernel differ from those that it last loaded.
+// update edits the stored state with the given function, and reloads the anchor. It skips the reload if the state is
+// unchanged and the kernel still has the rules of the last load.
 func (f firewall) update(ctx context.Context, change func(*anchorState)) error {
 	f.anchorMu.Lock()
 	defer f.anchorMu.Unlock()
@@ -248,8 +250,8 @@ func (f firewall) update(ctx context.Context, change func(*anchorState)) error {
 	return f.load(ctx, before, after)
 }
 
-// load replaces the rules in the anchor, and ends the flows that no longer match them. It first stores the new state
-// without a fingerprint, so that an interrupted load shows up as drift and is repeated.
+// load replaces the rules in the anchor, and ends the flows that no longer match them. It stores the fingerprint of the
+// new rules last, so that an interrupted load shows up as drift and is repeated.
 func (f firewall) load(ctx context.Context, before, after anchorState) error {
 	after.Loaded = ""
 	if err := saveState(ctx, f.file(), after); err != nil {

@@ -180,7 +180,7 @@ func unless(err error, texts ...string) error {
 	return err
 }
 
-// classify wraps err with the sentinel error meaning if the command's stderr contains one of the texts.
+// classify adds the given sentinel error to a command's error if the command's stderr contains one of the texts.
 func classify(err, meaning error, texts ...string) error {
 	if failed(err, texts...) {
 		return fmt.Errorf("%w: %w", meaning, err)
@@ -207,7 +207,7 @@ func (s *system) inRoot(root string, f func(*host.Tree) error) error {
 	return f(tree)
 }
 
-// waitFor polls f until f returns true or an error. After waitTimeout, it returns ErrBusy with the message what.
+// waitFor polls f until f returns true or an error. After waitTimeout, it returns ErrBusy with the given message.
 func (s *system) waitFor(ctx context.Context, what string, f func() (done bool, err error)) error {
 	err := wait.Poll{Interval: s.waitTimeout / 100, Timeout: s.waitTimeout}.Until(ctx, f)
 	if errors.Is(err, wait.ErrTimeout) {

@@ -60,8 +60,8 @@ func (s mountSource) checkWhole(table []mountEntry) error {
 	return nil
 }
 
-// checkNoDatasetIsAway returns ErrBusy if a dataset of any pool should be mounted at, above or below the source, but is
-// not. An example is an encrypted dataset whose key is not loaded.
+// checkNoDatasetIsAway returns ErrBusy if an unmounted dataset of any pool has its mount point at, above or below the
+// source. An example is an encrypted dataset whose key is not loaded.
 func (m mounts) checkNoDatasetIsAway(ctx context.Context, source mountSource, table []mountEntry) error {
 	out, err := m.query(ctx, zfsPath, "list", "-H", "-t", "filesystem", "-o", "mounted,canmount,jailed,name,mountpoint")
 	if err != nil {

@@ -73,7 +73,7 @@ func parseInterfaces(out string) (map[string]*iface, error) {
 	return all, nil
 }
 
-// read records the fields f of one indented line of ifconfig. It ignores everything that the driver does not need.
+// read records the fields of one indented line of ifconfig. It ignores everything that the driver does not need.
 func (i *iface) read(f []string) {
 	i.described = i.described || f[0] == "description:"
 

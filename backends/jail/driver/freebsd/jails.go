@@ -197,9 +197,9 @@ func (j jails) markNewer(list map[string]driver.Running) {
 	}
 }
 
-// running returns the state of the jails in there. changing is true if some command neither runs in its jail nor has an
-// exit status. The caller sets last on its final attempt: running then records such an exit status as lost, so that
-// later calls do not wait for it again.
+// running returns the state of the given jails. The result changing is true if some command neither runs in its jail
+// nor has an exit status. On the caller's last attempt, such an exit status is recorded as lost, so that later calls do
+// not wait for it again.
 func (j jails) running(
 	ctx context.Context,
 	there map[string]jailInfo,

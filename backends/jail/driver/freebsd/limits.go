@@ -35,7 +35,7 @@ const (
 	processRule    = "maxproc:deny"
 )
 
-// rules maps each rctl rule to the field of l that holds its amount.
+// rules maps each rctl rule to the field of the Limits that holds its amount.
 func rules(l *driver.Limits) map[string]*int64 {
 	return map[string]*int64{
 		cpuRule:        &l.CPU,

@@ -186,10 +186,10 @@ func interfaceFault(inner *iface, l driver.Link) (string, error) {
 	}
 }
 
-// checkedLinks caches which links were found to work inside their jails. Inspecting one jail takes two commands, and
-// the network is listed after every step for every jail, so many jails would slow each other down. The results of a
-// full check therefore remain valid for nine times as long as the check took, which limits full checks to a tenth of
-// the time.
+// checkedLinks caches which links were found to work inside their jails. Without the cache, many jails would slow each
+// other down: inspecting one jail takes two commands, and the network is listed after every step for every jail. The
+// results of a full check remain valid for nine times as long as the check took. Full checks therefore take at most a
+// tenth of the time.
 type checkedLinks struct {
 	mu   sync.Mutex
 	last linkCheck
@@ -214,7 +214,7 @@ func (c *checkedLinks) begin() linkCheck {
 	return linkCheck{began: now}
 }
 
-// end stores which links work. known is the value that begin returned for this check.
+// end stores which links work. Pass it the linkCheck that begin returned for this check.
 func (c *checkedLinks) end(known linkCheck, working map[driver.Link]bool) {
 	const restFactor = 9
 

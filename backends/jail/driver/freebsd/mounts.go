@@ -156,7 +156,7 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 	return m.nullfs(ctx, source, root, path, options, busy)
 }
 
-// checkSource returns the nullfs options for mounting source. It returns an error if a jail would not see the same
+// checkSource returns the nullfs options for mounting a host path. It returns an error if a jail would not see the same
 // files there as the host.
 func (m mounts) checkSource(ctx context.Context, source mountSource, readOnly bool) (options string, err error) {
 	table, err := m.table(ctx)
@@ -182,8 +182,8 @@ func (m mounts) checkSource(ctx context.Context, source mountSource, readOnly bo
 	return strings.Join(append(source.restrictions(table), access), ","), nil
 }
 
-// prepareSource mounts source if it is one of Keel's datasets. For any other path, it checks that the path exists and
-// that no part of it has been replaced by a symlink.
+// prepareSource makes the source of a volume ready for use. If the source is one of Keel's datasets, it mounts that
+// dataset. For any other path, it checks that the path exists and that no part of it has been replaced by a symlink.
 func (m mounts) prepareSource(ctx context.Context, source string) (isFile bool, err error) {
 	if strings.HasPrefix(source, "/"+m.Pool+"/keel/") && !isWithin(source, "/"+pool(m).stateDataset()) {
 		if err := m.mountDataset(ctx, source); err != nil {
@@ -211,8 +211,8 @@ func (m mounts) prepareSource(ctx context.Context, source string) (isFile bool, 
 	return isFile, err
 }
 
-// checkTarget resolves a path in a root to the target of a mount, and reports whether source is already mounted there.
-// It returns an error if source cannot be mounted there.
+// checkTarget resolves a path in a jail's root to the target of a mount, and reports whether the source is already
+// mounted there. It returns an error if the source cannot be mounted there.
 func (m mounts) checkTarget(ctx context.Context, source, root, path string) (target string, there bool, err error) {
 	target, err = m.Place(root, path)
 	if err != nil {
@@ -233,8 +233,8 @@ func (m mounts) checkTarget(ctx context.Context, source, root, path string) (tar
 	return target, there, err
 }
 
-// nullfs mounts source on an existing mount point, unless it is already mounted there. If busy is not nil and a new
-// mount would be needed, nullfs returns busy instead.
+// nullfs mounts the source on an existing mount point, unless it is already mounted there. A caller can forbid a new
+// mount by passing an error as the busy argument. If a mount is needed, nullfs then returns that error.
 func (m mounts) nullfs(ctx context.Context, source, root, path, options string, busy error) error {
 	target, there, err := m.checkTarget(ctx, source, root, path)
 	if there || err != nil {

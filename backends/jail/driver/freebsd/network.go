@@ -51,7 +51,7 @@ func (m mark) String() string {
 	return text
 }
 
-// parseMark parses the description of an interface. ok is false if the interface does not belong to Keel.
+// parseMark parses the description of an interface. It returns false if the interface does not belong to Keel.
 func parseMark(description string) (m mark, ok bool) {
 	f := strings.Fields(description)
 	if len(f) < 2 || f[0] != owner {
@@ -401,8 +401,9 @@ func (n network) pair(ctx context.Context, h *hostNet, l driver.Link) error {
 	return n.set(ctx, outer, "name", l.Name+"a")
 }
 
-// connect adds the host's end of a link to the bridge, moves the other end into the jail, and configures both. member
-// is true if the host's end is already on the bridge. outside is true if the other end is not in the jail yet.
+// connect adds the host's end of a link to the bridge, moves the other end into the jail, and configures both. The
+// member argument says that the host's end is already on the bridge. The outside argument says that the other end is
+// not in the jail yet.
 func (n network) connect(ctx context.Context, l driver.Link, member, outside bool) error {
 	outer := l.Name + "a"
 	inner := l.Name + "b"
@@ -525,7 +526,7 @@ func (n network) detach(ctx context.Context, link string) error {
 	return unless(n.set(ctx, i.name, "destroy"), noInterface)
 }
 
-// addressReused reports whether another link has the same address as m.
+// addressReused reports whether another link has the address that the mark records.
 func (h *hostNet) addressReused(m mark) bool {
 	for _, other := range h.marks {
 		if other.name != m.name && other.address.Addr() == m.address.Addr() {

@@ -111,8 +111,8 @@ func appendHairpin(text []byte, protocol string, jail netip.AddrPort) []byte {
 		protocol, jail.Addr(), jail.Port(), pf.HairpinSource)
 }
 
-// fingerprint returns a hash of the rules that Keel would load, together with loaded, the rules in the kernel. The hash
-// changes if either of them changes.
+// fingerprint hashes the rules that Keel would load together with the given rules from the kernel. The hash changes if
+// either set of rules changes.
 func (s anchorState) fingerprint(loaded string) string {
 	return fmt.Sprintf("%x", sha256.Sum256(append(s.rules(), loaded...)))
 }

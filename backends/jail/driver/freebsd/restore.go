@@ -232,7 +232,8 @@ func (r restorer) cost(ctx context.Context, all inventory, snapshot, volume stri
 }
 
 // mark stores a restoreMark on each volume. It may replace the mark of an earlier restore that cannot complete, for
-// example because its snapshot was destroyed. Begun and Refquota are then carried over.
+// example because its snapshot was destroyed. The new mark then keeps the fields Begun and Refquota of the earlier
+// mark.
 func (r restorer) mark(ctx context.Context, volumes []string, wanted restoreMark) error {
 	all, err := pool(r).getMany(ctx, "refquota,"+restoreProperty, volumes)
 	if err != nil {
@@ -257,8 +258,8 @@ func (r restorer) mark(ctx context.Context, volumes []string, wanted restoreMark
 	return nil
 }
 
-// settle completes the restore of each volume if that restore was committed, and then removes the volume's mark in
-// either case. The caller must have locked the volumes.
+// settle resolves the unfinished restore of each volume. It completes a restore that was committed, and abandons any
+// other. It then removes the volume's restoreMark. The caller must have locked the volumes.
 func (r restorer) settle(ctx context.Context, volumes ...string) error {
 	all, err := snapshots(r).inventory(ctx)
 	if err != nil {
@@ -315,8 +316,9 @@ func (r restorer) copyBack(ctx context.Context, all inventory, volume string, ma
 	return r.limitAgain(ctx, volume, mark.Refquota)
 }
 
-// limitAgain sets the volume's refquota again after the copy. If the restored data exceeds the refquota, the volume
-// remains unlimited and limitAgain succeeds. The problem is then reported for the jail that uses the volume.
+// limitAgain restores a volume's size limit (refquota), which was lifted while its files were copied back. If the
+// restored data exceeds the limit, the volume remains unlimited and limitAgain succeeds. The problem is then reported
+// for the jail that uses the volume.
 func (r restorer) limitAgain(ctx context.Context, volume string, refquota int64) error {
 	// Setting a property makes ZFS commit the copy, so that deleted files no longer count against the refquota.
 	if err := datasets(r).SetQuota(ctx, volume, 0); err != nil {

@@ -164,7 +164,8 @@ func (i inventory) add(name, volume, source string) {
 	i.own[name][volume] = source
 }
 
-// find returns the ZFS snapshot or added dataset that holds a volume's content in the named snapshot, or ErrNotFound.
+// find returns where a volume's content in the named snapshot is stored: in a ZFS snapshot, or in a dataset that Add
+// created. It returns ErrNotFound if there is neither.
 func (i inventory) find(name, volume string) (string, error) {
 	source := i.own[name][volume]
 	if source == "" {

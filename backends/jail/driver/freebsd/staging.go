@@ -21,8 +21,9 @@ func isStaged(dataset string) bool { return strings.HasPrefix(path.Base(dataset)
 
 func stagedNameFor(target string) string { return path.Dir(target) + "/" + stagedPrefix + rand.Text() }
 
-// build calls create with a temporary dataset name, and then fill with the directory of that dataset. If both succeed,
-// it renames the dataset to target. Otherwise it discards the dataset.
+// build creates and fills a dataset under a temporary name, and then renames it to the target name. The create function
+// receives the temporary name, and the fill function receives the dataset's directory. If either fails, build discards
+// the dataset.
 func (s staging) build(ctx context.Context, target string, create, fill func(string) error) (err error) {
 	staged := stagedNameFor(target)
 
@@ -85,10 +86,10 @@ func (s staging) createCopy(ctx context.Context, name, original string, fill fun
 }
 
 // discard tries to destroy a staged dataset. That fails while an operator's job holds or sends one of the dataset's
-// snapshots. collect tries again later.
+// snapshots. In that case, a later call of collect tries again.
 func (s staging) discard(ctx context.Context, staged string) { _ = datasets(s).destroy(ctx, staged) }
 
-// collect discards the staged datasets in all that are not being filled.
+// collect discards each of the given datasets that is staged and is not being filled.
 func (s staging) collect(ctx context.Context, all map[string]properties) {
 	for dataset := range all {
 		if _, inUse := s.filling.Load(dataset); isStaged(dataset) && !inUse {

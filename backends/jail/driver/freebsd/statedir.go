@@ -100,7 +100,8 @@ func (p pool) createState(ctx context.Context) error {
 	return p.change(ctx, "create", p.stateDataset())
 }
 
-// checkStateLink reports whether link is a symlink. It returns an error if the symlink does not point to dir.
+// checkStateLink reports whether the given path is a symlink. It returns an error if the symlink does not point to the
+// given directory.
 func checkStateLink(link, dir string) (exists bool, err error) {
 	target, err := os.Readlink(link)
 	if err == nil && target != dir {
@@ -111,8 +112,8 @@ func checkStateLink(link, dir string) (exists bool, err error) {
 	return err == nil, nil
 }
 
-// replaceWithLink creates link as a symlink to dir. It replaces an empty directory at link, but fails if that directory
-// still contains records.
+// replaceWithLink creates a symlink to a directory. If an empty directory is in the symlink's place, it is replaced. If
+// that directory still contains records, replaceWithLink fails.
 func replaceWithLink(link, dir string) error {
 	if err := os.Remove(link); err != nil && !host.IsMissing(err) {
 		return fmt.Errorf("%w: the agent's records must be stored on the ZFS pool: run mv %s/* %s", err, link, dir)

@@ -159,7 +159,7 @@ func newTunnelConfig(key wgtypes.Key, peers map[netip.Prefix]clusterapi.NodeRout
 	return c
 }
 
-// matches reports whether dump, the output of wg show INTERFACE dump, already agrees with the configuration.
+// matches reports whether the output of "wg show INTERFACE dump" already agrees with the configuration.
 func (c tunnelConfig) matches(dump string) bool {
 	facts := map[string]bool{}
 

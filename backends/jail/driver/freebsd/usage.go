@@ -39,8 +39,8 @@ func (m meter) Processes(ctx context.Context, names []string) (map[string]driver
 	return all, nil
 }
 
-// parseUsage parses the output of rctl -u, which has lines such as cputime=12. cputime has only whole seconds, which is
-// too coarse to compute a rate, so Cores comes from pcpu.
+// parseUsage parses the output of rctl -u, which has lines such as cputime=12. It takes Cores from the line pcpu,
+// because cputime has only whole seconds, which is too coarse to compute a rate.
 func parseUsage(out string) (driver.Usage, error) {
 	amounts := map[string]int64{}
 	for _, word := range strings.Fields(out) {

@@ -54,7 +54,7 @@ func (p pool) get(ctx context.Context, args ...string) (map[string]properties, e
 	return parseProperties(out)
 }
 
-// getOne returns properties of one dataset. names is a comma-separated list.
+// getOne returns properties of one dataset. The property names are separated by commas.
 func (p pool) getOne(ctx context.Context, names, dataset string) (properties, error) {
 	all, err := p.get(ctx, names, dataset)
 
@@ -269,5 +269,5 @@ func (p pool) openSnapshot(ctx context.Context, snapshot string) (string, error)
 	return dir, nil
 }
 
-// isWithin reports whether name, a path or a dataset, is equal to parent or below it.
+// isWithin reports whether a path or a dataset name is equal to the given parent or below it.
 func isWithin(name, parent string) bool { return name == parent || strings.HasPrefix(name, parent+"/") }

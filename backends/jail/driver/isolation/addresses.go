@@ -6,9 +6,9 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// Owners records which application last used each address. A client, an Ingress or the relay of an unreachable node may
-// still send packets to a former address. Another application therefore gets that address only if no other address is
-// free.
+// Owners records which application last used each address. Another application gets such an address only if no other
+// address is free. The reason is that a client, an Ingress or the relay of an unreachable node may still send it
+// packets that are meant for the former owner.
 type Owners map[netip.Addr]string
 
 // Choose picks an address in subnet for a jail of the given application. It returns the lowest free address that was
@@ -33,8 +33,9 @@ func (o Owners) Choose(subnet netip.Prefix, application string, isFree func(neti
 	return secondHand, secondHand.IsValid()
 }
 
-// Vacated returns the addresses in before whose jail has since been removed, or has changed its address or its
-// application. A driver must clear the flows of these addresses, so that their next owner does not inherit them.
+// Vacated returns the addresses that jails have given up between the old policy and the new one. A jail gives up its
+// address when it is removed, or changes its address or its application. A driver must clear the flows of these
+// addresses, so that their next owner does not inherit them.
 func Vacated(before, after Policy) (vacated []netip.Addr) {
 	for name, jail := range before.Jails {
 		next := after.Jails[name]

@@ -8,7 +8,7 @@ import (
 )
 
 // A Zone is a group in which every client may connect to every server, such as one network of a Compose application.
-// With zones, the number of rules grows with the number of jails, and not with the number of pairs.
+// With zones, the number of firewall rules grows with the number of jails, and not with the number of pairs of jails.
 type Zone string
 
 const (

@@ -158,7 +158,7 @@ func (c cgroups) oomKills(group string) (n int) {
 	return n
 }
 
-// A limitFile maps one of driver.Limits to its control file.
+// A limitFile maps one field of driver.Limits to the cgroup control file that enforces it.
 type limitFile struct {
 	path  string
 	value *int64

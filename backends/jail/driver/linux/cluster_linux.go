@@ -78,8 +78,7 @@ func (f *firstError) keep(err error) {
 	}
 }
 
-// A nextHop says where a subnet is routed: to the address of another node (gateway), or into the tunnel interface with
-// the index link.
+// A nextHop says where a subnet is routed: either to the address of another node, or into the tunnel interface.
 type nextHop struct {
 	gateway net.IP
 	link    int
@@ -98,9 +97,9 @@ func (h nextHop) explain(subnet netip.Prefix, err error) error {
 		"set network: wireguard on the control plane", subnet, h.gateway, err)
 }
 
-// addFallbackRoute adds an "unreachable" route with the lowest priority for the cluster's whole range. Without it, the
-// subnet of a node that is not live would be routed through the default route, and packets from that subnet would be
-// accepted from there.
+// addFallbackRoute adds an "unreachable" route with the lowest priority for the cluster's whole range. It covers the
+// subnets of nodes that are not live. Without it, the host would send packets for such a subnet along its default
+// route, and would accept packets from that subnet on the same interface.
 func addFallbackRoute(jails netip.Prefix) error {
 	fallback := &netlink.Route{
 		Dst:      toAddr(jails).IPNet,

@@ -18,9 +18,10 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// datasets implements [driver.Datasets]. A dataset is a directory with its properties in meta.json and its content in
-// fs. For a clone, fs is an overlay of the directory upper on the image's layers. Datasets are built and deleted in
-// tmpDir, so that they appear and disappear atomically, by a single rename.
+// datasets implements [driver.Datasets]. A dataset is a directory that holds its properties in meta.json and its
+// content in the subdirectory "fs". For a clone, "fs" is an overlay that puts the subdirectory "upper" on top of the
+// image's layers. Datasets are built and deleted in tmpDir, so that they appear and disappear atomically, by a single
+// rename.
 type datasets struct{ *system }
 
 const (
@@ -211,7 +212,7 @@ func (d datasets) Mount(ctx context.Context, name string) (err error) {
 	return err
 }
 
-// mountRoot mounts the overlay of a clone, unless it is already mounted. root is the clone's Path.
+// mountRoot mounts the overlay of a clone, unless it is already mounted. The argument is the clone's Path.
 func (s *system) mountRoot(root string) error {
 	dir := filepath.Dir(root)
 	var set datasetProperties

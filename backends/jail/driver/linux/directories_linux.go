@@ -102,8 +102,8 @@ func (d directories) open(dataset string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), dir), nil
 }
 
-// keepContent prepares the restore of an adopted dataset by copying the current content to member. It returns ErrBusy
-// if a jail has the directory mounted. It does nothing for an ordinary dataset.
+// keepContent saves the current content of an adopted dataset before a restore, by copying it to the given directory of
+// a snapshot. It returns ErrBusy if a jail has the adopted directory mounted. It does nothing for an ordinary dataset.
 func (d directories) keepContent(ctx context.Context, dataset, member string) error {
 	dir, err := d.of(dataset)
 	if dir == "" {
@@ -135,8 +135,8 @@ func (d directories) keepContent(ctx context.Context, dataset, member string) er
 	})
 }
 
-// refill restores an adopted dataset by copying the incoming content of member into the host directory. It then removes
-// the incoming content.
+// refill restores an adopted dataset. It copies the content to restore from the given directory of a snapshot into the
+// host directory, and then removes that content from the snapshot's directory.
 func (d directories) refill(ctx context.Context, dataset, member string) error {
 	err := d.Open(dataset, func(live string) error {
 		if err := filework.Refill(ctx, live, member+incomingDir); err != nil {

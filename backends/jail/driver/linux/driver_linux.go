@@ -149,7 +149,7 @@ func stateFormat() statefile.Format {
 }
 
 // privateFiles opens files with a plain os.Open. That is safe in the driver's own directories, where nobody else can
-// plant a symlink, and it is cheap, which matters because each listing reads hundreds of files.
+// plant a symlink. It is also cheap, which matters because each listing reads hundreds of files.
 type privateFiles struct{}
 
 func (privateFiles) Open(path string) (*os.File, error) { return os.Open(path) }

@@ -55,8 +55,8 @@ func (c cgroups) thawAll() {
 	}
 }
 
-// whileFrozen suspends the named jails, calls capture, and resumes them. If that takes longer than limit, the jails are
-// resumed anyway and whileFrozen returns ErrPauseExceeded.
+// whileFrozen suspends the named jails, calls the given function, and resumes the jails. If that exceeds the time
+// limit, the jails are resumed anyway and whileFrozen returns ErrPauseExceeded.
 func (j jails) whileFrozen(
 	ctx context.Context, names []string, limit time.Duration, capture func(context.Context) error,
 ) error {
@@ -162,9 +162,9 @@ echo
 timeout "$seconds" cat
 for file; do echo "$value" >"$file"; done`
 
-// startThawWatchdog starts a process that resumes the jails after limit, even if the agent hangs or dies. The returned
-// thaw function resumes the jails at once. It also waits for the process to exit, so that the process cannot cut a
-// later pause short.
+// startThawWatchdog starts a process that resumes the jails after the time limit, even if the agent hangs or dies. The
+// returned thaw function resumes the jails at once. It also waits for the process to exit, so that the process cannot
+// cut a later pause short.
 func (j jails) startThawWatchdog(
 	ctx context.Context, names []string, limit time.Duration,
 ) (thaw func() error, err error) {

@@ -213,7 +213,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 	return j.local.update(ctx, j.netns(c.Name))
 }
 
-// writeFile writes one of a jail's files to path on the host, from where it is bind-mounted into the jail.
+// writeFile writes one of a jail's files to the given path on the host, from where it is bind-mounted into the jail.
 func writeFile(accounts users, path string, b bundle, f driver.File) error {
 	if f.Source != "" {
 		return os.Symlink(f.Source, path) // the bind mount follows the symlink
@@ -235,7 +235,7 @@ func writeFile(accounts users, path string, b bundle, f driver.File) error {
 	return os.Chmod(path, f.Mode)
 }
 
-// createNetns creates a network namespace and pins it at path.
+// createNetns creates a network namespace, and keeps it alive with a bind mount at the given path.
 func createNetns(path string) error {
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		return err
@@ -436,8 +436,8 @@ func stopSignal(text string) unix.Signal {
 	return cmp.Or(unix.Signal(command.SignalNumber(name)), unix.SIGTERM)
 }
 
-// waitUntilForked waits until catatonit has forked the workload, or the command has exited. A stop signal that is sent
-// earlier would be lost.
+// waitUntilForked waits until the jail's init process (catatonit) has forked the actual program, or the command has
+// exited. A stop signal that is sent earlier would be lost.
 func (j jails) waitUntilForked(ctx context.Context, name string, b bundle) (err error) {
 	defer wrap(&err, "wait for", "runc to start the command")
 

@@ -104,7 +104,7 @@ func (l layers) lowerDirs(image string) (dirs []string, err error) {
 
 func isOCIImage(dataset string) bool { return strings.HasPrefix(dataset, namePrefix+"oci/") }
 
-// View mounts the layers of an image for the duration of the call to read. The mount is not kept, because du and backup
+// View mounts the layers of an image while the given function runs. The mount is not kept, because du and backup
 // programs would count shared layers once more for each image.
 func (l layers) View(image string, read func(dir string) error) error {
 	lower, err := l.lowerDirs(image)
@@ -139,13 +139,14 @@ func mountOverlay(lower []string, dir, target string) error {
 	return nil
 }
 
-// removeView unmounts and removes a view. It ignores errors, because the next agent tries again at startup.
+// removeView unmounts and removes a temporary mount that View has made. It ignores errors, because the next agent tries
+// again at startup.
 func removeView(view string) {
 	_ = unix.Unmount(view, unix.MNT_DETACH)
 	_ = os.Remove(view)
 }
 
-// removeViews removes the views that a killed agent left behind.
+// removeViews removes the temporary mounts of View that a killed agent left behind.
 func (l layers) removeViews() {
 	views, _ := listDir(l.RunDir + viewsDir) // the next agent tries again
 

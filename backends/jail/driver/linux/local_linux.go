@@ -44,8 +44,9 @@ func (l *localServer) reread(jail string) {
 	}
 }
 
-// update applies a change to the resolvers and relays. It returns an error if one of the required ones is not being
-// served. required holds the namespace paths of resolvers and the keys of relays.
+// update brings the running resolvers and relays in line with the driver's state files. It returns an error if a
+// required one is not being served. A required resolver is named by its namespace path, and a required relay by its
+// key.
 func (l *localServer) update(ctx context.Context, required ...string) error {
 	if err := l.maintain(ctx); err != nil {
 		return err

@@ -79,7 +79,7 @@ func (n network) requireTunnel(ctx context.Context, ranges []netip.Prefix) error
 }
 
 // nextHops sets up or removes the WireGuard tunnel, and returns the next hop for the subnet of each other node. The
-// caller may use hops even if there is an error.
+// returned map is usable even if there is an error.
 func (n network) nextHops(ctx context.Context, c driver.Cluster) (hops map[netip.Prefix]nextHop, err error) {
 	defer wrap(&err, "configure", "WireGuard")
 

@@ -276,8 +276,8 @@ func openPath(path string) (int, error) {
 	return fd, err
 }
 
-// bind bind-mounts the open file or directory from at target. It sets the mount's flags before it attaches the mount,
-// so that a crash cannot leave a read-only volume writable.
+// bind bind-mounts an open file or directory at the target path. It sets the mount's flags before it attaches the
+// mount, so that a crash cannot leave a read-only volume writable.
 func bind(from int, target, userNamespace string, readOnly, recursive bool) error {
 	to, err := openPath(target)
 	if err != nil {

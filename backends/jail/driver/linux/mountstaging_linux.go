@@ -31,8 +31,8 @@ type mountStaging struct {
 
 const stagingDir = "/staging/"
 
-// newMountStaging returns the staging for one container of a jail. If container is empty, end removes the staged mounts
-// of all containers of the jail.
+// newMountStaging returns the staging for one container of a jail. If the container name is empty, the staging's end
+// method removes the staged mounts of all containers of the jail.
 func newMountStaging(s *system, name, container string) mountStaging {
 	if container != "" {
 		container += "+"

@@ -111,8 +111,8 @@ func withBridge(l driver.Link, outer netlink.Link) (driver.Link, error) {
 	return onBridge(l, outer, master), nil
 }
 
-// addressesByInterface is a cheaper version of interfaces that only lists interfaces with an IPv4 address. The host's
-// end of a jail's link has no address, so Links is empty.
+// addressesByInterface is a cheaper version of the interfaces function, which lists only the interfaces with an IPv4
+// address. The host's end of a jail's link has no address, so Links is empty.
 func addressesByInterface() (driver.Net, error) {
 	out := driver.Net{
 		Bridges: map[string][]netip.Prefix{},

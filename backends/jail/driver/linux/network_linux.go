@@ -75,8 +75,8 @@ func prefixesByIndex() (map[int][]netip.Prefix, error) {
 	return prefixes, err
 }
 
-// describe returns the link whose host end is the interface a, without filling in the bridge. Jail is empty unless the
-// interface is one of Keel's links and is completely set up.
+// describe returns the link that has the given interface as its host end, without filling in the bridge. The field Jail
+// is empty unless the interface is one of Keel's links and is completely set up.
 func describe(a *netlink.LinkAttrs) (l driver.Link) {
 	if f := strings.Fields(a.Alias); a.Group == linkGroup && len(f) == 3 {
 		inner, _ := net.ParseMAC(f[1])

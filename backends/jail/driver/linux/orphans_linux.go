@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// killChildrenFirst kills the process group of an exec session from the leaves up, so that each parent reaps its own
-// children. In a jail without an init, the jail's command would otherwise inherit the orphans, and PostgreSQL treats a
-// killed child as a crash. It gives up after two seconds.
+// killChildrenFirst kills the process group of an exec session, children before parents, so that each parent reaps its
+// own children. It gives up after two seconds. In a jail without an init, the jail's command would otherwise inherit
+// the orphans. PostgreSQL, for example, treats such a killed child as a crash.
 func (j jails) killChildrenFirst(ctx context.Context, name string, group int) {
 	poll := startStopPoll()
 	poll.Timeout = 2 * time.Second

@@ -113,8 +113,8 @@ type otherFirewallsCache struct {
 	last   *otherFirewalls
 }
 
-// get returns the other firewalls. It reads them again after each new round of probes, and on every call while there
-// are no probes or the dockerExemption needs a change.
+// get returns the other firewalls. It reads them again after each new round of probes. It reads them on every call if
+// no probes have run, or if the rules in dockerExemption must be added or removed.
 func (c *otherFirewallsCache) get(ctx context.Context, run command.Runner, probed time.Time) otherFirewalls {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -184,9 +184,9 @@ type opening struct {
 	nft      string
 }
 
-// openingsFor returns the rules that would unblock the paths in found. exposed describes the ports that these rules
-// would open to everyone, or is "". If clients can already reach the published ports, the rules preserve the operator's
-// restrictions on those clients where possible.
+// openingsFor returns the rules that would unblock the blocked paths. The second result describes the ports that these
+// rules would open to everyone, or is "". If clients can already reach the published ports, the rules preserve the
+// operator's restrictions on those clients where possible.
 func openingsFor(found firewall.Findings, inCluster bool) (all []opening, exposed string) {
 	input := *nftables.ChainHookInput
 	forward := *nftables.ChainHookForward
@@ -354,9 +354,9 @@ const noDockerExemption = `*filter
 COMMIT
 `
 
-// dockerChange returns the input for iptables-restore that adds or removes the dockerExemption, or "" if no change is
-// needed. The exemption is removed once ufw is enabled. The DROP policy is then the operator's choice, and the
-// exemption would let in clients that ufw is meant to refuse.
+// dockerChange returns the input for iptables-restore that adds or removes the rules which exempt jails from Docker's
+// DROP policy. It returns "" if no change is needed. The exemption is removed once ufw is enabled. The DROP policy is
+// then the operator's choice, and the exemption would let in clients that ufw is meant to refuse.
 func (o otherFirewalls) dockerChange() string {
 	switch {
 	case o.hasDockerExemption() && o.hasUFW():
@@ -387,8 +387,8 @@ func (o otherFirewalls) needsDockerExemption() bool {
 	return strings.Contains(o.rules, "-P FORWARD DROP") && strings.Contains(o.rules, "-N DOCKER-USER") && !o.hasUFW()
 }
 
-// passDocker adds or removes the dockerExemption as needed. This is the only change that Keel makes to another
-// firewall.
+// passDocker adds or removes, as needed, the iptables rules that exempt jails from Docker's DROP policy. This is the
+// only change that Keel makes to another firewall.
 func (n network) passDocker(ctx context.Context) (err error) {
 	defer wrap(&err, "exempt the jails from", "Docker's firewall")
 

@@ -18,7 +18,7 @@ import (
 )
 
 // findProgram returns the path of a program. It searches the system directories, and the directories where
-// distributions install catatonit. pkg is the package that the error message tells the user to install.
+// distributions install catatonit. If the program is missing, the error tells the user to install the given package.
 func findProgram(name, pkg string) (string, error) {
 	dirs := []string{
 		"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin",
@@ -33,9 +33,9 @@ func findProgram(name, pkg string) (string, error) {
 	return "", fmt.Errorf("%s is not installed: install the package %s", name, pkg)
 }
 
-// Prerequisites returns the preflight checks for a host. stateDir is the absolute path of the agent's state directory,
-// and subnet is the range from which jails get their addresses. testCommand is a command that passes its last argument
-// to [RunTestJail], and prints the error.
+// Prerequisites returns the preflight checks for a host. It takes the absolute path of the agent's state directory, and
+// the subnet from which jails get their addresses. The test command must pass its last argument to [RunTestJail], and
+// print the error.
 func Prerequisites(stateDir string, subnet netip.Prefix, testCommand []string) []driver.Prerequisite {
 	all := []driver.Prerequisite{
 		{

@@ -23,8 +23,8 @@ type runtimeFinder struct {
 	checked sync.Map // the modification time of each program that passed checkAge, by path
 }
 
-// find returns the name of the first installed runtime, trying preferred, then runc, then crun. It fails if that
-// runtime is too old.
+// find returns the name of the first installed runtime. It tries the preferred runtimes, then runc, then crun. It fails
+// if the runtime that it finds is too old.
 func (f *runtimeFinder) find(ctx context.Context, preferred ...string) (string, error) {
 	for _, name := range append(preferred, runc, crun) {
 		if path, err := findProgram(name, name); err == nil {

@@ -87,8 +87,8 @@ func (s snapshots) List(context.Context) (_ map[string][]string, err error) {
 	return list, nil
 }
 
-// build calls fill with a temporary directory in which to build the snapshot name, and removes the directory afterwards
-// unless fill has moved it. It returns ErrExists if that snapshot already exists.
+// build calls the given function with a temporary directory in which to assemble the named snapshot. It removes the
+// directory afterwards, unless the function has moved it. It returns ErrExists if that snapshot already exists.
 func (s snapshots) build(ctx context.Context, name string, fill func(dir string) error) error {
 	if err := checkAbsent(checkPresent(s.dir(name))); err != nil {
 		return err
@@ -126,7 +126,7 @@ func moveDurably(from, to string) error {
 	return errors.Join(syncPath(filepath.Dir(to), unix.Fsync), syncPath(filepath.Dir(from), unix.Fsync))
 }
 
-// publish flushes a temporary directory to disk, and then renames it to become the snapshot name.
+// publish flushes a temporary directory to disk, and then renames it so that it becomes the named snapshot.
 func (s snapshots) publish(tmp, name string) error {
 	if err := syncPath(tmp, unix.Syncfs); err != nil {
 		return err
@@ -298,8 +298,8 @@ func (s snapshots) Restore(ctx context.Context, r driver.Restoration) (err error
 	})
 }
 
-// prepareRestore copies the content to restore from the snapshot to tmp. If r.Consume is set, it moves the content
-// instead.
+// prepareRestore copies the content that is to be restored from the snapshot to a temporary directory. If r.Consume is
+// set, it moves the content instead.
 func (s snapshots) prepareRestore(ctx context.Context, r driver.Restoration, tmp string) error {
 	var trees []volumefs.Pair
 	for _, volume := range r.Volumes {
@@ -331,7 +331,8 @@ func (s snapshots) prepareRestore(ctx context.Context, r driver.Restoration, tmp
 	return syncPath(tmp, unix.Syncfs)
 }
 
-// finishRestore performs the remaining steps of a committed restore. The caller must hold the restoring lock for keep.
+// finishRestore performs the remaining steps of a committed restore. The keep argument names the snapshot that receives
+// the replaced content. The caller must hold the restoring lock for that name.
 func (s snapshots) finishRestore(ctx context.Context, keep string) error {
 	dir := s.DataDir + restoringDir + "/" + keep
 	if errors.Is(checkPresent(dir), driver.ErrNotFound) {
@@ -352,8 +353,9 @@ func (s snapshots) finishRestore(ctx context.Context, keep string) error {
 	return moveDurably(dir, s.dir(keep))
 }
 
-// swapContent moves the live content of a volume into member, and then moves the incoming content from member into the
-// volume. If an earlier call was interrupted, it continues from that point.
+// swapContent exchanges the content of a volume during a restore. It moves the live content into the volume's directory
+// in the new snapshot. It then moves the content to restore from that directory into the volume. If an earlier call was
+// interrupted, it continues from that point.
 func (s snapshots) swapContent(ctx context.Context, volume, member string) error {
 	err := checkPresent(member + incomingDir)
 	if errors.Is(err, driver.ErrNotFound) {

@@ -112,8 +112,9 @@ func (u users) prepare(ctx context.Context, c driver.Config) (ids userns.Range, 
 	return ids, u.pool().Expose(ids, c.Root)
 }
 
-// mountRootFor mounts the overlay of a clone with its owners shifted to the range ids. If the overlay is already
-// mounted with a different range, it is mounted again, or ErrBusy is returned if a jail is using it.
+// mountRootFor mounts the overlay of a clone, with the owners of its files shifted into the given range of IDs. If the
+// overlay is already mounted with a different range, mountRootFor mounts it again. It returns ErrBusy if a jail is
+// still using that earlier mount.
 func (u users) mountRootFor(ctx context.Context, root string, ids userns.Range) error {
 	if err := u.mountRoot(root); err != nil {
 		return err

@@ -100,8 +100,8 @@ func (n network) dialVIP(ctx context.Context, protocol string, address netip.Add
 	return new(net.Dialer).DialContext(ctx, protocol, loopback.(string))
 }
 
-// connect looks up target, a SERVICE:PORT, as a jail would. It then connects to the service and copies the response to
-// out.
+// connect looks up a target of the form SERVICE:PORT, as a jail would. It then connects to the service and copies the
+// response to the writer.
 func (n network) connect(ctx context.Context, target string, out io.Writer) error {
 	name, portText, _ := strings.Cut(target, ":")
 	port, err := strconv.ParseUint(portText, 10, 16)

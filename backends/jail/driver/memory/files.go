@@ -57,8 +57,8 @@ func (sim *Simulator) realPath(stored string) string {
 	return stored
 }
 
-// stage creates a temporary directory, passes it to fill (unless fill is nil) and then to use, and removes it
-// afterwards.
+// stage creates a temporary directory, passes it to both functions in turn, and removes it afterwards. The first
+// function may be nil.
 func (sim *Simulator) stage(fill, use func(dir string) error) error {
 	dir := sim.dir + stagingDir + rand.Text()
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -69,8 +69,8 @@ type dataset struct {
 // diskSize is the free space of a new simulated host, in bytes.
 const diskSize = 1 << 40
 
-// New returns an empty simulated host. It keeps the files of its volumes in dir, which nothing else may use. now is the
-// clock that decides, for example, when a command with a duration exits.
+// New returns an empty simulated host. It keeps the files of its volumes in the given directory, which nothing else may
+// use. The given clock decides, for example, when a command with a duration exits.
 func New(dir string, now func() time.Time) *Simulator {
 	return &Simulator{
 		dir:    dir,
@@ -187,7 +187,7 @@ func (sim *Simulator) locked(ctx context.Context, f func(*state) error) error {
 	return f(&sim.state)
 }
 
-// AddImage adds an empty image. name is the full name of its dataset.
+// AddImage adds an empty image, given the full name of its dataset.
 func (sim *Simulator) AddImage(ctx context.Context, name string) error {
 	return sim.changeFiles(ctx, "add image", name, func(s *state) error {
 		s.add(name, 0, "")
@@ -229,7 +229,7 @@ func (sim *Simulator) MarkBusy(ctx context.Context, name string, busy bool) erro
 	})
 }
 
-// WithoutLimits simulates a host that cannot limit jails. Its ErrUnsupported errors give why as the reason.
+// WithoutLimits simulates a host that cannot limit jails. The host's ErrUnsupported errors include the given reason.
 func (sim *Simulator) WithoutLimits(ctx context.Context, why string) error {
 	return sim.change(ctx, "disable", "limits", func(s *state) error {
 		s.Unlimited = why

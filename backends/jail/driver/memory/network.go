@@ -116,8 +116,8 @@ func (n network) Prune(ctx context.Context) error {
 	})
 }
 
-// dialJail connects to a stand-in that passes every probe. It never dials the given address, which may belong to a real
-// machine.
+// dialJail returns a connection to a fake server that passes every health probe. It never dials the given address,
+// which may belong to a real machine.
 func dialJail(context.Context, string, string) (net.Conn, error) {
 	client, server := net.Pipe()
 

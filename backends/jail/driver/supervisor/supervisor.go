@@ -154,7 +154,8 @@ func (sup *Supervisor) Last(name string) (run Run, err error) {
 
 func pathOf(name, file string) string { return "/" + name + "/last/" + file }
 
-// number reads a number that is stored as the target of a symlink. there is false if the symlink does not exist.
+// number reads a number that is stored as the target of a symlink. The second result is false if the symlink does not
+// exist.
 func (sup *Supervisor) number(name, file string) (n int, there bool, err error) {
 	text, err := sup.files.Readlink(pathOf(name, file))
 	if host.IsMissing(err) {
@@ -280,8 +281,8 @@ func (sup *Supervisor) Clear(name string) error { return sup.remove("/" + name +
 // Forget removes the record and the output of a jail. The jail's command must have exited.
 func (sup *Supervisor) Forget(name string) error { return sup.remove("/" + name) }
 
-// remove removes a directory with its content. It makes four attempts, because the script may still be creating its
-// three symlinks, and each of those can make one attempt fail.
+// remove removes a directory with its content. It makes four attempts, because the script that supervises the command
+// may still be creating its three symlinks there. Each new symlink can make one attempt fail.
 func (sup *Supervisor) remove(dir string) (err error) {
 	for range 4 {
 		err = sup.empty(dir)

@@ -10,8 +10,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// WithImageVolumes returns j with a volume for each VOLUME of its image that no mount covers, if spec.imageVolumes is
-// set. paths are the image's VOLUMEs, sorted. j is not modified, and a second call on the result adds nothing.
+// WithImageVolumes returns the jail with an added volume for each VOLUME of its image that no mount covers. It only
+// adds volumes if spec.imageVolumes is set. The caller passes the image's VOLUME paths, sorted. The given jail is not
+// modified, and a second call on the result adds nothing.
 //
 // A VOLUME is skipped if a volume at that path would make the jail invalid. Its data then remains in the jail's root.
 func WithImageVolumes(j *apijail.Jail, paths []string) *apijail.Jail {
@@ -86,8 +87,9 @@ func IsImageVolume(jail, volume string) bool {
 	return apijail.IsImageVolume(jail, volume) || ofReplica.MatchString(volume)
 }
 
-// AbandonedVolumes returns a warning for each image volume of the orphans that no declared workload writes. For
-// example, a renamed service gets new, empty image volumes, and its data remains in the volumes of the orphan.
+// AbandonedVolumes warns about data that would be left behind in the image volumes of orphans. An orphan is a workload
+// whose service is no longer in the Compose file. There is one warning for each such volume that no declared workload
+// writes. For example, a renamed service gets new, empty image volumes, and its data remains in the old ones.
 func AbandonedVolumes(orphans, declared Objects) (warnings []string) {
 	for _, o := range orphans {
 		for _, v := range volumesOf(o) {

@@ -75,7 +75,7 @@ func (o Object) MayRun() bool {
 	return slices.ContainsFunc(o.Jails, func(j jailapi.JailStatus) bool { return j.Phase != jailapi.Stopped })
 }
 
-// DependsOn reports whether the object is a workload that names the workload other as a dependency.
+// DependsOn reports whether the object is a workload that depends on the given workload.
 func (o Object) DependsOn(other Object) bool {
 	isOther := func(d apijail.Dependency) bool { return d.Name == other.Name }
 
@@ -132,7 +132,7 @@ func (all Objects) Needs(o Object) apijail.Condition {
 	return ascending[most]
 }
 
-// WithDependencies returns the objects in some, together with all objects that they depend on, directly or indirectly.
+// WithDependencies returns the given objects, together with all objects that they depend on, directly or indirectly.
 func (all Objects) WithDependencies(some Objects) Objects {
 	more := all.Where(func(o Object) bool { return some.Has(o) || some.Needs(o) != "" })
 	if len(more) == len(some) {
@@ -142,7 +142,7 @@ func (all Objects) WithDependencies(some Objects) Objects {
 	return all.WithDependencies(more)
 }
 
-// Find returns the object that has the same kind and name as like.
+// Find returns the object in the list that has the same kind and name as the given object.
 func (all Objects) Find(like Object) (Object, bool) {
 	i := slices.IndexFunc(all, func(o Object) bool { return o.Kind == like.Kind && o.Name == like.Name })
 	if i < 0 {
@@ -152,7 +152,7 @@ func (all Objects) Find(like Object) (Object, bool) {
 	return all[i], true
 }
 
-// Has reports whether the list contains an object with the same kind and name as like.
+// Has reports whether the list contains an object with the same kind and name as the given object.
 func (all Objects) Has(like Object) bool {
 	_, found := all.Find(like)
 

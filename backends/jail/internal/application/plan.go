@@ -51,8 +51,8 @@ type Plan struct {
 	existing Objects
 }
 
-// NewPlan returns the plan for deploying a request. existing must hold all objects of the host or cluster. If the
-// deployment is refused, the error has the reason Conflict.
+// NewPlan returns the plan for deploying a request. The caller must pass all existing objects of the host or cluster.
+// If the deployment is refused, the error has the reason Conflict.
 func NewPlan(request Request, existing Objects) (*Plan, error) {
 	p := &Plan{Store: request.Objects.InStartOrder(), existing: existing}
 
@@ -116,8 +116,9 @@ func (p *Plan) passesPortOn(old Object) bool {
 	})
 }
 
-// placeUndeclared adds each member for which the request has no document to Prune, Remove or Orphans, or leaves the
-// member alone.
+// placeUndeclared decides what happens to the application's deployed objects for which the request has no document.
+// Secrets go into Prune. Other objects go into Remove if their service is being deployed. Objects of a service that has
+// left the Compose file go into Orphans, or into Remove if the request says so.
 func (p *Plan) placeUndeclared(request Request, members Objects) {
 	for _, o := range members {
 		isOrphan := o.Component() != "" && !slices.Contains(request.Declared, o.Component())
@@ -160,8 +161,9 @@ func (p *Plan) checkOwners() (err error) {
 	return err
 }
 
-// checkOrphans refuses a workload that would write the same data as an orphan, for example after a service was renamed.
-// This also applies to a stopped orphan, because the orphan can be started again.
+// checkOrphans refuses a workload that would write the same data as an orphan, which is a workload whose service has
+// left the Compose file. That happens when a service is renamed, for example. This also applies to a stopped orphan,
+// because the orphan can be started again.
 func (p *Plan) checkOrphans() (err error) {
 	for _, o := range p.Store {
 		for _, volume := range p.newlyWritten(o) {
@@ -217,8 +219,9 @@ func (p *Plan) checkBystanders(active Objects) (err error) {
 	return err
 }
 
-// checkSecondWriter handles a workload o that would write a volume which other writes too. It refuses o if other may be
-// running and looks like o's predecessor. Otherwise it only adds a warning, because applications also share data on
+// checkSecondWriter handles a new workload that would write to the same volume as an existing workload. It returns an
+// error if the existing workload may be running, and either belongs to the same application or looks like the same
+// service under an earlier application name. Otherwise it only adds a warning, because applications also share data on
 // purpose.
 func (p *Plan) checkSecondWriter(o, other Object, volume apijail.Volume) error {
 	problem := fmt.Sprintf("services.%s.volumes: %s writes %s too", o.Component(), other.ID(), describe(volume))

@@ -16,7 +16,7 @@ type Stage struct {
 
 // Stages divides the plan of a release that may be rolled back into two stages, so that a bad version of a site changes
 // as little as possible. The first stage has the backends of the Ingresses and everything that they depend on. The
-// second stage has the rest. last holds the objects to remove after both stages have succeeded.
+// second stage has the rest. The second result holds the objects to remove after both stages have succeeded.
 func (p *Plan) Stages() (stages []Stage, last Objects) {
 	sites := p.Store.Where(func(o Object) bool {
 		routesToIt := func(ingress Object) bool { return ingress.RoutesTo(o) }

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Run calls f on a locked OS thread, so that f can safely switch to another network namespace. host is the thread's
-// original namespace, to which Run switches the thread back afterwards.
+// Run calls f on a locked OS thread, so that f can safely switch to another network namespace. The function receives
+// the thread's original namespace. Run switches the thread back to that namespace afterwards.
 func Run(f func(host *os.File) error) error {
 	done := make(chan error, 1)
 

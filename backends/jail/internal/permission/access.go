@@ -10,8 +10,8 @@ import (
 )
 
 // HostAccess lists the parts of the host that a jail can access, other than the data in its project directory. Each
-// item is a phrase for the user, such as "/mnt/media (read-only)" or "capability NET_ADMIN". socket is the absolute
-// path of the agent's socket.
+// item is a phrase for the user, such as "/mnt/media (read-only)" or "capability NET_ADMIN". The caller passes the
+// absolute path of the agent's socket.
 func HostAccess(metadata apijail.Metadata, spec *apijail.Spec, socket string) (access []string) {
 	for _, v := range spec.Volumes {
 		if v.HostPath == "" {

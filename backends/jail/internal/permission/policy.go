@@ -109,7 +109,7 @@ func (p Policy) Validate() error {
 }
 
 // CheckBackup parses the restic configuration in the values of a backup's Secret. It fails if the repository is a local
-// directory outside BackupPaths. secret is the Secret's name, for error messages.
+// directory outside BackupPaths. The Secret's name is only used in error messages.
 func (p Policy) CheckBackup(secret string, values apijail.SecretData) (restic.Config, error) {
 	config, err := restic.ParseConfig(values)
 	if err != nil {

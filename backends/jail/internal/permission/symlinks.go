@@ -60,9 +60,9 @@ func (p Policy) resolve(j *apijail.Jail, hostPath string) (string, error) {
 	return lookup.Target, nil
 }
 
-// checkVia checks the symlinks that keel compose followed to find a volume's HostPath. v.Via is the path before those
-// symlinks were resolved. The agent must repeat the check, because only the agent knows where earlier jails could
-// write.
+// checkVia checks the symlinks that keel compose followed to find a volume's HostPath. The volume's Via field is the
+// path before those symlinks were resolved. The agent must repeat the check, because only the agent knows where earlier
+// jails could write.
 func (p Policy) checkVia(v apijail.Volume) error {
 	if v.Via == "" {
 		return nil
@@ -102,8 +102,9 @@ func partOfProject(project, link string) string {
 	}
 }
 
-// writableMountsAbove returns the directories above link that a jail mounts writable. WritableDirs only records a
-// directory at its first mount, but before that the directory may already be a copy of what the jail wrote elsewhere.
+// writableMountsAbove returns the directories above a symlink that the jail mounts writable. These need their own
+// check, because WritableDirs only records a directory when it is first mounted. Before that, the directory may already
+// contain symlinks that were copied from another directory to which the jail could write.
 func writableMountsAbove(j *apijail.Jail, link string) (dirs []string) {
 	for _, v := range j.Spec.Volumes {
 		if v.HostPath == "" || v.ReadOnly {
@@ -208,8 +209,8 @@ func (w *WritableDirs) Add(ctx context.Context, dir string) error {
 	return writableFormat().Save(ctx, w.Files, writableFile, record, host.Attr{Private: true})
 }
 
-// above returns the directories above link that a jail could write to. It recognises a directory by its recorded path,
-// its recorded identity, or its extended attribute.
+// above returns the directories above a symlink that a jail could write to. It recognises a directory by its recorded
+// path, its recorded identity, or its extended attribute.
 func (w *WritableDirs) above(link string) (dirs []string, _ error) {
 	if w == nil {
 		return nil, nil

@@ -58,8 +58,8 @@ func PasswordFile(name string, lookup Lookup) (string, error) {
 	return file.String(), nil
 }
 
-// CheckForIngresses returns an error if a new version of a Secret would not work for the Ingresses that use it. users
-// holds the IDs of those Ingresses, such as ingress/shop.
+// CheckForIngresses returns an error if a new version of a Secret would not work for the Ingresses that use it. The
+// users argument holds the IDs of those Ingresses, such as ingress/shop.
 func CheckForIngresses(doc *apijail.Secret, users []string) error {
 	if err := doc.Values().CheckPasswords(); err != nil && len(users) > 0 {
 		return fmt.Errorf("%s would break, because secret %s %w", users[0], doc.Metadata.Name, err)

@@ -67,10 +67,10 @@ func IsAboutAnother(err error, name string) bool {
 	return ok && failure.name != name
 }
 
-// IsExpected reports whether an error from Bind can be ignored, because it is about a missing key and the workload that
-// uses the key is about to be replaced. user names that workload, such as jail/web, and replacing lists the workloads
-// that are about to get a new document. Without this exception a key could never be renamed, because neither the Secret
-// nor the workload could change first.
+// IsExpected reports whether an error from Bind can be ignored. That is the case if a key is missing, but the workload
+// that uses the key is about to get a new document. The user argument names that workload, such as jail/web. The
+// replacing argument lists all workloads that are about to get a new document. Without this exception a key could never
+// be renamed, because neither the Secret nor the workload could change first.
 func IsExpected(err error, user string, replacing []string) bool {
 	return errors.Is(err, ErrMissing) && slices.Contains(replacing, user)
 }
@@ -219,8 +219,8 @@ func Keys(data apijail.SecretData) []string {
 	return append([]string{}, slices.Sorted(maps.Keys(data))...)
 }
 
-// CannotUse returns the message for refusing a change to a Secret that would break a workload. user names the workload,
-// such as jail/web, and cause is the error from Bind.
+// CannotUse returns the message for refusing a change to a Secret that would break a workload. The caller passes the
+// workload's ID, such as jail/web, and the error from Bind.
 func CannotUse(user string, cause error) string {
 	if errors.Is(cause, ErrMissing) {
 		return fmt.Sprintf("%s would break, because %v: keep the key, "+
@@ -230,8 +230,9 @@ func CannotUse(user string, cause error) string {
 	return fmt.Sprintf("%s would break, because %v", user, cause)
 }
 
-// Compare compares a document with the stored Secret and its values, without revealing any value. status is the zero
-// value if the Secret is not stored. conflict is the reason why the document would be refused, or nil.
+// Compare compares a document with the stored Secret and its values, without revealing any value. The status is the
+// zero value if the Secret is not stored. The conflict argument is the reason why the document would be refused, or
+// nil.
 func Compare(
 	doc *apijail.Secret, status jailapi.SecretStatus, stored apijail.SecretData, conflict error,
 ) jailapi.Comparison {

@@ -112,8 +112,8 @@ func (g *Group) Call(ctx context.Context, task func(context.Context) error) erro
 }
 
 // During runs a task that should only last as long as its caller waits. The task is cancelled when ctx is done, when
-// timeout has passed, or when the Group stops. Unlike Call, During always waits for the task to end, and then returns
-// its error.
+// the timeout has passed, or when the Group stops. Unlike Call, During always waits for the task to end, and then
+// returns its error.
 func (g *Group) During(ctx context.Context, timeout time.Duration, task func(context.Context) error) error {
 	done := make(chan error, 1)
 

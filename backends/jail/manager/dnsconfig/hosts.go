@@ -35,8 +35,8 @@ func (j Jail) PrivateHosts() string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// SharedHosts returns the path of the file that WriteHosts maintains in dir as the jail's /etc/hosts. Jails that see
-// the same names share one file.
+// SharedHosts returns the host path of the jail's /etc/hosts, which WriteHosts maintains in the given directory. Jails
+// that see the same names share one file.
 func (j Jail) SharedHosts(dir string) string { return dir + "/" + viewOf(j).fileName() }
 
 // A hostsView holds the settings that decide which names a jail sees. Jails with equal views share one hosts file.
@@ -121,7 +121,8 @@ func (v hostsView) lines(jails []Jail) []string {
 	return withOthers(withOthers(withOthers(own, aliases), names), foreign)
 }
 
-// withOthers appends the lines of others to first, except for names that first already defines.
+// withOthers appends the second list of hosts lines to the first list. It skips the names that the first list already
+// defines.
 func withOthers(first, others []string) []string {
 	nameOf := func(line string) string {
 		_, name, _ := strings.Cut(line, " ")
@@ -136,9 +137,9 @@ func withOthers(first, others []string) []string {
 	return append(first, slices.DeleteFunc(others, func(line string) bool { return taken[nameOf(line)] })...)
 }
 
-// WriteHosts writes the hosts files for the given jails into dir. If complete is true, jails lists all jails of the
-// host, and WriteHosts also deletes the unused files. Otherwise it keeps them, because an unlisted jail may use any
-// file.
+// WriteHosts writes the hosts files for the given jails into dir. Set the complete argument if the list contains every
+// jail of the host. WriteHosts then also deletes the unused files. Otherwise it keeps them, because an unlisted jail
+// may use any file.
 func WriteHosts(dir string, jails []Jail, complete bool) (err error) {
 	views := map[hostsView]bool{}
 	for _, jail := range jails {

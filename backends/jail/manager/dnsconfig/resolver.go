@@ -16,14 +16,14 @@ import (
 const unboundForwardFile = "/var/unbound/forward.conf"
 
 // HostResolvers returns the paths of the files that list the host's name servers, in order of preference. A jail cannot
-// reach a resolver on the host's loopback address, so the later files provide the upstream servers of such resolvers:
-// systemd-resolved, and FreeBSD's local_unbound.
+// reach a resolver on the host's loopback address, such as systemd-resolved or FreeBSD's local_unbound. The later files
+// therefore list the upstream servers of those resolvers.
 func HostResolvers() []string {
 	return []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf", unboundForwardFile}
 }
 
-// ResolvConf returns the content of a jail's resolv.conf. It uses dns if that is not nil, and otherwise the first of
-// hostFiles that lists a name server which a jail can reach. It returns "" if no file does.
+// ResolvConf returns the content of a jail's resolv.conf. It uses the given DNS configuration. If that is nil, it uses
+// the first host file that lists a name server which a jail can reach. It returns "" if no file does.
 func ResolvConf(dns *apijail.DNSConfig, hostFiles []string) (string, error) {
 	if dns != nil {
 		text := "nameserver " + strings.Join(dns.Nameservers, "\nnameserver ") + "\n"
@@ -110,11 +110,11 @@ type DNS struct {
 }
 
 // DNS returns the jail's resolver configuration. Use it instead of ResolvConf on a host that can run a resolver for a
-// jail. A jail gets a resolver if it belongs to an application, because some programs do not read /etc/hosts, or if it
-// could not reach any of the host's name servers.
+// jail. A jail of an application always gets a resolver, because some programs do not read /etc/hosts. Any other jail
+// gets one if it cannot reach any of the host's name servers.
 //
-// hostsDir is the directory in which WriteHosts keeps its files. It is empty for a cluster's jail, whose spec already
-// names the cluster's DNS server.
+// The hostsDir argument is the directory in which WriteHosts keeps its files. It is empty for a cluster's jail, whose
+// spec already names the cluster's DNS server.
 func (j Jail) DNS(hostsDir string, hostFiles []string) (DNS, error) {
 	declared := cmp.Or(j.Spec.DNSConfig, &apijail.DNSConfig{})
 	inApplication := j.Spec.Network.Domain != ""

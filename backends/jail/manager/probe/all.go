@@ -8,11 +8,11 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// All runs several probes concurrently, and combines their results. It calls poll once for each probe, with a function
-// that records the probe's results, and returns when all calls of poll have returned.
+// All runs several probes concurrently, and combines their results. It calls the poll function once for each probe, and
+// passes it a callback for that probe's results. All returns when every poll has returned.
 //
-// After each result, All calls report with an error if the latest result of any probe is a failure, or with nil if the
-// latest results of all probes are successes. Calls of report do not overlap.
+// After each result, All looks at the latest result of every probe. If any has failed, All passes an error to the
+// report function. If all have succeeded, it passes nil. These calls do not overlap.
 func All(probes []*apijail.Probe, poll func(*apijail.Probe, func(error)), report func(error)) {
 	var mu sync.Mutex
 	var polls sync.WaitGroup

@@ -33,7 +33,7 @@ func Network(ctx context.Context, dial driver.DialFunc, jail netip.Addr, check *
 	}
 }
 
-// TCP returns nil if address, in the form host:port, accepts a connection.
+// TCP returns nil if the given host:port address accepts a connection.
 func TCP(ctx context.Context, dial driver.DialFunc, address string) error {
 	conn, err := dial(ctx, "tcp", address)
 	if err != nil {
@@ -43,9 +43,9 @@ func TCP(ctx context.Context, dial driver.DialFunc, address string) error {
 	return conn.Close()
 }
 
-// HTTP sends a GET request, and returns nil if the status is between 200 and get.MaxStatus. origin is the start of the
-// URL, such as http://10.0.0.2:80. HTTP uses no proxy and follows no redirects, because a jail could point a redirect
-// at the host.
+// HTTP sends a GET request, and returns nil if the status is between 200 and get.MaxStatus. The origin argument is the
+// start of the URL, such as http://10.0.0.2:80. HTTP uses no proxy and follows no redirects, because a jail could point
+// a redirect at the host.
 func HTTP(ctx context.Context, dial driver.DialFunc, origin string, get apijail.HTTPGetAction) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, origin+get.Path, nil)
 	if err != nil {

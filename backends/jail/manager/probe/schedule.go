@@ -21,7 +21,8 @@ type Schedule struct {
 	failures int
 }
 
-// NewSchedule returns the schedule for a probe. healthy is the state to assume until a result decides otherwise.
+// NewSchedule returns the schedule for a probe. The healthy argument is the state to assume until a result decides
+// otherwise.
 func NewSchedule(probe *apijail.Probe, healthy bool) *Schedule {
 	return &Schedule{probe: probe, healthy: healthy}
 }

@@ -13,7 +13,7 @@ import (
 const headStart = time.Second
 
 // diskUsage measures the disk space that each jail's root and volumes use. Each jail is measured in its own task, so a
-// huge directory tree delays the other jails by at most headStart.
+// huge directory tree delays the measurement of the other jails only briefly; see headStart.
 type diskUsage struct {
 	options *Options
 	lock    task.Lock

@@ -59,8 +59,8 @@ func (w Workload) CheckAccounts(root string) error {
 	return nil
 }
 
-// InRoot returns the directories in dirs that belong to the jail's root file system, because no mount covers them. It
-// modifies dirs.
+// InRoot filters a list of directories. It returns those that no mount covers, which are therefore part of the jail's
+// root file system. It modifies the given slice.
 func (w Workload) InRoot(dirs []string) []string {
 	return slices.DeleteFunc(dirs, func(dir string) bool { return rootfs.CoveredBy(dir, w.Spec.MountPaths()) })
 }

@@ -83,8 +83,9 @@ func (w Workload) DeclaredCommand() driver.Command {
 	return c
 }
 
-// Sandbox returns the isolation settings of the jail. system is the host's operating system, "linux" or "freebsd".
-// userNamespaces says whether the host gives a user namespace to jails that do not set hostUsers.
+// Sandbox returns the isolation settings of the jail. The system argument is the host's operating system, "linux" or
+// "freebsd". The userNamespaces argument says whether the host gives a user namespace to jails that do not set
+// hostUsers.
 func (w Workload) Sandbox(system string, userNamespaces bool) driver.Sandbox {
 	spec := w.Spec
 	security := spec.SecurityContext
@@ -154,8 +155,8 @@ func (w Workload) ReadinessProbe() *apijail.Probe {
 }
 
 // ReadinessChecks returns the probes that must all succeed for the jail to be ready. If the spec combines its own probe
-// with the image's HEALTHCHECK, there are two probes with separate schedules, because a HEALTHCHECK that runs only
-// every few minutes must not delay the declared probe. Call ReadinessChecks only if ReadinessProbe is not nil.
+// with the image's HEALTHCHECK, there are two probes. They have separate schedules, because a HEALTHCHECK that runs
+// only every few minutes must not delay the declared probe. Call ReadinessChecks only if ReadinessProbe is not nil.
 func (w Workload) ReadinessChecks() []*apijail.Probe {
 	probe := w.ReadinessProbe()
 	if probe.WithImageHealthcheck && probe.Exec != nil {

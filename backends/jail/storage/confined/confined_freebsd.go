@@ -65,8 +65,9 @@ func systemShares() []share {
 	)
 }
 
-// run calls start with a command line that runs argv in the sandbox. It uses chroot(8) rather than a jail, because
-// restic in a jail would not see other restic processes, and would treat their locks as stale.
+// run wraps a command line so that it runs in the sandbox, and passes the result to the start function. It uses
+// chroot(8) rather than a jail, because restic in a jail would not see other restic processes, and would treat their
+// locks as stale.
 func (s *Sandbox) run(argv []string, start func(argv []string) error) error {
 	// Keel's own binary runs without chroot, because it has to see the mounts inside a volume. It follows no symlinks.
 	if s.Privileged || !Isolates() {

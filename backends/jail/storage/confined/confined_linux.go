@@ -30,7 +30,8 @@ func Isolates() bool {
 // binary.
 func Self() (string, error) { return "/proc/self/exe", nil }
 
-// LimitSelf limits this process to size bytes more than it uses now, and makes it the first victim of the OOM killer.
+// LimitSelf limits the memory of this process to its current use plus the given number of bytes. It also makes the
+// process the first victim of the OOM killer.
 func LimitSelf(size uint64) error {
 	statm, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
@@ -69,8 +70,8 @@ func systemShares() []share {
 	)
 }
 
-// placeOf returns the path of a shared directory in the sandbox, such as /files0. others is the number of earlier
-// shares.
+// placeOf returns the path of a shared directory in the sandbox, such as /files0. The second argument is the number of
+// earlier shares.
 func placeOf(_ string, others int) string { return fmt.Sprint("/files", others) }
 
 // RemoveAbandoned does nothing on Linux, because the kernel removes a sandbox when its last process exits.
@@ -80,8 +81,8 @@ func (s *Sandbox) run(argv []string, start func(argv []string) error) error {
 	return s.enter(func() error { return start(argv) })
 }
 
-// enter moves a dedicated thread into the sandbox, and calls start on that thread. The processes that start creates
-// inherit the sandbox.
+// enter moves a dedicated thread into the sandbox, and calls the given function on that thread. Any process that the
+// function starts inherits the sandbox.
 func (s *Sandbox) enter(start func() error) error {
 	if !Isolates() {
 		return start()

@@ -100,8 +100,8 @@ func (j receiveJob) do(ctx context.Context, in io.Reader, out io.Writer) error {
 	})
 }
 
-// Seed fills the new volume to with a copy of the directory dir inside root. If root has no such directory, Seed only
-// makes owner the owner of the volume. No process may be running in the root.
+// Seed fills a new volume with a copy of a directory from a jail's root. The to argument is the volume's directory. If
+// the root has no such directory, Seed only gives the volume to the named owner. No process may be running in the root.
 func Seed(ctx context.Context, root, dir, to, owner string) error {
 	return rootfs.CopyDirectory(root, dir, to, owner, func(from string) error {
 		var c child

@@ -15,13 +15,13 @@ import (
 
 func systemJobs() []job { return []job{mirrorJob{}, refillJob{}} }
 
-// A Pause pauses the jails that write to the directories being copied, calls finish to complete the copy, and resumes
-// the jails.
+// A Pause pauses the jails that write to the directories being copied, calls the finish function to complete the copy,
+// and resumes the jails.
 type Pause func(finish func(context.Context) error) error
 
 // Mirror copies directories with a [volumefs.Mirror] in a child process, and keeps [storage.MinFreeSpace] free. It
-// copies as much as it can while the jails run, and then calls pause for the rest. Pass a nil pause if nothing writes
-// to the originals.
+// copies as much as it can while the jails run, and then uses the Pause to copy the rest while they are paused. Pass a
+// nil Pause if nothing writes to the originals.
 func Mirror(ctx context.Context, trees []volumefs.Pair, pause Pause) error {
 	var c child
 

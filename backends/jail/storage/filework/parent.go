@@ -33,8 +33,8 @@ type child struct {
 	memory uint64    // in bytes; 0 means confined.MaxMemory
 }
 
-// run executes a job in a new process, and waits for the process to exit. After run returns, nothing writes to c.out
-// any more, but a read of c.in may still be blocked.
+// run executes a job in a new process, and waits for the process to exit. Afterwards, nothing is written to the child's
+// output any more, but a read from the child's input may still be blocked.
 func (c *child) run(ctx context.Context, work job) error {
 	program, err := confined.Self()
 	if err != nil {
@@ -87,7 +87,7 @@ func (c *child) explain(status int, messages []byte) error {
 		status, messages)
 }
 
-// ask runs a job that returns a value with reply, and decodes that value.
+// ask runs a job in a child process, and decodes the value that the job sends back through the reply function.
 func ask[T any](ctx context.Context, c *child, work job) (result T, err error) {
 	var out bytes.Buffer
 	c.out = &out

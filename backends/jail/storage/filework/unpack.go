@@ -23,11 +23,11 @@ const (
 
 var errChildEnded = errors.New("the process has ended")
 
-// Unpack runs [imagefs.Unpack] in a child process, with limits on memory and time. No read of from is in progress when
-// Unpack returns.
+// Unpack runs [imagefs.Unpack] in a child process, with limits on memory and time. No read from the reader is in
+// progress when Unpack returns.
 //
-// As the archive uses disk space, Unpack reports the bytes to spend in small portions, and stops at the first error
-// from spend. This lets archives that are unpacked at the same time share one limit.
+// Unpack reports the disk space that it uses to the spend function, in small portions. It stops as soon as that
+// function returns an error. This lets archives that are unpacked at the same time share one limit.
 func Unpack(ctx context.Context, from io.Reader, a imagefs.Archive, spend func(size int64) error) error {
 	return unpack(ctx, &child{memory: unpackMemory}, from, unpackJob{Archive: a}, spend)
 }

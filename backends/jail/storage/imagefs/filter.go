@@ -66,8 +66,8 @@ func (f *filter) Read(p []byte) (int, error) {
 	return f.pending.Read(p)
 }
 
-// advance writes the next piece of output to pending: some content of the current entry, the entry's padding, or the
-// header of the next entry.
+// advance writes the next piece of output to the pending buffer: some content of the current entry, the entry's
+// padding, or the header of the next entry.
 func (f *filter) advance() error {
 	n, err := f.in.Read(f.chunk)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -187,8 +187,8 @@ func (f *filter) resolve(name string) (string, error) {
 	return path.Join(f.resolvedParent, path.Base(name)), nil
 }
 
-// resolveDirectory resolves the symlinks in dir, and returns the result relative to the destination. It also charges
-// for the missing directories that the extraction will create.
+// resolveDirectory resolves the symlinks in dir, and returns the result relative to the destination. It also counts the
+// missing directories, which the extraction will create, against the size limit.
 func (f *filter) resolveDirectory(dir string) (string, error) {
 	resolved, err := securejoin.SecureJoin(f.Dir, dir)
 	if err != nil {
@@ -222,8 +222,7 @@ func (f *filter) resolveDirectory(dir string) (string, error) {
 	}
 }
 
-// spend charges size bytes of content and a number of inodes against MaxSize. It returns ErrTooLarge if they do not
-// fit.
+// spend counts the given bytes and inodes against MaxSize. It returns ErrTooLarge if they do not fit.
 func (f *filter) spend(size, inodes int64) error {
 	left := f.MaxSize - f.spent - inodes*entryCost
 	if size < 0 || size > left {

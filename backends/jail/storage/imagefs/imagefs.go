@@ -60,8 +60,9 @@ func Unpack(from io.Reader, a Archive, meter *Meter) error {
 	return err
 }
 
-// decompress writes the uncompressed archive to to, and verifies the diff ID. Layers are stored under their diff IDs,
-// so without this check one image could replace the files of another.
+// decompress writes the uncompressed archive to the writer, and verifies its diff ID, which is the digest of the
+// uncompressed data. Layers are stored under their diff IDs, so without this check one image could replace the files of
+// another.
 func (a Archive) decompress(to io.Writer, from io.Reader) error {
 	plain, err := newDecompressor(from)
 	if err != nil {

@@ -52,8 +52,8 @@ type dumpProcess struct {
 	ended  chan error
 }
 
-// feed starts a dump in the background. When the dump ends, feed reports the result to dumpLauncher through lifeline:
-// it writes a line after a success, and closes lifeline after a failure.
+// feed starts a dump in the background. When the dump ends, feed reports the result to dumpLauncher through the
+// lifeline pipe. It writes a line after a success, and closes the pipe after a failure.
 func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*dumpProcess, error) {
 	reading, writing, err := os.Pipe()
 	if err != nil {
@@ -124,8 +124,9 @@ func (w *countingWriter) check() error {
 	return w.err
 }
 
-// ReadDump calls load with a reader for the data that StoreDump has stored. It fails if load does not read all the
-// data. An EOF from the reader does not prove that the data was complete; only a nil result from ReadDump does.
+// ReadDump calls the given function with a reader for the data that StoreDump has stored. It fails if the function does
+// not read all the data. An EOF from the reader does not prove that the data was complete; only a nil result from
+// ReadDump does.
 func (r Repository) ReadDump(ctx context.Context, b Backup, load func(context.Context, io.Reader) error) error {
 	return r.dump(ctx, b.ID, func(dump io.Reader) error {
 		if err := load(ctx, dump); err != nil {
@@ -141,7 +142,7 @@ func (r Repository) ReadDump(ctx context.Context, b Backup, load func(context.Co
 	})
 }
 
-// dump runs restic dump, and calls load with the output. The output was complete only if dump returns nil.
+// dump runs restic dump, and passes the output to the given function. The output was complete only if dump returns nil.
 func (r Repository) dump(ctx context.Context, id string, load func(io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

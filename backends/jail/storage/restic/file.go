@@ -16,7 +16,8 @@ type FileBackup struct {
 	Tags    []string  `json:"tags"`
 }
 
-// StoreFile backs up the file name in dir, and returns the ID of the backup. restic gets read access to all of dir.
+// StoreFile backs up the named file in a directory, and returns the ID of the backup. The restic process can read the
+// whole directory.
 func (r Repository) StoreFile(ctx context.Context, dir, name string, tags []string) (string, error) {
 	id, _, err := r.backUp(ctx, workDir{path: dir}, []string{"backup", "--json", "--quiet", "--force", "--tag", strings.Join(tags, ","), name})
 

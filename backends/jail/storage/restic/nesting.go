@@ -49,7 +49,7 @@ func isRepository(dir string) bool {
 	return err == nil && keys.IsDir()
 }
 
-// isInsideRepository reports whether dir is one of the layout's directories of a repository, or below one.
+// isInsideRepository reports whether dir is at or below a directory in which a repository keeps its files; see layout.
 func isInsideRepository(dir string) bool {
 	for dir = filepath.Clean(dir); dir != "/"; dir = filepath.Dir(dir) {
 		if slices.Contains(layout(), filepath.Base(dir)) && isRepository(filepath.Dir(dir)) {

@@ -18,8 +18,9 @@ import (
 // see. An empty volume also gets a note, because restic refuses to make an empty backup.
 const notePrefix = ".keel-note-"
 
-// addNote creates a temporary note for dir if one is needed, and calls store with the workDir that restic should back
-// up. The argument note is the note's file name, or "" if there is no note.
+// addNote prepares a directory for a backup. If the backup needs a note, which is an extra file described at
+// notePrefix, addNote creates a temporary one. It then calls the store function with the workDir to back up, and with
+// the note's file name, or "" if there is no note.
 func addNote(ctx context.Context, dir string, store func(work workDir, note string) error) error {
 	empty, emptyErr := isEmpty(dir)
 	xattrs, xattrErr := volumefs.Xattrs(dir)

@@ -95,8 +95,9 @@ func awaitsMount(dir, fstab string) bool {
 	return false
 }
 
-// Store backs up a directory, which must not change meanwhile, and tags the backup with the fields of b. It returns the
-// ID of the backup and the total size of the files. It refuses a directory that Restore could not restore.
+// Store backs up a directory, which must not change meanwhile, and tags the backup with the fields of the given Backup.
+// It returns the ID of the backup and the total size of the files. It refuses a directory that Restore could not
+// restore.
 func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string, size int64, err error) {
 	survey, err := filework.Examine(ctx, dir)
 	if err != nil {
@@ -182,8 +183,8 @@ func isID(text string) bool {
 	return regexp.MustCompile(`^[0-9a-f]{8,64}$`).MatchString(text)
 }
 
-// Forget removes the backups with the given IDs, up to 5000 in one call. With prune, it also deletes all data that no
-// backup needs any more, which is slow.
+// Forget removes the backups with the given IDs, up to 5000 in one call. If the prune argument is set, it also deletes
+// all data that no backup needs any more, which is slow.
 func (r Repository) Forget(ctx context.Context, ids []string, prune bool) error {
 	const maxIDs = 5000 // must fit on a command line; the next retention removes the rest
 

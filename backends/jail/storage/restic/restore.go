@@ -116,8 +116,8 @@ func errNoSpace(budget int64) error {
 	return fmt.Errorf("%w: the backup needs more than the %d MiB that are available", storage.ErrNoSpace, max(0, budget)>>20)
 }
 
-// WithinBudget calls fill, and watches the free space on the file system of dir. If the free space shrinks by more than
-// budget bytes, WithinBudget cancels fill and returns storage.ErrNoSpace.
+// WithinBudget calls the given function, and watches the free space on the file system of dir. If the free space
+// shrinks by more bytes than the budget allows, WithinBudget cancels the function and returns storage.ErrNoSpace.
 func WithinBudget(ctx context.Context, dir string, budget int64, fill func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

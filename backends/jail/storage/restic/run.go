@@ -133,8 +133,8 @@ func (e *errorOutput) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// A workDir is the directory in which restic runs, together with any other input besides the repository. The zero value
-// gives restic no access to such files.
+// A workDir describes the local input of one restic run, such as the directory in which restic runs. The repository is
+// not part of it. With the zero value, restic gets no local input.
 type workDir struct {
 	path     string
 	writable bool // restic may write to path; a local repository is then read-only
@@ -188,7 +188,7 @@ func (r Repository) cacheOption(box *confined.Sandbox) string {
 // unreadBackup matches the warnings that restic 0.14 to 0.18 print for a backup that they cannot read.
 var unreadBackup = regexp.MustCompile(`(?m)could not load snapshot|^Ignoring `)
 
-// stream runs restic once, and writes its standard output to out.
+// stream runs restic once, and copies its standard output to the given writer.
 func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args ...string) (err error) {
 	wanted, interrupt := context.WithCancel(ctx)
 	defer interrupt()

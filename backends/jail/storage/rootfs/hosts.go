@@ -89,8 +89,9 @@ func UpdateHosts(path string, lines []string) (err error) {
 	return nil
 }
 
-// removeOthers overwrites the lines that are not in wanted with spaces, and returns the slots of all blank lines. It
-// deletes every line that it finds in the file from wanted, which then contains only the missing lines.
+// removeOthers overwrites the unwanted lines of a hosts file with spaces, and returns the slots of all blank lines. It
+// also deletes each line that the file already has from the wanted set. Afterwards, the set contains only the lines
+// that must be added.
 func removeOthers(file *os.File, content string, wanted map[string]bool) (free []slot, err error) {
 	offset := 0
 	for line := range strings.Lines(content) {
@@ -152,7 +153,7 @@ func HasOwnHosts(root string) bool {
 	return false
 }
 
-// PruneHosts removes the files in dir for which keep returns false.
+// PruneHosts removes the files in dir for which the keep function returns false.
 func PruneHosts(dir string, keep func(name string) bool) error {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {

@@ -16,7 +16,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// resolve follows the symlinks in name as a process inside root would. The result is an absolute path inside root.
+// resolve follows the symlinks in a path, as a process would that is confined to the given root directory. The result
+// is an absolute path inside that root.
 func resolve(root, name string) (string, error) {
 	full, err := securejoin.SecureJoin(root, name)
 
@@ -38,7 +39,8 @@ func isBelowAny(name string, dirs []string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool { return strings.HasPrefix(name+"/", dir+"/") })
 }
 
-// IsDirectory reports whether name resolves to a directory inside the image. It returns false after any error.
+// IsDirectory reports whether the given path resolves to a directory inside the image. It returns false after any
+// error.
 func IsDirectory(image, name string) bool {
 	resolved, err := resolve(image, name)
 	if err != nil {
@@ -50,9 +52,9 @@ func IsDirectory(image, name string) bool {
 	return err == nil && info.IsDir()
 }
 
-// FindProgram returns an error unless the image contains an executable file for program. A bare name is looked up in
-// the PATH of env, and a relative path starts at workDir. If the program could be at or below one of the paths in
-// mounted, FindProgram accepts it, because a mount may provide the file.
+// FindProgram returns an error unless the image contains an executable file for the given program. A bare name is
+// looked up in the environment's PATH, and a relative path starts at workDir. The mounted argument lists the jail's
+// mount points. A program that could be at or below one of them is accepted, because the mount may provide the file.
 func FindProgram(image, program, workDir string, env, mounted []string) error {
 	mounted = resolveAll(image, mounted)
 
@@ -95,9 +97,10 @@ func searchPath(env []string) []string {
 	return nil
 }
 
-// FindChanged returns the path of a regular file below dir that was added or changed since root was created from image,
-// or "" if there is no such file. A file is changed if its size or modification time differs. FindChanged ignores empty
-// files, and the paths in skip with everything below them. Processes may be running in the root.
+// FindChanged compares a directory of a jail's root with the image that the root was created from. It returns the path
+// of one regular file that was added or changed, or "" if there is none. A file is changed if its size or modification
+// time differs. FindChanged ignores empty files, and everything at or below the paths in the skip argument. Processes
+// may be running in the root.
 func FindChanged(ctx context.Context, root, image, dir string, skip []string) (changed string, err error) {
 	files, err := os.OpenRoot(root)
 	if err != nil {

@@ -10,12 +10,12 @@ import (
 	"strings"
 )
 
-// Within reports whether path is dir or below it.
+// Within reports whether a path is at or below the given directory.
 func Within(path, dir string) bool {
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(dir, "/")+"/")
 }
 
-// CoveredBy reports whether file is one of dirs, or below one.
+// CoveredBy reports whether a path is at or below one of the given directories.
 func CoveredBy(file string, dirs []string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool { return Within(path.Clean(file), dir) })
 }

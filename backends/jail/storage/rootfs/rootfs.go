@@ -31,11 +31,11 @@ const (
 	maxAccountFields = 10 * maxAccounts
 )
 
-// LookupUser resolves USER[:GROUP] with /etc/passwd and /etc/group below root, as container runtimes do. Numeric IDs
-// need no entry, and an empty name means the user root.
+// LookupUser resolves USER[:GROUP] with /etc/passwd and /etc/group below the given root directory, as container
+// runtimes do. Numeric IDs need no entry, and an empty name means the user root.
 //
 // If one of the volumes is mounted over an account file, LookupUser reads the file from that volume. The targets of the
-// volumes must be host paths that begin with root.
+// volumes must be host paths below the root directory.
 func LookupUser(root, name string, volumes ...storage.Mount) (*user.ExecUser, error) {
 	var files [2]io.Reader
 	for i, path := range []string{"/etc/passwd", "/etc/group"} {
@@ -121,9 +121,10 @@ func readAccountFile(root, path string, volumes []storage.Mount) ([]byte, error)
 	return view.Read(path, maxAccountFile)
 }
 
-// CopyDirectory fills the directory to from the directory path inside root. It resolves path safely, and passes the
-// resulting host path to copyFrom, which does the copying. If root has no such directory, CopyDirectory only changes
-// the owner of to, to the USER[:GROUP] in owner. No process may be running in the root.
+// CopyDirectory copies a directory of a jail's root into the destination, which is the to argument. It resolves the
+// path safely inside the root, and passes the resulting host path to copyFrom, which does the copying. If the root has
+// no such directory, CopyDirectory only gives the destination to the owner, which has the form USER[:GROUP]. No process
+// may be running in the root.
 func CopyDirectory(root, path, to, owner string, copyFrom func(dir string) error) error {
 	view, err := host.OpenView(root)
 	if err != nil {

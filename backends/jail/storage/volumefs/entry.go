@@ -55,7 +55,7 @@ type openDir struct {
 	names  []string
 }
 
-// list opens the directory and reads its names. If e is not a directory, the result is empty.
+// list opens the directory and reads its names. If the entry is not a directory, the result is empty.
 func (e dirEntry) list() (openDir, error) {
 	if e.kind() != unix.S_IFDIR {
 		return openDir{}, nil
@@ -95,7 +95,7 @@ func (d openDir) child(name string) (dirEntry, error) {
 	return child, err
 }
 
-// eachPair calls visit, in sorted order, for each name that exists in at least one of the two directories.
+// eachPair calls the visit function, in sorted order, for each name that exists in at least one of the two directories.
 func eachPair(ctx context.Context, have, want dirEntry, visit func(ctx context.Context, have, want dirEntry) error) error {
 	haveDir, haveErr := have.list()
 	defer haveDir.close()
@@ -174,8 +174,8 @@ func (r *removal) remove(ctx context.Context, e dirEntry, level int) error {
 	return e.wrap("remove", unix.Unlinkat(e.parent, e.name, unix.AT_REMOVEDIR))
 }
 
-// takeAttributes copies the owner, extended attributes, permissions, times and flags of from to e. The caller must
-// unlock e first.
+// takeAttributes copies the owner, extended attributes, permissions, times and flags of the given entry to this entry.
+// The caller must unlock this entry first.
 func (e dirEntry) takeAttributes(from dirEntry) error {
 	// Change the owner first, because chown clears the setuid bit.
 	err := unix.Fchownat(e.parent, e.name, int(from.st.Uid), int(from.st.Gid), unix.AT_SYMLINK_NOFOLLOW)
@@ -212,7 +212,8 @@ func (e dirEntry) takePermissions(from dirEntry) error {
 	}
 }
 
-// takeXattrs makes the extended attributes of e equal to those of from. It writes only the attributes that differ.
+// takeXattrs makes the extended attributes of this entry equal to those of the given entry. It writes only the
+// attributes that differ.
 func (e dirEntry) takeXattrs(from dirEntry) error {
 	if e.kind() != unix.S_IFREG && e.kind() != unix.S_IFDIR {
 		return nil

@@ -49,8 +49,8 @@ func (r *round) copyFile(ctx context.Context, parent int, name, to string, st *u
 	return copyAttributes(from, to, st)
 }
 
-// copyData copies the first size bytes of a file, and skips its holes. Seeking for the holes has a useful side effect:
-// it waits for any write that began before the file's stamp was taken.
+// copyData copies a file up to the given size, and skips its holes. Seeking for the holes has a useful side effect: it
+// waits for any write that began before the file's stamp was taken.
 func (r *round) copyData(ctx context.Context, from, to *os.File, size int64) error {
 	for offset := int64(0); offset < size; {
 		start, end, err := nextData(from, offset)
@@ -110,8 +110,8 @@ func (r *round) copyChunk(ctx context.Context, from, to *os.File, offset, length
 	return err
 }
 
-// copyAttributes sets the owner, extended attributes, mode and times of the copy to from its original. from is nil if
-// the original cannot be opened, as with a symlink. The extended attributes are then not copied.
+// copyAttributes gives a copy the owner, extended attributes, mode and times of its original. Pass a nil file if the
+// original cannot be opened, as with a symlink. The extended attributes are then not copied.
 func copyAttributes(from *os.File, to string, st *unix.Stat_t) error {
 	// Change the owner first, because chown clears the setuid bit and the capabilities.
 	if err := os.Lchown(to, int(st.Uid), int(st.Gid)); err != nil {
@@ -131,8 +131,8 @@ func copyAttributes(from *os.File, to string, st *unix.Stat_t) error {
 	return unix.UtimesNanoAt(unix.AT_FDCWD, to, []unix.Timespec{st.Atim, st.Mtim}, unix.AT_SYMLINK_NOFOLLOW)
 }
 
-// copyXattrs replaces the extended attributes of to with those of from. It removes the existing attributes first,
-// because a new copy inherits the default ACL of its directory.
+// copyXattrs replaces the extended attributes of a copy with those of its original. It removes the existing attributes
+// first, because a new copy inherits the default ACL of its directory.
 func copyXattrs(from *os.File, to string) error {
 	inherited, err := listXattrs(to)
 	if err != nil {

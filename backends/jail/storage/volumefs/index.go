@@ -55,9 +55,9 @@ type hidden struct {
 	changed int64
 }
 
-// BeginIndex starts an index of dir. Call it before taking a snapshot, and call [Index.End] afterwards. previous is the
-// index that the new index will be compared with, or nil. BeginIndex returns nil if the directory has too many files,
-// cannot be read, or is on a file system that does not record every change.
+// BeginIndex starts an index of dir. Call it before taking a snapshot, and call [Index.End] afterwards. Pass the
+// previous index, with which the new index will be compared, or nil if there is none. BeginIndex returns nil if the
+// directory has too many files, cannot be read, or is on a file system that does not record every change.
 func BeginIndex(ctx context.Context, dir string, previous *Index) *Index {
 	if !tracksChanges(dir) {
 		return nil
@@ -71,8 +71,9 @@ func BeginIndex(ctx context.Context, dir string, previous *Index) *Index {
 	return i.count(ctx, func(_, current uint64) uint64 { return current })
 }
 
-// End completes an index after the snapshot has been taken, by marking the files that have changed since BeginIndex as
-// unsettled. It returns nil if i is nil, or if the second walk fails.
+// End completes an index after the snapshot has been taken. It walks the directory again, and marks the files that have
+// changed since BeginIndex, because their state in the snapshot is unknown. It returns nil if the index is nil, or if
+// the walk fails.
 func (i *Index) End(ctx context.Context) *Index {
 	if i == nil {
 		return nil
@@ -87,8 +88,8 @@ func (i *Index) End(ctx context.Context) *Index {
 	})
 }
 
-// count walks the directory, and sets the entry of each file to the result of merge. It returns i, or nil after an
-// error.
+// count walks the directory, and sets the entry of each file to the result of the merge function. It returns the index,
+// or nil after an error.
 func (i *Index) count(ctx context.Context, merge func(before, current uint64) uint64) *Index {
 	earliest := i.Began.Add(-settleTime).UnixNano()
 
@@ -120,8 +121,9 @@ func (i *Index) hash(value any) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// RevealsChanges reports whether restic would notice every change between the snapshots of i and next. That is the case
-// if each changed file also has a different size or modification time. It returns false if either index is nil.
+// RevealsChanges reports whether restic would notice every change between the snapshot of this index and the snapshot
+// of the next index. That is the case if each changed file also has a different size or modification time. It returns
+// false if either index is nil.
 func (i *Index) RevealsChanges(next *Index) bool {
 	if i == nil || next == nil || i.Seed != next.Seed {
 		return false

@@ -32,8 +32,8 @@ func stampOf(st *unix.Stat_t) stamp {
 	return stamp{inode: st.Ino, size: st.Size, changed: st.Ctim}
 }
 
-// isSettled reports whether the file's last change was more than settleTime before now, so that any further change will
-// produce a different stamp. The caller must read the clock before it takes the stamp.
+// isSettled reports whether the file's last change was more than settleTime before the given time. Any further change
+// will then produce a different stamp. The caller must read the clock before it takes the stamp.
 func (s stamp) isSettled(now unix.Timespec) bool {
 	return time.Duration(now.Nano()-s.changed.Nano()) > settleTime
 }
@@ -55,7 +55,7 @@ func errMountPoint(name string) error {
 }
 
 // open opens a directory entry for reading, without following a symlink. It returns errChanged if the entry is no
-// longer the file that st describes.
+// longer the file that the given stat result describes.
 func open(parent int, name string, st *unix.Stat_t) (*os.File, error) {
 	fd, err := unix.Openat(parent, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -41,9 +41,9 @@ type Mirror struct {
 	allowance int64 // the bytes of large files that a live round may copy a second time
 }
 
-// NewMirror returns a Mirror, and creates the parent directories of the destinations. minFree is the number of bytes
-// that must remain free. NewMirror returns storage.ErrNoSpace if the copies would not fit. The methods return the same
-// error if space runs out later.
+// NewMirror returns a Mirror, and creates the parent directories of the destinations. The minFree argument is the
+// number of bytes that must remain free. NewMirror returns storage.ErrNoSpace if the copies would not fit. The methods
+// return the same error if space runs out later.
 func NewMirror(ctx context.Context, trees []Pair, minFree int64) (*Mirror, error) {
 	m := &Mirror{trees: trees, minFree: minFree, stamps: map[string]stamp{}}
 
@@ -126,7 +126,7 @@ func (m *Mirror) measure(ctx context.Context, dir string) (size int64, err error
 	return size, err
 }
 
-// checkSpace returns ErrNoSpace unless minFree bytes would remain free after writing needed bytes.
+// checkSpace returns ErrNoSpace if writing the given number of bytes would leave less than the minimum free space.
 func (m *Mirror) checkSpace(needed int64) error {
 	free, err := Available(filepath.Dir(m.trees[0].To))
 	if err != nil {
@@ -211,8 +211,9 @@ func (m *Mirror) round(ctx context.Context, live bool) (copied int64, err error)
 	return m.copied, nil
 }
 
-// postpones reports whether a live round should skip a large changed file, because copying the file now would hardly
-// shorten the pause. That applies to a file that is still being written, and to repeated copies beyond the allowance.
+// postpones reports whether to skip a large changed file while the jails still run. Copying early is meant to shorten
+// the jails' pause for the last round, but does not help if the file changes again. A file is therefore skipped if it
+// is still being written, or if it was copied before and the round's allowance for repeated copies is used up.
 func (r *round) postpones(to string, st *unix.Stat_t, isSettled bool) bool {
 	size := st.Blocks * blockUnit
 	_, wasCopied := r.stamps[to]
@@ -244,7 +245,8 @@ type round struct {
 	unchecked int64             // bytes written since the last check of the space
 }
 
-// update brings the copy at the path to up to date with the entry name in the directory parent.
+// update brings the copy of one directory entry up to date. The original is the named entry in the parent directory,
+// and the last argument is the path of the copy.
 func (r *round) update(ctx context.Context, parent int, name, to string) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -355,7 +357,8 @@ func (r *round) updateDirectory(ctx context.Context, parent int, name, to string
 	return copyAttributes(dir, to, st)
 }
 
-// prepareDirectory ensures that to is a directory, and removes its entries that are not in names. names must be sorted.
+// prepareDirectory ensures that the given path is a directory, and removes all its entries except the named ones. The
+// names must be sorted.
 func (r *round) prepareDirectory(to string, names []string) error {
 	if info, err := os.Lstat(to); err != nil || !info.IsDir() {
 		if err := r.remove(to); err != nil {

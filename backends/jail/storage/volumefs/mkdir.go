@@ -11,7 +11,7 @@ import (
 
 // MakeHostPath creates a missing directory on the host, and its parents, with mode 0755 as Docker does. The path must
 // be clean and absolute. MakeHostPath refuses to create directories through a symlink, because a jail may have planted
-// the symlink.
+// the symlink to make the agent create directories elsewhere on the host.
 func MakeHostPath(path string) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -36,7 +36,7 @@ func MakeHostPath(path string) error {
 	return dir.Close()
 }
 
-// enter opens the subdirectory name of parent, and creates it first if it is missing.
+// enter opens the named subdirectory, and creates it first if it is missing.
 func enter(parent *os.File, name string) (*os.File, error) {
 	err := unix.Mkdirat(int(parent.Fd()), name, 0o755)
 	if err != nil && !errors.Is(err, fs.ErrExist) {

@@ -54,8 +54,8 @@ func Xattrs(dir string) (string, error) {
 	return encoded, err
 }
 
-// SetXattrs sets the extended attributes that [Xattrs] has encoded on a directory. It ignores attributes that are not
-// portable.
+// SetXattrs sets the extended attributes of a directory from a string that [Xattrs] has returned. It ignores attributes
+// that are not portable.
 func SetXattrs(dir, encoded string) error {
 	values, err := url.ParseQuery(encoded)
 

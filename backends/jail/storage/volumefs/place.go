@@ -18,7 +18,7 @@ type Place struct {
 	Serial string `json:"serial,omitempty"`
 }
 
-// PlaceOf returns the Place of a directory. isBlank reports whether the directory is empty apart from lost+found, like
+// PlaceOf returns the Place of a directory. It also reports whether the directory is empty apart from lost+found, like
 // a new file system.
 func PlaceOf(dir string) (place Place, isBlank bool, err error) {
 	file, err := os.Open(dir)

@@ -36,9 +36,9 @@ type ReceiveOptions struct {
 	CaughtUp func()
 }
 
-// Receive applies the stream that [Send] writes to a directory, until the copy is exact. It does not sync the last
-// round to the disk. Like Import, it writes nothing outside the directory and nothing through a symlink. It may return
-// ErrBadArchive and storage.ErrNoSpace.
+// Receive reads the stream from [Send], and applies it to a directory until that directory is an exact copy. It does
+// not sync the last round to the disk. Like Import, it writes nothing outside the directory and nothing through a
+// symlink. It may return ErrBadArchive and storage.ErrNoSpace.
 func Receive(ctx context.Context, from io.Reader, reception ReceiveOptions) error {
 	r := &receiver{
 		ReceiveOptions: reception,

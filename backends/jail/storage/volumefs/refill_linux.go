@@ -30,9 +30,9 @@ func CheckRefill(ctx context.Context, dir, from string) error {
 	return m.checkSpace(needed - freed)
 }
 
-// Refill replaces the content of dir with a copy of from. It keeps dir itself, because dir may be a mount point. Refill
-// is safe even if other users have access to dir. If Refill is interrupted, the caller must repeat it. It does not sync
-// the files to the disk.
+// Refill replaces the content of dir with a copy of the source directory, which is the from argument. It keeps dir
+// itself, because dir may be a mount point. Refill is safe even if other users have access to dir. If Refill is
+// interrupted, the caller must repeat it. It does not sync the files to the disk.
 func Refill(ctx context.Context, dir, from string) error {
 	if err := Clear(dir); err != nil {
 		return err
@@ -89,7 +89,8 @@ func openPrivate(path string) (*os.File, error) {
 	return dir, nil
 }
 
-// copyThrough copies the directory from to the private path, and then moves the copied entries into the directory to.
+// copyThrough copies a source directory to a private path, and then moves the copied entries into the destination
+// directory.
 func copyThrough(ctx context.Context, from, private, to string) error {
 	mirror, err := NewMirror(ctx, []Pair{{From: from, To: private}}, 0)
 	if err != nil {

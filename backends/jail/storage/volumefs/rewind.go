@@ -11,8 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Rewind makes dir equal to from, which is typically a ZFS snapshot of dir. It writes only the blocks that differ. It
-// restores owners, modes, times, hard links, extended attributes, ACLs and flags, but creates no sockets.
+// Rewind makes a directory equal to a model directory, the from argument, which is typically a ZFS snapshot of the
+// first. It writes only the blocks that differ. It restores owners, modes, times, hard links, extended attributes, ACLs
+// and flags, but creates no sockets.
 //
 // Nothing else may change either directory meanwhile. If Rewind is interrupted, the caller must repeat it. It does not
 // sync the files to the disk.
@@ -110,8 +111,8 @@ func newRewinder(top dirEntry) *rewinder {
 	}
 }
 
-// reuses reports whether the existing file have can be kept and updated in place to match want. It pairs each inode
-// with at most one inode of the other tree, so that the hard links end up as in the model.
+// reuses reports whether an existing file can be kept, and updated in place to match its counterpart in the model. It
+// pairs each inode with at most one inode of the other tree, so that the hard links end up as in the model.
 func (r *rewinder) reuses(have, want dirEntry) bool {
 	canChange := have.kind() == unix.S_IFREG && want.kind() == unix.S_IFREG
 	if !canChange && !isUntouched(have, want) {
@@ -226,7 +227,8 @@ func (r *rewinder) updateDirectory(ctx context.Context, have, want dirEntry) (er
 	return eachPair(ctx, have, want, r.update)
 }
 
-// link makes to a hard link to the file at path. The path is relative to the directory from.
+// link creates a hard link. The first entry is a directory, and the path leads from there to the existing file. The
+// last argument is the new link.
 func link(ctx context.Context, from dirEntry, path []string, to dirEntry) error {
 	if len(path) > 0 {
 		dir, err := from.open()
@@ -295,7 +297,8 @@ func (r *rewinder) updateFile(ctx context.Context, have, want dirEntry) error {
 	return errors.Join(r.eachDifference(ctx, file, want, file.WriteAt), file.Close())
 }
 
-// eachDifference compares file with the model want, and calls write with each block of the model that differs.
+// eachDifference compares a file with its model, and calls the write function with each block of the model that
+// differs.
 func (r *rewinder) eachDifference(
 	ctx context.Context, file *os.File, want dirEntry, write func(block []byte, offset int64) (int, error),
 ) error {
@@ -349,7 +352,7 @@ func readPadded(file *os.File, buffer []byte, offset int64) error {
 	return err
 }
 
-// seekData returns the next offset at which a file may have data, or end if only a hole follows.
+// seekData returns the next offset at which a file may have data, or the given end offset if only a hole follows.
 func seekData(file *os.File, offset, end int64) int64 {
 	next, err := file.Seek(offset, unix.SEEK_DATA)
 

@@ -53,8 +53,8 @@ const (
 )
 
 // Send streams a directory to [Receive], and keeps the receiver's copy up to date in rounds while the directory is
-// changing. The caller closes quiet once nothing writes to the directory any more. Send then runs a last round that
-// makes the copy exact, and returns.
+// changing. The caller closes the quiet channel once nothing writes to the directory any more. Send then runs a last
+// round that makes the copy exact, and returns.
 //
 // Each round reads only the files whose change time is new, and sends only the blocks that differ. Send preserves the
 // same attributes as Export and Import, and follows no symlink. If Send fails, it also sends the error to the receiver.
@@ -71,8 +71,8 @@ func Send(ctx context.Context, dir string, to io.Writer, quiet <-chan struct{}) 
 	return err
 }
 
-// Copy fills the empty private directory to with a copy of from, which must not change meanwhile. It preserves the same
-// attributes as [Send].
+// Copy copies a source directory into an empty private directory. The source must not change meanwhile. It preserves
+// the same attributes as [Send].
 func Copy(ctx context.Context, from, to string) error {
 	quiet := make(chan struct{})
 	close(quiet)
@@ -294,7 +294,8 @@ func (r *sendRound) sendChildren(ctx context.Context, dir *os.File, name string,
 	return r.archive.WriteHeader(headerOf(opAttributes, name, st, xattrs))
 }
 
-// remove tells the receiver to delete the entry at p, with everything below it. It does nothing if no entry was sent.
+// remove tells the receiver to delete the entry at the given place, with everything below it. It does nothing if no
+// entry was sent.
 func (r *sendRound) remove(p place) error {
 	sent := p.sent()
 	if sent == nil {
@@ -313,7 +314,7 @@ func (r *sendRound) remove(p place) error {
 	return r.archive.WriteHeader(&tar.Header{Typeflag: opRemove, Name: p.name})
 }
 
-// replace removes the receiver's entry at p, and sends header to create a new entry there.
+// replace removes the receiver's entry at the given place, and sends the tar header to create a new entry there.
 func (r *sendRound) replace(p place, entry *sentEntry, header *tar.Header) error {
 	if err := r.remove(p); err != nil {
 		return err
@@ -437,8 +438,8 @@ func (r *sendRound) sendSpecial(p place, st *unix.Stat_t) (err error) {
 	return r.replace(p, &sentEntry{kind: kindOf(st)}, header)
 }
 
-// sendFile sends a regular file if it has changed. If stampsNeedFlush is set, sendFile refreshes st after flushing the
-// file.
+// sendFile sends a regular file if it has changed. If stampsNeedFlush is set, sendFile flushes the file, and then
+// updates the given stat result.
 func (r *sendRound) sendFile(ctx context.Context, p place, st *unix.Stat_t) error {
 	if !stampsNeedFlush && p.sent().isCurrent(st) {
 		r.items += len(p.sent().blocks)
@@ -501,7 +502,7 @@ func (r *sendRound) sendChangedFile(ctx context.Context, p place, file *os.File,
 	return r.archive.WriteHeader(headerOf(opAttributes, p.name, st, xattrs))
 }
 
-// sendBlocks sends the blocks among the first size bytes of a file that differ from those of the copy.
+// sendBlocks reads a file up to the given size, and sends the blocks that differ from the receiver's copy.
 func (r *sendRound) sendBlocks(ctx context.Context, file *os.File, size int64, sent *sentEntry) error {
 	previous := sent.blocks
 	sent.blocks = map[int64]checksum{}

@@ -38,7 +38,7 @@ func makeSparse(name string, buffer []byte) error {
 	return unix.UtimesNano(name, []unix.Timespec{st.Atim, st.Mtim})
 }
 
-// punchZeros turns the blocks of zeros in data into holes. data is the content of the file at offset.
+// punchZeros turns a file's blocks of zeros into holes. The data argument is the file's content at the given offset.
 func punchZeros(file *os.File, data []byte, offset int64) {
 	const mode = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_KEEP_SIZE
 

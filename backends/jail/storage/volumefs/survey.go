@@ -161,8 +161,9 @@ func Available(dir string) (int64, error) {
 	return int64(st.Bavail) * int64(st.Bsize), err //nolint:unconvert // the types differ between systems
 }
 
-// Budget returns a function that reports how many of size bytes are left. It measures the drop in free space on the
-// file system of dir since Budget was called, so writes by other processes use up the budget too.
+// Budget returns a function that reports how much of a disk space budget is left. The size argument is the whole budget
+// in bytes. It measures the drop in free space on the file system of dir since Budget was called, so writes by other
+// processes use up the budget too.
 func Budget(dir string, size int64) func() (int64, error) {
 	before, firstErr := Available(dir)
 

@@ -40,8 +40,8 @@ type History struct {
 	Settings   string    `json:"settings,omitempty"` // a digest of the credentials and the dump command
 }
 
-// Inherit returns the history for a copy that is restored from the backup from. listed must contain all backups with
-// the volume's name.
+// Inherit returns the history for a copy of a volume that is restored from the given backup. The list must contain all
+// backups with the volume's name.
 func Inherit(from restic.Backup, listed []restic.Backup) History {
 	h := History{Last: from.Created, Bytes: from.Data, Trusted: []string{from.ShortID()}}
 
@@ -75,8 +75,8 @@ func (h *History) DateAfter(now time.Time) time.Time {
 	return now
 }
 
-// Add records that writer makes a backup of this copy at the given time. Save the history before storing the backup.
-// After a crash, the backup would otherwise seem to come from another copy.
+// Add records that this copy of the volume is about to be backed up, with the given writer ID and time. Save the
+// history before storing the backup. After a crash, the backup would otherwise seem to come from another copy.
 func (h *History) Add(writer string, dated time.Time) {
 	if writer == "" || !dated.After(h.Writers[writer]) {
 		return
@@ -111,8 +111,9 @@ func (h *History) OtherWriter(own jailapi.VolumeIdentity, listed []restic.Backup
 	return other, other.ID != ""
 }
 
-// ReturnedWriter returns the latest backup that a superseded copy of the volume has made after this copy took over at
-// the time since. Such a backup shows that a host which was given up for lost is running again.
+// ReturnedWriter looks for a backup from a copy of the volume that this copy has replaced. It returns the latest such
+// backup that was made after the takeover. The since argument is the time of the takeover. Such a backup shows that a
+// host which was given up for lost is running again.
 func (h *History) ReturnedWriter(own jailapi.VolumeIdentity, since time.Time, listed []restic.Backup) (other restic.Backup, found bool) {
 	for _, b := range listed {
 		isSuperseded := b.Series == own.ID && b.Epoch < own.Epoch && !h.has(b)
@@ -126,7 +127,7 @@ func (h *History) ReturnedWriter(own jailapi.VolumeIdentity, since time.Time, li
 }
 
 // Trim limits the size of the history. Once there are more than 500 writers, it forgets the writers that have no backup
-// in listed. Until then it keeps them, because the volume may return to an earlier repository.
+// in the given list. Until then it keeps them, because the volume may return to an earlier repository.
 func (h *History) Trim(listed []restic.Backup) {
 	const limit = 500
 

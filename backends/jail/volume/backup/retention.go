@@ -9,9 +9,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 )
 
-// Expired returns the backups of this copy that the retention rules in keep do not select. Manual backups are neither
-// counted nor returned. The trusted backups and the last backup of a ready jail never expire. Without any rules,
-// nothing expires.
+// Expired returns the backups of this copy that the given retention rules do not keep. Manual backups are neither
+// counted nor returned. The backups in History.Trusted never expire, and neither does the last backup that was made
+// while the jail was ready. Without any rules, nothing expires.
 func (h *History) Expired(id string, listed []restic.Backup, keep apijail.Retention) []restic.Backup {
 	if keep == (apijail.Retention{}) {
 		return nil

@@ -21,11 +21,12 @@ type Volume struct {
 	Schedule string
 }
 
-// Lineage takes the backups with a volume's name, and returns the backups of that very volume, sorted by epoch and
-// time. The last element is the backup to recover.
+// Lineage picks the backups of one volume from all backups that have its name, because different volumes may have used
+// the same name. The result is sorted by epoch and time. The last element is the backup to recover.
 //
 // Lineage fails if the choice is ambiguous, for example if two copies were in use at once, or if the name was reused
-// for an empty volume. The backups of a copy that was restored for a drill are never preferred to the original's.
+// for an empty volume. If a copy was restored only to rehearse a recovery, its backups are never preferred to the
+// original's.
 func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	outlived := outlivedCopies(backups)
 
@@ -69,9 +70,9 @@ func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	return line, nil
 }
 
-// outlivedCopies finds the series that were only drills. Such a series was restored from an original, and a ready jail
-// has backed up the original after the series' last backup. Any other restored copy may have become the production
-// volume without a takeover.
+// outlivedCopies finds the series of backups whose volume was restored only to rehearse a recovery. The evidence is
+// that the original volume stayed in use: a ready jail has backed it up after the last backup of the restored copy.
+// Without that evidence, the restored copy may have become the production volume.
 func outlivedCopies(backups []jailapi.Backup) map[string]bool {
 	inUseUntil := map[string]time.Time{}
 
@@ -124,8 +125,8 @@ func NameInUse(volume string, other jailapi.Backup) error {
 		volume, other.ID, other.Volume, other.Host)
 }
 
-// Select returns one backup for each of the volumes. available maps each volume's name to its backups, oldest first.
-// ids lists the backups that the operator has named.
+// Select returns one backup for each of the volumes. The map holds the backups for each volume's name, oldest first.
+// The ids argument lists the backups that the operator has named.
 //
 // Each volume gets the named backup, or else its latest backup. Volumes that are backed up together get backups from
 // the same instant. For example, if the node was lost after it had stored only one of two volumes, both volumes get
@@ -240,7 +241,7 @@ func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) erro
 	return nil
 }
 
-// companionsOf returns the other volumes that are backed up together with source.
+// companionsOf returns the other volumes that are backed up together with the given volume.
 func (c backupChoice) companionsOf(source Volume) (volumes []string) {
 	for _, other := range c.volumes {
 		if other.Name != source.Name && other.Schedule == source.Schedule && source.Schedule != "" {

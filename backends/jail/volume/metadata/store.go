@@ -45,8 +45,9 @@ type Store struct {
 	known sync.Map // the last known Volume, by name
 }
 
-// NewStore returns a Store that keeps the duplicates in the top directory of files. beside returns the directory next
-// to a volume's data, where the metadata itself is stored. If beside is nil, only the duplicates are stored.
+// NewStore returns a Store that saves each volume's metadata in two places. The original is next to the volume's data,
+// in the directory that the beside function returns. A duplicate is in the top directory of the given tree. If the
+// function is nil, only the duplicate is saved.
 func NewStore(files *host.Tree, beside func(volume string) string) *Store {
 	return &Store{files: files, beside: beside}
 }
@@ -112,8 +113,8 @@ func (s *Store) Get(volume string) (Volume, error) {
 	return meta, err
 }
 
-// read implements Get. isSaved reports whether the stored files already match meta, so that nothing needs to be
-// written.
+// read implements Get. The result isSaved is true if the stored files already match the returned metadata, so that
+// nothing needs to be written.
 func (s *Store) read(volume string) (meta Volume, isSaved bool, err error) {
 	defer func() {
 		if meta.ID != "" {
@@ -163,8 +164,9 @@ func isSame[T Volume | record](a, b T) bool {
 	return bytes.Equal(first, second)
 }
 
-// Update applies change to the metadata of an existing volume, and returns the result. It writes nothing if the files
-// are already up to date, or if the result has no ID. change must not alter an existing ID or epoch; use Put for that.
+// Update applies a change to the metadata of an existing volume, and returns the result. It writes nothing if the files
+// are already up to date, or if the result has no ID. The change must not alter an existing ID or epoch; use Put for
+// that.
 func (s *Store) Update(ctx context.Context, volume string, change func(*Volume)) (Volume, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,8 +186,9 @@ func (s *Store) Update(ctx context.Context, volume string, change func(*Volume))
 	return after, s.write(ctx, volume, after)
 }
 
-// Announce records the metadata of a volume whose dataset is about to be created, so that a crash in between does not
-// look like a foreign disk. The zero value withdraws the announcement.
+// Announce records the metadata of a volume whose dataset is about to be created. Without this record, a crash during
+// the creation could leave metadata that does not match the host's duplicate, and Get would report the volume as
+// damaged. The zero value withdraws the announcement.
 func (s *Store) Announce(ctx context.Context, volume string, arriving Volume) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,7 +207,8 @@ func (s *Store) Announce(ctx context.Context, volume string, arriving Volume) er
 }
 
 // Put replaces the metadata of an existing volume, even if the old metadata is damaged. To change the ID or the epoch,
-// call Announce first, so that a crash during Put does not look like a foreign disk.
+// call Announce first. Otherwise a crash during Put could leave the metadata and the host's duplicate with different
+// identities, which Get reports as damage.
 func (s *Store) Put(ctx context.Context, volume string, meta Volume) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

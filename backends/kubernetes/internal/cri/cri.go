@@ -113,7 +113,7 @@ func shorten(message string) string {
 
 var containerID = regexp.MustCompile(`[0-9a-f]{64}`)
 
-// Serves returns nil if the runtime responds and reports that it is ready.
+// Serves checks the container runtime. It returns nil if the runtime responds and reports that it is ready.
 func (r Runtime) Serves(ctx context.Context) error {
 	return r.call(func(client runtimev1.RuntimeServiceClient) error {
 		response, err := client.Status(ctx, &runtimev1.StatusRequest{})

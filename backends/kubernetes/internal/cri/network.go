@@ -64,7 +64,8 @@ func firstLines(path string) []string {
 	return strings.Split(string(page[:n]), "\n")
 }
 
-// Sandboxes returns the running pods for whose UID wanted returns true, oldest first. It omits check Pods.
+// Sandboxes returns the running pods, oldest first. It includes only the pods whose UID the given function accepts, and
+// omits check Pods.
 func (r Runtime) Sandboxes(ctx context.Context, wanted func(uid string) bool) (found []Sandbox, err error) {
 	err = r.call(func(client runtimev1.RuntimeServiceClient) error {
 		pods, err := readyPods(ctx, client)

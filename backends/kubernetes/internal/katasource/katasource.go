@@ -28,7 +28,7 @@ const (
 	MaxDelimiters = 10_000
 )
 
-// NewObject returns an empty ConfigMap or Secret with the name and namespace of ref.
+// NewObject returns an empty ConfigMap or Secret with the name and namespace from the reference.
 func NewObject(ref kata.Ref) client.Object {
 	objectMeta := metav1.ObjectMeta{Namespace: ref.Namespace, Name: ref.Name}
 	if ref.Kind == kata.Secret {
@@ -61,7 +61,7 @@ func Content(obj client.Object, key string) []byte {
 }
 
 // Validate returns an error if the content is not valid TOML, or exceeds MaxSize or MaxDelimiters. The error names the
-// source in ref, but never quotes the content, which may come from a Secret.
+// referenced ConfigMap or Secret, but never quotes the content, which may come from a Secret.
 func Validate(ref kata.Ref, content []byte) error {
 	if err := validate(content); err != nil {
 		return fmt.Errorf("%s %s/%s, key %s: %w", ref.Kind, ref.Namespace, ref.Name, ref.Key, err)

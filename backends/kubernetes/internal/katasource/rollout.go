@@ -20,9 +20,9 @@ func Perm(ref kata.Ref) fs.FileMode {
 	return 0o644
 }
 
-// NodeConfig returns a NodeConfig that writes content to Path and restarts the service of kc. This lets a KataConfig
-// use the same rollout code as any NodeConfig. The NodeConfig has no node selector, because the controller has already
-// selected the nodes.
+// NodeConfig returns a NodeConfig that writes the given content to Path and restarts the KataConfig's service. This
+// lets a KataConfig use the same rollout code as any NodeConfig. The NodeConfig has no node selector, because the
+// controller has already selected the nodes.
 //
 // The NodeConfig reads the content through a template. The second result is the lookup function that supplies the
 // template's data.

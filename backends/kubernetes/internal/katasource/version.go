@@ -15,9 +15,9 @@ const (
 	imagesOfVersion3  = "io.containerd.cri.v1.images"
 )
 
-// CheckVersion returns an error if content is written for another major version of containerd than the given one. If
-// containerd is 0, the version is unknown and both formats are accepted. The content must have passed Validate. The
-// error never quotes the content, which may come from a Secret.
+// CheckVersion returns an error if a drop-in is written for a different major version of containerd than the given one.
+// Version 0 means unknown, in which case both formats are accepted. The content must have passed Validate. The error
+// never quotes the content, which may come from a Secret.
 //
 // Both mismatches do harm. k0s refuses to start containerd 2 with a drop-in in format version 2; see ValidateConfigFile
 // in k0s 1.36. containerd 1 silently ignores the tables of format version 3.

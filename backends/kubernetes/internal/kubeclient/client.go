@@ -132,7 +132,7 @@ func inClusterConfig() (*rest.Config, string, error) {
 	return config, strings.TrimSpace(string(namespace)), nil
 }
 
-// New returns a Client for config. It modifies config.
+// New returns a Client for the given configuration, which it modifies.
 func New(config *rest.Config, namespace string, o Options) (*Client, error) {
 	c := &Client{
 		Server:    config.Host,
@@ -201,9 +201,8 @@ func groupClient(config *rest.Config, httpClient *http.Client, gv schema.GroupVe
 	return rest.RESTClientForConfigAndClient(config, httpClient)
 }
 
-// CheckNode returns an error if the token is bound to a different Node, which would make
-// the agent apply another node's configuration to this host. Unbound and opaque tokens
-// are accepted.
+// CheckNode returns an error if the client's ServiceAccount token is bound to a Node other than the named one. The
+// agent would then apply another node's configuration to this host. Unbound and opaque tokens are accepted.
 func (c *Client) CheckNode(name string) error {
 	if c.bound == "" || c.bound == name {
 		return nil
@@ -214,7 +213,8 @@ func (c *Client) CheckNode(name string) error {
 		name, c.bound, name)
 }
 
-// boundTo returns the name of the Node to which the token in config is bound, or "" if the token names no Node.
+// boundTo returns the name of the Node to which the ServiceAccount token in a client configuration is bound, or "" if
+// the token names no Node.
 func boundTo(config *rest.Config) string {
 	token := config.BearerToken
 	if config.BearerTokenFile != "" { // takes precedence over BearerToken

@@ -27,14 +27,14 @@ const (
 	maxRetryAfter = 10 * time.Minute
 )
 
-// An outage is a period in which callers of WaitReady wait for the server. It ends when done is closed.
+// An outage is a period in which callers of WaitReady wait for the server. It ends when its done channel is closed.
 type outage struct {
 	done      chan struct{}
 	down      bool // a probe has failed
 	cancelled bool // probing was cancelled before the server became ready
 }
 
-// phase returns the offset of a client's probes within probeInterval.
+// phase returns the offset within probeInterval at which the named client probes an unreachable API server.
 func phase(name string) time.Duration {
 	if name == "" {
 		return 0
@@ -45,7 +45,7 @@ func phase(name string) time.Duration {
 	return probeInterval * time.Duration(sum.Sum32()%1000) / 1000
 }
 
-// ready probes /readyz. Client errors such as 403 count as ready.
+// ready probes the API server's /readyz endpoint. A 4xx response such as 403 counts as ready.
 func (c *Client) ready(ctx context.Context) error {
 	reqCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -112,8 +112,8 @@ func (c *Client) WaitReady(ctx context.Context) (down bool) {
 	}
 }
 
-// probeUntilReady probes the server until it is ready, until it has responded as unready for unreadyTimeout, or until
-// ctx is cancelled. It then ends the outage.
+// probeUntilReady probes the API server repeatedly, and then ends the outage. It stops when the server is ready, when
+// the server has answered "not ready" for unreadyTimeout, or when ctx is cancelled.
 func (c *Client) probeUntilReady(ctx context.Context, o *outage) {
 	var unreadySince time.Time
 	var err error
@@ -156,8 +156,9 @@ func (c *Client) WaitRetry(ctx context.Context, err error, backoff *k8swait.Back
 	_ = wait.Sleep(ctx, max(RetryAfter(err), backoff.Step())) // the caller checks ctx
 }
 
-// RelistIf calls Relist if stale still returns true after a grace period. It does not block. Use it when the server
-// returns 404 for a cached object: the watch should deliver the deletion soon, and is out of date if it does not.
+// RelistIf calls Relist after a grace period, if the given function then still reports stale data. It does not block.
+// Use it when the server returns 404 for a cached object: the watch should deliver the deletion soon, and is out of
+// date if it does not.
 func (c *Client) RelistIf(stale func() bool) {
 	time.AfterFunc(probeInterval, func() {
 		if stale() {

@@ -31,8 +31,8 @@ func (c *Client) RecordResult(resource string, err error) {
 	LogChange(c.log, resource, before, err)
 }
 
-// LastError returns the error of the latest read of a resource, or nil. For a Watch, resource is the result of
-// Watch.String.
+// LastError returns the error of the latest read of a resource, or nil. For a Watch, the resource's name is the result
+// of Watch.String.
 func (c *Client) LastError(resource string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -52,8 +52,8 @@ func (c *Client) Err() error {
 	return errors.Join(errs...)
 }
 
-// LogChange logs the result of a read if it differs from the previous result, before. That is the case if the reads
-// have recovered, or if err has a different ErrorClass.
+// LogChange logs the result of a read if it differs from the previous result. That is the case if the reads have
+// recovered, or if the new error has a different ErrorClass.
 func LogChange(log *slog.Logger, resource string, before, err error) {
 	switch {
 	case err != nil && ErrorClass(before) != ErrorClass(err):
@@ -138,7 +138,8 @@ type ForbiddenError struct {
 func (e *ForbiddenError) Error() string { return e.Text }
 func (e *ForbiddenError) Unwrap() error { return e.Err }
 
-// Newer reports whether resourceVersion a is later than b. It returns false if the two cannot be compared.
+// Newer reports whether the first resourceVersion is later than the second. It returns false if the two cannot be
+// compared.
 func Newer(a, b string) bool {
 	order, err := resourceversion.CompareResourceVersion(a, b)
 	return err == nil && order > 0

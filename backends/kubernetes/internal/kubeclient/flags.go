@@ -37,9 +37,9 @@ func IsConfigured() bool {
 	return !clientcmd.IsEmptyConfig(err) || os.Getenv(clientcmd.RecommendedConfigPathEnvVar) != ""
 }
 
-// Pinned returns f with the kubeconfig and the context set explicitly, so that the flags still select the same cluster
-// in another shell or after kubectl config use-context. If $KUBECONFIG lists several files, the kubeconfig is not
-// filled in, because the flag accepts only one file.
+// Pinned returns a copy of the flags that names the kubeconfig and the context explicitly. The copy still selects the
+// same cluster in another shell or after kubectl config use-context. If $KUBECONFIG lists several files, the kubeconfig
+// is not filled in, because the flag accepts only one file.
 func (f Flags) Pinned() Flags {
 	if files := filepath.SplitList(os.Getenv(clientcmd.RecommendedConfigPathEnvVar)); len(files) == 1 {
 		f.Kubeconfig = cmp.Or(f.Kubeconfig, files[0])

@@ -53,9 +53,9 @@ type watcher struct {
 	disconnected bool      // the connection was lost since the last checkRollback
 }
 
-// StartWatch keeps spec.Store up to date in the background until ctx is cancelled or stop is called. The watch resumes
-// as soon as an unreachable server is back, and backs off for up to a minute after an error response. It relists if the
-// server's state was rolled back.
+// StartWatch keeps spec.Store up to date in the background until ctx is cancelled or the returned function is called.
+// The watch resumes as soon as an unreachable server is back, and backs off for up to a minute after an error response.
+// It relists if the server's state was rolled back.
 func (c *Client) StartWatch(ctx context.Context, spec Watch) (stop func()) {
 	resource := spec.String()
 	forget := spec.OnResult == nil
@@ -122,8 +122,8 @@ func (w Watch) String() string {
 	return s
 }
 
-// listWatch returns the list and watch functions for a reflector. The list function uses the context round, because the
-// context that the reflector passes to it is never cancelled.
+// listWatch returns the list and watch functions for a reflector. The list function uses the context given here,
+// because the context that the reflector passes to that function is never cancelled.
 func (w watcher) listWatch(round context.Context) *cache.ListWatch {
 	request := func(options *metav1.ListOptions) *rest.Request {
 		if w.Name != "" {
@@ -176,8 +176,9 @@ func (w watcher) listWatch(round context.Context) *cache.ListWatch {
 	}
 }
 
-// retry runs a request, and repeats it as soon as an unreachable server is back, honouring Retry-After. If the error
-// were returned to the reflector, the reflector would relist after a backoff that grows with the outage.
+// retry runs a request. If the server is unreachable, it repeats the request as soon as the server is back, and honours
+// Retry-After. It does not return such an error, because the reflector would then relist after a backoff that grows
+// with the outage.
 func (w *watcher) retry(ctx context.Context, request func() error) error {
 	for {
 		err := request()
@@ -199,8 +200,8 @@ func (w *watcher) retry(ctx context.Context, request func() error) error {
 }
 
 // checkRollback triggers a Relist if etcd was restored to an earlier version while the client was disconnected. A
-// restored server accepts a watch from the known resourceVersion, but sends no events until it has reached that version
-// again.
+// restored server accepts a watch from the last resourceVersion that the client saw, but sends no events until it has
+// reached that version again.
 func (w *watcher) checkRollback(ctx context.Context, known string, request func(*metav1.ListOptions) *rest.Request) error {
 	if !w.disconnected || known == "" || known == "0" {
 		return nil
@@ -274,7 +275,7 @@ func (g *rollbackGuard) Transformer() cache.TransformFunc {
 }
 
 // ObjectStore is the store for a Watch of a single object. OnChange receives the object, or nil if the object does not
-// exist. Its argument synced is true if the call results from a complete list or from a deletion.
+// exist. Its synced argument is true if the call results from a complete list or from a deletion.
 type ObjectStore[T any] struct {
 	OnChange func(object *T, synced bool)
 }

@@ -41,8 +41,8 @@ func (s Settings) PEMFiles() []string {
 	return []string{s.TLSCertFile, s.TLSPrivateKeyFile, s.Authentication.X509.ClientCAFile}
 }
 
-// Read returns the settings of the running kubelet on the host at root, which must include the host's /proc. It starts
-// with the kubelet's defaults, and applies the configuration files and then the flags.
+// Read returns the settings of the running kubelet on a host. The given root directory must include the host's /proc.
+// It starts with the kubelet's defaults, and applies the configuration files and then the flags.
 func Read(root string) (Settings, error) {
 	running, err := process.Find(root, "kubelet")
 	if err != nil {

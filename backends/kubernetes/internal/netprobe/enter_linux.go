@@ -7,7 +7,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// enter calls f on a thread that is in the network namespace n. A socket that f opens stays in that namespace, so the
+// enter calls f on a thread that is in this network namespace. A socket that f opens stays in that namespace, so the
 // caller can use the socket from any thread afterwards.
 func (n Network) enter(f func() error) error {
 	if n == Own {
@@ -20,7 +20,7 @@ func (n Network) enter(f func() error) error {
 	return <-result
 }
 
-// visit moves the current thread into the network namespace n, calls f, and moves the thread back. It must run in a
+// visit moves the current thread into this network namespace, calls f, and moves the thread back. It must run in a
 // goroutine of its own: if the thread cannot be moved back, it stays locked, so that Go discards the thread when the
 // goroutine ends.
 func (n Network) visit(f func() error) error {

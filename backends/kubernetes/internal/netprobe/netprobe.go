@@ -32,7 +32,7 @@ var ErrDropped = errors.New("no answer")
 // ErrNotResolved means that a name server answered with an error.
 var ErrNotResolved = errors.New("the name server failed")
 
-// dial opens a connection from the network namespace n. address must be an IP address with a port. A host name is
+// dial opens a connection from this network namespace. The address must be an IP address with a port. A host name is
 // rejected, because Go would resolve it on other threads, which are in a different namespace.
 func (n Network) dial(ctx context.Context, protocol, address string) (conn net.Conn, err error) {
 	if _, err := netip.ParseAddrPort(address); err != nil {
@@ -62,7 +62,7 @@ func explain(address string, err error) error {
 	}
 }
 
-// Connect tests whether address, given as IP:PORT, accepts a TCP connection. It closes the connection immediately.
+// Connect tests whether an address, given as IP:PORT, accepts a TCP connection. It closes the connection immediately.
 func (n Network) Connect(ctx context.Context, address string) error {
 	conn, err := n.dial(ctx, "tcp", address)
 	if err != nil {
@@ -72,8 +72,8 @@ func (n Network) Connect(ctx context.Context, address string) error {
 	return conn.Close()
 }
 
-// Resolve asks the name server at server (IP:PORT) for a name over UDP, and returns nil if the name exists. The name
-// need not have an IPv4 address.
+// Resolve asks a name server, given as IP:PORT, for a name over UDP, and returns nil if the name exists. The name need
+// not have an IPv4 address.
 func (n Network) Resolve(ctx context.Context, server, name string) error {
 	conn, err := n.dial(ctx, "udp", server)
 	if err != nil {
@@ -95,12 +95,13 @@ func (n Network) Resolve(ctx context.Context, server, name string) error {
 	return nil
 }
 
-// ResolveInCluster tests the cluster DNS server at ip by resolving the kubernetes Service, which every cluster has.
+// ResolveInCluster tests the cluster DNS server at the given IP address by resolving the kubernetes Service, which
+// every cluster has.
 func (n Network) ResolveInCluster(ctx context.Context, ip, domain string) error {
 	return n.Resolve(ctx, net.JoinHostPort(ip, DNSPort), "kubernetes.default.svc."+domain)
 }
 
-// IsRoutable reports whether address, given as IP:PORT, can belong to another machine. Check this before probing an
+// IsRoutable reports whether an address, given as IP:PORT, can belong to another machine. Check this before probing an
 // address that someone else has supplied. Otherwise they could find out what listens on the prober's loopback and
 // link-local addresses.
 func IsRoutable(address string) bool {

@@ -19,8 +19,8 @@ type Process struct {
 	Dir string
 }
 
-// Find returns the processes on the host at root that have one of the given names. It skips processes with a different
-// root directory, such as those in containers. root must include the host's /proc.
+// Find returns a host's processes that have one of the given names. It skips processes with a different root directory,
+// such as those in containers. The given root directory must include the host's /proc.
 func Find(root string, names ...string) (found []Process, err error) {
 	hostRoot, err := os.Stat(root)
 	if err != nil {
@@ -116,9 +116,9 @@ func (p Process) Unit() string {
 	return ""
 }
 
-// Boot returns an ID for the current boot of the host at root, or "" if it is unknown. The ID combines the kernel's
-// boot ID with the start time of init, because a node that is itself a container can reboot while the kernel keeps
-// running.
+// Boot returns an ID for the current boot of the host with the given root directory, or "" if it is unknown. The ID
+// combines the kernel's boot ID with the start time of init, because a node that is itself a container can reboot while
+// the kernel keeps running.
 func Boot(root string) string {
 	kernel, _ := os.ReadFile(filepath.Join(root, "proc/sys/kernel/random/boot_id"))
 	started := Process{Dir: filepath.Join(root, "proc/1")}.Started()

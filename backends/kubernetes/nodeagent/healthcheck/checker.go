@@ -50,7 +50,7 @@ type Checker struct {
 }
 
 // Baseline records what worked on a node before an update, so that the health checks require only that afterwards. It
-// is stored, and may hold data of Secrets.
+// is stored on the host, and may contain Secret data.
 type Baseline struct {
 	// Problems lists the types of the Node conditions that reported a problem, such as DiskPressure.
 	Problems []string `json:"problems,omitempty"`
@@ -89,8 +89,8 @@ const (
 	Served
 )
 
-// Baseline records what works on the node before an update. formerPorts are the results of PodPorts from before a
-// drain. They are tested too, because the evicted pods will need those ports when they return.
+// Baseline records what works on the node before an update. The formerPorts argument is the result of PodPorts from
+// before a drain. These ports are tested too, because the evicted pods will need those ports when they return.
 func (checker Checker) Baseline(ctx context.Context, spec Update, formerPorts []int) (Baseline, error) {
 	node, err := checker.node(ctx)
 	if err != nil {
@@ -125,8 +125,8 @@ func (checker Checker) Baseline(ctx context.Context, spec Update, formerPorts []
 }
 
 // survey probes the name servers, the pod network and the registries, and stores the results and the controller's
-// observation in b. Whatever fails here is not required after the update. notReady is the reason why the Node is not
-// Ready, or nil.
+// observation in the baseline. Whatever fails here is not required after the update. The last argument is the reason
+// why the Node is not Ready, or nil.
 func (checker Checker) survey(ctx context.Context, b *Baseline, spec Update, ports []int, notReady error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -188,8 +188,8 @@ func always(f func(context.Context) error) func(context.Context, bool) error {
 	return func(ctx context.Context, _ bool) error { return f(ctx) }
 }
 
-// optional returns a slow check of something that even a healthy node may lack, such as a reachable registry. isUsable
-// says whether it worked in the baseline. If not, the check always returns health.ErrUnusable.
+// optional returns a slow check of something that even a healthy node may lack, such as a reachable registry. The
+// isUsable argument says whether that worked before the update. If not, the check always returns health.ErrUnusable.
 func optional(name string, isUsable bool, run func(context.Context, bool) error) health.Check {
 	if !isUsable {
 		run = func(context.Context, bool) error { return health.ErrUnusable }
@@ -198,9 +198,9 @@ func optional(name string, isUsable bool, run func(context.Context, bool) error)
 	return health.Check{Name: name, Run: run, Slow: true, Optional: true, QuotesConfig: true}
 }
 
-// untilDisproved wraps a check so that it repeats its last failure instead of returning health.ErrUnconfirmed. An
-// unconfirmed result does not count as unhealthy, so each run without an answer would otherwise reset the watchdog's
-// timer.
+// untilDisproved wraps a check so that a failure lasts until the check gives a new result. If the check returns
+// health.ErrUnconfirmed after a failure, the wrapper returns that failure again. Otherwise each unanswered check would
+// reset the watchdog's timer, because an unconfirmed result does not count as unhealthy.
 func untilDisproved(check func(context.Context) error) func(context.Context) error {
 	var failure error
 

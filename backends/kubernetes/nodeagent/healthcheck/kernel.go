@@ -24,9 +24,9 @@ var (
 	computed = regexp.MustCompile(`\S*(?:\$\(.*\)|` + "`.*`" + `|\\".*\\"|".*"|[$\\'])\S*`)
 )
 
-// declaredArguments returns the literal kernel arguments in the files of the boot loader. It includes arguments that a
-// later file overrides, as happens on cloud images, because whoever added such an argument still expects it to take
-// effect.
+// declaredArguments returns the kernel arguments that are written literally in the boot loader's configuration files.
+// It includes arguments that a later file overrides, as happens on cloud images, because whoever added such an argument
+// still expects it to take effect.
 func declaredArguments(view *host.View) (arguments []string, _ error) {
 	files, err := expand(view, []string{"/etc/default/grub", "/etc/default/grub.d/*.cfg", plainCommandLine})
 	if err != nil {

@@ -49,8 +49,8 @@ func components() []string {
 
 func isComponent(pod string) bool { return slices.Contains(components(), pod) }
 
-// readManifests reads the static pod manifests in dir. The control-plane components come first in the result, in the
-// order of components.
+// readManifests reads the static pod manifests in dir. The control-plane components come first in the result, sorted by
+// their dependencies.
 func readManifests(view *host.View, dir string) (manifests []manifest, _ error) {
 	files, err := expand(view, []string{dir + "/[^.]*"})
 	if err != nil {

@@ -57,7 +57,8 @@ func (p Path) needsNewPod() bool {
 	return p.From == fromNewPod || p.From == fromAPIServer || p.Port != 0
 }
 
-// kind returns p without its pod, so that paths that differ only in their sample pod compare equal.
+// kind returns the path with its source pod cleared. Paths that test the same connection from different pods then
+// compare equal.
 func (p Path) kind() Path {
 	p.Pod = ""
 	return p
@@ -120,12 +121,12 @@ func (checker Checker) network(before PodNetwork, spec Update) *network {
 	}
 }
 
-// results maps each probed path to its error, which is nil if the path works. A path whose sample pod no longer runs
-// has no entry.
+// results maps each probed path to its error, which is nil if the path works. A path has no entry if the pod from which
+// it is probed no longer runs.
 type results map[Path]error
 
-// firstBroken returns the error of the first path whose kind fails from every sample pod that still runs, or nil. One
-// working sample pod is enough for a kind to pass.
+// firstBroken returns the error of the first broken connection, or nil. A connection is probed from several sample
+// pods, and is broken only if it fails from all of those that still run.
 func (r results) firstBroken(paths []Path) error {
 	works := map[Path]bool{}
 	for p, err := range r {
@@ -152,8 +153,8 @@ func (r results) failingSamplePods(paths []Path) (uids []string) {
 	return uids
 }
 
-// record adds the working paths to n.Paths, with at most maxSamplePods for each kind. It adds the checks for which
-// every path failed to n.Broken.
+// record stores probe results in the baseline. It adds the working paths to n.Paths, with at most maxSamplePods source
+// pods for each connection. If every path of a check has failed, it adds the check to n.Broken.
 func (n *PodNetwork) record(paths []Path, r results) {
 	samplePods := map[Path]int{}
 	works := map[string]bool{}
@@ -175,8 +176,8 @@ func (n *PodNetwork) record(paths []Path, r results) {
 	}
 }
 
-// survey probes the possible paths, and returns the baseline of the pod network. notReady is the reason why the Node is
-// not Ready, or nil. If it is set, no check Pod is requested.
+// survey probes the possible paths, and returns the baseline of the pod network. The last argument is the reason why
+// the Node is not Ready, or nil. If it is set, no check Pod is requested.
 func (n *network) survey(ctx context.Context, notReady error) PodNetwork {
 	pods, _ := n.runtime.Sandboxes(ctx, func(string) bool { return true }) // another check reports the error
 	pods = slices.DeleteFunc(pods, func(pod cri.Sandbox) bool { return pod.IP == "" })
@@ -286,7 +287,7 @@ func (checker Checker) PodPorts(ctx context.Context) []int {
 	return ports
 }
 
-// MergePorts returns the distinct ports of both lists, with those of recent first. It returns at most maxPorts, which
+// MergePorts returns the distinct ports of both lists, with the recent ports first. It returns at most maxPorts, which
 // is as many as the checks probe.
 func MergePorts(recent, older []int) (ports []int) {
 	for _, port := range slices.Concat(recent, older) {
@@ -298,15 +299,15 @@ func MergePorts(recent, older []int) (ports []int) {
 	return ports
 }
 
-// samplePods returns the sample pods of the paths, without the pods that no longer run.
+// samplePods returns the pods from which the paths are probed. It omits pods that no longer run.
 func (n *network) samplePods(ctx context.Context, paths []Path) ([]cri.Sandbox, error) {
 	return n.runtime.Sandboxes(ctx, func(uid string) bool {
 		return slices.ContainsFunc(paths, func(p Path) bool { return p.Pod == uid })
 	})
 }
 
-// probe tries each path once, in parallel, and skips the paths whose sample pod is not in running. fresh is the result
-// of the check Pod, if the paths need one.
+// probe tries each path once, in parallel. It skips a path whose source pod is not among the running pods. The last
+// argument is the result of the check Pod, if the paths need one.
 func (n *network) probe(ctx context.Context, paths []Path, running []cri.Sandbox, fresh v1alpha1.CheckPodResult) results {
 	byUID := map[string]cri.Sandbox{}
 	for _, pod := range running {
@@ -455,8 +456,8 @@ type round struct {
 	pod v1alpha1.CheckPodResult
 }
 
-// run probes the given paths. If they need a check Pod, it probes all paths that need one, so that checks that run at
-// the same time can share one Pod and its results.
+// run probes the given paths. If any of them needs a check Pod, it also probes all other paths that need one.
+// Concurrent checks can then share one Pod and its results.
 func (n *network) run(ctx context.Context, paths []Path) (round, error) {
 	running, err := n.samplePods(ctx, n.before.Paths)
 	if err != nil {

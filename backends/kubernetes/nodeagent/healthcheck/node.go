@@ -20,8 +20,8 @@ import (
 	"github.com/tlspu/keel/core/change/health"
 )
 
-// UnderPressure reports whether the node had disk, memory or PID pressure, or no network, and so could not have started
-// an ordinary pod.
+// UnderPressure reports whether the node was unable to start an ordinary pod before the update. The causes are disk,
+// memory or PID pressure, and a missing network.
 func (b Baseline) UnderPressure() bool {
 	return slices.ContainsFunc(b.Problems, func(condition string) bool {
 		return isPressure(condition) || condition == string(corev1.NodeNetworkUnavailable)

@@ -155,7 +155,7 @@ func (o *outside) checkControlPlane(ctx context.Context) error {
 	return err
 }
 
-// afterChange returns a check that runs f only once the change is complete, and passes until then.
+// afterChange returns a check that passes while the update is still changing the host, and calls f afterwards.
 func afterChange(f func(context.Context) error) func(context.Context, bool) error {
 	return func(ctx context.Context, applied bool) error {
 		if !applied {
@@ -181,8 +181,9 @@ func (o *outside) checkLogs(ctx context.Context) error {
 	}
 }
 
-// podsCheck returns the check that the pods that worked before the update still work. The check remains unconfirmed
-// until the slowest readiness probe has had time to fail, but for at most one and a half times minReady.
+// podsCheck returns a check that fails if a pod has stopped working since the update began. The check returns
+// health.ErrUnconfirmed until the slowest readiness probe has had time to fail. That wait is limited to 1.5 times the
+// minReady duration.
 func (o *outside) podsCheck(minReady time.Duration) func(context.Context) error {
 	var watch *podWatch
 	var start time.Time

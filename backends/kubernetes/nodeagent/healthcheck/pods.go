@@ -14,9 +14,9 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A podWatch tracks the pods that worked before an update. If such a pod fails, the update is blamed, unless the pod is
-// known to flap, its NetworkPolicies have changed, or its replicas on other nodes fail too. Pods that finish or are
-// replaced are no longer tracked.
+// A podWatch tracks the pods that worked before an update. If such a pod fails, the update is normally blamed. The pod
+// may be excused if it is unstable anyway (it fails and recovers by itself), if its NetworkPolicies have changed, or if
+// its replicas on other nodes fail too. Pods that finish or are replaced are no longer tracked.
 type podWatch struct {
 	before  *v1alpha1.Observation
 	pods    map[types.UID]*watchedPod
@@ -77,8 +77,9 @@ func (w *podWatch) problem(ctx context.Context, pod v1alpha1.ObservedPod) error 
 	}
 }
 
-// firstBroken returns the first pod whose failure is blamed on the update, and its problem. The problem is nil if there
-// is no such pod. Each call also updates which pods are known to flap.
+// firstBroken finds the first pod that the update seems to have broken. It returns the pod's UID and an error that
+// describes the failure. The error is nil if there is no such pod. Each call also records which pods have failed and
+// then recovered by themselves, because later failures of such a pod may be excused.
 func (w *podWatch) firstBroken(ctx context.Context, after *v1alpha1.Observation) (uid types.UID, problem error) {
 	isNew := func(pod v1alpha1.ObservedPod) bool { return w.pods[pod.UID] == nil }
 	now := slices.DeleteFunc(slices.Clone(after.Pods), isNew)

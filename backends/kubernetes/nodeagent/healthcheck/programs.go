@@ -61,7 +61,8 @@ func usualFiles() map[string][]string {
 	}
 }
 
-// readFiles records the programs and the kernel arguments in b, for effectChecks to compare with later.
+// readFiles records the running programs, their files and the kernel arguments in the baseline. The checks from
+// effectChecks later compare the host with that record.
 func (b *Baseline) readFiles(root string, spec *v1alpha1.Rollout) error {
 	view, err := host.OpenView(root)
 	if err != nil {
@@ -207,7 +208,7 @@ func unitFiles(view *host.View, unit string) (patterns []string) {
 	return patterns
 }
 
-// expand returns the regular files that patterns match.
+// expand returns the regular files that match the given patterns.
 func expand(view *host.View, patterns []string) (files []string, _ error) {
 	for _, pattern := range patterns {
 		dir, wanted := path.Split(pattern)
@@ -367,8 +368,8 @@ func (b Baseline) checkPrograms(root string, view *host.View, now func() time.Ti
 }
 
 // serverRestart returns the health.Check.Restarting function for k3s and k0s servers, which run the API server inside
-// their own service. The function returns true for restartTimeout after it first notices that the server's original
-// process is gone. On other nodes, serverRestart returns nil.
+// their own service. Once that function notices that the server's original process is gone, it returns true for the
+// length of restartTimeout. On other nodes, serverRestart returns nil.
 func (b Baseline) serverRestart(root string, now func() time.Time) func() bool {
 	i := slices.IndexFunc(b.Programs, func(p Program) bool { return p.Name == "k3s-server" || p.Unit == "k0scontroller.service" })
 	if i < 0 {

@@ -53,8 +53,8 @@ func answerOf(pull error) Answer {
 	}
 }
 
-// resolveTag tests whether the runtime can look up tags in the repository of image. It pulls a tag that does not exist,
-// and accepts "not found" as success. A real tag may have moved, so pulling it could change the node's image.
+// resolveTag tests whether the runtime can look up tags in the repository of an image. It pulls a tag that does not
+// exist, and accepts "not found" as success. A real tag may have moved, so pulling it could change the node's image.
 func resolveTag(ctx context.Context, runtime imageRuntime, image string) error {
 	repository, _, _ := strings.Cut(image, "@")
 

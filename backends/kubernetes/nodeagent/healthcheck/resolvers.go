@@ -35,7 +35,8 @@ func (checker Checker) resolvers() resolvers {
 	return resolvers{root: checker.Root, port: netprobe.DNSPort}
 }
 
-// servers returns the addresses of the name servers of hostResolver or kubeletResolver.
+// servers returns the addresses of the name servers that a resolver uses. The argument is hostResolver or
+// kubeletResolver.
 func (r resolvers) servers(resolver string) ([]string, error) {
 	const maxServers = 3 // see resolv.conf(5)
 
@@ -98,7 +99,7 @@ func checkNameServiceSwitch(view *host.View) error {
 }
 
 // ask queries the name servers of a resolver for the root zone, and returns the best answer. Unless that answer is
-// Served, err explains the last failure.
+// Served, the error explains the last failure.
 func (r resolvers) ask(ctx context.Context, resolver string) (best Answer, err error) {
 	servers, err := r.servers(resolver)
 	if err != nil {

@@ -74,8 +74,8 @@ type snapshot struct {
 	pods      map[string]cri.StaticPod
 }
 
-// look takes a snapshot of the static pods whose manifests are in dir, and calls use with it. The snapshot's view is
-// closed when use returns.
+// look takes a snapshot of the static pods whose manifests are in dir, and passes it to the callback. The snapshot's
+// view of the host is closed when the callback returns.
 func (w *staticWatch) look(ctx context.Context, dir string, use func(snapshot) error) error {
 	view, err := host.OpenView(w.root)
 	if err != nil {
@@ -216,7 +216,7 @@ func (w *staticWatch) writtenAt(s snapshot, file string) time.Time {
 	}
 }
 
-// isTouched reports whether the update has written the manifest of a pod, or one of its inputs.
+// isTouched reports whether the update has written the manifest of a pod, or a file that the pod's flags refer to.
 func (w *staticWatch) isTouched(s snapshot, m manifest) bool {
 	return slices.ContainsFunc(append(m.inputs(), m.file), func(file string) bool {
 		return w.isEdited(s, file) || !w.writtenAt(s, file).IsZero()
@@ -399,7 +399,8 @@ func (g *restartGrace) noteDown(pod string, now time.Time) {
 	}
 }
 
-// extend restarts the restartTimeout of a pod, and makes the grace period last long enough for a leader election.
+// extend gives a pod the full restartTimeout again to come back. It also makes the grace period last long enough for a
+// leader election.
 func (g *restartGrace) extend(pod string, now time.Time) {
 	g.downSince[pod] = now
 	g.until = now.Add(restartTimeout / 2)

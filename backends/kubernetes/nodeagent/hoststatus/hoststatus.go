@@ -81,7 +81,8 @@ func (s *survey) add(state ui.State, title, cause string, remedies ...ui.Remedy)
 	s.problems = append(s.problems, ui.Problem{State: state, Title: title, Cause: cause, Remedies: remedies})
 }
 
-// keel returns a remedy that runs keel with args, and with the same --root as this command.
+// keel returns a suggested keel command with the given arguments. The suggestion has the same --root as the current
+// command.
 func (s *survey) keel(purpose string, args ...string) ui.Remedy {
 	if s.env.Root != "/" {
 		args = append(args, "--root", s.env.Root)
@@ -91,7 +92,7 @@ func (s *survey) keel(purpose string, args ...string) ui.Remedy {
 }
 
 // changes adds a problem for each document whose latest change in the history needs attention. It skips the changes of
-// the node agent, which the method agent covers.
+// the node agent, because survey.agent reports those.
 func (s *survey) changes() error {
 	store := history.Open(s.tree)
 

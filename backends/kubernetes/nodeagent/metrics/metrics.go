@@ -268,8 +268,8 @@ func (m *Metrics) CountWrite(k Kind, o Outcome) {
 	m.writes.WithLabelValues(string(k), string(o)).Inc()
 }
 
-// Withheld registers a function that returns the number of withheld statuses. Call it
-// once.
+// Withheld registers a function that returns how many statuses are not written because their API object would become
+// too large. Call it once.
 func (m *Metrics) Withheld(held func() int) {
 	opts := prometheus.GaugeOpts{
 		Name: "keel_statuses_withheld",

@@ -43,8 +43,8 @@ func (Discard) Prune([]string) {}
 // Err returns nil.
 func (Discard) Err() error { return nil }
 
-// NeedsUpdate reports whether next must replace the stored status. It returns false for a run that changed nothing and
-// had the same result as before, so an idle agent makes no writes.
+// NeedsUpdate reports whether a new status must replace the stored status. It returns false for a run that changed
+// nothing and had the same result as before, so an idle agent makes no writes.
 func NeedsUpdate(stored, next v1alpha1.NodeStatus) bool {
 	stored.LastRunTime = next.LastRunTime
 	stored.Changed = false

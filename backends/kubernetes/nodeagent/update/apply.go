@@ -46,8 +46,8 @@ func (m *Manager) isSensitive(s *state, c *nodeconfig.Config) bool {
 	return sensitive
 }
 
-// begin prepares a batch before anything on the host changes: it takes the health baseline, stores the attempts and
-// starts the watchdog. configs holds the NodeConfig of each member.
+// begin prepares a batch before anything on the host changes: it records the node's health, stores the record of each
+// update and starts the watchdog. The configs argument holds the NodeConfig of each member.
 func (m *Manager) begin(ctx context.Context, bt *batch, configs []*nodeconfig.Config) (err error) {
 	for i, s := range bt.members {
 		s.Soak = nil
@@ -197,8 +197,8 @@ func (m *Manager) finish(ctx context.Context, bt *batch, phase watchdog.Phase) {
 	m.conclude(ctx, bt)
 }
 
-// record updates the state of one member with the outcome of its batch. unhealthy is the error of a check that still
-// fails after a rollback, or nil.
+// record stores the outcome of a batch in the state of one of its NodeConfigs. The last argument is the error of a
+// health check that still fails after a rollback, or nil.
 func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdog.Phase, unhealthy error) {
 	if phase == watchdog.Idle { // never begun
 		return
@@ -265,7 +265,7 @@ func irreversibleChanges(watchdog *watchdog.Watchdog) (changes []string) {
 }
 
 // recordRollback records that s.Attempt was rolled back: as RolledBack if the rollback was complete, and otherwise as
-// Failed. unhealthy is the error of a check that still fails, or nil.
+// Failed. The last argument is the error of a check that still fails, or nil.
 func (s *state) recordRollback(now time.Time, result watchdog.Result, unhealthy error) {
 	if s.Attempt.Slot.Rollback {
 		s.Current = s.Previous
@@ -329,7 +329,8 @@ func (m *Manager) conclude(ctx context.Context, bt *batch) {
 	}
 }
 
-// newSoak returns the soak period of an update that is about to commit, or nil if it needs none.
+// newSoak returns the soak period of an update that is about to commit, or nil if it needs none. During that period,
+// the agent keeps checking the update's systemd units.
 func (m *Manager) newSoak(a *attempt, unitChecks []health.Check) *soakRecord {
 	if m.Coordinator == nil || len(unitChecks) == 0 {
 		return nil

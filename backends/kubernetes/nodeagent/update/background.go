@@ -79,10 +79,12 @@ func (b *backgroundCheck) run(ctx context.Context) {
 	}
 }
 
-// inBackground returns checks in which each Slow check is replaced by a backgroundCheck, so that a round of checks does
-// not wait for them. A slow check runs again near the end of minReady, because some changes take effect late.
+// inBackground returns a list of checks in which each Slow check is replaced by a backgroundCheck, so that a round of
+// checks does not wait for them. A slow check runs again near the end of the minReady period, because some changes take
+// effect late.
 //
-// stop cancels the background checks, waits for them, and returns those whose last run was unusable.
+// The returned function cancels the background checks and waits for them. It returns the checks whose last run gave no
+// usable result.
 func (h healthChecker) inBackground(
 	ctx context.Context,
 	checks []health.Check,

@@ -49,12 +49,12 @@ func (bt *batch) names() (names []string) {
 
 func (bt *batch) String() string { return strings.Join(bt.names(), ", ") }
 
-// open returns the members whose outcome is not stored yet.
+// open returns the states of the batch's NodeConfigs whose outcome is not stored yet.
 func (bt *batch) open() []*state {
 	return slices.DeleteFunc(slices.Clone(bt.members), func(s *state) bool { return s.Attempt == nil })
 }
 
-// isIntact reports whether there is an attempt for each revision of the slot.
+// isIntact reports whether the batch still has a stored attempt for every revision that its update slot lists.
 func (bt *batch) isIntact() bool {
 	return bt.first() != nil && len(bt.open()) == len(bt.first().Slot.Revisions())
 }
@@ -69,7 +69,8 @@ func (bt *batch) disruption() v1alpha1.Disruption {
 	return disruption
 }
 
-// damage returns the Damage of the first member that has one, or nil.
+// damage returns the node's health from before an earlier update whose rollback was incomplete; see state.Damage. It
+// returns nil if no NodeConfig of the batch has had such a rollback.
 func (bt *batch) damage() (before *baseline) {
 	for _, s := range bt.members {
 		before = cmp.Or(before, s.Damage)
@@ -79,7 +80,7 @@ func (bt *batch) damage() (before *baseline) {
 }
 
 // align gives all attempts the same settings: the longest of each timeout, and the union of the skipped checks. If any
-// attempt is sensitive, all become sensitive.
+// attempt is marked as sensitive because it involves Secret data, all are marked.
 func (bt *batch) align() {
 	longest := func(of func(*v1alpha1.Rollout) time.Duration) *int64 {
 		var d time.Duration
@@ -117,8 +118,8 @@ type memberError struct {
 func (e *memberError) Error() string { return e.err.Error() }
 func (e *memberError) Unwrap() error { return e.err }
 
-// blame returns the description of a failure. If the failure is a memberError, blame also marks all other members as
-// bystanders, so that their revisions are not recorded as failed.
+// blame returns the description of a failure. If one NodeConfig is known to be the cause (a memberError), the others in
+// the batch are marked as bystanders. Their revisions are then not recorded as failed.
 func (bt *batch) blame(cause error) string {
 	culprit, known := errors.AsType[*memberError](cause)
 

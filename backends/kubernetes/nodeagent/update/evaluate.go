@@ -22,7 +22,7 @@ type evaluation struct {
 	report   v1alpha1.NodeRollout
 }
 
-// awaits reports whether the node is in the phase that slot s requires: Waiting for an update, or Updated for a
+// awaits reports whether the node is in the phase that an update slot requires: Waiting for an update, or Updated for a
 // rollback.
 func (e evaluation) awaits(s v1alpha1.SlotSpec) bool {
 	required := v1alpha1.PhaseWaiting
@@ -88,7 +88,7 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	return e
 }
 
-// noteRevision remembers the revision ID under which the node first saw the content of r, for
+// noteRevision remembers the revision ID under which the node first saw a revision's content, for
 // NodeRollout.FirstRevision. The controller cannot find out for itself that two revisions have the same content,
 // because no hash of Secret data may leave the node.
 func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revision, spec *v1alpha1.Rollout) {
@@ -104,8 +104,8 @@ func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revi
 	}
 }
 
-// hold returns an evaluation that keeps the node on its current revision, and reports the desired revision with the
-// given phase and message.
+// hold returns an evaluation that keeps the node on its current revision. The node's rollout report shows the desired
+// revision, with the given phase and message.
 func (m *Manager) hold(
 	c *nodeconfig.Config,
 	s *state,
@@ -128,7 +128,7 @@ func (m *Manager) hold(
 	return e
 }
 
-// needsSlot reports whether the node must wait for an update slot to apply a revision. If so, steps describes the
+// needsSlot reports whether the node must wait for an update slot to apply a revision. If so, it also describes the
 // changes that the update would make. A revision that the host already matches normally needs no slot.
 func (m *Manager) needsSlot(
 	ctx context.Context,
@@ -183,8 +183,8 @@ func driftedFields(r drift.Report) (fields []string) {
 	return fields
 }
 
-// pruneRebootFields removes the fields from s.RebootFields that r shows to be in sync, usually because the node has
-// rebooted since.
+// pruneRebootFields removes the fields that no longer wait for a reboot from s.RebootFields. These are the fields that
+// the drift report shows to be in sync, usually because the node has rebooted.
 func (m *Manager) pruneRebootFields(ctx context.Context, s *state, r drift.Report) {
 	corrected := func(field string) bool {
 		return slices.ContainsFunc(r, func(f drift.Finding) bool {
@@ -199,8 +199,8 @@ func (m *Manager) pruneRebootFields(ctx context.Context, s *state, r drift.Repor
 	}
 }
 
-// revisionOf returns the desired revision of c. It returns nil and an error if c is invalid or has a conflict, and nil
-// without an error if c is suspended or does not select the node.
+// revisionOf returns the desired revision of a NodeConfig. It returns an error if the NodeConfig is invalid or has a
+// conflict. It returns nil and no error if the NodeConfig is suspended or does not select the node.
 func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error) {
 	err := c.SourceErr()
 	if err == nil {
@@ -217,8 +217,9 @@ func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error)
 	return c.Revision()
 }
 
-// idle evaluates a NodeConfig for which revisionOf returned no revision. If the latest update failed, the report keeps
-// showing that failure, because the controller may not have seen it yet.
+// idle evaluates a NodeConfig that has no desired revision, for example because it is suspended or invalid. If the
+// latest update failed, the node's rollout report keeps showing that failure, because the controller may not have seen
+// it yet.
 func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, invalid error) evaluation {
 	e := evaluation{state: s, Selection: Selection{Enforce: c}}
 
@@ -251,8 +252,8 @@ func (m *Manager) release(ctx context.Context, s *state) {
 	}
 }
 
-// current returns c with the content of its committed revision. It returns nil if there is no such revision, or if
-// correcting drift requires a drain and therefore a slot.
+// current returns the NodeConfig with the content of its committed revision. It returns nil if there is no such
+// revision, or if correcting drift requires a drain and therefore a slot.
 func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Config) {
 	drains := c.Rollout != nil && c.Rollout.Disruption.Drains()
 	if s.Current != nil && !s.Disruptive && !drains {

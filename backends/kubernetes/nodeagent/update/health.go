@@ -31,7 +31,8 @@ type healthChecker struct {
 	checker NodeChecker // may be nil
 }
 
-// checks returns the health checks of an attempt, without those that its baseline has skipped.
+// checks returns the health checks of an update. It omits the checks that were marked as skipped when the node's health
+// was recorded before the update.
 func (h healthChecker) checks(a *attempt) []health.Check {
 	return a.Select(h.allChecks(a))
 }
@@ -72,9 +73,9 @@ func (h healthChecker) checksOfBatch(bt *batch) []health.Check {
 
 var errWithheld = errors.New("failed; the error is withheld, because it may quote a Secret")
 
-// explained wraps c to adjust its errors. In a sensitive update, an error that may quote a Secret is replaced with
-// errWithheld. Otherwise, if c.Explain finds the cause in the log of one of the update's units, that cause replaces the
-// error.
+// explained wraps a health check to adjust its errors. If the update involves Secret data, an error that may quote a
+// Secret is replaced with errWithheld. Otherwise, if c.Explain finds the cause in the log of one of the update's units,
+// that cause replaces the error.
 func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
 	run := c.Run
 
@@ -120,8 +121,8 @@ func (h healthChecker) nodeBaseline(ctx context.Context, spec healthcheck.Update
 }
 
 // takeBaseline runs the checks before anything is changed, and stores the results in each attempt. A check that already
-// fails is normally skipped for the update. But if an earlier update with an incomplete rollback broke the check, it
-// must pass once the change is applied.
+// fails is normally skipped for the update. The exception is a check that an earlier update broke and its rollback did
+// not repair. That check must pass once the new change is applied.
 func (h healthChecker) takeBaseline(ctx context.Context, bt *batch, formerPorts []int) error {
 	builtIn := attempt{Rollout: bt.first().Rollout, Sensitive: bt.first().Sensitive}
 	builtIn.Rollout.HealthChecks = nil
@@ -160,8 +161,8 @@ func (h healthChecker) takeBaseline(ctx context.Context, bt *batch, formerPorts 
 	return nil
 }
 
-// runningUnits returns the subset of units that must be active after the update: those that are active now, and those
-// that were active before an earlier update whose rollback was incomplete.
+// runningUnits returns those of the given systemd units that must be active after the update. A unit qualifies if it is
+// active now, or if it was active before an earlier update whose rollback was incomplete.
 func (h healthChecker) runningUnits(ctx context.Context, s *state, units []string) ([]string, error) {
 	running, err := health.ActiveUnits(ctx, h.env.Run, units)
 
@@ -174,9 +175,9 @@ func (h healthChecker) runningUnits(ctx context.Context, s *state, units []strin
 	return running, err
 }
 
-// provesNothing reports whether the node was too unhealthy for its update to verify the revision. That is the case if
-// the node was under pressure, if a built-in check that is not optional was skipped, or if a skipped script still
-// fails. A script that failed before the change and passes now does verify the revision.
+// provesNothing reports whether the node was too unhealthy for its update to show that the revision works. That is so
+// in three cases: the node was under resource pressure, a required built-in check was skipped, or a skipped health
+// check script still fails. A script that failed before the change and passes now does show that the revision works.
 func (h healthChecker) provesNothing(ctx context.Context, a *attempt) bool {
 	var scripts []health.Check
 

@@ -141,7 +141,8 @@ func (m *Manager) owns(name string) bool {
 	return strings.HasPrefix(name, v1alpha1.KataRolloutPrefix) == m.Kata
 }
 
-// Enforced returns the committed revision of c on this node, or nil if there is none or c has no rollout.
+// Enforced returns the revision of a NodeConfig that is committed on this node. It returns nil if there is none, or if
+// the NodeConfig has no rollout.
 func (m *Manager) Enforced(c *nodeconfig.Config) *nodeconfig.Revision {
 	if !m.manages(c) {
 		return nil
@@ -150,8 +151,9 @@ func (m *Manager) Enforced(c *nodeconfig.Config) *nodeconfig.Revision {
 	return m.store.stateOf(c).Current
 }
 
-// manages reports whether c is updated through a rollout. An invalid c may have lost its spec.rollout, so it also
-// counts as managed if the node has stored a state for it. A NodeConfig in Audit mode is never managed.
+// manages reports whether a NodeConfig is updated through a rollout. An invalid NodeConfig may have lost its
+// spec.rollout, so it also counts as managed if the node has stored a state for it. A NodeConfig in Audit mode is never
+// managed.
 func (m *Manager) manages(c *nodeconfig.Config) bool {
 	if c == nil || c.Audit {
 		return false
@@ -161,7 +163,7 @@ func (m *Manager) manages(c *nodeconfig.Config) bool {
 	return c.Rollout != nil || brokenButKnown
 }
 
-// Select decides which revision of the rendered NodeConfig c to enforce, and publishes the node's rollout report. It
+// Select decides which revision of a rendered NodeConfig to enforce, and publishes the node's rollout report. It
 // changes only Keel's own files.
 func (m *Manager) Select(ctx context.Context, c *nodeconfig.Config) Selection {
 	if c != nil && c.Deleted {
@@ -248,7 +250,8 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 	return finished
 }
 
-// slots returns the slots whose updates may begin. Without a Coordinator, it makes up one slot for each candidate.
+// slots returns the slots whose updates may begin. Without a Coordinator, it creates one local slot for each of the
+// named NodeConfigs.
 func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 	if m.Coordinator == nil {
 		for _, name := range candidates {
@@ -261,8 +264,8 @@ func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 	return slots
 }
 
-// update accepts slot s and performs its updates. It leaves the slot unused if any NodeConfig in it no longer matches
-// the slot, for example after an edit or a pause. It returns the names of the NodeConfigs that must run next.
+// update accepts an update slot and performs its updates. It leaves the slot unused if any NodeConfig in it no longer
+// matches the slot, for example after an edit or a pause. It returns the names of the NodeConfigs that must run next.
 func (m *Manager) update(ctx context.Context, s v1alpha1.SlotSpec) []string {
 	bt := &batch{watchdog: m.store.watchdog(s.NodeConfig)}
 	reports := map[string]v1alpha1.NodeRollout{}
@@ -324,9 +327,9 @@ func (m *Manager) update(ctx context.Context, s v1alpha1.SlotSpec) []string {
 	return bt.names()
 }
 
-// rolloutUnder returns the rollout settings with which c is updated in slot s. These are c's own, unless c was deleted.
-// In that case the node knows only the settings of its last run, while the controller has the final settings. If they
-// differed, the node would refuse every slot, so it follows the slot instead.
+// rolloutUnder returns the rollout settings with which a NodeConfig is updated in the given slot. Normally these are
+// the NodeConfig's own settings. For a deleted NodeConfig, the slot's settings take precedence. The node knows only the
+// settings of its last run, which may differ from the controller's final ones, and would otherwise refuse every slot.
 func rolloutUnder(s v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
 	spec := *c.Rollout
 
@@ -338,8 +341,8 @@ func rolloutUnder(s v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
 	return spec
 }
 
-// perform applies a batch whose slot was accepted, and records the outcome. configs holds the NodeConfig of each
-// member, in the same order.
+// perform applies a batch whose slot was accepted, and records the outcome. The configs argument holds the NodeConfig
+// of each member, in the same order.
 func (m *Manager) perform(ctx context.Context, bt *batch, configs []*nodeconfig.Config) {
 	for _, s := range bt.members {
 		m.soakMonitor.forget(s.Name)
@@ -361,8 +364,8 @@ func (m *Manager) perform(ctx context.Context, bt *batch, configs []*nodeconfig.
 }
 
 // RecordRun publishes the error of an ordinary run in NodeRollout.Error, so that the controller notices a revision that
-// fails after its update. An empty message clears the error, unless a unit failed in the soak period. s is what Select
-// returned for that run.
+// fails after its update. An empty message clears the error, unless a unit failed while the agent was still watching it
+// after the update. Pass the Selection that Select returned for that run.
 func (m *Manager) RecordRun(name string, s Selection, message string) {
 	r, reported := m.reports[name]
 	if !reported || s.Outdated != nil || r.SlotID == 0 {

@@ -52,9 +52,9 @@ func (r *run) rebootIfDue(ctx context.Context) error {
 	return errors.Join(required, r.reboot(ctx))
 }
 
-// unbootedArguments returns the kernel arguments that c declares and the boot loader's files already have, but the
-// running kernel lacks. They need a reboot even if c changes no file. The result is nil unless the rollout allows a
-// reboot and checks kernel arguments.
+// unbootedArguments returns the kernel arguments of a NodeConfig that are already in the boot loader's files, but that
+// the running kernel lacks. They need a reboot even if the NodeConfig changes no file. The result is nil unless the
+// rollout allows a reboot and checks kernel arguments.
 func (m *Manager) unbootedArguments(c *nodeconfig.Config) []string {
 	if c.Rollout.Disruption != v1alpha1.DisruptionReboot || c.Rollout.Skips(v1alpha1.CheckKernelArguments) {
 		return nil
@@ -65,8 +65,9 @@ func (m *Manager) unbootedArguments(c *nodeconfig.Config) []string {
 	return healthcheck.MissingArguments(m.Env.Root, &spec)
 }
 
-// requireArguments makes a batch reboot for the unbootedArguments of its members. It also removes those arguments from
-// the baseline, so that the health checks verify them as if the batch had added them.
+// requireArguments makes a batch reboot if its NodeConfigs declare kernel arguments that are configured but not yet in
+// effect. It also removes those arguments from the baseline, so that the health checks verify them as if the batch had
+// added them.
 func (m *Manager) requireArguments(bt *batch, configs []*nodeconfig.Config) {
 	before := &bt.first().Node
 
@@ -79,8 +80,9 @@ func (m *Manager) requireArguments(bt *batch, configs []*nodeconfig.Config) {
 	}
 }
 
-// needsBoot reports whether a member has the disruption Reboot and may have changed the host. It reads the member's
-// undo log, because an earlier agent process may have made the change. An unreadable log counts as a change.
+// needsBoot reports whether a NodeConfig of the batch has its disruption set to Reboot, and may have changed the host.
+// It reads that NodeConfig's undo log, because an earlier agent process may have made the change. An unreadable log
+// counts as a change.
 func (r *run) needsBoot(s *state) bool {
 	records, err := r.manager.store.watchdog(s.Name).Log().Records()
 	isChange := func(record *host.UndoRecord) bool { return !record.Void && !record.IsOwn() }

@@ -24,7 +24,8 @@ type recovery struct {
 	isOutage bool
 }
 
-// awaitRecovery waits for the checks to pass again. cause is why the batch was rolled back.
+// awaitRecovery waits for the health checks to pass again after a rollback. The cause argument says why the batch was
+// rolled back.
 func (m *Manager) awaitRecovery(ctx context.Context, bt *batch, cause string) recovery {
 	await := func(checks []health.Check) error {
 		return health.AwaitRecovery(ctx, checks, bt.first().Rollout.ProgressDeadline(), m.Env.Now, m.Catalog.Sync)

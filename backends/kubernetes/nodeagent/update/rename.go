@@ -38,8 +38,9 @@ func (m *Manager) followRename(ctx context.Context, deleted string) {
 	}
 }
 
-// successorOf returns the state with which c takes over the last update of a deleted NodeConfig, whose state is old. It
-// returns nil if c cannot take over, for example because its content differs or it has an update of its own.
+// successorOf lets a renamed NodeConfig take over the last update from its old, deleted name. Given the deleted
+// NodeConfig's state, it returns the state for the new one. It returns nil if a takeover is not possible, for example
+// because the content differs or the new NodeConfig has an update of its own.
 func (m *Manager) successorOf(old *state, c *nodeconfig.Config) *state {
 	if !m.manages(c) || c.SourceErr() != nil || c.Idle() != "" || c.Leaving {
 		return nil
@@ -66,8 +67,9 @@ func (m *Manager) successorOf(old *state, c *nodeconfig.Config) *state {
 	return s
 }
 
-// replace moves the state directory of a deleted NodeConfig, with its undo log, to the successor. If the move is
-// interrupted, the successor adopts its revision again, at worst without the undo log.
+// replace moves the state directory of a deleted NodeConfig, with its undo log, to the NodeConfig that replaces it
+// after a rename. If the move is interrupted, the new NodeConfig commits its revision again, at worst without the undo
+// log.
 func (st *store) replace(ctx context.Context, deleted string, successor *state) error {
 	from := st.watchdog(deleted)
 	log := from.Log()

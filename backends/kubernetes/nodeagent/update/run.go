@@ -116,9 +116,9 @@ func (r *run) lock(ctx context.Context) (func(), error) {
 	return unlock, nil
 }
 
-// applyAll applies all members, while the quick health checks run in the background. In a join, it continues with the
-// other members after a failure and then retries the failed member, because a NodeConfig may depend on something that a
-// younger NodeConfig provides.
+// applyAll applies all NodeConfigs of the batch, while the quick health checks run in the background. On a new node
+// that is joining the cluster, it continues with the others after one has failed, and then retries the failed one. That
+// NodeConfig may depend on something that a newer NodeConfig provides.
 func (r *run) applyAll(ctx context.Context) error {
 	monitor, stop := context.WithCancel(ctx)
 
@@ -240,7 +240,7 @@ func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
 	return &Applied{res, h.Restarted}, err
 }
 
-// An updateRun is the run of a NodeConfig in an update.
+// An updateRun wraps the run that applies a NodeConfig during an update, to adjust its entry in the host's history.
 type updateRun struct {
 	*nodeconfig.Run
 
@@ -283,8 +283,8 @@ func (r *run) verify(ctx context.Context) error {
 }
 
 // recordVerification stores whether the update counts as verified, and its soak period. It runs before the commit,
-// because the agent may die between the commit and the next write of the state. unusable lists the checks that stopped
-// giving a result during the update, for example because of an outage elsewhere.
+// because the agent may die between the commit and the next write of the state. The last argument lists the checks that
+// stopped giving a result during the update, for example because of an outage elsewhere.
 func (r *run) recordVerification(ctx context.Context, unusable []*backgroundCheck) error {
 	drift.Parallel(len(r.members), len(r.members), func(i int) {
 		a := r.members[i].Attempt

@@ -72,7 +72,7 @@ type recoveryTimer struct {
 	pause time.Duration
 }
 
-// startSoak begins to watch the units of an update, unless record is nil.
+// startSoak begins to watch the units of an update, unless the given record is nil.
 func (m *soakMonitor) startSoak(name string, record *soakRecord, checks []health.Check) {
 	if record != nil {
 		m.soaks[name] = &soak{soakRecord: record, checks: checks}
@@ -163,8 +163,8 @@ func (m *soakMonitor) checkSoaks(ctx context.Context) (failed []string) {
 	return failed
 }
 
-// noteRun records the error message of a run, which is empty after a success. It does not replace a lasting error of
-// the same content.
+// noteRun records the error message of a run, which is empty after a success. If a lasting error, such as a unit
+// failure in the soak period, is recorded for the same content, that error is kept.
 func (m *soakMonitor) noteRun(name, checksum, message string) {
 	if late := m.lateErrors[name]; !late.lasting || late.checksum != checksum {
 		m.lateErrors[name] = lateError{checksum: checksum, message: message}

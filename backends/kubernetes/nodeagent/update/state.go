@@ -75,8 +75,8 @@ type state struct {
 	lost    error // the stored state was unreadable
 }
 
-// seenContent identifies the latest rendered content that the node has seen, with the first and the latest revision ID
-// that this content has had; see Manager.noteRevision.
+// seenContent identifies the latest rendered content that the node has seen. It also holds the first and the latest
+// revision ID that this content has had; see Manager.noteRevision.
 type seenContent struct {
 	FirstID       string `json:"firstID"`
 	LatestID      string `json:"latestID"`
@@ -99,7 +99,7 @@ type unrecovered struct {
 	Cause   string  `json:"cause"`
 }
 
-// attempt is an update in progress.
+// attempt is the stored record of one NodeConfig's update while that update is in progress.
 type attempt struct {
 	Revision   *nodeconfig.Revision `json:"revision"`
 	Generation int64                `json:"generation"`
@@ -136,8 +136,8 @@ type baseline struct {
 	Node    healthcheck.Baseline `json:"node,omitzero"`
 }
 
-// owes reports whether a check was usable in this baseline, and so must pass again after the next update even if it
-// fails now. It returns false if b is nil.
+// owes reports whether a health check worked when this baseline was taken. Such a check must pass after the next
+// update, even if it fails now. A nil baseline returns false.
 func (b *baseline) owes(check string) bool { return b != nil && !slices.Contains(b.Skipped, check) }
 
 // failure records a revision that has failed on this node, so that the node does not try it again.
@@ -241,7 +241,7 @@ func (s *state) updating() v1alpha1.NodeRollout {
 	return s.report(s.Attempt.Generation, s.Attempt.Revision.ID, v1alpha1.PhaseUpdating, "")
 }
 
-// commit makes the revision of s.Attempt the current revision. irreversible lists the changes that an undo cannot
+// commit makes the revision of s.Attempt the current revision. The last argument lists the changes that an undo cannot
 // revert.
 func (s *state) commit(now time.Time, irreversible []string) {
 	a := s.Attempt
@@ -277,8 +277,8 @@ func (s *state) commit(now time.Time, irreversible []string) {
 }
 
 // fail records that s.Attempt has failed, so that the node does not try the same revision again. There are two
-// exceptions, in which the revision is not to blame: if another member of the batch caused the failure, no failure is
-// recorded, and a failed join only sets JoinError.
+// exceptions, in which the revision is not to blame. If another NodeConfig of the batch caused the failure, no failure
+// is recorded. If the node was joining the cluster, only JoinError is set.
 func (s *state) fail(now time.Time, phase v1alpha1.Phase, message string) {
 	a := s.Attempt
 
@@ -325,8 +325,8 @@ type store struct {
 	storedSoaks map[string]*soakRecord
 }
 
-// openStore reads the states on a host, and finds the updates that were interrupted. It skips the names for which owns
-// returns false.
+// openStore reads the states on a host, and finds the updates that were interrupted. It skips the NodeConfigs whose
+// names the given function rejects.
 func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*store, error) {
 	st := &store{
 		tree:       tree,
@@ -370,7 +370,8 @@ func openStore(tree *host.Tree, env plugin.Env, owns func(name string) bool) (*s
 	return st, err
 }
 
-// add records that s exists, and schedules health checks for it if the node has not recovered from its rollback.
+// add records that a NodeConfig has a stored state. It also schedules health checks if the node has not recovered from
+// its rollback.
 func (st *store) add(s *state) {
 	st.known[s.Name] = true
 
@@ -421,7 +422,7 @@ func (st *store) watchdog(name string) *watchdog.Watchdog {
 func (st *store) has(name string) bool { return st.known[name] }
 func (st *store) names() []string      { return slices.Collect(maps.Keys(st.known)) }
 
-// load returns a copy of the state that is stored under name, or an empty state if there is none.
+// load returns a copy of the state of the named NodeConfig, or an empty state if there is none.
 func (st *store) load(name string) (s state, err error) {
 	s, unsaved := st.unsaved[name]
 	if !unsaved && st.has(name) {
@@ -431,8 +432,8 @@ func (st *store) load(name string) (s state, err error) {
 	return s, err
 }
 
-// stateOf returns a copy of c's state. It returns a new, empty state if the stored state is unreadable, or belongs to a
-// deleted NodeConfig with the same name.
+// stateOf returns a copy of a NodeConfig's state. It returns a new, empty state if the stored state is unreadable, or
+// belongs to a deleted NodeConfig with the same name.
 func (st *store) stateOf(c *nodeconfig.Config) *state {
 	s, err := st.load(c.Name)
 	if err != nil || s.Name != c.Name || s.UID != c.UID {
@@ -442,7 +443,7 @@ func (st *store) stateOf(c *nodeconfig.Config) *state {
 	return &s
 }
 
-// save writes s, or keeps it in memory if that fails.
+// save writes a state to the host, or keeps it in memory if that fails.
 func (st *store) save(ctx context.Context, s *state) error {
 	st.add(s)
 	delete(st.unsaved, s.Name)

@@ -14,9 +14,10 @@ func (b *baseline) mayRunControlPlane() bool {
 	return b.Node.Observation == nil || len(b.Node.Observation.ControlPlane) > 0
 }
 
-// keepUndoneFiles copies the files that the current revision has written to v1alpha1.UndoneDir, before an undo removes
-// or replaces them. The history is no substitute, because it keeps no removed file that came from a Secret. Such a file
-// may hold the only key with which the API server can read its Secrets, including the Secret with that key.
+// keepUndoneFiles backs up the files of the current revision to v1alpha1.UndoneDir, before an undo removes or replaces
+// them. The host's history is no substitute, because it keeps no copy of a removed file that came from a Secret. Such a
+// file may hold the key with which the API server decrypts Secrets. Without the file, even the Secret that contains
+// this key is unreadable.
 func (m *Manager) keepUndoneFiles(ctx context.Context, s *state) error {
 	w := m.store.watchdog(s.Name)
 	dir := path.Join(v1alpha1.UndoneDir, w.Name(), s.Attempt.Revision.ID)
@@ -36,7 +37,7 @@ func (m *Manager) keepUndoneFiles(ctx context.Context, s *state) error {
 	return nil
 }
 
-// copyIfRegular copies a file to a path that only root can read. It does nothing if from is not a regular file.
+// copyIfRegular copies a file to a path that only root can read. It does nothing if the source is not a regular file.
 func copyIfRegular(ctx context.Context, tree *host.Tree, from, to string) error {
 	info, err := tree.Lstat(from)
 	if host.IsMissing(err) {

@@ -93,7 +93,7 @@ func (k kind) actions() map[plugin.RolloutVerb]plugin.RolloutAction {
 	}
 }
 
-// examples returns the examples for a command's help: one line without flags, and one line for each entry of flags.
+// examples returns the examples for a command's help: one line without flags, and one line for each of the given flags.
 func (k kind) examples(verb string, flags ...string) string {
 	command := "  keel rollout " + verb + " " + strings.ToLower(k.name) + "/" + k.example
 	lines := []string{command}
@@ -125,8 +125,8 @@ func (k kind) editAction(verb, done string, edit func(*v1alpha1.Rollout)) plugin
 	}
 }
 
-// editRollout applies edit to spec.rollout and patches the object. It prints a warning if nodes will still not update,
-// for example because the object is suspended.
+// editRollout lets the given function modify spec.rollout, and then patches the object. It prints a warning if nodes
+// will still not update, for example because the object is suspended.
 func (s *session) editRollout(ctx context.Context, verb string, edit func(*v1alpha1.Rollout)) error {
 	object, nc, err := s.kind.get(ctx, s)
 	if err != nil {

@@ -48,8 +48,9 @@ func (s *session) withLeftovers(ctx context.Context, err error) error {
 	return &report.ExitError{Code: report.ExitFailed, Err: err}
 }
 
-// progressOfDeleted is like progress, but for a NodeConfig that does not exist. If the NodeConfig is not being pruned
-// and no agent still has to react, it returns the error notFound, extended by withLeftovers.
+// progressOfDeleted describes the progress of a NodeConfig that no longer exists, such as its pruning. If it is not
+// being pruned and no agent still has to react, the result is the given error, with a description of any orphaned
+// objects.
 func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line string, done bool, err error) {
 	policy, err := s.policy(ctx)
 	if err != nil {

@@ -128,8 +128,8 @@ func (s *session) review(ctx context.Context) ([]*planGroup, error) {
 	return groups, err
 }
 
-// reports returns the reports of the selected nodes, with identical reports merged into one group. It also returns the
-// result of latestRevision.
+// reports returns the rollout reports of the selected nodes, with identical reports merged into one group. It also
+// returns the result of latestRevision.
 func (s *session) reports(ctx context.Context, nc *v1alpha1.NodeConfig) (_ []*planGroup, latest string, err error) {
 	latest, err = s.latestRevision(ctx, nc)
 	if err != nil {

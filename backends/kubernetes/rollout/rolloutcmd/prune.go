@@ -196,8 +196,8 @@ func (p pruner) placeholder() *v1alpha1.NodeConfig {
 	}
 }
 
-// isPlaceholder reports whether nc is a result of placeholder. It checks the content and not the annotation, because
-// someone may have applied the real NodeConfig over the placeholder.
+// isPlaceholder reports whether a NodeConfig is the empty stand-in from pruner.placeholder. It checks the content and
+// not the annotation, because someone may have applied the real NodeConfig over the placeholder.
 func (p pruner) isPlaceholder(nc *v1alpha1.NodeConfig) bool {
 	return nc.Spec.Params["command"] == p.placeholder().Spec.Params["command"]
 }

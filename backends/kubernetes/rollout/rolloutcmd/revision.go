@@ -21,8 +21,8 @@ import (
 const missingData = "missing"
 
 // latestRevision computes the revision that the agents will report once they have seen the current ConfigMaps and
-// Secrets. An edit of that data does not change the generation, so only the revision reveals it. The result is "" if nc
-// refers to no such data, or if the user may not read the data.
+// Secrets. An edit of that data does not change the generation, so only the revision reveals it. The result is "" if
+// the NodeConfig refers to no such data, or if the user may not read the data.
 func (s *session) latestRevision(ctx context.Context, nc *v1alpha1.NodeConfig) (string, error) {
 	if s.kind.name == v1alpha1.KataConfigKind {
 		return s.latestKataRevision(ctx)
@@ -57,7 +57,7 @@ func (s *session) latestRevision(ctx context.Context, nc *v1alpha1.NodeConfig) (
 	return id, nil
 }
 
-// readData fetches a ConfigMap, or only the metadata of a Secret. For the format of key, see v1alpha1.Data.Key.
+// readData fetches a ConfigMap, or only the metadata of a Secret. For the format of the key, see v1alpha1.Data.Key.
 func (s *session) readData(ctx context.Context, key string) (*v1alpha1.Data, error) {
 	kind, path, _ := strings.Cut(key, " ")
 	var name client.ObjectKey

@@ -134,8 +134,9 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 	return s.outcome(ctx, nc, policy)
 }
 
-// outcome returns the result of progress for a rollout that seems to have ended. It checks the agents' own reports,
-// because the controller's summary lags behind them, and is not updated while the controller is down.
+// outcome describes a rollout that seems to have ended, with the same results as session.progress. It checks the
+// agents' own reports, because the controller's summary lags behind them, and is not updated while the controller is
+// down.
 func (s *session) outcome(
 	ctx context.Context,
 	nc *v1alpha1.NodeConfig,
@@ -203,16 +204,16 @@ func withoutNodes(groups []*planGroup, names []string) []*planGroup {
 	return slices.DeleteFunc(groups, func(g *planGroup) bool { return len(g.Nodes) == 0 })
 }
 
-// hasContentOf reports whether revision has the same content as earlier. That is so if the IDs are equal, or if nodes
-// report revision as a repeat of earlier.
+// hasContentOf reports whether a revision has the same content as an earlier revision. That is so if their IDs are
+// equal, or if nodes report the newer revision as a repeat of the earlier one.
 func hasContentOf(groups []*planGroup, revision, earlier string) bool {
 	return revision == earlier || slices.ContainsFunc(groups, func(g *planGroup) bool {
 		return g.Revision == revision && slices.Contains(g.repeats, earlier)
 	})
 }
 
-// survey returns the state of the object across its nodes. It returns nil if the available state is not for the
-// generation of nc.
+// survey returns the state of the object across its nodes. It returns nil if the available state is not for the given
+// NodeConfig's generation.
 func (s *session) survey(
 	ctx context.Context,
 	nc *v1alpha1.NodeConfig,

@@ -40,16 +40,15 @@ type Loader struct {
 	Bindings []Binding
 }
 
-// A Binding is a setting with which the user has named a place, such as --root, or a safeguard, such as
+// A Binding is a setting with which the user has said where to act, such as --root, or has added a safeguard, such as
 // --confirm-within. A command must apply it to every document, or refuse to run.
 type Binding struct {
 	Flag   string // without dashes
 	Source string // for messages, such as "--root" or "environment variable KEEL_APPLY_ROOT"
 }
 
-// Load fills in the settings of a subcommand. A flag takes precedence over an environment variable, a variable over the
-// section of the settings file, and the file over the default. The error for an unknown key or a wrong type names the
-// key and where it was set.
+// Load fills in the settings of a subcommand. The order of precedence is: flag, environment variable, settings file,
+// default. The error for an unknown key or a wrong type names the key and where it was set.
 func (l *Loader) Load(ctx context.Context, cmd *cobra.Command, section string, settings []Setting) error {
 	l.Format = outputVariable(settings)
 
@@ -313,8 +312,8 @@ func (l *Loader) checkEnvironment(cmd *cobra.Command, section string) error {
 	return errors.Join(errs...)
 }
 
-// sectionOfEnv returns the section that an environment variable belongs to, judging by its prefix. If several sections
-// match, it returns the longest.
+// sectionOfEnv returns the section of the settings file that an environment variable belongs to, judging by its prefix.
+// If several sections match, it returns the longest.
 func sectionOfEnv(name string, sections []string) string {
 	longest := ""
 	for _, s := range sections {

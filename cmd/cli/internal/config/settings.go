@@ -39,9 +39,8 @@ var ErrDash = errors.New(`"-" does not stand for standard input or output here: 
 // AnnotationEnv is the key of the flag annotation that lists the flag's environment variables.
 const AnnotationEnv = "keel-env"
 
-// SettingsOf lists the fields of settings structs, including embedded ones, in order.
-// section is the subcommand, such as "node-agent". Fields without a flag tag are
-// ignored. Tags:
+// SettingsOf lists the fields of settings structs, including embedded ones, in order. The section is the name of the
+// subcommand, such as "node-agent". Fields without a flag tag are ignored. Tags:
 //
 //	flag:"output" short:"o" usage:"text or json" enum:"text|json" env:"KEEL_OUTPUT"
 //	for:"apply|delete" alias:"format" unless:"socket" dash:"true"
@@ -111,7 +110,7 @@ func appendFields(list []Setting, section string, v reflect.Value) []Setting {
 }
 
 // inherit makes the settings fall back to the file section and the environment variables of another subcommand. It does
-// nothing if section is empty.
+// nothing if the section name is empty.
 func inherit(settings []Setting, section string) {
 	if section == "" {
 		return
@@ -216,8 +215,8 @@ func AddFlags(cmd *cobra.Command, settings []Setting) {
 	}
 }
 
-// set sets the value of a setting. raw is a string from a flag or the environment, or a
-// decoded YAML value from the file.
+// set sets the value of a setting. The argument is a string from a flag or the environment, or a decoded YAML value
+// from the file.
 func (s Setting) set(raw any) error {
 	value, err := s.convert(raw)
 	if err != nil {
@@ -261,8 +260,8 @@ func (s Setting) checkText(text string) error {
 	return fmt.Errorf("must be one of %s, not %q", strings.Join(s.enum, ", "), text)
 }
 
-// convert converts raw to the type of the setting. It parses strings, but does not convert between other types. For
-// example, a number in the settings file is not accepted for a string setting.
+// convert converts a raw value to the type of the setting. It parses strings, but does not convert between other types.
+// For example, a number in the settings file is not accepted for a string setting.
 func (s Setting) convert(raw any) (any, error) {
 	switch s.value.Interface().(type) {
 	case string:
@@ -391,7 +390,8 @@ const AnnotationSection = "keel-section"
 // OutputFlag is the flag that selects the output format.
 const OutputFlag = "output"
 
-// RootFlag returns the name of the flag in settings that holds the host's root.
+// RootFlag returns the name of the flag that has set the host's root directory, given a settings struct and that
+// directory. It returns "root" if no flag matches.
 func RootFlag(settings any, root string) string {
 	for _, s := range SettingsOf("", settings) {
 		value, ok := s.value.Interface().(string)
@@ -403,8 +403,8 @@ func RootFlag(settings any, root string) string {
 	return "root"
 }
 
-// CheckValue returns an error if text is not a valid value for a flag of the given pflag
-// type. The wording is the same as for environment variables and the settings file.
+// CheckValue returns an error if the text is not a valid value for a flag of the given pflag type. The wording is the
+// same as for environment variables and the settings file.
 func CheckValue(flagType, text string) error {
 	zero, ok := map[string]any{"bool": false, "int": 0, "duration": time.Duration(0)}[flagType]
 	if !ok {

@@ -7,7 +7,8 @@ import (
 	apidoc "github.com/tlspu/keel/api/document"
 )
 
-// withNearest adds the nearest known name to the attributes of a warning.
+// withNearest adds a suggestion to the log attributes of a warning: the known name that is most similar to the given
+// one.
 func withNearest(name string, known []string, attrs ...any) []any {
 	if near := Nearest(name, known); near != "" {
 		attrs = append(attrs, "nearest", near)

@@ -39,8 +39,8 @@ func Parse(kind string, jsonSchema map[string]any) (Field, error) {
 	return root.field(kind, false), nil
 }
 
-// Find returns the field at a path below f. As in kubectl, a path contains no list indexes or map keys. For example,
-// "spec.volumes.name" is the name of any volume.
+// Find returns the field at a path below this field. As in kubectl, a path contains no list indexes or map keys. For
+// example, "spec.volumes.name" is the name of any volume.
 func (f Field) Find(path []string) (Field, error) {
 	parent := f.Name
 

@@ -11,7 +11,7 @@ import (
 // width is the width of the text, in columns.
 const width = 80
 
-// Text returns the page that documents the field, in the layout of kubectl explain. path is the path of the field in
+// Text returns the page that documents the field, in the layout of kubectl explain. The path locates the field within
 // the kind, and is empty for the kind itself.
 func (f Field) Text(kind string, path []string) string {
 	var page strings.Builder

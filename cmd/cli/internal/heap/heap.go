@@ -32,8 +32,8 @@ func init() { //nolint:gochecknoinits // main is too late
 	}
 }
 
-// postponeFirstCollection delays the first collection until the heap reaches 40 MiB. That collection runs a cleanup,
-// which restores the default.
+// postponeFirstCollection delays the first garbage collection until the heap reaches 40 MiB. After that collection, the
+// previous GC setting is restored.
 func postponeFirstCollection() {
 	runtime.MemProfileRate = 0 // these commands serve no memory profile
 

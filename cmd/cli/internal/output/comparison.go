@@ -45,7 +45,7 @@ type field struct {
 	isItemized bool
 }
 
-// sectionText is the text diff of one target. fields is the number of findings that are printed before the diff.
+// sectionText is the text diff of one target. It also records the number of findings that are printed before the diff.
 type sectionText struct {
 	Section string `json:"section"`
 	Text    string `json:"text"`
@@ -82,8 +82,8 @@ func (c *Comparison) AddError(err error) {
 	c.addError(err, err)
 }
 
-// addError records err, and takes the exit code from cause. Unless cause is an unreadable or invalid document, the code
-// is ExitIncomplete.
+// addError records an error and its exit code. If the cause is an unreadable or invalid document, the cause's own exit
+// code is used. Otherwise the code is ExitIncomplete.
 func (c *Comparison) addError(err, cause error) {
 	code := report.ExitIncomplete
 
@@ -167,8 +167,8 @@ func (c *Comparison) counts() counts {
 	return n
 }
 
-// code returns the exit code. An unreadable document takes precedence over an invalid one, followed by drift and then
-// by unknown values.
+// code returns the exit code. If several apply, the order of precedence is: unreadable document, invalid document,
+// drift, unknown values.
 func (c *Comparison) code() int {
 	codes := map[int]bool{}
 	for _, code := range c.codes {

@@ -79,8 +79,9 @@ func exitName(code int) string {
 	return ExitCodes()[i].Name
 }
 
-// FirstExitCode selects the exit code after several errors. order lists the possible codes by priority. FirstExitCode
-// returns the first of them that is set in codes, or 0 if none is.
+// FirstExitCode selects the exit code after several errors. The first argument lists the possible codes by priority,
+// and the second is the set of codes that occurred. The result is the code with the highest priority that occurred, or
+// 0 if none did.
 func FirstExitCode(order []int, codes map[int]bool) int {
 	for _, code := range order {
 		if codes[code] {

@@ -48,7 +48,8 @@ func (s TextSettings) Diffs(ctx context.Context, t drift.Target, r drift.Result)
 	return diffs
 }
 
-// Text returns all diffs as one string, in the order of their fields in r, followed by the diffs of the planned steps.
+// Text returns all diffs as one string, in the order of their fields in the given result. The diffs of the planned
+// steps come last.
 func (d Diffs) Text(r drift.Result) string {
 	if d == nil {
 		return ""

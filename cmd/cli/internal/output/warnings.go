@@ -59,8 +59,8 @@ type lineHandler struct {
 	warned       *WarningList
 }
 
-// NewLogHandler returns a handler that prints warnings and errors to w as plain lines. It also adds the warnings to
-// warned.
+// NewLogHandler returns a handler that prints warnings and errors to w as plain lines. It also adds the warnings to the
+// given list.
 func NewLogHandler(w io.Writer, warned *WarningList) slog.Handler {
 	line := &bytes.Buffer{}
 	attributes := slog.NewTextHandler(line, &slog.HandlerOptions{

@@ -60,8 +60,8 @@ func (c *Checker) Broken() []clusterapi.BrokenPath {
 	return nil
 }
 
-// Run tests the paths every two seconds until ctx is done. current must return the cluster's latest network. Run needs
-// root privileges, because it opens a raw socket.
+// Run tests the paths every two seconds until ctx is done. The given function must return the cluster's latest network.
+// Run needs root privileges, because it opens a raw socket.
 func (c *Checker) Run(ctx context.Context, current func() clusterapi.Network) {
 	var peers []peer
 	var version clusterapi.Position

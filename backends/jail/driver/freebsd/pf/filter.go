@@ -76,8 +76,8 @@ type ban struct {
 	servers table
 }
 
-// Forbids reports whether the rules block a connection from client to server. server is the destination before any
-// address translation.
+// Forbids reports whether the rules block a connection from a client to a server. The server's address must be the
+// destination before any address translation.
 func (r Rules) Forbids(protocol string, client netip.Addr, server netip.AddrPort) bool {
 	isHarmless := server.Port() == dnsPort || (protocol == "udp" && server.Port() == ntpPort)
 	if r.withoutMetadata.contains(client) && metadata().contains(server.Addr()) && !isHarmless {
@@ -169,7 +169,8 @@ func (c *compiler) remote() table {
 	return table{}.set(true, c.Cluster.Jails).set(false, c.Cluster.Subnet)
 }
 
-// otherNodes returns the gateway addresses of the other nodes, which the nodes themselves use in the jails' range.
+// otherNodes returns the gateway addresses of the other nodes. Each node uses its gateway as its own address within the
+// jails' range.
 func (c *compiler) otherNodes() []netip.Addr {
 	return gatewaysOf(slices.Collect(maps.Keys(c.Cluster.Peers)))
 }
@@ -220,8 +221,8 @@ func (c *compiler) classes() (classes []class) {
 	return classes
 }
 
-// blockDepartures blocks the connections that the jails on this host must not open. pf translates addresses before it
-// filters, so a "no rdr" rule also keeps it from redirecting a forbidden destination.
+// blockDepartures blocks the connections that the jails on this host must not open. It also adds a "no rdr" rule,
+// because pf translates addresses before it filters, and must not redirect a forbidden destination.
 func (c *compiler) blockDepartures() {
 	// In a cluster, this node may not have heard of a new address yet. Drop the packet without a reset, so that the
 	// client retransmits it.
@@ -264,8 +265,8 @@ func (c *compiler) closedTo(client isolation.Permissions) table {
 	return c.withoutCluster(closed)
 }
 
-// withoutCluster adds the encrypted ranges outside this host to closed. It is used before the cluster is set up, when
-// there is no tunnel to carry that traffic.
+// withoutCluster extends a table of forbidden addresses with the ranges outside this host whose traffic must be
+// encrypted. It is used before the cluster is set up, when there is no tunnel to carry that traffic.
 func (c *compiler) withoutCluster(closed table) table {
 	isEncrypted := table{}.set(true, c.Encrypted...).set(false, c.subnets()...).contains
 

@@ -52,7 +52,8 @@ func (r Ruleset) Remedy() string {
 }
 
 // Obstacle looks for a rule of the operator that blocks traffic of jails, probably by accident. It returns an
-// explanation, or "" if it finds no such rule. closesPorts is true if the rule certainly blocks the published ports.
+// explanation, or "" if it finds no such rule. The result closesPorts is true if the rule certainly blocks the
+// published ports.
 func (r Ruleset) Obstacle() (explanation string, closesPorts bool) {
 	var mayPassPorts, passesJails bool
 
@@ -107,8 +108,9 @@ func isDefaultBlock(words []string) bool {
 	return words[0] == "block" && slices.Contains(words, "all") && !slices.ContainsFunc(words, narrows)
 }
 
-// overridesPasses reports whether a default block rule follows the last reference to the Anchor, and so overrides the
-// anchor's pass rules. It ignores quick block rules, which Obstacle reports.
+// overridesPasses reports whether a rule that blocks everything comes after the last reference to the Anchor. Such a
+// rule overrides the anchor's pass rules. Block rules with the keyword "quick" are ignored, because Obstacle reports
+// them.
 func overridesPasses(rules []string) (overrides bool) {
 	for _, rule := range rules {
 		words := wordsOf(rule)

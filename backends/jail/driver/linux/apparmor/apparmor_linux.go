@@ -25,8 +25,8 @@ const (
 	optOut = "to run jails without a profile, run install -D -m 644 /dev/null " + disableFile
 )
 
-// Applies reports whether jails get the profile. If the kernel has AppArmor enabled but jails get no profile,
-// explanation says why.
+// Applies reports whether jails run under Keel's AppArmor profile. If they do not although the kernel has AppArmor
+// enabled, it also returns an explanation.
 func Applies() (applies bool, explanation string, err error) {
 	enabled, err := os.ReadFile(enabledFile)
 	if err != nil && !host.IsMissing(err) {

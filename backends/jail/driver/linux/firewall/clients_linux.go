@@ -15,8 +15,9 @@ import (
 // maxClients limits how many clients are probed for each port, separately for visitors and for named clients.
 const maxClients = 8
 
-// A clientSearch looks for clients that can reach published ports which are closed to a stranger. Such a port is not
-// necessarily broken, because a firewall may deliberately allow only some clients, such as an office or a CDN.
+// A clientSearch looks for clients that can reach those published ports which are closed to an arbitrary internet
+// address. Such a port is not necessarily broken, because a firewall may deliberately allow only some clients, such as
+// an office or a CDN.
 type clientSearch struct {
 	firewall *Firewall
 	bridge   int
@@ -61,9 +62,9 @@ func (s *clientSearch) fromVisitors() (probes []probe, _ error) {
 	return probes, err
 }
 
-// fromNamedClients returns probes from the addresses that appear in the other firewalls' rules. It only returns any if
-// the ruleset has changed or a port is newly closed, because a firewall may log each refused probe as if that address
-// had sent it.
+// fromNamedClients returns probes from the addresses that appear in the other firewalls' rules. It returns none unless
+// the ruleset has changed or a port is newly closed. This keeps such probes rare, because a firewall may log each
+// refused probe as if that address had sent it.
 func (s *clientSearch) fromNamedClients(ctx context.Context) (probes []probe) {
 	f := s.firewall
 

@@ -93,8 +93,8 @@ type Firewall struct {
 	lastProbe uint32 // the counter for probe IDs; starts at a random value, because other processes also probe
 }
 
-// New returns a Firewall that keeps its state in dir. It does no I/O. dir must be private, and must be cleared at a
-// reboot.
+// New returns a Firewall that keeps its state in the given directory. It does no I/O. The directory must be private,
+// and must be cleared at a reboot.
 func New(dir string) *Firewall {
 	return &Firewall{path: dir + "/firewall.json", lastProbe: rand.Uint32()}
 }
@@ -176,9 +176,9 @@ func (f *Firewall) Status(ctx context.Context) (status Status, err error) {
 	return status, err
 }
 
-// Update calls change to edit the Config, and loads the result into the kernel. It also repairs any changes that other
-// programs have made to the table. change may modify the Targets map in place. For all other maps and slices it must
-// assign new values, because they are shared with the previous Config.
+// Update edits the Config with the given function, and loads the result into the kernel. It also repairs any changes
+// that other programs have made to the table. The function may modify the Targets map in place. It must replace all
+// other maps and slices instead of modifying them, because they are shared with the previous Config.
 func (f *Firewall) Update(ctx context.Context, change func(*Config)) error {
 	return f.locked(ctx, func(loaded bool) error {
 		next := f.saved
@@ -271,8 +271,8 @@ func (f *Firewall) save(ctx context.Context, next record) error {
 	return nil
 }
 
-// locked calls use while it holds the locks against other goroutines and other processes. It first reloads the state
-// file, and passes to use whether the kernel has the saved table.
+// locked reloads the state file and calls the given function, while it locks out other goroutines and other processes.
+// The function's argument says whether the kernel has the saved table.
 func (f *Firewall) locked(ctx context.Context, use func(loaded bool) error) (err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

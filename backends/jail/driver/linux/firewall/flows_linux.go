@@ -70,8 +70,8 @@ func (jails ofJails) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {
 // outdated flow alive.
 type toUDPPorts []uint16
 
-// changedPorts returns the published UDP ports of the targets in c that are different or missing in other. If all is
-// set, it returns the UDP ports of all targets in c.
+// changedPorts compares two Configs. It returns the published UDP ports of each target in the first Config that is
+// different or missing in the second. If the all argument is true, it includes unchanged targets too.
 func changedPorts(c, other Config, all bool) (ports toUDPPorts) {
 	for link, target := range c.Targets {
 		its := other.Targets[link]

@@ -25,8 +25,8 @@ type uplink struct {
 	IsBridge bool   `json:"isBridge,omitempty"`
 }
 
-// A forwardingPlan lists the uplinks that a record needs, and the interfaces on which forwarding must be enabled or
-// disabled.
+// A forwardingPlan lists the uplinks that the firewall's saved state needs, and the interfaces on which forwarding must
+// be enabled or disabled.
 type forwardingPlan struct {
 	uplinks []uplink
 	enable  []string

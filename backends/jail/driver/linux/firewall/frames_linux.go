@@ -77,7 +77,7 @@ type condition struct {
 	value uint32
 }
 
-// has returns the conditions that a frame contains data at offset. The length of data must be even.
+// has returns the conditions that a frame contains the given bytes at an offset. The number of bytes must be even.
 func has(offset uint32, data []byte) (all conditions) {
 	for pair := range slices.Chunk(data, 2) {
 		load := bpf.LoadAbsolute{Off: offset, Size: 2}

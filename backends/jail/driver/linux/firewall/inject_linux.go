@@ -36,8 +36,8 @@ type probe struct {
 	passed    bool         // whether it passed all firewalls; set by send
 }
 
-// inject sends probes out of a bridge. A temporary tc filter redirects them from there to the interface ingress, where
-// the host receives them like packets from outside.
+// inject sends probes out of a bridge. A temporary tc filter redirects them to the interface whose index is the ingress
+// argument. The host receives them there like packets from outside.
 func inject(probes []probe, socket, bridge, ingress int) error {
 	const (
 		priority     = 0x6b65 // after the BridgeFilter

@@ -41,8 +41,8 @@ type policyBuilder struct {
 }
 
 // addPolicy adds the chains that enforce the isolation policy. They run before the destination is translated, so one
-// rule covers a virtual IP whether the relay or the kernel forwards the connection. They check every packet from a
-// client, and not only the first, so that revoking a permission also cuts existing connections.
+// rule covers a virtual IP whether the proxy or the kernel forwards the connection. They check every packet from a
+// client, not only the first. Revoking a permission therefore also cuts existing connections.
 func (b policyBuilder) addPolicy() {
 	b.addAddresses(knownSet, b.rules.Known)
 	b.addRefusal("refuse-known", refusedKnownSet)
@@ -188,8 +188,8 @@ func (b policyBuilder) serverChain(jail isolation.Permissions) string {
 	return name
 }
 
-// acceptZones adds rules that accept a packet if the address in its peer field is among the members of one of the
-// zones. role, which is "clients" or "servers", is used to name the sets.
+// acceptZones adds rules that accept a packet if the address in the given field belongs to a member of one of the
+// zones. The role argument, "clients" or "servers", is used to name the sets.
 func (b policyBuilder) acceptZones(
 	rule nft.AddRule, peer nft.Field, role string, zones []isolation.Zone, members map[isolation.Zone][]netip.Addr,
 ) {

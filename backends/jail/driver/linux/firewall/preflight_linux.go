@@ -19,8 +19,8 @@ import (
 const temporaryGroup = 0x6b656570
 
 // Preflight checks whether other firewalls block the paths that jails need. If the host has no jails, it temporarily
-// sets up just enough to probe the paths that jails in subnet would use. If the process is killed, the next call
-// removes the temporary setup.
+// sets up just enough of the given subnet to probe those paths. If the process is killed, the next call removes the
+// temporary setup.
 func (f *Firewall) Preflight(ctx context.Context, subnet netip.Prefix) (found Findings, err error) {
 	err = f.locked(ctx, func(loaded bool) (err error) {
 		removeTemporaryPort()

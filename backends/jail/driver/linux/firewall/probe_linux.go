@@ -143,8 +143,8 @@ func (f *Firewall) probeAll(ctx context.Context, now time.Time) (Findings, error
 	return found, nil
 }
 
-// probeSubnet probes the paths of the jails behind a gateway, and adds the results to found. It adds nothing if no jail
-// is attached to that subnet's bridge.
+// probeSubnet probes the paths of the jails behind a gateway, and adds the results to the Findings. It adds nothing if
+// no jail is attached to that subnet's bridge.
 func (f *Firewall) probeSubnet(ctx context.Context, table *nft.Table, gateway netip.Prefix, found *Findings) error {
 	link, err := netlink.LinkByIndex(routeTo(gateway.Addr().Next()).LinkIndex)
 	if err != nil || !strings.HasPrefix(link.Attrs().Name, BridgePrefix) || !hasCarrier(link) {
@@ -242,8 +242,8 @@ func routeTo(address netip.Addr) netlink.Route {
 	return routes[0]
 }
 
-// probesFromJails returns the probes for the paths that start at a jail behind gateway. They use the real bridge and
-// subnet, because the rules of other firewalls match on those.
+// probesFromJails returns the probes for the paths that start at a jail behind the given gateway. They use the real
+// bridge and subnet, because the rules of other firewalls match on those.
 func (c Config) probesFromJails(gateway netip.Prefix, bridge int) (all []probe) {
 	// Probe an unusual port. The jails of an application need all ports, and a firewall may allow only the well-known
 	// ones.
@@ -287,8 +287,8 @@ func (c Config) portsIn(gateway netip.Prefix) (all []apijail.Port) {
 	return all[:min(len(all), maxPorts)]
 }
 
-// probesFrom returns a probe from client to each of the ports. The probes go to the host address that the route to
-// client uses, and ports that are not published on that address are skipped.
+// probesFrom returns a probe from a client to each of the ports. The probes go to the address that the host itself uses
+// to reach that client. Ports that are not published on that address are skipped.
 func probesFrom(client netip.Addr, ports ...apijail.Port) (all []probe) {
 	uplink := routeTo(client)
 	public, hasRoute := netip.AddrFromSlice(uplink.Src.To4())

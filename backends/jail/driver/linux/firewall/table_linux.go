@@ -71,7 +71,7 @@ func (cache *tableCache) get(r record) *nft.Table {
 	return b.Table
 }
 
-// rebuildFor calls build to create a new table for c, unless the current table was built for the same Config.
+// rebuildFor creates a new table with the given function, unless the current table was built for the same Config.
 func (b *builder) rebuildFor(c Config, build func(builder)) {
 	if b.Table == nil || !reflect.DeepEqual(b.Config, c) {
 		*b = newBuilder(c)
@@ -127,8 +127,9 @@ func (b builder) addForwarding(uplinks []uplink) {
 	}
 }
 
-// addStamp adds the chains that mark packets for jails with the stamp, without which BridgeFilter drops them. The
-// chains run after all others, so that the stamp does not interfere with other uses of the packet mark.
+// addStamp adds the chains that set a packet mark, the stamp, on packets for jails. BridgeFilter drops packets that
+// lack this mark. The chains run after all others, so that the stamp does not interfere with other uses of the packet
+// mark.
 func (b builder) addStamp() {
 	rule := b.Filter("stamp", nftables.ChainHookPostrouting, nftables.ChainPriorityRef(10000))
 	rule(nft.To(anyBridge), nft.ICMPRedirect(), nft.Drop()) // jails must reach each other through the gateway

@@ -97,8 +97,8 @@ func awaitPackets() {
 // kernel returns rules in a slightly different form.
 type Digests map[string]string
 
-// Digests returns the digests of all chains of the table. It reads the chains in written back from the kernel, and
-// copies the digests of the other chains from earlier. written is the result of Load.
+// Digests returns the digests of all chains of the table. It reads back from the kernel only the chains that Load has
+// just written. For the other chains, it copies the earlier digests.
 func (t *Table) Digests(conn *nftables.Conn, written []string, earlier Digests) (digests Digests, err error) {
 	digests = make(Digests, len(t.chains))
 	for name := range t.chains {
@@ -215,7 +215,7 @@ func NewMonitor() (Monitor, error) {
 // Close closes the Monitor, and interrupts a running AwaitDeletion.
 func (m Monitor) Close() error { return m.socket.Close() }
 
-// AwaitDeletion waits until a table is deleted, and returns true, or until the timeout, and returns false. It also
+// AwaitDeletion waits for a table to be deleted. It returns true after a deletion, and false after the timeout. It also
 // returns true after any other error, because a deletion may then have been missed.
 func (m Monitor) AwaitDeletion(table string, timeout time.Duration) bool {
 	_ = m.socket.SetReadDeadline(time.Now().Add(timeout)) //nolint:forbidigo // deadlines follow the real clock

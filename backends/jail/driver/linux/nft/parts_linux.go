@@ -72,7 +72,7 @@ func (f Field) In(subnet netip.Prefix) Part {
 	return append(load(f), mask(net.CIDRMask(subnet.Bits(), 32)), equals(subnet.Masked().Addr().AsSlice()))
 }
 
-// IsFirstOf matches the first host address of every subnet with the prefix length bits. For 24, it matches x.x.x.1.
+// IsFirstOf matches the first host address of every subnet with the given prefix length. For 24, it matches x.x.x.1.
 func (f Field) IsFirstOf(bits int) Part {
 	return append(load(f), mask(binary.BigEndian.AppendUint32(nil, 1<<(32-bits)-1)), equals([]byte{0, 0, 0, 1}))
 }
@@ -231,9 +231,9 @@ func Record(set string, fields ...Field) Part {
 // Masquerade gives a flow the source address of the outgoing interface.
 func Masquerade() Part { return Part{&expr.Masq{}} }
 
-// MasqueradeTo is like Masquerade, but chooses the source port from the range first to last. The rule must also match a
-// Protocol. Load fills a chain with such a rule in a separate transaction, so the chain is briefly empty whenever it
-// changes.
+// MasqueradeTo is like Masquerade, but chooses the source port from the given range. The rule must also match a
+// Protocol. [Table.Load] fills a chain that has such a rule in a separate transaction, so the chain is briefly empty
+// whenever it changes.
 func MasqueradeTo(first, last uint16) Part {
 	return Part{
 		&expr.Immediate{Register: 1, Data: PortBytes(first)},

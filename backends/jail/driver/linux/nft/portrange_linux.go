@@ -22,8 +22,8 @@ func (c *chain) hasPortRange() bool {
 	return slices.ContainsFunc(c.rules, func(rule Part) bool { return slices.ContainsFunc(rule, isPortRange) })
 }
 
-// appendRules adds the rules of a chain in a separate transaction. It builds the netlink messages itself, to avoid the
-// bug in the library.
+// appendRules adds the rules of a chain in a separate transaction. It builds the netlink messages itself, because
+// google/nftables 0.3 omits a flag without which the kernel ignores the port range of a masquerade.
 func (c *chain) appendRules(conn *nftables.Conn) error {
 	boundary := func(kind netlink.HeaderType) netlink.Message {
 		header := netlink.Header{Type: kind, Flags: netlink.Request}

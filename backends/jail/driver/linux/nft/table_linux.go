@@ -63,13 +63,12 @@ func (t *Table) addChain(header nftables.Chain) AddRule {
 	return func(parts ...Part) { added.rules = append(added.rules, slices.Concat(parts...)) }
 }
 
-// Delay makes sure that a chain only sees packets that have also passed the table's other chains. A transaction is
-// atomic at each hook, but a packet passes several hooks, so it could pass the first hook before a table is loaded and
-// the last hook afterwards. A delayed chain therefore gets its rules last, and is removed first when the table is
-// deleted.
+// Delay makes sure that a chain only sees packets that have also passed the table's other chains. A delayed chain gets
+// its rules last, and is removed first when the table is deleted. This is needed because a transaction is only atomic
+// at each single hook. A packet could pass the first hook before the table is loaded, and the last hook afterwards.
 func (t *Table) Delay(chain string) { t.chains[chain].isDelayed = true }
 
-// Include adds the chains and sets of part to t. Both must describe the same table in the kernel.
+// Include adds the chains and sets of another Table to this one. Both must describe the same table in the kernel.
 func (t *Table) Include(part *Table) {
 	maps.Copy(t.chains, part.chains)
 	maps.Copy(t.sets, part.sets)
@@ -113,12 +112,13 @@ func (t *Table) addSet(header nftables.Set) *Set {
 	return added
 }
 
-// Add adds an element. value is nil unless this is a map.
+// Add adds an element. The value must be nil unless the set is a map.
 func (s *Set) Add(key, value []byte) { s.elements[string(key)] = string(value) }
 
 func (s *Set) hasVerdicts() bool { return s.header.DataType == nftables.TypeVerdict }
 
-// without returns the elements of s that other lacks, or maps to a different value. other may be nil.
+// without returns the elements of this set that the other set lacks, or maps to a different value. The other set may be
+// nil.
 func (s *Set) without(other *Set) (elements []nftables.SetElement) {
 	var others map[string]string
 	if other != nil {
@@ -148,9 +148,9 @@ func (t *Table) Delete(conn *nftables.Conn) error {
 	return conn.Flush()
 }
 
-// Load changes the table in the kernel from old to t, and returns the names of the chains that it has written. If old
-// is nil, Load replaces the whole table. A chain or set that has the same name in old and t must also have the same
-// kind, because Load only updates its rules or elements.
+// Load updates the kernel from the old table to this one, and returns the names of the chains that it has written. If
+// the old table is nil, Load replaces the whole table. A chain or set that is in both tables must be of the same kind
+// in both, because Load only updates its rules or elements.
 func (t *Table) Load(conn *nftables.Conn, old *Table) (written []string, err error) {
 	if old == nil {
 		old = &Table{}
@@ -264,7 +264,7 @@ func (s *Set) load(conn *nftables.Conn, old *Set) error {
 	return nil
 }
 
-// deleteRest deletes the chains and sets that are in old but not in t. It deletes rules first, then sets, then chains,
+// deleteRest deletes the chains and sets that only the old table has. It deletes rules first, then sets, then chains,
 // because the kernel refuses to delete an object that is still referenced.
 func (t *Table) deleteRest(conn *nftables.Conn, old *Table) {
 	var chains []*nftables.Chain

@@ -20,9 +20,9 @@ import (
 // mapping returns the line for uid_map and gid_map that maps a jail's IDs to the range. See user_namespaces(7).
 func (r Range) mapping() string { return fmt.Sprintln(0, r, Size) }
 
-// withNamespaces creates a user namespace with the given ID mapping, and calls use with the /proc/PID/ns directory that
-// refers to it. options are extra arguments for unshare(1), such as --net. The namespaces belong to a child process
-// that lives until use returns, because a multithreaded process cannot create a user namespace.
+// withNamespaces creates a user namespace with the given ID mapping, and calls a function with the namespace's
+// /proc/PID/ns directory. The options are extra arguments for unshare(1), such as --net. A multithreaded process cannot
+// create a user namespace, so the namespaces belong to a child process, which lives until the function returns.
 func withNamespaces(ctx context.Context, mapping string, use func(dir string) error, options ...string) error {
 	argv := slices.Concat([]string{"unshare", "--user"}, options, []string{"/bin/sh", "-c", "echo $$; read -r line"})
 

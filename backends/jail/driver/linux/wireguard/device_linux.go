@@ -102,9 +102,9 @@ func (d *Device) configure(want driver.Mesh) error {
 	return problem
 }
 
-// listen moves the interface to the tunnel's port. It first checks that the port is free, because wireguard-go gives up
-// its random port even if it fails to bind the new one. With the random port, the node can at least still connect to
-// its peers.
+// listen moves the WireGuard interface from its random port to the tunnel's port. It first checks that the new port is
+// free, because wireguard-go gives up the random port even if it fails to bind the new one. With the random port, the
+// node can at least still connect to its peers.
 func listen(client *wgctrl.Client) error {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{Port: clusterapi.TunnelPort})
 	if err != nil {
@@ -115,8 +115,8 @@ func listen(client *wgctrl.Client) error {
 	return client.ConfigureDevice(driver.TunnelInterface, wgtypes.Config{ListenPort: new(clusterapi.TunnelPort)})
 }
 
-// peerChanges returns the changes that turn the peers in have into the peers in routes, with the removals first. Each
-// peer is only allowed to send from its own subnet.
+// peerChanges returns the changes that turn the interface's current peers into the peers that the routes need. The
+// removals come first. Each peer is only allowed to send from its own subnet.
 func (d *Device) peerChanges(have []wgtypes.Peer, routes map[netip.Prefix]clusterapi.NodeRoute) []wgtypes.PeerConfig {
 	surplus := map[wgtypes.Key]wgtypes.Peer{}
 	for _, peer := range have {
@@ -149,8 +149,8 @@ func (d *Device) peerChanges(have []wgtypes.Peer, routes map[netip.Prefix]cluste
 	return append(removals, updates...)
 }
 
-// isCurrent reports whether a peer needs no update. It accepts an endpoint other than address as long as the peer has a
-// live session, because WireGuard follows a peer that has moved, even while the control plane is unreachable.
+// isCurrent reports whether a peer needs no update. A peer with a live session may have an endpoint other than the
+// given address. This lets WireGuard follow a peer that has moved, even while the control plane is unreachable.
 func isCurrent(peer wgtypes.Peer, subnet netip.Prefix, address netip.Addr) bool {
 	hasSubnet := len(peer.AllowedIPs) == 1 && peer.AllowedIPs[0].String() == subnet.String()
 	hasEndpoint := peer.Endpoint.String() == endpoint(address).String()

@@ -21,9 +21,9 @@ const (
 	drainTimeout = 10 * time.Second
 )
 
-// monitor runs a container runtime and copies its output to log. The runtime may exit and leave the container's process
-// running. monitor then waits for the process in pidFile, and returns the exit status of that process. conmon does the
-// same for Podman.
+// monitor runs a container runtime and copies its output to the log. The runtime may exit and leave the container's
+// process running. In that case, monitor waits for the process whose ID is in pidFile, and returns the exit status of
+// that process. Podman uses conmon for the same purpose.
 func monitor(log *Writer, pidFile string, argv []string) (status int, err error) {
 	var out [2]int
 	if err := syscall.Pipe2(out[:], syscall.O_CLOEXEC); err != nil {
@@ -109,7 +109,7 @@ func startStandby(logPath string, output int) (dismiss func(), err error) {
 	return func() { _, _ = syscall.Write(lifeline[1], []byte("\n")) }, err
 }
 
-// start starts a command with the pipe out as its standard output and error. It makes the pipes accessible to all
+// start starts a command with the given pipe as its standard output and error. It makes the pipes accessible to all
 // users, so that a process in the jail can reopen them, for example as /dev/stdout. Standard input is an empty pipe
 // instead of /dev/null, because runc would make the root of a user namespace the owner of the host's /dev/null.
 func start(argv []string, out int) (pid int, err error) {
@@ -172,8 +172,8 @@ func awaitOrphan(pidFile string) (int, error) {
 	return status, err
 }
 
-// await reaps child processes until pid has exited, and returns its exit status as a shell would report it. children is
-// the first argument of wait4(2), and selects which children to reap.
+// await reaps child processes until the given process has exited, and returns its exit status as a shell would report
+// it. The children argument selects which processes to reap, like the first argument of wait4(2).
 func await(pid, children int) (int, error) {
 	for {
 		var status syscall.WaitStatus

@@ -60,8 +60,8 @@ func (r Record) Append(buf []byte) []byte {
 	return append(buf, '\n')
 }
 
-// Parse parses one line of a log file, given without its newline. A damaged line becomes a Full record without a Time.
-// The result shares its memory with line.
+// Parse parses one line of a log file, given without its newline. A damaged line becomes a record of the kind Full,
+// without a Time. The result shares its memory with the input.
 func Parse(line []byte) Record {
 	const end = len(TimeFormat)
 

@@ -167,7 +167,7 @@ func (w *Writer) open() (*os.File, error) {
 	return os.OpenFile(w.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 }
 
-// fitting returns the records that begin within the first room bytes. It always returns at least one record.
+// fitting returns the records that begin within the given number of bytes. It always returns at least one record.
 func fitting(records []byte, room int64) []byte {
 	if room >= int64(len(records)) {
 		return records

@@ -299,8 +299,8 @@ func (s *Source) read(ctx context.Context, cached *file, found dirEntry, eager b
 	return s.parse(ctx, cached, data)
 }
 
-// scanContents updates cached.contents, and reports whether a content file has changed. newest is the latest of the
-// given time and the modification times of the content files.
+// scanContents checks the content files that a file's documents refer to, and updates cached.contents. It returns their
+// latest modification time, or the given time if that is later. It also reports whether any of them has changed.
 func (cached *file) scanContents(ctx context.Context, modified time.Time) (newest time.Time, changed bool) {
 	for path, before := range cached.contents {
 		info, _ := localfile.Await(ctx, func() (fs.FileInfo, error) { return os.Stat(path) }) // parse reports the error
@@ -315,7 +315,7 @@ func (cached *file) scanContents(ctx context.Context, modified time.Time) (newes
 	return modified, changed
 }
 
-// sameFile reports whether a file looks unchanged. nil stands for a missing file.
+// sameFile reports whether a file looks unchanged. A nil argument stands for a missing file.
 func sameFile(a, b fs.FileInfo) bool {
 	if a == nil || b == nil {
 		return a == b
@@ -359,7 +359,8 @@ func (s *Source) markUnreadable(cached *file, err error) (changed bool) {
 	return true
 }
 
-// parse replaces the cached documents of a file with those in data, and reports whether they changed.
+// parse replaces the cached documents of a file with the documents parsed from its new content, and reports whether
+// they changed.
 func (s *Source) parse(ctx context.Context, cached *file, data []byte) (changed bool) {
 	docs, err := v1alpha1.Parse(data)
 	if err == nil && len(docs) == 0 {
@@ -404,8 +405,8 @@ func same(a, b *nodeconfig.Config) bool {
 		nodeconfig.ErrorText(a.Err) == nodeconfig.ErrorText(b.Err)
 }
 
-// source returns the name of document i for messages: the path of the file, and the number of the document if the file
-// has several. of is the number of documents in the file.
+// source returns the name of a document for messages, given its index and the number of documents in the file. The name
+// is the file's path, with the document's number if the file has several.
 func (cached *file) source(i, of int) string {
 	if of > 1 {
 		return fmt.Sprintf("%s document %d", cached.path, i+1)

@@ -152,8 +152,8 @@ func (c *Cache) Wake() {
 	c.notify.Notify()
 }
 
-// Drain returns the NodeConfigs that were changed or deleted since the last call. synced
-// is false until the initial list is complete.
+// Drain returns the NodeConfigs that were changed or deleted since the last call. The last result is false until the
+// initial list is complete.
 func (c *Cache) Drain() (changes []NodeConfig, deleted []string, synced bool) {
 	return c.configs.drain()
 }
@@ -234,8 +234,8 @@ func (c *Cache) noNode() error {
 	return fmt.Errorf("no Node %s in the cluster: check --node-name", c.node)
 }
 
-// pending returns an error that wraps source.ErrNotSynced, and also the last error of the watch, if any. what is the
-// key under which the client records that error, and name describes the object in the message.
+// pending returns an error that wraps source.ErrNotSynced, and also the last error of the watch, if any. The first
+// argument is the key under which the client records that error. The second describes the object in the message.
 func (c *Cache) pending(what, name string) error {
 	if err := c.client.LastError(what); err != nil {
 		return fmt.Errorf("%s %w: %w", name, source.ErrNotSynced, err)

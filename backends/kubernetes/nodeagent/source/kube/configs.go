@@ -19,15 +19,16 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// NodeConfig is a NodeConfig that was added or modified on the API server, as Cache.Drain returns it.
+// NodeConfig is one entry in the result of Cache.Drain. It describes a NodeConfig object that was added or modified on
+// the API server.
 type NodeConfig struct {
 	Metadata
 	Name     string
 	Document v1alpha1.Document // validated like a document in a file
 }
 
-// configStore is the store into which the reflector writes NodeConfigs. To save memory, it keeps a spec only until
-// drain has returned it, and afterwards only a record.
+// configStore is the store into which the reflector writes NodeConfigs. To save memory, it drops each spec once
+// configStore.drain has returned it, and keeps only a small record.
 type configStore struct {
 	node    string
 	changed func()

@@ -151,7 +151,7 @@ func (d *dataStore) newWatch(key string, w *dataWatch) kubeclient.Watch {
 	return watch
 }
 
-// store caches an object.
+// store caches the content of a watched ConfigMap or Secret.
 func (d *dataStore) store(key string, w *dataWatch, data *v1alpha1.Data, synced bool) {
 	w.mu.Lock()
 	w.data = data

@@ -41,8 +41,8 @@ type Store struct {
 	log  *slog.Logger
 }
 
-// Open returns a Store that writes to dir, and creates dir if needed. dir must be outside configDir, or the agent
-// would read the statuses as documents.
+// Open returns a Store that writes to the given directory, which it creates if needed. That directory must be outside
+// the configuration directory, or the agent would read the statuses as documents.
 func Open(dir, configDir string, log *slog.Logger) (*Store, error) {
 	path, err := filepath.Abs(dir)
 	if err != nil || dir == "" {
@@ -200,7 +200,7 @@ func (st *Store) Names() map[string]bool {
 	return names
 }
 
-// Prune removes the status files of all NodeConfigs that are not in keep. It does not remove files that hold no valid
+// Prune removes the status files of all NodeConfigs except the named ones. It does not remove files that hold no valid
 // status.
 func (st *Store) Prune(keep []string) {
 	kept := make(map[string]bool, len(keep))

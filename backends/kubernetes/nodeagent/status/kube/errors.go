@@ -38,8 +38,8 @@ func hasCause(err error, field string, reason metav1.CauseType) bool {
 	return false
 }
 
-// isSystemic reports whether err affects all writes, like kubeclient.IsSystemic. The exception is the admission
-// policy's denial of an observedGeneration that is newer than the NodeConfig, which affects only one object. That
+// isSystemic reports whether err affects all writes, like kubeclient.IsSystemic. There is one exception: the admission
+// policy denies a status whose observedGeneration is newer than the NodeConfig. This affects only one object. That
 // denial is recognized by its text, because admission denials carry no structured cause.
 func isSystemic(err error) bool {
 	aheadOfObject := apierrors.IsForbidden(err) &&

@@ -57,8 +57,8 @@ func (st *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 	st.wakeups.Notify()
 }
 
-// adopt caches s unless a newer version is already cached. That can happen because watch events arrive later than the
-// responses to writes.
+// adopt caches a NodeState unless a newer version is already cached. That can happen because watch events arrive later
+// than the responses to writes.
 func (st *Store) adopt(s *v1alpha1.NodeState) {
 	if st.state.object == nil || !kubeclient.Newer(st.state.version, s.ResourceVersion) {
 		s.ManagedFields = nil
@@ -214,8 +214,8 @@ func (st *Store) sendState(ctx context.Context) (rest time.Duration, err error) 
 	return 0, nil
 }
 
-// writeState makes one request. If current is nil, it creates the NodeState. Otherwise it patches the status if status
-// has entries, and the owner reference if it has none.
+// writeState sends one write for the NodeState. If there is no current NodeState, it creates one. Otherwise it patches
+// the given status entries, or the owner reference if there are no entries.
 func (st *Store) writeState(
 	ctx context.Context,
 	current *v1alpha1.NodeState,

@@ -66,8 +66,9 @@ func (st *Store) RebootConfirmed(request int64) bool {
 	return st.state.object != nil && st.state.object.Spec.ConfirmedReboot == request
 }
 
-// Accept accepts slot s by writing its ID to the NodeState, together with reports. The write is conditional on the
-// resourceVersion, so either the agent accepts a slot or the controller revokes it, but never both.
+// Accept accepts an update slot by writing its ID to the NodeState, together with the given rollout reports. The write
+// is conditional on the resourceVersion, so either the agent accepts a slot or the controller revokes it, but never
+// both.
 func (st *Store) Accept(ctx context.Context, s v1alpha1.SlotSpec, reports map[string]v1alpha1.NodeRollout) error {
 	st.sending.Lock()
 	defer st.sending.Unlock()

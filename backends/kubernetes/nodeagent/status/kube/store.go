@@ -272,8 +272,8 @@ func (st *Store) send(ctx context.Context) (rest time.Duration, err error) {
 	return min(rest, entryRest), cmp.Or(err, entryErr)
 }
 
-// run calls step until ctx is cancelled. step returns how long to sleep before the next call, or an error that affects
-// all writes, after which run backs off.
+// run calls the step function repeatedly until ctx is cancelled. That function returns how long to sleep before the
+// next call. If it returns an error that affects all writes, the next call is delayed by a backoff.
 func (st *Store) run(ctx context.Context, step func(context.Context) (rest time.Duration, err error)) {
 	backoff := st.backoff
 	for ctx.Err() == nil {
@@ -296,8 +296,8 @@ func (st *Store) run(ctx context.Context, step func(context.Context) (rest time.
 	}
 }
 
-// recordResult stores err for Err, and logs when writes start to fail and when they recover. A step that found the
-// queue empty also clears the error, because there may be no later write to clear it.
+// recordResult stores the error that Store.Err returns, and logs when writes start to fail and when they recover. A
+// step that found the queue empty also clears the error, because there may be no later write to clear it.
 func (st *Store) recordResult(rest time.Duration, err error) {
 	st.mu.Lock()
 	before := st.err
@@ -314,7 +314,8 @@ func (st *Store) recordResult(rest time.Duration, err error) {
 
 func (u *update) withheld() bool { return errors.Is(u.err, errTooLarge) }
 
-// withhold postpones a status that is too large by tooLargeRetryInterval. It reports the problem only the first time.
+// withhold handles a status that is too large to write, by postponing it for tooLargeRetryInterval. It reports the
+// problem only the first time.
 func (st *Store) withhold(name string, u *update) {
 	u.due = st.now().Add(tooLargeRetryInterval)
 	if u.withheld() {
@@ -332,8 +333,8 @@ func (st *Store) withhold(name string, u *update) {
 	st.opts.Log.Error("status is withheld", "target", name, "err", u.err)
 }
 
-// Flush waits until Run has sent all queued statuses. It fails if ctx is cancelled first, or if only withheld statuses
-// remain.
+// Flush waits until Run has sent all queued statuses. It fails if ctx is cancelled first, or if all remaining statuses
+// are too large to write.
 func (st *Store) Flush(ctx context.Context) error {
 	for {
 		if final, err := st.unsent(); final || ctx.Err() != nil {
@@ -344,8 +345,7 @@ func (st *Store) Flush(ctx context.Context) error {
 	}
 }
 
-// unsent returns an error that lists the unsent statuses. final is true if waiting will
-// not help.
+// unsent returns an error that lists the unsent statuses. The first result is true if waiting will not help.
 func (st *Store) unsent() (final bool, err error) {
 	const limit = 5
 
