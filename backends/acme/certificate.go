@@ -53,9 +53,9 @@ func sorted(names []string) []string { return slices.Sorted(slices.Values(names)
 
 func (c *certificate) current() bool { return c.fits(c.pair) }
 
-// fits reports whether a certificate is for the requested hosts, and has the configured CA and key version. It returns
-// false for nil. If the request is Passive, only the hosts matter, because another machine orders the certificate and
-// chooses the CA.
+// fits reports whether a certificate is for the requested hosts, comes from the configured CA, and was ordered with the
+// current Request.KeyVersion. It returns false for nil. If another machine orders the certificate and chooses the CA
+// (Request.Passive), only the hosts matter.
 func (c *certificate) fits(pair *Pair) bool {
 	return pair != nil && pair.HasHosts(c.Hosts) && (c.Passive || bytes.HasPrefix(pair.PEM, c.header()))
 }
@@ -273,8 +273,8 @@ func (c *certificate) attempt(ctx context.Context) error {
 	return cleanupErr
 }
 
-// removeRecords asks the DNS provider to remove the saved TXT records. Records that cannot be removed remain in the
-// state for a retry. When ctx is done, the removal continues for a short grace period.
+// removeRecords asks the DNS provider to remove the TXT records that earlier DNS-01 challenges have added. Records that
+// cannot be removed remain in the state for a retry. When ctx is done, the removal continues for a short grace period.
 func (c *certificate) removeRecords(ctx context.Context) {
 	const grace = 5 * time.Second
 

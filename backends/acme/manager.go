@@ -148,8 +148,9 @@ func (m *Manager) Sync(ctx context.Context, wanted map[string]Request) map[strin
 	return statuses
 }
 
-// unfinished returns an empty Request for each certificate that still has a running worker or files on disk. It also
-// forgets the workers that have ended.
+// unfinished returns the names of the certificates that may still need cleaning up, because they have a running
+// goroutine or files on disk. Each name maps to an empty Request, which means "no longer wanted". It also forgets the
+// goroutines that have ended.
 func (m *Manager) unfinished() map[string]Request {
 	all := map[string]Request{}
 

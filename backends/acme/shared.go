@@ -12,9 +12,9 @@ func (p *Pair) HasHosts(hosts []string) bool {
 	return slices.Equal(sorted(p.Leaf.DNSNames), sorted(hosts))
 }
 
-// adoptShared stores the certificate that another host has shared, so that this host need not order one. It keeps this
-// host's own certificate if the shared one is unusable or less trusted. It accepts an older certificate only if that
-// one is trusted and the host's own is not.
+// adoptShared stores the certificate that another host has shared, so that this host need not order one. It ignores an
+// unusable certificate. It never replaces a usable certificate that browsers trust with one that they do not. It
+// replaces a usable certificate with an older one only if browsers trust just the older one.
 func (c *certificate) adoptShared(ctx context.Context) error {
 	if c.Shared == nil || (c.pair != nil && bytes.Equal(c.pair.PEM, c.Shared)) {
 		return nil

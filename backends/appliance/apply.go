@@ -275,8 +275,8 @@ func (a *applyRun) run(ctx context.Context, files *host.View) error {
 	return &report.ExitError{Code: a.report.ExitCode}
 }
 
-// begin creates the transaction that guards and records the changes of the system phase, and makes a.env use it. The
-// caller must call release after the transaction has finished.
+// begin creates the transaction that checks the changes to the host for a lockout and records them for an undo, and
+// makes a.env use it. The caller must call release after the transaction has finished.
 func (a *applyRun) begin(files *host.View) (release func(), err error) {
 	settings := transaction.Settings{AllowLockout: a.AllowLockout, ConfirmWithin: a.ConfirmWithin}
 
@@ -325,8 +325,8 @@ func (a *applyRun) checkChannels(files *host.View) {
 	}
 }
 
-// writeConf runs the conf phase, which writes the first-boot variables to the file named by --conf. A file that already
-// has content is kept, because rendering it again would replace the generated secrets with new ones.
+// writeConf writes the shell variables that configure an appliance at its first boot to the file named by --conf. A
+// file that already has content is kept, because rendering it again would replace the generated secrets with new ones.
 func (a *applyRun) writeConf(ctx context.Context, files *host.View) error {
 	switch {
 	case a.SystemOnly:
@@ -368,8 +368,8 @@ func (a *applyRun) writeConf(ctx context.Context, files *host.View) error {
 	return nil
 }
 
-// converge runs the system phase: it applies each target in order, prints the results and sets the exit code in
-// a.report. A failed target does not stop the others, and converge returns an error only if ctx is done.
+// converge corrects the host: it applies each target in order, prints the results and sets the exit code in a.report. A
+// failed target does not stop the others, and converge returns an error only if ctx is done.
 func (a *applyRun) converge(ctx context.Context, planners []drift.Planner) error {
 	results := report.Results{DryRun: a.DryRun, List: a.report.Results}
 	counts := &a.report.Counts

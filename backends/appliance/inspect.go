@@ -166,7 +166,7 @@ type inspection struct {
 	omittedKeys []string // paths of the authorized_keys lists that were dropped as invalid
 }
 
-// inspect runs all readers and builds a valid spec from their readings.
+// inspect reads the host's settings, such as its name, users and network, and builds a valid spec from them.
 func inspect(ctx context.Context, insp observe.Inspector, secrets string) (i inspection, err error) {
 	identityReader := observe.Reader{Path: "identity", Read: system.ReadIdentity}
 	found, err := insp.ReadAll(ctx, slices.Concat(readers(), inspectOnlyReaders(), []observe.Reader{identityReader}))
@@ -220,8 +220,8 @@ func inspect(ctx context.Context, insp observe.Inspector, secrets string) (i ins
 	}
 }
 
-// generate builds a spec from the current readings, stores it in i.spec and returns it as YAML. The spec is not
-// validated.
+// generate builds a spec from the values read from the host, stores it in i.spec and returns it as YAML. The spec is
+// not validated.
 func (i *inspection) generate() ([]byte, error) {
 	var fields []apispec.Entry
 	for _, r := range i.readings {
@@ -275,8 +275,8 @@ func checkDerived(ctx context.Context, insp observe.Inspector) error {
 	return nil
 }
 
-// omit leaves the given sections out of the generated spec, by removing their readings. The first section is reported
-// as "not inferred", with the given error as the reason.
+// omit leaves the given sections out of the generated spec, by discarding the values that were read for them. The first
+// section is reported as "not inferred", with the given error as the reason.
 func (i *inspection) omit(cause error, sections ...string) {
 	i.readings = slices.DeleteFunc(i.readings, func(r observe.Reading) bool {
 		return slices.Contains(sections, r.Path[0])
@@ -286,10 +286,10 @@ func (i *inspection) omit(cause error, sections ...string) {
 	i.readings = append(i.readings, observe.Unreadable(problem, sections[0]))
 }
 
-// drop removes the readings that made the generated spec invalid, and reports whether it found any. An example is a
-// host name that the kernel accepts but the schema does not. The field is then reported as "not inferred". If a list
-// item is invalid, the whole list is dropped. If the invalid field has no readings, the readings of its nearest parent
-// are dropped.
+// drop discards the values from the host that made the generated spec invalid, and reports whether it found any. An
+// example is a host name that the kernel accepts but the schema does not. The field is then reported as "not inferred".
+// If a list item is invalid, the whole list is dropped. If no value was read for the invalid field, the values of its
+// nearest parent are dropped.
 func (i *inspection) drop(p document.Problem) bool {
 	at := drift.Path(p.Path)
 	item := slices.IndexFunc(at, func(name string) bool { return strings.HasPrefix(name, "[") })
@@ -343,7 +343,7 @@ func (i inspection) missing() (names []string) {
 	return append(names, i.omittedKeys...)
 }
 
-// report returns a line for each reading and a summary.
+// report returns a line for each field that was read from the host, and a summary.
 func (i inspection) report() []byte {
 	var b bytes.Buffer
 	inferred := 0

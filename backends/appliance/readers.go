@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe/tls"
 )
 
-// readers returns the readers of all fields that keel diff compares, in the order in which they are reported. A field
-// without a reader is not compared.
+// readers returns the readers that fetch from the host the values that keel diff compares with the spec, in the order
+// in which they are reported. A field without a reader is not compared.
 func readers() []observe.Reader {
 	return []observe.Reader{
 		{Path: "instance.hostname", Read: system.ReadHostname, Required: true},

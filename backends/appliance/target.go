@@ -56,9 +56,9 @@ func allDiffTargets(env plugin.Env, spec *apispec.Spec) ([]drift.Target, error) 
 	return append(slices.Clip(fields), converge.HiddenDrift(options)), nil
 }
 
-// diffTargets returns the targets that compare the fields of a spec, including the derived ones. If the manifests are
-// missing or invalid, the overlays are reported as unknown. If the manifests are valid but the spec contradicts them,
-// diffTargets returns an error.
+// diffTargets returns the targets that compare a spec with the host, including the settings that follow from the
+// appliance's manifests, such as firewall rules. If the manifests are missing or invalid, the overlays are reported as
+// unknown. If the manifests are valid but the spec contradicts them, diffTargets returns an error.
 func diffTargets(spec *apispec.Spec, insp observe.Inspector) ([]drift.Target, error) {
 	insp.Spec = spec
 	selection, err := selectOverlays(insp)
@@ -91,7 +91,7 @@ func selectOverlays(insp observe.Inspector) (*manifest.Selection, error) {
 	return chain.Select(insp)
 }
 
-// targets returns a target for each section that the spec declares or that has a reader, in the order of
+// targets returns a target for each section that the spec declares or that Keel can read from the host, in the order of
 // apispec.Sections.
 func targets(spec *apispec.Spec, insp observe.Inspector) []drift.Target {
 	insp.Spec = spec
@@ -170,9 +170,9 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, nil
 }
 
-// amend adjusts the declared state according to what was read from the host. A reading whose value is a drift.Skip
-// excludes its field from the comparison. An example is the WireGuard port, if neither the spec nor the host sets one.
-// A reading with an Expected value may add a declared field; see target.expects.
+// amend adjusts the declared state according to what was read from the host. It excludes a field from the comparison if
+// the value read is a drift.Skip, as for a WireGuard port that neither the spec nor the host sets. It adds the fields
+// that the spec only implies, such as read_only for a database replica.
 func (t *target) amend(declared drift.State, readings []observe.Reading) drift.State {
 	for _, r := range readings {
 		if skip, waived := r.Value.(drift.Skip); waived {
@@ -197,7 +197,7 @@ func (t *target) declares(p drift.Path) bool {
 	return slices.ContainsFunc(t.declared, func(d drift.Field) bool { return p.Covers(d.Path) })
 }
 
-// matches reports whether a reading equals the declared value.
+// matches reports whether a value that was read from the host equals the declared value.
 func (t *target) matches(r observe.Reading) bool {
 	observed := drift.State{normalize(t.spec.Field(r.Path), r.Field)}
 	finding, _ := drift.Compare(t.declared, observed).At(r.Path)
@@ -205,14 +205,15 @@ func (t *target) matches(r observe.Reading) bool {
 	return finding.Verdict == drift.Same
 }
 
-// expects reports whether the Expected value of a reading must be compared, which is the case if the spec declares a
-// sibling field. For example, database.server.read_only is compared if the spec declares database.server.role.
+// expects reports whether a field that the spec only implies must be compared. That is the case if the reading supplies
+// the implied value in r.Expected, and the spec declares a sibling field. For example, database.server.read_only is
+// compared if the spec declares database.server.role.
 func (t *target) expects(r observe.Reading) bool {
 	return r.Expected != nil && t.declares(r.Path[:len(r.Path)-1])
 }
 
-// observe converts the readings of one reader to observed fields. If the reader covers a declared field but returned no
-// reading for it, the field is added with the value nil, which means absent.
+// observe converts the values that one reader found on the host to observed fields. If the reader is responsible for a
+// declared field but found nothing, the field is added with the value nil, which means absent.
 func (t *target) observe(r observe.Reader, found []observe.Reading) (observed drift.State) {
 	for _, reading := range found {
 		_, skip := reading.Value.(drift.Skip)

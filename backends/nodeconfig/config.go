@@ -474,7 +474,8 @@ func (c *Config) Subject() string {
 	return c.claims[0].Short()
 }
 
-// Claimant returns what the claims registry needs to know about c.
+// Claimant returns the objects that the NodeConfig manages, with what else claims.Registry needs to detect conflicts
+// with other NodeConfigs.
 func (c *Config) Claimant() *claims.Claimant {
 	claimant := &claims.Claimant{
 		Name:           c.Name,

@@ -46,7 +46,8 @@ func describeResource(r v1alpha1.Resource, handlers *plugin.Registry[handler.Han
 	return describedResource{Resource: r, handler: h, typeErr: err, described: handler.Describe(h, r.Params)}
 }
 
-// claims returns the claims of each resource. The second result is true if some claims are unknown.
+// claims returns the files and other objects that each resource manages (its claims). The second result is true if some
+// claims are unknown.
 func (s describedSpec) claims() (lists [][]handler.Claim, partial bool) {
 	for _, r := range s.all {
 		var list []handler.Claim
@@ -63,9 +64,10 @@ func (s describedSpec) claims() (lists [][]handler.Claim, partial bool) {
 	return lists, partial
 }
 
-// declarations returns the state that a spec declares for each claim, which lets NodeConfigs share the claim. It
-// returns nil if the argument is true, and omits resources whose parameters contain templates. The caller must leave
-// the values from Secrets unrendered, so that those resources are omitted too.
+// declarations returns a digest of the state that a spec declares for each object that it manages. Two NodeConfigs may
+// manage the same object if their digests are equal. The result is nil if the secret argument is true, and omits
+// resources whose parameters contain templates. The caller must leave the values from Secrets unrendered, so that those
+// resources are omitted too.
 func (s describedSpec) declarations(secret bool) claims.Declarations {
 	if secret {
 		return nil

@@ -123,7 +123,7 @@ func (s *inventorySync) left() (entries []inventory.Entry) {
 	return entries
 }
 
-// open loads the history of an entry.
+// open loads the record of how Keel has changed an entry's object, including the object's original state.
 func (s *inventorySync) open(e inventory.Entry) (*inventory.Object, error) {
 	spec, err := s.spec(e)
 	if err != nil {
@@ -147,9 +147,9 @@ func (s *inventorySync) spec(e inventory.Entry) (handler.Spec, error) {
 	}, err
 }
 
-// next returns the inventory list to store. The list starts with the entries that are no longer declared, marked as
-// Left, and continues with the declared objects. Pass true after a successful run. Until then, the declared objects
-// keep their stored Digest and Secret.
+// next returns the inventory list to store. The list starts with the entries that are no longer declared, with Left
+// set, and continues with the declared objects. Pass true after a successful run. Otherwise the declared objects keep
+// their stored Digest and Secret fields, because those describe the parameters that were last applied successfully.
 func (s *inventorySync) next(applied bool) *inventory.List {
 	next := &inventory.List{Name: s.config.Name, Owner: s.owner()}
 
@@ -202,8 +202,9 @@ func (s *inventorySync) owner() inventory.Owner {
 	return owner
 }
 
-// cliOwner returns the Owner settings for an inventory list that only the CLI has written. If the user applies only one
-// file or subfolder of the folder that the list records, the recorded folder is kept.
+// cliOwner returns the settings that Keel needs to prune a NodeConfig after its deletion, for an inventory list that
+// only the CLI has written. If the user applies only one file or subfolder of the folder that the list records, the
+// recorded folder is kept.
 func (s *inventorySync) cliOwner() inventory.Owner {
 	owner := inventory.Owner{Folder: s.config.folder, Rollout: s.config.Rollout, AllowLockout: s.config.AllowLockout}
 

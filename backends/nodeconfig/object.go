@@ -135,7 +135,8 @@ func identifyArchives(declared []object, list *inventory.List) {
 	}
 }
 
-// commandsOf returns the scripts of a spec in the form of claims.Claimant.Commands.
+// commandsOf returns an index of the scripts that a spec declares, for claims.Claimant.Commands. It maps each digest by
+// which Keel recognizes a script to the script's inventory ID.
 func (c *Config) commandsOf(spec describedSpec) map[string]string {
 	commands := map[string]string{}
 

@@ -150,8 +150,9 @@ func (r *resource) foresee(ctx context.Context, earlier *forecast.Forecast, decl
 	return nil
 }
 
-// provisional returns a copy of an observation that blocks no step. Notes become hints, and unknown values get the kind
-// drift.Unset, unless they indicate a bug.
+// provisional returns a copy of a resource's observed state in which a problem does not keep a step from being planned.
+// Use it if an earlier step may still fix the problem. Notes become hints, and unknown values get the kind drift.Unset,
+// unless they indicate a bug.
 func provisional(observed drift.State) drift.State {
 	observed = slices.Clone(observed)
 

@@ -216,8 +216,9 @@ func (r *Run) planPruning(ctx context.Context, p *plan, journal *restart.Plan) e
 	return nil
 }
 
-// asChange marks a step as a change to the host. All such steps share one Field, so if one fails, the later ones are
-// skipped. The step also notifies the claims registry when it has changed the host.
+// asChange wraps a step that changes the host. It gives all such steps the same Field, and a failed step skips the
+// later steps with its Field. After a change, the step also makes the conflict detection look up paths again, because a
+// new symlink can make two paths lead to the same file.
 func (r *Run) asChange(step drift.Step) drift.Step {
 	do := step.Do
 

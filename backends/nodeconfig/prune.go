@@ -63,7 +63,8 @@ func (s *inventorySync) toPrune() []inventory.Entry {
 	return slices.DeleteFunc(s.left(), func(e inventory.Entry) bool { return !s.prunes(e) })
 }
 
-// prunesEarly reports whether a part of a file may be pruned before the declared resources. See mustPrecede.
+// prunesEarly reports whether a line, key or other part of a file is still to be pruned, and may be in the way of a
+// declared resource. Such a part is pruned before the resource is applied; see mustPrecede.
 func (s *inventorySync) prunesEarly() bool {
 	isEarly := func(e inventory.Entry) bool { return e.PruneEarly && e.Claim.IsPart() && !e.Pruned }
 	return slices.ContainsFunc(s.toPrune(), isEarly)
@@ -104,8 +105,9 @@ func (p pruner) mustPrecede(resource string, e inventory.Entry) bool {
 }
 
 // groups returns the entries to prune, in groups that each become one step. Entries are pruned in the reverse order of
-// their declaration, but in three ranks: files first, then the objects of an Undoer, and then packages and accounts. An
-// undo script thus sees the restored files, and still has the packages and users that it needs.
+// their declaration, but in three ranks: files first, then objects that their handler undoes with its own code, such as
+// scripts, and then packages and accounts. An undo script thus sees the restored files, and still has the packages and
+// users that it needs.
 func (p pruner) groups(ctx context.Context) (groups [][]inventory.Entry) {
 	stays := func(e inventory.Entry) bool { return e.Pruned || !p.inv.prunes(e) }
 
@@ -248,7 +250,8 @@ func mayBeInUse(e inventory.Entry) bool {
 	return !e.Absent && (e.Claim.Kind == tools.User || e.Claim.Kind == tools.Group)
 }
 
-// try runs the validate commands of an entry for a dry run, and adds its effects to the forecast.
+// try simulates the pruning of an entry in a dry run, and otherwise does nothing. It runs the entry's validate
+// commands, and records the predicted effects so that later steps can take them into account.
 func (p pruner) try(ctx context.Context, e inventory.Entry, effects []drift.Effect) error {
 	a := p.inv.applier
 

@@ -57,8 +57,9 @@ func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) 
 	return &resolved
 }
 
-// exclude drops the claims of a Config whose selector does not match the node. If the NodeConfig asks for pruning and
-// was applied to this host before, the Config then prunes its objects. The Applier may be nil.
+// exclude is for a Config whose selector does not match the node. It clears the list of objects that the Config
+// manages, so that the Config cannot conflict with others. If the NodeConfig asks for pruning and was applied to this
+// host before, the Config then prunes its objects. The Applier may be nil.
 func (c *Config) exclude(a *Applier) error {
 	c.claims = nil
 	c.partial = false
@@ -167,7 +168,7 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 	return errors.Join(errs...)
 }
 
-// renderResource renders and validates a resource that has at most one item.
+// renderResource renders and validates a resource whose "items" list has at most one element.
 func renderResource(run *template.Run, h handler.Handler, at document.Path, r v1alpha1.Resource) *renderer {
 	run.SetItem(nil)
 

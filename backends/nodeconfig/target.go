@@ -210,7 +210,7 @@ func (r *resource) targetIf(triggered bool) drift.Planner {
 	return target
 }
 
-// forecastStep returns the resource as a step of a dry run.
+// forecastStep returns the resource in the form that a dry run needs to predict its effect on later steps.
 func (r *resource) forecastStep(ctx context.Context) forecast.Step {
 	call := r.run.applier.Handlers.WithUndo(nil).Call(ctx, r.spec)
 	return forecast.Step{Handler: r.spec.Handler, Resource: r.described, Call: call}

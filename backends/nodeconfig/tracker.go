@@ -162,8 +162,8 @@ func (s *inventorySync) noteOrphaned(list *inventory.List) {
 	}
 }
 
-// afterRun returns the list to store after a successful run. For a NodeConfig that is suspended or in Audit mode, only
-// the owner is updated.
+// afterRun returns the inventory list to store after a successful run. For a NodeConfig that is suspended or in Audit
+// mode, the entries stay the same, and only the settings for pruning after a deletion (List.Owner) are updated.
 func (s *inventorySync) afterRun(ctx context.Context) *inventory.List {
 	if s.config.Suspend || s.config.Audit {
 		next := *s.list

@@ -197,7 +197,8 @@ type applyRun struct {
 // or server.
 func (b batch) changesHost() bool { return b.kind.Apply == nil }
 
-// open checks permissions and begins the transaction on the host.
+// open prepares keel apply for changing the host. It requires root, except in a dry run, and begins the transaction
+// that records the changes in the host's history.
 func (run *applyRun) open() error {
 	if err := run.env.RequireRoot("root"); err != nil && !run.DryRun {
 		return err
@@ -221,7 +222,7 @@ func (run *applyRun) open() error {
 	return nil
 }
 
-// batch applies the documents of a kind that changes the host.
+// batch applies all documents of one kind, such as NodeConfig, directly to the host.
 func (run *applyRun) batch(ctx context.Context, b batch) {
 	if ctx.Err() != nil {
 		run.skip(b)
@@ -260,7 +261,7 @@ func (run *applyRun) noteRefusal(ctx context.Context) {
 	}
 }
 
-// skip records the documents of a batch as not started.
+// skip records all documents of one kind as not started.
 func (run *applyRun) skip(b batch) {
 	for _, doc := range b.docs {
 		run.results.NotStarted(doc.Source)
@@ -275,7 +276,8 @@ type submission struct {
 	invalid  error // if set, the document is not sent
 }
 
-// submissions validates the documents of the batches, and returns them in the order in which to send them.
+// submissions validates the documents that are meant for an agent or server, and returns them in the order in which to
+// send them.
 func (run *applyRun) submissions(ctx context.Context, batches []batch) []submission {
 	var all []submission
 

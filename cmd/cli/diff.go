@@ -21,7 +21,7 @@ import (
 // of CPUs, because targets mostly wait for subprocesses.
 const minParallelism = 16
 
-// checkAll observes targets concurrently.
+// checkAll compares the declared and the observed state of each target, concurrently.
 func checkAll(ctx context.Context, targets []drift.Target) []drift.Result {
 	return drift.CheckAll(ctx, targets, max(minParallelism, runtime.GOMAXPROCS(0)))
 }
@@ -172,8 +172,9 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 	return comparison.Print(a.out, s.Output)
 }
 
-// targets returns the targets to compare for a batch, or the errors that prevent the comparison. An error that applies
-// to the whole batch is returned only once. If the batch has a single document, the error names that document.
+// targets converts a batch, the documents of one kind, to targets that can be compared with the observed state. It also
+// returns the errors that prevent the comparison. An error that applies to the whole batch is returned only once. If
+// the batch has a single document, the error names that document.
 func (b batch) targets(ctx context.Context, env plugin.Env) (targets []drift.Target, errs []error) {
 	if b.kind.Targets == nil {
 		for _, doc := range b.docs {

@@ -145,7 +145,8 @@ func (r documentReader) open(ctx context.Context, name string) ([]document, erro
 	return docs, err
 }
 
-// locate sets plugin.Doc.Dir and plugin.Doc.Folder for the documents of a file.
+// locate records where the documents of a file came from: the file's own directory, and the folder of documents that
+// the file belongs to.
 func locate(docs []document, file, folder string) {
 	for i := range docs {
 		docs[i].doc.Dir = filepath.Dir(file)
@@ -224,8 +225,8 @@ func unreadable(source string, err error) document {
 	return document{doc: plugin.Doc{Source: apidoc.Printable(source)}, err: err, code: report.ExitUnreadable}
 }
 
-// documentKinds finds the kind that handles a document. A data kind such as ConfigMap resolves to the kind that
-// consumes it.
+// documentKinds finds the kind that handles a document. A document that only supplies data to others, such as a
+// ConfigMap, resolves to the kind that uses the data.
 type documentKinds struct {
 	*plugin.Registry[plugin.Kind]
 
@@ -263,8 +264,9 @@ func (b batch) validate(ctx context.Context, env plugin.Env) ([]error, error) {
 	return errs, err
 }
 
-// buildTargets converts the batch to targets and releases the parsed documents, which use
-// several times the memory of their source. It returns early if ctx is cancelled.
+// buildTargets converts the documents of one kind to targets, which can be compared with the observed state. It
+// releases the parsed documents, which use several times the memory of their source. It returns early if ctx is
+// cancelled.
 func (b batch) buildTargets(ctx context.Context, env plugin.Env) ([]drift.Target, error) {
 	return localfile.Await(ctx, func() ([]drift.Target, error) {
 		targets, err := b.kind.Targets(ctx, env, b.docs)

@@ -93,7 +93,8 @@ func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
 	b.runScheduled(ctx)
 }
 
-// runScheduled runs passes of the loop until every scheduled target has a result, or ctx is done.
+// runScheduled reconciles the queued targets, and retries those that have to wait, until every target has a result or
+// ctx is done.
 func (b *batchRun) runScheduled(ctx context.Context) {
 	for b.loop.Schedule.Len() > 0 && ctx.Err() == nil {
 		b.loop.Pass(ctx)
@@ -146,8 +147,8 @@ func (run *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool
 	return true
 }
 
-// put schedules a target. Two targets can only have the same ID if their documents are invalid. The second target is
-// then not scheduled, and its error is reported at once.
+// put queues a target for being reconciled. Two targets can only have the same ID if their documents are invalid. The
+// second target is then not scheduled, and its error is reported at once.
 func (b *batchRun) put(ctx context.Context, t drift.Target) {
 	id := t.ID()
 	if b.pending[id] {
@@ -170,8 +171,8 @@ func (b *batchRun) put(ctx context.Context, t drift.Target) {
 	}, b.now(), 0)
 }
 
-// done receives the result of each run from the loop. It reports the result, unless the target is blocked and will be
-// retried.
+// done is called after each attempt to reconcile a target. It reports the result, unless the target is waiting for
+// something and will be retried.
 func (b *batchRun) done(ctx context.Context, r drift.Result) {
 	if ctx.Err() != nil && untouched(r) {
 		return // the target remains pending, and is later reported as not started

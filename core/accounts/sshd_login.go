@@ -187,8 +187,9 @@ func (c SSHDConfig) ForGroups(groups []string) SSHDConfig {
 	return c
 }
 
-// forGroups replaces each Match Group criterion that the groups satisfy with "all". It returns false if they do not
-// satisfy one of these criteria.
+// forGroups evaluates the Match Group conditions of a setting for a member of the given groups. It returns false if one
+// of them does not match. Otherwise it returns the setting with those conditions replaced by "all", which always
+// matches.
 func (s sshdSetting) forGroups(groups []string) (sshdSetting, bool) {
 	s.match = slices.Clone(s.match)
 

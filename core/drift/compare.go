@@ -170,8 +170,9 @@ func (f Finding) unknown(u Unknown) Finding {
 	return f
 }
 
-// inheritedUnknown returns the Unknown of the nearest parent of p, for a field that was not observed itself. If no
-// parent is Unknown, the target has forgotten the field, and the result is of kind Bug.
+// inheritedUnknown explains why a field is missing from an observation. It returns the reason why the nearest
+// unreadable parent field could not be read. If there is no such parent, the target has forgotten to report the field,
+// and the result is of kind Bug.
 func inheritedUnknown(p Path, seen map[string]Field) Unknown {
 	for n := len(p) - 1; n >= 0; n-- {
 		if u, ok := seen[p[:n].key()].Value.(Unknown); ok {

@@ -133,7 +133,8 @@ func (r *Reconciliation) complete(ctx context.Context) Result {
 	return r.res
 }
 
-// followPlan performs the run of a target that is not a Reconciler, such as a single resource.
+// followPlan reconciles a target in the default order: it plans, runs the steps and verifies the result. It is for
+// targets that do not control the order of their own run (see Reconciler), such as a single resource.
 func (r *Reconciliation) followPlan(ctx context.Context) error {
 	found, err := r.Observed()
 	if err != nil || found.InSync() {

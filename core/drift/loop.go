@@ -250,7 +250,8 @@ func (l *Loop) timed(ctx context.Context, r *run, f func(context.Context)) {
 	r.took += l.Now().Sub(began)
 }
 
-// begin runs one target up to its deferred steps.
+// begin runs one target, except for the steps that are deferred until all due targets have made their other changes,
+// such as restarts.
 func (l *Loop) begin(ctx context.Context, e *entry) *run {
 	r := &run{entry: e, trigger: e.trigger, res: Result{Target: e.item.ID}}
 	l.timed(ctx, r, func(ctx context.Context) {

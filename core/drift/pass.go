@@ -5,9 +5,9 @@ import (
 	"iter"
 )
 
-// A PassRun is the run of one target in a pass. A pass calls Begin for all its targets, then RunDeferred for all, and
-// then Finish for all. That way one restart serves the changes of several targets, and the waits in which they verify
-// their restarts overlap.
+// A PassRun is the run of one target in a pass, which is a batch of targets that run together. A pass calls Begin for
+// all its targets, then RunDeferred for all, and then Finish for all. That way one restart serves the changes of
+// several targets, and the waits in which they verify their restarts overlap.
 //
 // The run itself is a coroutine: it pauses in Reconciliation.AwaitPass, and never runs at the same time as its caller.
 type PassRun struct {
@@ -16,7 +16,8 @@ type PassRun struct {
 	result *Result // nil until the run has ended
 }
 
-// Begin starts a run as Ensure does, and returns when only the deferred steps are left.
+// Begin starts to reconcile a target as Ensure does. It returns when only the deferred steps are left, such as
+// restarts, which wait until the other targets have made their changes.
 func Begin(ctx context.Context, t Planner, o Options) *PassRun {
 	r := start(ctx, t, o)
 

@@ -77,7 +77,8 @@ func (r *Reconciliation) Change(ctx context.Context, apply func(found Report) er
 	})
 }
 
-// round calls the apply callback once. It reports whether another round may help.
+// round calls the apply callback once, to plan and run steps. It reports whether another call may help, because the
+// steps succeeded and changed the target but left drift.
 func (r *Reconciliation) round(ctx context.Context, apply func(Report) error) (more bool) {
 	before := r.res.Last()
 
@@ -142,9 +143,9 @@ func (r *Reconciliation) Watch(fields ...Path) {
 // Excuse keeps Verify from reporting the remaining drift of a field. The caller reports the cause instead.
 func (r *Reconciliation) Excuse(field Path) { r.excused = append(r.excused, field) }
 
-// AwaitPass pauses the run until the other targets of the pass have reached the same point, and returns the context in
-// which to continue. It returns at once outside a pass, or if the run has neither deferred steps nor watched fields.
-// The caller must not hold the lock.
+// AwaitPass pauses the run until the other targets that run in the same batch (pass) have reached the same point, and
+// returns the context in which to continue. It returns at once outside a pass, or if the run has no deferred steps and
+// has not called Watch. The caller must not hold the lock.
 func (r *Reconciliation) AwaitPass(ctx context.Context) context.Context {
 	if !r.waits || r.yield == nil {
 		return ctx
@@ -153,8 +154,8 @@ func (r *Reconciliation) AwaitPass(ctx context.Context) context.Context {
 	return r.yield()
 }
 
-// RunDeferred runs the deferred steps of the admitted plan under the lock. Like Change, it returns an error only if the
-// run must end at once.
+// RunDeferred takes the lock and runs the steps that waited for the other targets' changes, such as restarts. Like
+// Change, it returns an error only if the run must end at once.
 func (r *Reconciliation) RunDeferred(ctx context.Context) error {
 	if len(r.deferred) == 0 {
 		return nil

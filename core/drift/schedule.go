@@ -284,7 +284,8 @@ func (s *Schedule) align(entries []*entry) {
 	}
 }
 
-// before orders entries that are due together.
+// before compares two targets that are due together, for sorting: the lower Item.Rank runs first, and then the lower
+// ID.
 func (e *entry) before(other *entry) int {
 	return cmp.Or(cmp.Compare(e.item.Rank, other.item.Rank), strings.Compare(e.item.ID, other.item.ID))
 }

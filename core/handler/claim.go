@@ -49,13 +49,16 @@ type Claim struct {
 	In string `json:"in,omitempty"`
 }
 
-// Path returns a claim on the path itself (KindPath). A symlink at that path is not followed.
+// Path returns a Claim which says that a resource alone manages the path itself. A symlink at that path is not
+// followed.
 func Path(name string) Claim { return Claim{Kind: KindPath, Name: name} }
 
-// File returns a claim of KindFile.
+// File returns a Claim which says that a resource alone manages the file that a path leads to, after following
+// symlinks.
 func File(name string) Claim { return Claim{Kind: KindFile, Name: name} }
 
-// Shared returns a claim of KindShared.
+// Shared returns a Claim which says that a resource edits a file that other resources may edit too. It conflicts only
+// with a resource that manages the whole path or file.
 func Shared(name string) Claim { return Claim{Kind: KindShared, Name: name} }
 
 // Part returns a claim on a part of a file. If the file's path is empty, the claim gets no name either. Such a claim

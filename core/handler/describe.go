@@ -144,8 +144,8 @@ func Describe(h Handler, params map[string]string) Resource {
 	return r
 }
 
-// Claims returns the claims of all objects. If objects claim parts of a file, the list first has a shared claim on that
-// file.
+// Claims lists everything that the resource manages, for detecting conflicts with other resources. A part of a file,
+// such as a key, is preceded by a non-exclusive claim on the file itself (see Shared).
 func (r Resource) Claims() (claims []Claim) {
 	shared := ""
 

@@ -37,8 +37,8 @@ func (e *ParamError) Error() string { return e.Key + ": " + e.Err.Error() }
 
 func (e *ParamError) Unwrap() error { return e.Err }
 
-// Get returns the value of a parameter. The result ok is false if the parameter is not set, or if Raw is set and the
-// value is a template.
+// Get returns the value of a parameter. The result ok is false if the parameter is not set, or if the value is a
+// template that is not rendered yet (v.Raw).
 func (v *Values) Get(key string) (value string, ok bool) {
 	value, ok = v.Params[key]
 	if !ok || (v.Raw && strings.Contains(value, "{{")) {

@@ -42,8 +42,8 @@ func (d *Draft) Clone() *Draft {
 	return clone
 }
 
-// Stage sets the state of a path in the draft, and stages any missing parent directories. If content is nil, the file
-// keeps its current content.
+// Stage simulates a change: it sets the state of a path in the draft, and adds any missing parent directories there. If
+// content is nil, the file keeps its current content.
 func (d *Draft) Stage(name string, state Fingerprint, content []byte) {
 	name = d.Resolve(name, Replace)
 

@@ -14,8 +14,8 @@ import (
 // a planned one. Like the draft, the View is not safe for concurrent use.
 //
 // A method that cannot take the staged changes into account answers for the real host, and marks the draft as uncertain
-// (see IsUncertain). For a staged path, methods such as CanPut do not apply the ownership rule; call CheckOwners for
-// that.
+// (see IsUncertain). For a staged path, methods such as CanPut do not check whether an untrusted user could redirect
+// the path; call CheckOwners for that.
 func (d *Draft) View() *View {
 	view := *d.view
 	view.inspects = false
@@ -38,7 +38,8 @@ func (v *View) IsDrafted(name string) bool {
 }
 
 // StageUnknown records that a path may change in a way that cannot be predicted. This includes everything below the
-// path, and its missing parent directories. Reading any of those makes the draft uncertain (see IsUncertain).
+// path, and its missing parent directories. Reading any of those makes IsUncertain report that the draft's answers may
+// be wrong.
 func (d *Draft) StageUnknown(name string) {
 	for _, last := range []Link{Replace, Follow} {
 		top := d.Resolve(name, last)
@@ -58,8 +59,9 @@ func (d *Draft) IsUncertain() bool {
 	return d.hasGuessed || slices.ContainsFunc(d.unknown, d.DependsOn)
 }
 
-// doubt takes an error from reading the real host, and returns it unchanged. It marks the draft as uncertain, because a
-// staged owner or mode might remove the cause of the error. It does not do so for nil or for a missing file.
+// doubt takes an error from reading the real host, and returns it unchanged. It notes that the draft's answers may be
+// wrong (see IsUncertain), because a planned change of owner or mode might remove the cause of the error. It does not
+// do so for nil or for a missing file.
 func (d *Draft) doubt(err error) error {
 	d.hasGuessed = d.hasGuessed || (err != nil && !IsMissing(err))
 	return err
@@ -87,8 +89,8 @@ func (v *View) loadDrafted(name string, follow bool, limit int64) (Info, []byte,
 	return info, content, err
 }
 
-// readDrafted reads a file through the draft. It applies the ownership rule as Read does. Otherwise a user could
-// redirect the path to someone else's file, and a later error message might quote that file's content.
+// readDrafted reads a file as the planned changes would leave it. Like Read, it refuses a path that an untrusted user
+// could have redirected to someone else's file. Otherwise a later error message might quote that file's content.
 func (v *View) readDrafted(name string, limit int64) ([]byte, error) {
 	d := v.draft
 

@@ -12,8 +12,9 @@ import (
 // to.
 //
 // Call it before a path is passed to another program, such as mount or useradd, or is written to /etc/fstab. That
-// program resolves the path again, without the ownership rule, and a user could swap a name at any moment before then.
-// The file at the end of the path may belong to anybody: /home/alice is fixed, but /home/alice/data is not.
+// program resolves the path again, without Keel's checks of who owns each directory and symlink, and a user could swap
+// a name at any moment before then. The file at the end of the path may belong to anybody: /home/alice is fixed, but
+// /home/alice/data is not.
 //
 // A missing path is fixed if only trusted users can create it. In a sticky directory such as /tmp, the error for a
 // missing path satisfies IsMissing, and the path is fixed once root has created it.
@@ -21,9 +22,9 @@ import (
 // A mount on an entry of a sticky directory hides who owns that entry, so no path through such a mount is fixed.
 func (v *View) CheckFixed(name string) error { return v.checkFixed(name, false) }
 
-// CheckFixedWhileMounted is CheckFixed for a path that is used only while its current mounts exist, such as the
-// argument of umount. Nobody can rename a mount point, so this check accepts a mount in a sticky directory, unless an
-// untrusted user can unmount it.
+// CheckFixedWhileMounted returns an error if an untrusted user can change what a path leads to, like CheckFixed. It is
+// for a path that is used only while its current mounts exist, such as the argument of umount. Nobody can rename a
+// mount point, so this check accepts a mount in a sticky directory, unless an untrusted user can unmount it.
 func (v *View) CheckFixedWhileMounted(name string) error { return v.checkFixed(name, true) }
 
 func (v *View) checkFixed(name string, whileMounted bool) error {
@@ -58,8 +59,9 @@ func (v *View) checkFixed(name string, whileMounted bool) error {
 	return nil
 }
 
-// lookUp walks a path only to find out who can replace its components. The result is in walk.loose and
-// walk.stickyEntries. A missing path is not an error.
+// lookUp walks a path only to find out who can replace its components. The returned walk holds the first component that
+// an untrusted user could replace (loose), and those in sticky directories such as /tmp (stickyEntries). A missing path
+// is not an error.
 func (v *View) lookUp(name string, mounts map[string]int) (*walk, error) {
 	name = strings.TrimRight(name, "/")
 	base := path.Base(name)
@@ -86,7 +88,8 @@ func (v *View) lookUp(name string, mounts map[string]int) (*walk, error) {
 	return w, err
 }
 
-// lookUp predicts the result of View.lookUp, using the staged owners and modes of the path's parent directories.
+// lookUp finds out who could replace the components of a path once the planned changes are made. It is like
+// View.lookUp, but uses the planned owners and modes of the parent directories.
 func (d *Draft) lookUp(name string) (*walk, error) {
 	name = d.Resolve(name, Follow)
 

@@ -55,7 +55,8 @@ type inode struct {
 
 func (m Mark) inode() inode { return inode{number: m.Inode, born: m.Born} }
 
-// mark returns the Mark of an open file or directory. The depth is the number of components in its path.
+// mark returns the data by which a later revert recognizes an open file or directory: its inode, creation time, owner
+// and mode, and who could rename it. The depth is the number of components in its path.
 func (w *walk) mark(fd, depth int) (Mark, error) {
 	info, err := fstat(fd, ".")
 	if err != nil {
@@ -82,7 +83,8 @@ func (e *dirEntry) markDirectory() (Mark, error) { return e.w.mark(e.dir.fd, len
 
 func (e *dirEntry) markFile(f *file) (Mark, error) { return e.w.mark(f.fd, len(e.w.names)+1) }
 
-// origin returns the Origin for a change to the entry. Pass the open file or directory, or nil if none is open.
+// origin identifies the entry's file and directory before a change, so that a revert can detect if either was swapped.
+// Pass the open file or directory, or nil if none is open.
 func (e *dirEntry) origin(f *file, c change) (o *Origin, err error) {
 	o = &Origin{Removed: c.removal}
 
@@ -200,8 +202,8 @@ func (e *dirEntry) checkReaders(f *file, o *Origin) error {
 	return fmt.Errorf("it is readable by users who could not read the file that Keel edited: %w", ErrSwapped)
 }
 
-// CheckRestore predicts whether UndoLog.Restore would fail with ErrSwapped when it restores the given state. It returns
-// that error, or nil.
+// CheckRestore predicts whether restoring the given state would be refused because the path now leads to a different
+// file or directory than the one that was changed. It returns that error, which wraps ErrSwapped, or nil.
 func (d *Draft) CheckRestore(s *FileState) error {
 	return d.checkOrigin(string(s.Path), Replace, s.Origin, func(e *dirEntry, f *file) error {
 		inPlace := (s.OnlyMetadata() || s.Mode.IsDir()) && f.info.mode.Type() == s.Mode.Type()
@@ -213,8 +215,8 @@ func (d *Draft) CheckRestore(s *FileState) error {
 	})
 }
 
-// CheckEdit predicts whether an edit of a file through Tree.Reverting(o) would fail with ErrSwapped. It returns that
-// error, or nil.
+// CheckEdit predicts whether reverting an edit would be refused because the path now leads to a different file or
+// directory than the one that o describes. It returns that error, which wraps ErrSwapped, or nil.
 func (d *Draft) CheckEdit(name string, o *Origin) error {
 	return d.checkOrigin(name, Follow, o, func(e *dirEntry, f *file) error { return e.checkReaders(f, o) })
 }
@@ -257,8 +259,8 @@ func (o *Origin) isRecreated(f *file) bool {
 }
 
 // noteSuccessor records that the revert has created the given file or directory to replace the one that the Origin
-// describes. From then on, standsFor accepts the new inode. Older records of that path, and of the files below it, can
-// then be reverted too.
+// describes. From then on, the revert does not mistake the new inode for a swapped file. Older records of that path,
+// and of the files below it, can then be reverted too.
 func (e *dirEntry) noteSuccessor(f *file, o *Origin) error {
 	if o == nil {
 		return nil

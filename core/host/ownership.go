@@ -61,9 +61,9 @@ func (w *walk) mayUse() error {
 	})
 }
 
-// mayUseTree replaces mayUse for a change to a whole directory tree, whose top directory is given. A user gains nothing
-// by renaming files within that tree, because all of them are changed anyway. But a user could have renamed one of
-// root's private directories to the path of the tree itself, and mayUseTree refuses that.
+// mayUseTree is the check before a change to a whole directory tree, whose top directory is given. It returns an error
+// if a user could have renamed one of root's private directories to the path of the tree. Unlike mayUse, it ignores
+// renames within the tree: they gain a user nothing, because all files there are changed anyway.
 func (w *walk) mayUseTree(top string) error {
 	return w.checkRootsDirectories(strings.Count(top, "/"), level.isClosedTo)
 }
@@ -90,9 +90,9 @@ func (w *walk) suspects(top string) (suspects []writer) {
 	return slices.DeleteFunc(suspects, w.isInstaller)
 }
 
-// isInstaller reports whether the writer is a system account that owns a directory on a path below /etc. Root-owned
-// directories are allowed below such an account's directory. Installers such as Kubespray need that: they give
-// /etc/kubernetes to a system account, and keep the subdirectory ssl for root.
+// isInstaller reports whether a user who can write to a directory on the path is a system account that owns a directory
+// on a path below /etc. Root-owned directories are allowed below such an account's directory. Installers such as
+// Kubespray need that: they give /etc/kubernetes to a system account, and keep the subdirectory ssl for root.
 func (w *walk) isInstaller(wr writer) bool {
 	return wr.kind == owningUser && wr.id < firstLoginID && strings.HasPrefix(w.path(), "/etc/")
 }
@@ -119,15 +119,15 @@ func (w *walk) checkRootsDirectories(maxDepth int, isRefused func(level, writer)
 	return nil
 }
 
-// isClosedTo reports whether the directory's mode keeps the writer from listing or entering it.
+// isClosedTo reports whether the directory's mode keeps the given user or group from listing or entering it.
 func (l level) isClosedTo(wr writer) bool {
 	mayBeInGroup := wr.isUser() && l.info.GID != 0 && l.info.mode&0o050 == 0o050
 
 	return !wr.has(0o5, l.info) && !mayBeInGroup
 }
 
-// openContent opens the entry for a caller that will see its content. Unlike open, it also applies mayUse, unless the
-// View is Inspecting.
+// openContent opens the entry for a caller that will see its content. Unlike open, it refuses a file in a root-owned
+// directory that an untrusted user could have renamed to this path. A View from Inspecting skips that check.
 func (e *dirEntry) openContent() (*file, error) {
 	if err := e.w.mayUse(); err != nil && e.there && !e.w.view.inspects {
 		return nil, err
@@ -136,8 +136,8 @@ func (e *dirEntry) openContent() (*file, error) {
 	return e.open()
 }
 
-// CheckOwners predicts whether the ownership rule (see View) would refuse a change to the given path once the draft's
-// changes are made. It returns that error, or nil. It does not consider ACLs.
+// CheckOwners predicts whether Keel would refuse to change a path because an untrusted user could redirect it (see
+// View), once the draft's changes are made. It returns that error, or nil. It does not consider ACLs.
 func (d *Draft) CheckOwners(name string, last Link) error {
 	for link := path.Clean(name); link != path.Dir(link); link = path.Dir(link) {
 		at := d.Resolve(link, Replace)
@@ -158,7 +158,8 @@ func (d *Draft) CheckOwners(name string, last Link) error {
 	return w.mayUse()
 }
 
-// checkLink applies the ownership rule to the destination of a symlink. A missing destination is accepted.
+// checkLink returns an error if an untrusted user controls a symlink and could use it to lead Keel to someone else's
+// file. A missing destination is accepted.
 func (d *Draft) checkLink(link string) error {
 	destination := d.Resolve(link, Follow)
 
@@ -173,8 +174,8 @@ func (d *Draft) checkLink(link string) error {
 	return followedLink{path: link, writers: from.writers()}.check(to, destination, info)
 }
 
-// walkTo simulates a walk to dir, which must contain no symlinks, with the staged owners and modes. The walk stops at
-// the first missing directory.
+// walkTo checks each directory on a path as a real access would, but with the planned owners and modes. The path must
+// contain no symlinks. The walk stops at the first missing directory.
 func (d *Draft) walkTo(dir string) (*walk, error) {
 	w := &walk{view: d.view, at: directory{uid: d.view.owner}}
 
@@ -253,12 +254,13 @@ func (l followedLink) check(w *walk, path string, destination Info) error {
 	return nil
 }
 
-// checkHere calls followedLink.check for a symlink that leads to the walk's current directory.
+// checkHere returns an error if an untrusted user could be using the symlink to lead Keel into someone else's
+// directory. The symlink's destination must be the walk's current directory.
 func (l followedLink) checkHere(w *walk) error { return l.check(w, w.path(), Info{UID: w.at.uid}) }
 
 // mayOpenUp keeps a user from gaining access to another owner's private file by renaming it to a path that Keel
 // manages. It returns an error if the new owner, group or mode would open the file to more users, and one of the given
-// writers cannot read the file now. An empty directory is accepted.
+// users or groups, who could have renamed the file, cannot read the file now. An empty directory is accepted.
 func (e *dirEntry) mayOpenUp(f *file, wanted resolvedAttr, writers []writer) error {
 	mode := f.info.mode
 	if wanted.mode != nil {

@@ -337,7 +337,8 @@ func (w *write) sync(fd int) error {
 	return syncFD(fd)
 }
 
-// unchanged returns an error if the old file was replaced, or no longer has the content in attr.Base.
+// unchanged returns an error if the old file was replaced, or no longer has the content from which the new content was
+// derived (Attr.Base).
 func (w *write) unchanged() error {
 	now, err := lstatat(w.entry.dir.fd, w.entry.name)
 	if err != nil {

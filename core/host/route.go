@@ -26,9 +26,10 @@ type route struct {
 // remembered, until Forget.
 func (v *View) RememberRoutes() { v.routesEverywhere = true }
 
-// routeTo returns the key under which the route to a file is cached: the file's directory, relative to the root. The
-// second result is false if the view does not remember routes for this file. It is also false unless the path is clean
-// and absolute, because only then is the directory certain to be the walk's last step before the file.
+// routeTo returns the key for a file in the cache of directories whose path has already been checked. The key is the
+// file's directory, relative to the root. The second result is false if the view does not use the cache for this file.
+// It is also false unless the path is clean and absolute, because only then is the directory certain to be the walk's
+// last step before the file.
 func (v *View) routeTo(file string) (dir string, ok bool) {
 	remembers := v.routesEverywhere || OwnPath(file)
 	if !remembers || !path.IsAbs(file) || path.Clean(file) != file {
@@ -41,8 +42,9 @@ func (v *View) routeTo(file string) (dir string, ok bool) {
 	return dir, dir != ""
 }
 
-// followRoute moves a new walk directly to the given file's directory, if a route is cached and still leads to the same
-// directory. It returns the part of the path that is left to walk.
+// followRoute skips the checks of a file's parent directories, if an earlier walk has checked them and the path still
+// leads to the same directory. It moves the new walk directly there, and returns the part of the path that is left to
+// resolve.
 func (w *walk) followRoute(file string) (rest string) {
 	dir, ok := w.view.routeTo(file)
 	if !ok {
@@ -75,7 +77,8 @@ func (w *walk) followRoute(file string) (rest string) {
 	return path.Base(file)
 }
 
-// rememberRoute caches the route of a walk that has reached the given file.
+// rememberRoute caches that the directories above the given file have passed the checks, so that later walks can skip
+// them. It caches nothing if the path has a symlink, or a directory that an untrusted user can write to.
 func (w *walk) rememberRoute(file string) {
 	if w.tookRoute || len(w.links) > 0 || len(w.levels) > 0 {
 		return
@@ -90,7 +93,8 @@ func (w *walk) rememberRoute(file string) {
 // record files, most of which do not exist. The result is false if only a full walk can decide, for example behind a
 // symlink.
 //
-// It skips the ownership rule, because a user who could move a directory on the way could also remove the file.
+// It does not check who owns the directories, because a user who could move a directory on the way could also remove
+// the file.
 func (v *View) lacks(file string) bool { return errors.Is(v.probe(file), unix.ENOENT) }
 
 // IsDirect reports whether a path is certainly free of symlinks, including its last component. It uses only one system
@@ -101,7 +105,8 @@ func meansNoSymlink(err error) bool {
 	return err == nil || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ENOENT)
 }
 
-// probe calls tryDirectory if the view remembers routes for this path. Otherwise it returns errors.ErrUnsupported.
+// probe tries to open a path as a directory in one system call, without following symlinks, and returns the error. It
+// returns errors.ErrUnsupported unless the view may take shortcuts for this path (see RememberRoutes).
 func (v *View) probe(file string) error {
 	if _, ok := v.routeTo(file); !ok {
 		return errors.ErrUnsupported

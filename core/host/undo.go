@@ -353,7 +353,8 @@ func (s *FileState) isPrivileged() bool {
 	return s.Mode&(fs.ModeSetuid|fs.ModeSetgid) != 0 || s.Xattrs["security.capability"] != nil
 }
 
-// predict sets recorded.After, if the state after the change is already certain. Otherwise UndoLog.Seal sets it later.
+// predict stores the state that the path will have after the change in recorded.After, if that state is already
+// certain. Otherwise UndoLog.Seal reads it from the host once the change is made.
 func (c change) predict(e *dirEntry, recorded *Change) error {
 	switch {
 	case c.removal && !e.info.IsDir():

@@ -117,8 +117,9 @@ func (t *Tree) Preserve(ctx context.Context, to Recorder, last Link, paths ...st
 	return nil
 }
 
-// Seal reads the current state of each path whose new record still lacks UndoRecord.After, and stores it there. A
-// record whose path has not changed is marked as Void. Call Seal as soon as the changes are made.
+// Seal completes the new records with the state in which each change left its path, unless a record already has that
+// state. If the path has not changed, Seal marks the record as a change that was never made (Void). Call Seal as soon
+// as the changes are made.
 func (l *UndoLog) Seal(ctx context.Context) error {
 	records := slices.SortedFunc(maps.Values(l.unsealed), func(a, b *UndoRecord) int { return a.Number - b.Number })
 	clear(l.unsealed)

@@ -117,7 +117,7 @@ func (v *View) Replaced() (bool, error) {
 	return replaced, now.Close()
 }
 
-// top returns the root as the start of a walk.
+// top returns the machine's root directory, at which the resolution of every path starts.
 func (v *View) top() directory {
 	return directory{
 		fd:   int(v.root.Fd()),
@@ -128,7 +128,8 @@ func (v *View) top() directory {
 	}
 }
 
-// trusts reports whether a user is exempt from the ownership rule.
+// trusts reports whether Keel may follow paths through a user's directories and symlinks without restrictions. That
+// holds for root, the user who runs Keel, and the owner of the root directory.
 func (v *View) trusts(uid int) bool { return uid == 0 || uid == v.uid || uid == v.owner }
 
 // Read returns the content of a regular file. It fails for any other type of file, and for a file larger than max
@@ -379,7 +380,8 @@ func (e *dirEntry) openDirectory() (*file, error) {
 	return e.openAs(unix.O_DIRECTORY)
 }
 
-// openAs opens the entry and checks the ownership rule against the open file.
+// openAs opens the entry with the given extra flags. It fails if the file's type has changed since the path was
+// resolved, or if an untrusted user's symlink has led to someone else's file.
 func (e *dirEntry) openAs(flags int) (*file, error) {
 	// The name may have been replaced with a pipe or a terminal since the walk. The flags keep such a file from
 	// blocking this process, or becoming its controlling terminal.

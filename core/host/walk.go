@@ -47,8 +47,8 @@ type dirEntry struct {
 
 func (e *dirEntry) close() { e.dir.close() }
 
-// checkOwner applies the ownership rule to the symlinks that led to this entry. It returns an error if one of them may
-// not point to the described file. After opening the file, check again with the Info of the open file.
+// checkOwner returns an error if an untrusted user controls a symlink that led to this entry, and the described file
+// belongs to someone else (see followedLink.check). After opening the file, check again with the Info of the open file.
 func (e *dirEntry) checkOwner(info Info) error {
 	for _, l := range e.followed {
 		if err := l.check(e.w, e.path, info); err != nil {
@@ -192,7 +192,8 @@ func (w *walk) run() (*dirEntry, error) {
 	}, nil
 }
 
-// last reports whether no path component is left to resolve, apart from the end markers of symlinks.
+// last reports whether no path component is left to resolve. It ignores queued steps that only ask for a symlink's
+// destination to be checked.
 func (w *walk) last() bool {
 	for _, s := range w.todo {
 		if s.end == nil {
@@ -274,8 +275,8 @@ func (w *walk) count(name string) error {
 	return nil
 }
 
-// into checks an opened directory against the ownership rule, and makes it the walk's current directory. It closes fd
-// if it fails.
+// into makes an opened subdirectory the walk's current directory. It fails, and closes fd, if an untrusted user could
+// have moved the subdirectory there from elsewhere.
 func (w *walk) into(fd int, name string) error {
 	var access acl
 

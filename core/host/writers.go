@@ -28,7 +28,7 @@ const (
 
 func (wr writer) isUser() bool { return wr.kind == owningUser || wr.kind == namedUser }
 
-// is reports whether the writer is exactly one user, with the given UID.
+// is reports whether wr stands for the single user with the given UID, and not for a group or for everyone.
 func (wr writer) is(uid int) bool { return wr.isUser() && wr.id == uid }
 
 func (wr writer) String() string {
@@ -44,8 +44,8 @@ func (wr writer) String() string {
 
 func userName(uid int) string { return fmt.Sprint("user ", uid) }
 
-// has reports whether the writer certainly has the given permissions on a file, such as 0o5 for r-x. The file's owner
-// is assumed to have all permissions.
+// has reports whether the user or group certainly has the given permissions on a file, such as 0o5 for r-x. The file's
+// owner is assumed to have all permissions.
 func (wr writer) has(bits fs.FileMode, info Info) bool {
 	granted := info.mode
 	if wr.kind == groupMembers && wr.id == info.GID {
@@ -71,8 +71,8 @@ type level struct {
 // mode.
 func (v *View) mayHaveWriters(dir Info) bool { return !v.trusts(dir.UID) || dir.mode&0o022 != 0 }
 
-// newLevel returns the level for a directory, with the users and groups that can write to it. The directory's ACL may
-// be nil.
+// newLevel describes one directory on a path, with the untrusted users and groups that can write to it. The directory's
+// ACL may be nil.
 func (v *View) newLevel(path string, depth int, info Info, access acl) level {
 	l := level{path: path, depth: depth, info: info}
 	if !v.trusts(info.UID) {
@@ -115,8 +115,9 @@ func (v *View) grantees(path string, info Info, access acl) (grantees []writer) 
 	return grantees
 }
 
-// trustsGroup reports whether the ownership rule ignores a group's write permission on a directory. It does so for the
-// groups of root and of Keel, for the owner's personal group, and for system groups in a system directory.
+// trustsGroup reports whether a group may write to a directory without making Keel distrust the paths through it. That
+// holds for the groups of root and of Keel, for the owner's personal group, and for system groups in a system
+// directory.
 func trustsGroup(gid int, path string, dir Info) bool {
 	// With the umask 002, as on Ubuntu, a person's own group can write to all of that person's directories.
 	isOwnersOwn := gid == dir.UID && gid >= firstLoginID
@@ -144,8 +145,8 @@ func (w *walk) writers() (writers []writer) {
 	return writers
 }
 
-// here returns the level of the walk's current directory. The level is zero if only trusted users can write to the
-// directories on the way.
+// here describes the walk's current directory, with the untrusted users and groups that can write to it. The result is
+// zero if only trusted users can write to the directories on the way.
 func (w *walk) here() level {
 	if len(w.levels) == 0 {
 		return level{}

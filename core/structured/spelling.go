@@ -20,8 +20,8 @@ type spelled struct {
 // oldBoolean matches the words that are booleans in YAML 1.1, but strings in YAML 1.2.
 var oldBoolean = regexp.MustCompile(`^(?i:y|n|yes|no|on|off)$`)
 
-// withSpelling takes a YAML node and its decoded value, and replaces each scalar whose spelling matters with a spelled
-// value. It modifies lists and tables in place.
+// withSpelling takes a YAML node and its decoded value, and attaches the original text to each scalar that decoding
+// would change, such as 0644 or 1.30. It modifies lists and tables in place.
 func withSpelling(node *yaml.Node, value any) any {
 	switch v := value.(type) {
 	case int64, float64:
@@ -128,8 +128,9 @@ func isFraction(value any) bool {
 	return is
 }
 
-// SetSource restores a value that Source returned earlier, and returns the new text. It then checks the result: the
-// key's value must have the given Literal, and all other keys must be unchanged.
+// SetSource sets a key to the exact text that Source returned earlier, and returns the file's new text. It then checks
+// the result: the key's value, as formatted by Literal, must equal the last argument, and all other keys must be
+// unchanged.
 func (f Format) SetSource(text []byte, key Key, source, literal string) ([]byte, error) {
 	text, err := f.Set(text, key, "placeholder")
 	if err != nil {

@@ -142,7 +142,7 @@ var errLayout = errors.New("the file's layout does not allow editing this key wi
 	"reformat the file, or manage the whole file")
 
 // edit changes a text with the given function, and keeps the text's line endings. It then parses the result, and
-// returns errLayout unless the content equals the wanted table.
+// rejects the edit with errLayout unless the content equals the wanted table.
 func (f Format) edit(text []byte, key Key, want Table, change func([]byte) ([]byte, error)) ([]byte, error) {
 	// The syntaxes only deal with lines that end in a line feed.
 	usesCRLF := bytes.Contains(text, []byte("\r\n")) && bytes.Count(text, []byte("\r\n")) == bytes.Count(text, []byte("\n"))

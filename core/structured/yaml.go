@@ -278,8 +278,8 @@ func (yamlSyntax) remove(text []byte, key Key) ([]byte, error) {
 	return text, nil
 }
 
-// editAsJSON handles a YAML document that is one mapping in braces, like the kubelet's configuration on some clouds. It
-// calls the given function if the text is valid JSON, and otherwise returns errLayout.
+// editAsJSON edits a YAML document that is one mapping in braces, like the kubelet's configuration on some clouds. It
+// calls the given function if the text is valid JSON, and otherwise refuses the edit with errLayout.
 func editAsJSON(text []byte, edit func() ([]byte, error)) ([]byte, error) {
 	if _, err := JSON.Parse(text); err != nil {
 		return nil, errLayout

@@ -45,7 +45,8 @@ type Table struct {
 // Add appends a row.
 func (t *Table) Add(cells ...Cell) { t.Rows = append(t.Rows, Row{Cells: cells}) }
 
-// IsGrid reports whether the column with this index is one of the Grid columns.
+// IsGrid reports whether the column with this index is one of the extra columns in t.Grid, which follow the ordinary
+// columns.
 func (t Table) IsGrid(column int) bool { return column >= len(t.Columns) }
 
 // A Row has one cell for each column.

@@ -35,11 +35,12 @@ const (
 	unpacked = "unpacked"
 )
 
-// A manifest maps the relative path of each unpacked member to its fingerprint. It is stored on the host, so that
-// Observe can detect drift without the archive.
+// A manifest maps the relative path of each unpacked archive entry to its type, checksum and other expected properties.
+// It is stored on the host, so that Observe can detect drift without the archive.
 type manifest map[string]fingerprint
 
-// manifestRecord is the stored form of a manifest; see handler.ManifestFormat.
+// manifestRecord is the content of the state file that lists the files unpacked from an archive. See
+// handler.ManifestFormat.
 type manifestRecord struct {
 	Files manifest `json:"files"`
 }
@@ -49,7 +50,9 @@ func (d desired) manifestFile() string {
 	return fmt.Sprintf("%s/%x.json", stateDir, sha256.Sum256(identity))
 }
 
-// observeArchive returns the observed value of the field "files".
+// observeArchive compares the files on the host with the list that Keel stored when it unpacked the archive. The result
+// is the observed value of the field "files", such as "missing or altered: bin/tool". It is nil if the list is missing
+// or corrupt.
 func (d desired) observeArchive(ctx context.Context, files *host.View) any {
 	var record manifestRecord
 
@@ -87,8 +90,8 @@ func (d desired) observeArchive(ctx context.Context, files *host.View) any {
 	return unpacked
 }
 
-// matches reports whether the file on the host matches a member's fingerprint. A regular file must also have the
-// declared owner.
+// matches reports whether an unpacked file still has the type, mode and content that it had in the archive. A regular
+// file must also have the declared owner.
 func (d desired) matches(ctx context.Context, files *host.View, name string, want fingerprint) (bool, error) {
 	name = path.Join(d.path, name)
 	if want.Mode.IsDir() {
@@ -167,7 +170,7 @@ func (h Handler) ensureArchive(ctx context.Context, want desired, c handler.Call
 	return want.extract(ctx, tree, archive, members)
 }
 
-// extract writes the members to the destination, and then sets the owner of their directories.
+// extract writes the selected archive entries to the destination, and then sets the owner of their directories.
 func (d desired) extract(ctx context.Context, tree *host.Tree, archive *os.File, members manifest) (changed bool, err error) {
 	isNew, err := tree.Mkdir(d.path, 0o755)
 	if err == nil && isNew && !d.owner.isKeel() {
@@ -226,7 +229,7 @@ func includes(pattern, name string) bool {
 	return false
 }
 
-// scan validates an archive and returns its manifest.
+// scan validates an archive without unpacking it, and returns the path and expected state of each entry to unpack.
 func (d desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
 	members := manifest{}
 	room := d.maxBytes
@@ -277,8 +280,8 @@ func (d desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
 	return members, nil
 }
 
-// describe returns the fingerprint that a member will have once it is unpacked. A hard link becomes a copy of the file
-// that it refers to, which must be among the earlier members.
+// describe returns the type, checksum and other properties that an archive entry will have once it is unpacked. A hard
+// link becomes a copy of the file that it refers to, which must come earlier in the archive.
 func (d desired) describe(ctx context.Context, name string, entry member, earlier manifest) (fingerprint, error) {
 	switch {
 	case entry.mode.IsDir():

@@ -69,7 +69,8 @@ func (Directory) Params() []handler.Param {
 	}
 }
 
-// Describe returns one object, which claims both the path and the directory that the path leads to through symlinks.
+// Describe returns the directory as the one managed object. If the path is a symlink, conflicts with other resources
+// are detected both for the symlink and for the directory that it leads to.
 func (Directory) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{
 		ID:        handler.Path(params["path"]),
@@ -269,7 +270,7 @@ type unmanagedFile struct {
 	host.Info
 }
 
-// unmanaged returns the regular files and symlinks directly in dir that no NodeConfig claims and no package owns. It
+// unmanaged returns the regular files and symlinks directly in dir that no NodeConfig manages and no package owns. It
 // skips files that are mount points.
 func (d Directory) unmanaged(ctx context.Context, req handler.Request, dir string) (strays []unmanagedFile, err error) {
 	dir, err = req.Files.Resolve(dir)

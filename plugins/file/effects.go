@@ -75,8 +75,8 @@ func (Keys) Preview(_ context.Context, req handler.Request) (handler.Preview, er
 	return handler.Preview{Effects: p.effects(req.Files)}, nil
 }
 
-// effects describes the edit for a dry run, or returns nil if the file would not change or cannot be edited. A file
-// that does not exist yet is treated as empty.
+// effects describes, for a dry run, the write that would change a line, word, block or key of a file. It returns nil if
+// the file would not change or cannot be edited. A file that does not exist yet is treated as empty.
 func (p filePart) effects(files *host.View) []drift.Effect {
 	edit, err := p.load(files)
 	if err != nil || edit.same {

@@ -99,9 +99,9 @@ func fileParams() []handler.Param {
 	}
 }
 
-// Describe returns one object for the path. If symlinks are followed, the object also claims the file that the path
-// leads to. A resource without content claims only the file's attributes, so that line and block resources can edit the
-// same file.
+// Describe returns the path as the one managed object. If symlinks are followed, the object includes the file that the
+// path leads to. A resource without content manages only the file's mode and owner, so line and block resources can
+// edit the same file without a conflict.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	name := params["path"]
 	o := handler.Object{ID: handler.Path(name), Absent: params["ensure"] == "absent"}
@@ -181,7 +181,7 @@ func (d desired) advise(files *host.View, err error) error {
 	return err
 }
 
-// attr returns the attributes for writing the file.
+// attr returns the options for writing the file: its mode, the IDs of its owner and group, and how to treat a symlink.
 func (d desired) attr(files *host.View, sensitive bool) (a host.Attr, err error) {
 	a = host.Attr{
 		Mode:    d.mode,

@@ -44,7 +44,7 @@ func (Link) Params() []handler.Param {
 	}
 }
 
-// Describe returns one object, which claims the symlink itself but not its target.
+// Describe returns the symlink as the one managed object. Other resources may manage the file that it points to.
 func (Link) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{ID: handler.Path(params["path"])})
 }

@@ -260,8 +260,8 @@ func (o *observation) permissions(info host.Info, err error, replaced bool) {
 	}
 }
 
-// explain adds a hint to the field that was added last, if that field differs. It does so only on a file system that
-// may be unable to store modes and owners.
+// explain adds a hint to the most recently added field, such as "mode", if that field has drifted and the file system
+// may be unable to store modes and owners. The hint says to declare the current value or change the mount options.
 func (o *observation) explain(info host.Info) {
 	last := len(o.observed) - 1
 	if o.observed[last].Value == o.declared[last].Value {

@@ -179,7 +179,8 @@ func (p *params) content(want *desired) {
 	}
 }
 
-// mode reads the parameter "mode". It rejects the setuid, setgid and sticky bits, unless the last argument allows them.
+// mode reads the octal parameter "mode" into want. The allowed argument holds those of the setuid, setgid and sticky
+// bits that the mode may contain.
 func (p *params) mode(want *desired, allowed fs.FileMode) {
 	v, ok := p.Get("mode")
 	if !ok {

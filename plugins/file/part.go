@@ -32,7 +32,8 @@ func (read partHandler) Validate(values map[string]string) error {
 	return err
 }
 
-// Observe returns one field for the part. The observed value is nil if the file does not contain the part.
+// Observe returns one field for the managed line, word or block. The observed value is nil if the file does not contain
+// that text.
 func (read partHandler) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	p, err := read(&params{req.Values()})
 	if err != nil {
@@ -46,8 +47,8 @@ func (read partHandler) Observe(ctx context.Context, req handler.Request) (decla
 	return declared, observed, nil
 }
 
-// Ensure adds, replaces or removes the part. The rest of the file's content, and its owner, mode and labels, remain
-// unchanged.
+// Ensure adds, replaces or removes the managed line, word, block or keys. The rest of the file's content, and its
+// owner, mode and security labels, remain unchanged.
 func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	p, err := read(&params{c.Values()})
 	if err != nil {
@@ -80,7 +81,7 @@ func (read partHandler) Ensure(ctx context.Context, c handler.Call) (changed boo
 	return changed, err
 }
 
-// A filePart is a declared part together with the file that contains it.
+// A filePart is a declared line, word, block or set of keys, together with the file that contains it.
 type filePart struct {
 	desired
 	part

@@ -57,8 +57,8 @@ func (Permissions) Params() []handler.Param {
 	}
 }
 
-// Describe returns one object for the pattern. It claims no files, because the matching files are only known on the
-// host.
+// Describe returns the pattern as the one managed object. It lists no individual files, because the matching files are
+// only known on the host.
 func (Permissions) Describe(params map[string]string) handler.Resource {
 	pattern := cmp.Or(params["type"], "file") + " " + params["path"]
 	id := handler.Claim{Kind: "permissions", Name: pattern}
@@ -172,8 +172,8 @@ func summarize(failures []error) error {
 	return fmt.Errorf("%w; %d more files failed", failures[0], len(failures)-1)
 }
 
-// survey finds the matching files whose attributes differ. It follows symlinks only in the leading directory of the
-// pattern (see splitPattern).
+// survey finds the matching files whose mode, owner or group differs from the declared one. It follows symlinks only in
+// the part of the pattern before the first wildcard, such as /etc/ssl in /etc/ssl/*/*.key.
 func (p permissions) survey(ctx context.Context, files *host.View) (s survey, err error) {
 	declared, err := p.attr(files, false)
 	if err != nil {
@@ -279,8 +279,8 @@ func (g *globWalker) walk(ctx context.Context, dir string, pattern []string) err
 	return ctx.Err()
 }
 
-// visit handles a file that matches the first component of the pattern. If that component is the last, the file is a
-// match. If the pattern continues and the file is a directory, visit descends into it.
+// visit continues the search at a file that matches the first component of the pattern. If that component is the last,
+// the file is a match. If the pattern continues and the file is a directory, visit descends into it.
 func (g *globWalker) visit(ctx context.Context, name string, pattern []string) error {
 	info, err := g.files.Lstat(name)
 	if host.IsMissing(err) || host.OwnPath(name) {

@@ -16,8 +16,8 @@ import (
 // lines is not enough for keys, words and blocks, and could break the file: a key or word shares its line or table with
 // others, and different blocks can contain the same line, such as "}".
 
-// reversal returns the information that an undo needs to revert a write of p: the name of the handler, and the
-// identities of the edited parts.
+// reversal returns what an undo needs to revert this edit of a file: the name of the handler, and the parameters that
+// locate each edited key, block or word, such as the path and the block's marker.
 func (p filePart) reversal(params map[string]string) *host.Reversal {
 	r := &host.Reversal{Handler: Line{}.Name(), Validator: params["validate"]}
 
@@ -49,16 +49,16 @@ func identify(part map[string]string) map[string]string {
 	return identity
 }
 
-// Identify implements handler.Editor. It returns the entries of a captured state that locate the part, without its
-// content.
+// Identify implements handler.Editor. From the saved state of a block or word, it returns the entries that say where
+// the text is, such as "path" and "marker", and omits the content.
 func (partHandler) Identify(state handler.ObjectState) map[string]string { return identify(state) }
 
-// Identify implements handler.Editor. It returns the entries of a captured state that locate the key, without its
-// value.
+// Identify implements handler.Editor. From the saved state of a key, it returns the entries that say where the key is,
+// such as "path" and "key", and omits the value.
 func (Keys) Identify(state handler.ObjectState) map[string]string { return identify(state) }
 
-// readState parses a captured state as if it were the handler's parameters. The state may hold secrets, so errors quote
-// none of its values.
+// readState parses the saved state of a block or word, which has the same form as the handler's parameters. The state
+// may hold secrets, so errors quote none of its values.
 func (read partHandler) readState(state map[string]string) (filePart, error) {
 	return read(&params{&handler.Values{Params: state, Sensitive: true}})
 }
@@ -74,8 +74,8 @@ func (read partHandler) withPart(state handler.ObjectState, content []byte) ([]b
 	return edited.join(), err
 }
 
-// WithPart implements handler.Editor. It restores one key in a file's content to a captured state. If the state says
-// that the key was absent, WithPart removes the key.
+// WithPart implements handler.Editor. It returns a file's content with one key set back to the value that PartIn saved.
+// If the key was absent then, WithPart removes the key.
 func (Keys) WithPart(state handler.ObjectState, content []byte) (_ []byte, err error) {
 	key, format := keyOf(state)
 
@@ -126,7 +126,8 @@ func (Keys) PartIn(params map[string]string, text []byte) (handler.ObjectState, 
 	return state, nil
 }
 
-// WithPart implements handler.Editor. It restores the block in a file's content to a captured state.
+// WithPart implements handler.Editor. It returns a file's content with the block set back to the lines that PartIn
+// saved.
 func (h Block) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
 	return h.withPart(state, content)
 }
@@ -162,14 +163,15 @@ func (h Block) PartIn(params map[string]string, text []byte) (handler.ObjectStat
 	return state, nil
 }
 
-// WithPart implements handler.Editor. It restores a word in a file's content to a captured state. Whole lines have no
-// state; see PartIn.
+// WithPart implements handler.Editor. It returns a file's content with one word of a line, such as a kernel argument,
+// set back to what PartIn saved. It does not apply to whole lines, for which PartIn saves nothing.
 func (Line) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
 	return partHandler(readEarlierWords).withPart(state, content)
 }
 
-// PartIn implements handler.Editor. It returns the state of a word in text. For a whole line it returns nil, because
-// restoring the changed lines is enough.
+// PartIn implements handler.Editor. If the resource manages one word of a line, such as a kernel argument, PartIn
+// returns how that word appears in the file's text, so that WithPart can restore it later. If the resource manages a
+// whole line, PartIn returns nil, because restoring the changed lines is enough.
 //
 // The entry "words" of the state has one line for each matching line of the text. That line lists the words that have
 // the same name as the declared word, separated by NUL bytes. If all those lists are equal, only one is stored, and it
@@ -247,9 +249,9 @@ func (e earlierWords) edit(t text) (edited text, at []int, err error) {
 	return t, at, nil
 }
 
-// replaceSameName replaces the words in a list that have the same name as w. It uses the given replacements in order.
-// If there are too few replacements, the remaining words of that name are removed. If there are too many, the rest are
-// appended.
+// replaceSameName replaces the words in a list that set the same option as w, such as quiet=0 if w is quiet=1. It uses
+// the given replacements in order. If there are too few replacements, the remaining such words are removed. If there
+// are too many, the rest are appended.
 func (w word) replaceSameName(list string, others []string) string {
 	edited := listedWord.ReplaceAllStringFunc(list, func(spaced string) string {
 		found := strings.TrimLeft(spaced, " \t")
@@ -272,7 +274,7 @@ func (w word) replaceSameName(list string, others []string) string {
 	return indentation + strings.TrimLeft(edited, " \t")
 }
 
-// withSameName returns the words in line that have the same name as w.
+// withSameName returns the words in a line that set the same option as w, such as quiet=0 if w is quiet=1.
 func (w word) withSameName(line string) (found []string) {
 	// The error is ignored, because a line that cannot be parsed as a list has no words.
 	_, _ = editList(line, func(list string) string {
@@ -288,20 +290,21 @@ func (w word) withSameName(line string) (found []string) {
 	return found
 }
 
-// Overlaps implements handler.Editor. It always returns false: claims spell a key in only one way, so two different
-// claims never refer to the same key.
+// Overlaps implements handler.Editor. It reports whether two differently named objects are the same key of a file. That
+// is never so, because Describe always spells a key in the same way.
 func (Keys) Overlaps(handler.Request, handler.Claim, handler.Claim, []string) (bool, error) {
 	return false, nil
 }
 
-// Overlaps implements handler.Editor. It always returns false: the marker identifies a block, so two different claims
-// never refer to the same block.
+// Overlaps implements handler.Editor. It reports whether two differently named objects are the same block of a file.
+// That is never so, because the marker alone identifies a block.
 func (Block) Overlaps(handler.Request, handler.Claim, handler.Claim, []string) (bool, error) {
 	return false, nil
 }
 
-// Overlaps implements handler.Editor. It reports whether the second claim refers to one of the given lines, or whether
-// both claims refer to the same word in the same line.
+// Overlaps implements handler.Editor. It reports whether two resources manage the same text in a file. A claim names
+// what a resource manages. The result is true if the second claim refers to one of the given lines, or if both claims
+// refer to the same word in the same line.
 //
 // A claim does not say whether its name is a literal line or a regular expression. Overlaps treats the name as a
 // literal if the file contains that line, and otherwise tries both meanings.

@@ -51,8 +51,8 @@ func wordName(text string) string {
 	return cmp.Or(repeatable.FindString(text), name)
 }
 
-// hasNameOf reports whether another word has the same name as w (see wordName). That includes a word that consists of
-// w, "=" and a value.
+// hasNameOf reports whether another word sets the same option as w, as quiet=0 does for quiet=1. That includes a word
+// that consists of w, "=" and a value. See wordName for options that may be repeated.
 func (w word) hasNameOf(other string) bool {
 	return wordName(other) == wordName(w.text) || strings.HasPrefix(other, w.text+"=")
 }

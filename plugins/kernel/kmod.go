@@ -46,7 +46,8 @@ func (Kmod) Params() []handler.Param {
 	}
 }
 
-// Describe returns one object for the module, which also claims its files in /etc/modules-load.d and /etc/modprobe.d.
+// Describe returns the module as the one managed object, which includes its files in /etc/modules-load.d and
+// /etc/modprobe.d.
 func (Kmod) Describe(params map[string]string) handler.Resource {
 	m := module{name: normalizeName(params["module"])}
 	o := handler.Object{

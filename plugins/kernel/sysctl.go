@@ -51,7 +51,7 @@ func (Sysctl) Params() []handler.Param {
 	}
 }
 
-// Describe returns one object for each setting. Each object also claims the setting's file in /etc/sysctl.d.
+// Describe returns one managed object for each setting. Each object includes the setting's file in /etc/sysctl.d.
 func (Sysctl) Describe(params map[string]string) handler.Resource {
 	var objects []handler.Object
 
@@ -263,7 +263,8 @@ func (Sysctl) Observe(ctx context.Context, req handler.Request) (declared, obser
 	return declared, observed, nil
 }
 
-// A sysctlSurvey holds the data that is read once and then shared by all settings of one resource.
+// A sysctlSurvey holds the running kernel's values and the sysctl configuration files. They are read once, and then
+// shared by all settings of one resource.
 type sysctlSurvey struct {
 	running  bool
 	live     map[string]string // the running kernel's values; a key that is missing here is queried separately

@@ -98,8 +98,9 @@ func observeFreeBSDSysctls(ctx context.Context, req handler.Request, list []sysc
 	return declared, observed
 }
 
-// observe returns the fields "boot" and "live". If the running kernel cannot be queried, both are unknown, because only
-// the kernel can say whether the value belongs in sysctlConf or in a file for the boot loader.
+// observe returns the field "boot" for the value in the configuration files, and "live" for the value in the running
+// kernel. If the kernel cannot be queried, both are unknown, because only the kernel can say whether the value belongs
+// in /etc/sysctl.conf.local or in a file for the boot loader.
 func (s freebsdSysctl) observe(ctx context.Context, req handler.Request) (declared, observed drift.State) {
 	both := func(value any) drift.State {
 		return drift.State{{Path: drift.Path{"boot"}, Value: value}, {Path: drift.Path{"live"}, Value: value}}
@@ -129,7 +130,8 @@ func (s freebsdSysctl) observe(ctx context.Context, req handler.Request) (declar
 	return both(value), drift.State{boot, now}
 }
 
-// observeLine returns the observed field "boot" for an ordinary setting, which is the key's value in sysctlConf.
+// observeLine returns the key's value in /etc/sysctl.conf.local as the observed field "boot". It is used for settings
+// that the running kernel can change.
 func (s freebsdSysctl) observeLine(req handler.Request) drift.Field {
 	value, err := s.valueIn(req.Files, sysctlConf)
 	if err != nil {
@@ -139,8 +141,8 @@ func (s freebsdSysctl) observeLine(req handler.Request) drift.Field {
 	return drift.Field{Path: drift.Path{"boot"}, Value: displayValue(value, req.Sensitive)}
 }
 
-// observeTunable returns the observed field "boot" for a tunable. It checks Keel's file for the boot loader, and
-// whether lastLoaderConf overrides that file.
+// observeTunable returns the observed field "boot" for a tunable, a setting that only the boot loader can change. It
+// checks Keel's file for the boot loader, and whether /boot/loader.conf.local overrides that file.
 func (s freebsdSysctl) observeTunable(req handler.Request) drift.Field {
 	_, found := s.loaderConfig(req.Sensitive).observe(req.Files, s.value)
 
@@ -180,7 +182,8 @@ func (s freebsdSysctl) assignedBy(line string) (value string, ok bool) {
 }
 
 // ensure sets the value in the running kernel, and then stores it for the next boot. In this order, a value that the
-// kernel refuses is never stored. A tunable is only stored, and needs a reboot.
+// kernel refuses is never stored. A setting that only the boot loader can change (a tunable) is only stored, and needs
+// a reboot.
 func (s freebsdSysctl) ensure(ctx context.Context, c handler.Call) (changed bool, err error) {
 	c.Query = c.Run // bypass the query cache
 
@@ -259,8 +262,8 @@ func (s freebsdSysctl) set(ctx context.Context, run command.Runner, before strin
 	return errors.Join(fmt.Errorf(rounded, s.name()), assign(ctx, before))
 }
 
-// store writes the setting to sysctlConf. It replaces the lines that give the key another value, and appends a line if
-// the file does not set the key.
+// store writes the setting to /etc/sysctl.conf.local. It replaces the lines that give the key another value, and
+// appends a line if the file does not set the key.
 func (s freebsdSysctl) store(ctx context.Context, c handler.Call) (changed bool, err error) {
 	old, err := c.Files.Read(sysctlConf, maxText)
 	if err != nil && !host.IsMissing(err) {

@@ -71,7 +71,8 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Describe returns one object for the mount point, with a shared claim on /etc/fstab.
+// Describe returns the mount point as the one managed object. It also declares that the resource edits /etc/fstab,
+// which other mount and swap resources may edit too.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{
 		ID:     handler.Claim{Kind: "mount", Name: params["path"]},

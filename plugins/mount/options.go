@@ -27,7 +27,8 @@ func flagPairs() [][]string {
 }
 
 // missingOptions returns the declared options that are certainly not in effect on the given mount, which is the topmost
-// one at the path. It checks only the flags in flagPairs and the size of a tmpfs.
+// one at the path. It checks only the size of a tmpfs, and the flags that every file system supports, such as ro and rw
+// (see flagPairs).
 func (m mount) missingOptions(top entry) (missing []string) {
 	options := strings.Split("rw,"+m.options, ",")
 	slices.Reverse(options) // the last one wins
@@ -80,8 +81,9 @@ func (e entry) tmpfsPages() float64 {
 	return math.Ceil(float64(n) * math.Pow(1024, float64(exponent)) / float64(os.Getpagesize()))
 }
 
-// isCompared reports whether a mount option needs no further comparison. That is the case if missingOptions already
-// checks the option. It is also the case for an option such as nofail, which the kernel never sees.
+// isCompared reports whether a mount option can be left out of the list of options that Keel could not verify. That is
+// so if missingOptions compares the option with the kernel's, as it does for ro. It is also so for an option such as
+// nofail, which the kernel never sees.
 func (m mount) isCompared(option string, top entry) bool {
 	name, _, _ := strings.Cut(option, "=")
 	forPrograms := []string{"defaults", "auto", "nofail", "_netdev", "bind", "rbind", "loop", "comment"}

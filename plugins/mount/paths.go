@@ -41,9 +41,9 @@ func (m mount) checkPaths(files *host.View, isListed bool) error {
 	return nil
 }
 
-// needsPaths reports whether the mount's paths must be checked for safety. That is the case if correcting the drift
-// passes a path to a program, now or at the next boot. Removing an entry from fstab passes no path, so an unsafe entry
-// can always be declared absent.
+// needsPaths reports whether Keel must check that no untrusted user can redirect the mount's paths with a symlink. That
+// is the case if correcting the drift passes a path to a program, now or at the next boot. Removing an entry from fstab
+// passes no path, so an unsafe entry can always be declared absent.
 func (o observation) needsPaths(absent bool) bool {
 	if absent {
 		return o.live().Verdict == drift.Drift

@@ -43,8 +43,9 @@ func (Swap) Params() []handler.Param {
 	}
 }
 
-// Describe returns one object for the swap area, with a shared claim on /etc/fstab. A resource that turns off all swap
-// claims /proc/swaps exclusively, so that it conflicts with any resource for a single area.
+// Describe returns the swap area as the one managed object. It also declares that the resource edits /etc/fstab, which
+// other resources may edit too. A resource that turns off all swap reserves /proc/swaps for itself, so that it
+// conflicts with any resource for a single area.
 func (Swap) Describe(params map[string]string) handler.Resource {
 	areas := handler.Shared("/proc/swaps")
 

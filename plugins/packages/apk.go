@@ -108,8 +108,8 @@ func (apk) Newer(ctx context.Context, req handler.Request) (map[string]string, e
 // apkPlan matches a planned step, such as "(1/2) Upgrading curl (8.4.0-r0 -> 8.5.0-r0)".
 var apkPlan = regexp.MustCompile(`(?m)^\(\d+/\d+\) [A-Z]\w+ (\S+) \((?:\S+ -> )?(\S+)\)$`)
 
-// Offer returns the available versions of a package. It simulates an installation to find the candidate, because apk
-// does not always choose the newest version.
+// Offer returns the available versions of a package, and the version that apk would install. It simulates an
+// installation to find that version, because apk does not always choose the newest.
 func (apk) Offer(ctx context.Context, req handler.Request, name string) (o Offer, err error) {
 	out, err := query(ctx, req, "apk", "policy", name)
 	if err != nil {

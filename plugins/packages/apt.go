@@ -102,8 +102,8 @@ func dpkgInterrupted(files *host.View, list string) (string, error) {
 	return "", err
 }
 
-// aptAutomatic checks whether apt has marked a package as automatically installed. If so, it returns the constant named
-// "dependency", and otherwise "". Once no other package needs such a package, apt may remove it.
+// aptAutomatic returns "only as a dependency" if apt has marked a package as automatically installed, and otherwise "".
+// Once no other package needs such a package, apt may remove it.
 func aptAutomatic(files *host.View, name, arch string) (string, error) {
 	text, err := files.Read("/var/lib/apt/extended_states", maxConfig)
 	if err != nil && !host.IsMissing(err) {
@@ -136,8 +136,9 @@ func (apt) Newer(ctx context.Context, req handler.Request) (map[string]string, e
 	return newer, err
 }
 
-// Offer returns the available versions of a package, and the candidate that the host's apt preferences select. It
-// ignores results for other packages, which appear because apt treats an unknown name as a regular expression.
+// Offer returns the available versions of a package, and the version that apt would install under the host's
+// preferences. It ignores results for other packages, which appear because apt treats an unknown name as a regular
+// expression.
 func (apt) Offer(ctx context.Context, req handler.Request, name string) (o Offer, err error) {
 	out, err := query(ctx, req, "apt-cache", "policy", "--", name)
 	if err != nil {

@@ -25,8 +25,8 @@ func baselineFormat() statefile.Format { return statefile.Format{Version: 1, Max
 
 func baselineFile(name string) string { return path.Join("/var/lib/keel/packages", name+".json") }
 
-// saveBaselines records which packages are installed now. It stores that list once for each package that the job is
-// about to add.
+// saveBaselines records which packages are installed now, so that Keel can later tell which dependencies an
+// installation has added. It stores that list once for each package that is about to be added.
 func (j *job) saveBaselines(ctx context.Context) (err error) {
 	if _, isApt := j.Tool.(apt); !isApt || j.want.absent {
 		return nil

@@ -102,7 +102,8 @@ func (j *job) run(ctx context.Context) error {
 	return err
 }
 
-// selection returns a Change that applies the action to the packages that match.
+// selection returns a Change that applies an action, such as Remove, to those declared packages that the callback
+// accepts.
 func (j *job) selection(a Action, match func(packageState) bool) Change {
 	change := Change{Action: a}
 	for _, f := range j.found {

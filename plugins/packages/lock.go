@@ -168,9 +168,9 @@ func holder(files *host.View, m Manager) (who string) {
 	return who
 }
 
-// lockers returns the PIDs of the processes that may hold a package manager's lock. If the manager's LockFile exists,
-// any process may be the holder, so all are returned. Otherwise the function searches /proc/locks by inode, so that it
-// ignores lock files with the same path in containers.
+// lockers returns the PIDs of the processes that may hold a package manager's lock. Some managers lock by merely
+// creating a file (m.LockFile). If that file exists, any process may be the holder, so all are returned. Otherwise the
+// function searches /proc/locks by inode, so that it ignores lock files with the same path in containers.
 func lockers(files *host.View, m Manager) (processes []string) {
 	if _, err := files.Lstat(m.LockFile); m.LockFile != "" && err == nil {
 		processes, _ = files.List("/proc")

@@ -77,8 +77,9 @@ func (h Handler) Unowned(ctx context.Context, req handler.Request, files []strin
 	return unowned, nil
 }
 
-// cutBatch splits off as many files as one query can handle. The package manager prints a message for each path that it
-// does not know, and the batch ends once those messages could reach maxUnowned bytes.
+// cutBatch splits off as many files as one ownership query can take. The package manager prints a message to standard
+// error for each path that it does not know. Keel keeps only the end of that output, so the batch must be small enough
+// that these messages cannot push out a real error.
 func cutBatch(files []string) (batch, rest []string) {
 	const messageSize = 50 // bytes of one message, without the path
 

@@ -151,8 +151,8 @@ func (h Handler) client(ctx context.Context, req handler.Request) (c client, err
 	return c, err
 }
 
-// observe queries the state of each declared package. With ensure: latest and stale package lists, it marks the
-// packages as stale and does not look for newer versions.
+// observe queries the state of each declared package. With "ensure: latest", it also looks for newer versions, unless
+// the package lists are too old. In that case the result says that the lists need a refresh.
 func (c client) observe(ctx context.Context, req handler.Request) (found []packageState, err error) {
 	runner := retryingRunner{client: c, files: req.Files, next: req.Query}
 

@@ -128,8 +128,8 @@ func readPins(v *handler.Values) (pins []pin) {
 	return pins
 }
 
-// accepts reports whether a version matches the pin. A pin without an epoch matches any epoch, because not all tools
-// print the epoch. For example, "1.2-3" accepts "2:1.2-3".
+// accepts reports whether a version matches the declared one. A declared version without an epoch matches any epoch,
+// because not all tools print the epoch. For example, "1.2-3" accepts "2:1.2-3".
 func (p pin) accepts(version string) bool {
 	_, bare, hasEpoch := strings.Cut(version, ":")
 	ignoresEpoch := hasEpoch && !strings.Contains(p.version, ":")

@@ -106,8 +106,8 @@ func (p pkg) Newer(ctx context.Context, req handler.Request) (map[string]string,
 	return newer, err
 }
 
-// Offer returns the version of a package in each repository. The first is the candidate, because pkg lists its
-// preferred version first.
+// Offer returns the version of a package in each repository. The first is the one that pkg would install, because pkg
+// lists its preferred version first.
 func (p pkg) Offer(ctx context.Context, req handler.Request, name string) (offer Offer, err error) {
 	out, err := p.query(ctx, req, "rquery", "--case-sensitive", "%n %v", name)
 

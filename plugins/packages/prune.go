@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Capture implements handler.Restorer. The captured state does not include a package's version, so pruning never
-// upgrades or downgrades.
+// Capture implements handler.Restorer. It returns whether a package is installed and held, so that pruning can restore
+// that state. The version is not included, so pruning never upgrades or downgrades.
 func (h Handler) Capture(ctx context.Context, req handler.Request) (handler.ObjectState, error) {
 	identity := map[string]string{"name": req.Params["name"], "manager": req.Params["manager"]}
 	req.Params = handler.Replace(nil, identity)
@@ -44,8 +44,9 @@ func (s packageState) captured() handler.ObjectState {
 	return state
 }
 
-// outcome returns the digest of the state that Capture will report after a successful change. It returns "" if the
-// parameter "hold" is set, because setting the hold is a second step, which a failed run may not reach.
+// outcome predicts the package's state after a successful installation or removal, and returns a digest of that state
+// in the form that Capture uses. It returns "" if the parameter "hold" is set, because setting the hold is a second
+// step, which a failed run may not reach.
 func (s packageState) outcome() string {
 	if s.want.hold != nil {
 		return ""
@@ -166,7 +167,8 @@ func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.O
 	return keptIfNeeded(removalErr)
 }
 
-// removeAdded removes the packages that Keel has added, together with their serviceDependencies.
+// removeAdded removes the packages that Keel has added. If their installation pulled in a service, as redis pulls in
+// redis-server, the dependencies that nothing else needs are removed too (see serviceDependencies).
 func (h Handler) removeAdded(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
 	names := added(states)
 

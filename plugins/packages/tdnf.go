@@ -36,7 +36,8 @@ func (tdnf) Installed(ctx context.Context, req handler.Request, name string) (St
 	return rpmInstalled(ctx, req, name, len(files) > 0)
 }
 
-// lockFiles finds the files in tdnfLocks that list the named package. It maps the path of each such file to its lines.
+// lockFiles finds the files in /etc/tdnf/locks.d that put the named package on hold. It maps the path of each such file
+// to its lines.
 func lockFiles(files *host.View, name string) (map[string][]string, error) {
 	names, err := files.List(tdnfLocks)
 	if host.IsMissing(err) {
@@ -203,7 +204,8 @@ func (tdnf) hold(ctx context.Context, c handler.Call, change Change) error {
 	return nil
 }
 
-// unlock removes a package from the given lock files, and deletes a file that becomes empty.
+// unlock releases the hold on a package, by removing its name from the given files of /etc/tdnf/locks.d. It deletes a
+// file that becomes empty.
 func unlock(ctx context.Context, tree *host.Tree, files map[string][]string, name string) (err error) {
 	for file, lines := range files {
 		before := []byte(strings.Join(lines, ""))

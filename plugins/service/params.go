@@ -121,7 +121,8 @@ func (d desired) missing(why drift.Unknown) fields {
 // fields maps the name of each setting to its observed field.
 type fields map[string]drift.Field
 
-// all returns fields in which every declared setting has the given value.
+// all returns an observation of a unit in which every declared setting, such as "enabled" or "active", has the given
+// value.
 func (d desired) all(value any) fields {
 	found := fields{}
 	for setting := range d.settings {

@@ -277,7 +277,7 @@ func instanceState(files *host.View, unit string) (string, error) {
 }
 
 // active returns the observed field "active", and reports whether systemd has loaded the unit. The file argument is the
-// result of fileState.
+// unit's state in systemctl list-unit-files, such as "enabled", or "" if there is no unit file.
 func (s *systemdManager) active(ctx context.Context, req handler.Request, want desired, file string) (drift.Field, bool) {
 	if !s.running {
 		return drift.Field{Value: drift.Skip{Reason: stopped}}, false
@@ -329,7 +329,8 @@ func (s *systemdManager) active(ctx context.Context, req handler.Request, want d
 // unitTimeout is longer than systemd's default timeout for starting or stopping a unit.
 const unitTimeout = 2 * time.Minute
 
-// set runs the systemctl verb for one setting.
+// set changes one setting of a unit to its declared value, for example by running systemctl enable for the setting
+// "enabled". It first records how to undo the change.
 func (s *systemdManager) set(ctx context.Context, c handler.Call, want desired, setting string, now fields) error {
 	to := want.settings[setting]
 	if err := recordUndo(ctx, c, want.unit, setting, to); err != nil {

@@ -229,8 +229,8 @@ func (a assertion) observe(ctx context.Context, req handler.Request) (want, got 
 	return want, got
 }
 
-// unknown converts an error to a drift.Unknown. Unlike drift.UnknownFrom, it never returns a kind which means that
-// something is absent.
+// unknown converts an error to a drift.Unknown of the kind drift.Malformed. Unlike drift.UnknownFrom, it does so even
+// for a "not found" error, so that the failure is not taken to mean that the checked value is absent.
 func unknown(err error) drift.Unknown {
 	return drift.Unknown{Kind: drift.Malformed, Reason: err.Error()}
 }

@@ -82,8 +82,8 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Describe returns one object for the script, with a shared claim on the path in the parameter "creates". Keel cannot
-// know what else the script changes.
+// Describe returns the script as the one managed object. It also lists the path in the parameter "creates", which other
+// resources may manage too. Keel cannot know what else the script changes.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	guard := cmp.Or(params["creates"], params["unless"])
 

@@ -65,7 +65,7 @@ func gidForNewGroup(files *host.View, groups accounts.List) int {
 }
 
 // idsOf returns the IDs that are in use in a list of users or groups, and the ID that useradd or groupadd would choose
-// next. It ignores IDs above the range for people.
+// next. It ignores IDs above 60000, the default UID_MAX.
 func idsOf(list accounts.List) (inUse map[int]bool, next int) {
 	inUse = map[int]bool{}
 	next = firstUser
@@ -99,8 +99,8 @@ func idsOfHomes(files *host.View) map[int]bool {
 	return ids
 }
 
-// ownerOfHome returns the UID that owns a home directory. It returns 0 if there is no such directory, or if its UID is
-// not in the range for people.
+// ownerOfHome returns the UID that owns a home directory. It returns 0 if there is no such directory, or if it belongs
+// to a system account rather than a regular user.
 func ownerOfHome(files *host.View, home string) int {
 	info, err := files.Lstat(home)
 	if err != nil || !info.IsDir() || !tools.IsPerson(info.UID) {

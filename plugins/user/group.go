@@ -181,7 +181,8 @@ func (h Group) Ensure(ctx context.Context, c handler.Call) (changed bool, err er
 	return err == nil, err
 }
 
-// command returns the command that creates or removes the group. The argument is the result of gidForNewGroup.
+// command returns the command that creates or removes the group. The argument is the GID for a new group that declares
+// none, or 0 to let groupadd choose.
 func (g desiredGroup) command(newGID int) []string {
 	argv := []string{"groupadd"}
 	switch {

@@ -39,8 +39,8 @@ func (o *observation) field(name string, declared, observed any, note string) {
 	o.observed = append(o.observed, drift.Field{Path: path, Value: observed, Note: note})
 }
 
-// conflict adds a field to the observation. If a note is given, it also marks the field as a conflict. A conflict means
-// that something on the host is in the way, and not merely missing.
+// conflict adds a declared and an observed value to the observation. A non-empty note explains what on the host is in
+// the way of the declared value. The field is then reported as a conflict, and not as something merely missing.
 func (o *observation) conflict(name string, declared, observed any, note string) {
 	o.field(name, declared, observed, note)
 	o.observed[len(o.observed)-1].Conflict = note != ""

@@ -23,8 +23,8 @@ const entryKey = "entry"
 
 func isMembership(params map[string]string) bool { return params["append"] == "true" }
 
-// Capture implements handler.Restorer. It returns the state of a user or of one membership. For SSH keys it returns
-// nil, because they are restored like any other file.
+// Capture implements handler.Restorer. It returns the state of a user, or of the user's membership in one group, so
+// that pruning can restore that state. For SSH keys it returns nil, because they are restored like any other file.
 func (Handler) Capture(ctx context.Context, req handler.Request) (handler.ObjectState, error) {
 	if _, isKeys := req.Params["authorizedKeys"]; isKeys {
 		return nil, nil
@@ -73,8 +73,9 @@ func (Handler) Capture(ctx context.Context, req handler.Request) (handler.Object
 	return state, nil
 }
 
-// Restore implements handler.Restorer. It returns a user or a membership to its earlier state. Package revert may limit
-// that, for example by locking a user instead of removing it. It never removes a home directory.
+// Restore implements handler.Restorer. It returns a user, or a membership in a group, to its earlier state. The safety
+// rules in package revert may limit that, for example by locking a user instead of removing it. It never removes a home
+// directory.
 func (h Handler) Restore(ctx context.Context, c handler.Call, states []handler.ObjectState) error {
 	p, err := planUser(ctx, c.Request, states[0])
 	if err == nil {
@@ -218,8 +219,8 @@ func (p pruning) run(ctx context.Context, c handler.Call) error {
 	return nil
 }
 
-// revokedKeys handles a user that pruning locks instead of removing. It returns the parameters with which Ensure
-// removes that user's SSH keys. In all other cases it returns nil.
+// revokedKeys returns the parameters with which Ensure removes a user's SSH keys, if pruning only locks that user
+// instead of removing the account. It returns nil if the user has no keys, and in all other cases.
 func (p pruning) revokedKeys() map[string]string {
 	if p.Verb != revert.Remove || !p.Partial || !p.hasKeys {
 		return nil

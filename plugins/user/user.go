@@ -346,8 +346,8 @@ func (Handler) Preview(ctx context.Context, req handler.Request) (p handler.Prev
 	return p, nil
 }
 
-// markFinished returns the command that clears the comment field of a new user. An empty comment shows that the
-// creation of the user was not interrupted.
+// markFinished returns the command that clears the comment field of a new user in /etc/passwd. Keel creates a user with
+// a temporary comment, so a comment that is still there reveals an interrupted creation.
 func (d desired) markFinished() []string { return []string{"usermod", "-c", "", "--", d.name} }
 
 // removePartial removes a user whose creation was interrupted. If useradd was asked to create the home directory and
@@ -363,8 +363,8 @@ func (d desired) removePartial(ctx context.Context, c handler.Call, entry []stri
 	return removedHome, transaction(ctx, c, "userdel", "--", d.name)
 }
 
-// run runs a useradd, usermod or userdel command. After useradd, it marks the creation of the user as complete. If the
-// home directory could not be created, it removes the new user again.
+// run runs a useradd, usermod or userdel command. After useradd, it clears the temporary comment that identifies a
+// half-created user. If the home directory could not be created, it removes the new user again.
 func (d desired) run(ctx context.Context, c handler.Call, argv []string, isNew bool) error {
 	failed := transaction(ctx, c, argv...)
 	if failed == nil && argv[0] == "useradd" {

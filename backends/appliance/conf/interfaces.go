@@ -190,8 +190,8 @@ func Interfaces(stanzas []Stanza) []Interface {
 }
 
 // addInterface appends an interface to the list, unless the list already has an entry with the same name and address
-// family. If the two configurations differ, it sets the existing entry's Problem. A stanza with an unsupported method
-// does not conflict with a stanza whose method is supported.
+// family. If the two configurations differ, it reports that in the existing entry's Problem. As an exception, both are
+// kept if a spec can express the method of only one of them (see Supported).
 func addInterface(found []Interface, iface Interface) []Interface {
 	at := slices.IndexFunc(found, func(other Interface) bool {
 		return other.Name == iface.Name && other.Family == iface.Family && other.Supported() == iface.Supported()
@@ -252,8 +252,8 @@ func defines(s Stanza) bool {
 	return len(s.Words) > 1 && (s.Words[0] == "iface" || s.Words[0] == "template")
 }
 
-// read sets the address, the gateway and NoSLAAC from the options of a stanza. An invalid or contradictory option sets
-// i.Problem.
+// read takes the address, the gateway and whether IPv6 autoconfiguration is off from the options of a stanza. An
+// invalid or contradictory option is reported in i.Problem.
 func (i *Interface) read(options [][]string) {
 	values := map[string]string{}
 	for _, o := range options {

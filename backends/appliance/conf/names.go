@@ -75,8 +75,9 @@ func logicalNames(stanzas []Stanza) map[string]bool {
 	return logical
 }
 
-// addOwnStanzas handles the usual case, in which "iface eth0" configures the interface eth0. It skips lo, interfaces
-// that use a stanza with a different name, and logical names that no auto or allow- line brings up.
+// addOwnStanzas records for each stanza such as "iface eth0" that it configures the interface of the same name. It
+// skips lo, and an interface that uses another stanza, as eth0 does after "auto eth0=home". It also skips a stanza that
+// only a mapping or "inherits" refers to, unless an auto or allow- line brings it up.
 func (n *names) addOwnStanzas(stanzas []Stanza, logical, elsewhere map[string]bool) {
 	for _, s := range stanzas {
 		if s.Words[0] != "iface" || len(s.Words) < 2 {
@@ -104,8 +105,8 @@ func (n *names) begin(name, class string) {
 	}
 }
 
-// match calls begin for each iface stanza whose name matches a pattern such as /eth*. A pattern that tests a variable,
-// such as mac/…, matches no stanza.
+// match records that ifupdown brings up, in the given class such as auto, each interface whose iface stanza matches a
+// pattern such as /eth*. A pattern that tests a variable, such as mac/…, matches no stanza.
 func (n *names) match(stanzas []Stanza, pattern, class string) {
 	pattern, ok := strings.CutPrefix(pattern, "/")
 	pattern, _, _ = strings.Cut(pattern, "/")

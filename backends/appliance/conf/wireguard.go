@@ -105,8 +105,8 @@ func (w *WireGuard) set(key, value string) (ok bool) {
 	return ok
 }
 
-// command records the command of a hook such as PostUp. The command "wg set %i private-key FILE" sets w.KeyFile, and
-// any other command sets w.Commands.
+// command examines the command of a hook such as PostUp. For "wg set %i private-key FILE", it stores FILE in w.KeyFile.
+// For any other command, it only notes in w.Commands that the file runs commands.
 func (w *WireGuard) command(line string) {
 	words := Words(line)
 	isSet := len(words) == 5 && words[0] == "wg" && words[1] == "set"

@@ -50,9 +50,9 @@ type Options struct {
 	stagedAccounts map[string]access.Account
 }
 
-// Targets returns the targets of keel spec apply, in the order in which they must run. The tasks, which correct the
-// host, come first. They begin with cheap and reversible changes, and end with the firewall. ReportOnly targets follow
-// for the fields that an apply cannot correct.
+// Targets returns the targets of keel spec apply, in the order in which they must run. Those that correct the host come
+// first. They begin with cheap and reversible changes, and end with the firewall. The remaining targets only report
+// drift in the fields that an apply cannot correct.
 func Targets(o Options) (all []drift.Planner) {
 	var covered []drift.Path
 	for _, t := range newTasks(&o) {
@@ -208,7 +208,8 @@ func (r ReportOnly) Observe(ctx context.Context) (declared, observed drift.State
 	return keepFields(declared, observed, r.reports), observed, err
 }
 
-// Plan returns a refused step for each field that has drifted. The refusal shows both values and says what to do.
+// Plan returns, for each field that has drifted, a step that changes nothing and fails with an explanation. The message
+// shows both values and says what to do.
 func (ReportOnly) Plan(_ context.Context, r drift.Report) (steps []drift.Step, err error) {
 	for _, f := range r {
 		if f.Verdict != drift.Drift {
@@ -271,14 +272,14 @@ func (t *task) observeFields(ctx context.Context) (declared, observed drift.Stat
 	return declared, observed, nil
 }
 
-// counts reports whether the task must consider a finding. It returns false only if the field could not be read and the
-// task's tolerates function accepts that.
+// counts reports whether the task must consider the result of comparing a field. It returns false only for a field that
+// could not be read and that the task can do without, as decided by t.tolerates.
 func (t *task) counts(f drift.Finding) bool {
 	return f.Verdict != drift.Unreadable || t.tolerates == nil || !t.tolerates(f)
 }
 
-// newPlan builds the task's plan from the result of observeFields. An error during planning is not returned, but
-// becomes a refused step in the plan.
+// newPlan works out the steps that bring the task's fields from the observed to the declared state. An error during
+// planning is not returned. It becomes a step that refuses to run and gives the error as the reason.
 func (t *task) newPlan(ctx context.Context, declared, observed drift.State) (*plan, error) {
 	h, release, err := t.Host.Open()
 	if err != nil {

@@ -42,8 +42,9 @@ func (d hiddenDrift) Observe(ctx context.Context) (declared, observed drift.Stat
 	return declared, observed, nil
 }
 
-// summary describes the plan for keel diff, as in "apply would write /etc/timezone (mode 0644)". It returns a
-// drift.Unknown if planning failed for lack of permission, and nil if the plan has no steps or only internal ones.
+// summary describes the plan for keel diff, as in "apply would write /etc/timezone (mode 0644)". It omits housekeeping
+// steps (Step.Internal), such as writing Keel's own state files, and returns nil if no other step remains. It returns a
+// drift.Unknown if planning failed for lack of permission.
 func (p *plan) summary() any {
 	if errors.Is(p.err, fs.ErrPermission) {
 		return drift.UnknownFrom(p.err)

@@ -110,7 +110,8 @@ func planRename(ctx context.Context, p *plan, old, name string) error {
 }
 
 // checkSudoAfterRename checks that an administrator can still use sudo after the host is renamed. A rule in sudoers may
-// apply only to a host with the old name. If the last administrator would lose sudo, the rename counts as a lockout.
+// apply only to a host with the old name. If the last administrator would lose sudo, the rename is refused, unless the
+// user has passed --allow-lockout or --confirm-within.
 func checkSudoAfterRename(p *plan, name string) {
 	machine, err := readAccess(p.host)
 	if err != nil {

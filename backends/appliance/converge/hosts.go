@@ -81,8 +81,8 @@ func (h hostsFile) fqdn(text, name string) string {
 	return ""
 }
 
-// rename applies r to the lines that describe this host. If one of these lines already lists the new name, the text is
-// returned unchanged.
+// rename replaces the old host name and FQDN with the new ones in the lines of /etc/hosts that describe this host. If
+// one of these lines already lists the new name, the text is returned unchanged.
 func (h hostsFile) rename(text string, r renaming) string {
 	lines := strings.SplitAfter(text, "\n")
 

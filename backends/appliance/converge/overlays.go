@@ -161,8 +161,9 @@ func planUnit(ctx context.Context, p *plan, u derived.Unit, enable bool) {
 	p.ensure(ctx, fmt.Sprintf("%s %s (%s)", verb, u.Name, strings.Join(commands, "; ")), "service", values)
 }
 
-// planHooks adds steps that run the overlay's state hooks, if the overlay's state or the hooks themselves have changed
-// since the last successful run. Hooks run only on the live system, never under another --root.
+// planHooks adds steps that run the overlay's state hooks, the programs that react to the overlay being enabled or
+// disabled. They run only if that state or the hooks themselves have changed since the last successful run, and only on
+// the live system, never under another --root.
 func planHooks(p *plan, overlay *manifest.Manifest, state string) error {
 	if !p.host.Live {
 		return nil
@@ -236,7 +237,8 @@ func digestHooks(insp observe.Inspector, dir string, hooks []string) (string, er
 	return fmt.Sprintf("sha256:%x", digest.Sum(nil)), nil
 }
 
-// A hookRecord describes the last successful run of an overlay's state hooks.
+// A hookRecord describes the last successful run of the programs that react to an overlay being enabled or disabled.
+// Keel uses it to decide whether they must run again.
 type hookRecord struct {
 	State  string `json:"state"`
 	Digest string `json:"digest"` // of the names and contents of the hooks

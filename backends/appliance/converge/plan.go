@@ -72,8 +72,8 @@ func (p *plan) drifted(path ...string) bool {
 	})
 }
 
-// finish returns the final steps of the plan: the changes followed by the reloads, or a single refused step if planning
-// failed. The argument is the error from the task's plan function.
+// finish returns the final steps of the plan: the changes, followed by the reloads of services. If planning failed, it
+// returns a single step that refuses to run and says why. The argument is the error from the task's plan function.
 //
 // If there are reloads, the first step creates a marker file and the last reload removes it. A marker left by an
 // interrupted apply makes the next apply run the reloads, even though the files are already correct.
@@ -144,8 +144,8 @@ func (p *plan) pretend(context.Context) error {
 	return nil
 }
 
-// checkAccess handles the result of a lockout check. A non-nil err means that the change may end remote access. The
-// task is then refused, or only gets a warning if the user has allowed a lockout.
+// checkAccess makes the plan fail if err is not nil, which means that the change may end remote access to the host. If
+// the user has accepted that risk, as with --allow-lockout, checkAccess only warns.
 func (p *plan) checkAccess(err error) {
 	switch {
 	case err == nil:
@@ -164,8 +164,9 @@ func (p *plan) requireTools(names string) {
 	}
 }
 
-// begin runs before the plan's first step. It fails if a task that must be corrected first (see p.after) is not in
-// sync. If the plan will reload services, begin creates the marker file that records the reloads as pending.
+// begin runs before the plan's first step. It fails if a task that this one depends on (p.after) still has drift. If
+// the plan will reload services, begin creates the given marker file, which tells the next apply to do the reloads if
+// this one is interrupted.
 func (p *plan) begin(ctx context.Context, marker string) error {
 	for _, other := range p.after {
 		if r := drift.Check(ctx, other); r.Err != nil || !r.Before.InSync() {
@@ -188,7 +189,8 @@ func (t *task) putState(ctx context.Context, name, content string) error {
 	})
 }
 
-// runHandler reconciles one setting with a registered handler. recorder may be nil.
+// runHandler runs the named resource handler, such as "file" or "user", with the given parameters. The recorder
+// receives the changes for an undo, and may be nil.
 func (t *task) runHandler(
 	ctx context.Context,
 	tree *host.Tree,
@@ -318,13 +320,15 @@ func (p *plan) undoneBy(step drift.Step, argv ...string) drift.Step {
 	return p.recording(step, host.UndoRecord{Command: argv})
 }
 
-// undoneLastBy is like undoneBy, but an undo runs the command only after it has restored all files.
+// undoneLastBy wraps a step so that it first records the given command in the undo log. An undo runs that command only
+// after it has restored all files.
 func (p *plan) undoneLastBy(step drift.Step, argv ...string) drift.Step {
 	return p.recording(step, host.UndoRecord{Command: argv, Deferred: true})
 }
 
-// ensurePath is like ensure, for the file or symlink at values["path"]. It attaches the diff of a file to the step. If
-// p.generated is set, the step is rolled back when a later step of the task fails.
+// ensurePath adds a step that runs the named handler for the file or symlink at values["path"], and reports whether a
+// step was needed. It attaches the diff of a file to the step. If Keel generates the task's files from scratch
+// (p.generated), the step is rolled back when a later step of the task fails.
 func (p *plan) ensurePath(ctx context.Context, text, name string, values params) bool {
 	file := values["path"]
 
@@ -455,7 +459,8 @@ func (p *plan) foreign(name, marker string) bool {
 	return content != "" && !strings.Contains(content, marker)
 }
 
-// claim refuses the task if someone other than Keel wrote the file (see foreign), so that Keel does not overwrite it.
+// claim makes the plan fail if the file is not empty and lacks the given marker text, which Keel puts in its own files.
+// This keeps Keel from overwriting a file that someone else wrote.
 func (p *plan) claim(name, marker string) {
 	if p.foreign(name, marker) {
 		p.fail(errForeign(name))
@@ -496,8 +501,8 @@ func (p *plan) systemctl(verb, unit string, flags ...string) drift.Step {
 	})
 }
 
-// ownChange returns an internal step that changes one of Keel's own state files. The step saves the file in the undo
-// log, and then runs the given function to make the change.
+// ownChange returns a step that changes one of Keel's own state files, and that keel diff does not list. The step saves
+// the file in the undo log, and then runs the given function to make the change.
 func (p *plan) ownChange(text, file string, do func(context.Context) error) drift.Step {
 	step := action(text, do)
 	step.Internal = true

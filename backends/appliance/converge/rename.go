@@ -72,8 +72,9 @@ func isDomain(name string) bool {
 	return parent == suffix && parent != "home.arpa"
 }
 
-// forMail returns the renaming to use in the mail configuration. That renaming ignores the old short name if the name
-// contains a dot. Other machines may send mail to such a name, so it must be treated as an FQDN and not be discarded.
+// forMail returns the renaming to use in the mail configuration. It differs from r only if the old host name contains a
+// dot, as in mail.example.org. Other machines may send mail to such a name, so the result treats it only as an FQDN,
+// and not as a short name that can be discarded.
 func (r renaming) forMail() renaming {
 	if strings.Contains(r.old, ".") {
 		r.old = ""
@@ -106,8 +107,9 @@ func (r renaming) inMailname(text string) string {
 }
 
 // inPostfix renames the host in the myhostname and mydestination settings of main.cf. If Postfix would then stop
-// accepting mail for a domain, that domain is appended to mydestination. The exceptions are localhost names, the old
-// short name, and the old FQDN if r.dropsOldFQDN is set.
+// accepting mail for a domain, that domain is appended to mydestination. Localhost names and the old short name are not
+// appended. Neither is the old FQDN, if the spec declares a new one and the old one names a host, such as
+// db.example.org, rather than a whole domain.
 func (r renaming) inPostfix(text string) string {
 	before := destinations(text, r.old)
 	mail := r.forMail()

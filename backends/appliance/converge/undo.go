@@ -50,7 +50,8 @@ func checkRestoredFirewall(ctx context.Context, now, after observe.Inspector) er
 	return nil
 }
 
-// Document implements transaction.Documented.
+// Document implements transaction.Documented. It returns what the history records about the applied spec, such as its
+// source and digest.
 func (t *task) Document() *history.Document {
 	return &history.Document{
 		Source:        t.Source,
@@ -61,8 +62,8 @@ func (t *task) Document() *history.Document {
 	}
 }
 
-// Record implements host.Recorder by adding a change to the undo log. A file that Keel edits rather than generates,
-// such as /etc/hosts, is marked as shared, because other programs edit it too.
+// Record implements host.Recorder by adding a change to the undo log. If Keel edits the file rather than generates it,
+// as with /etc/hosts, the entry notes that other programs edit the file too.
 func (p *plan) Record(ctx context.Context, c host.Change) error {
 	if p.Env.Recorder == nil {
 		return nil

@@ -69,9 +69,10 @@ const inputChain = "type filter hook input priority filter; policy drop;"
 // A Ruleset is the content of the input chain in nft syntax, one statement per item.
 type Ruleset []string
 
-// Render returns the ruleset that opens the ports declared by the selected manifests. Public ports are open on all
-// interfaces, and mesh ports only on the WireGuard interface. If the spec declares no WireGuard interface, mesh ports
-// stay closed and Render returns a warning. Guests on the given bridges may use the host's DNS and DHCP servers.
+// Render returns the ruleset that opens the ports declared by the selected manifests. A port that a manifest exposes as
+// "public" is open on all interfaces, and one exposed as "mesh" only on the WireGuard interface. If the spec declares
+// no WireGuard interface, mesh ports stay closed and Render returns a warning. Containers and virtual machines on the
+// given bridges may use the host's DNS and DHCP servers.
 func Render(spec *apispec.Spec, s *manifest.Selection, bridges []string) (r Ruleset, warnings []string) {
 	r = Ruleset{
 		inputChain,
@@ -151,8 +152,8 @@ func (r Ruleset) Digest() string {
 	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(r.String())))
 }
 
-// Script returns the content of File. nft runs it as a single transaction, which replaces
-// table inet keel and touches no other table.
+// Script returns the ruleset as a complete script for nft, which Keel installs at the path File. nft runs it as a
+// single transaction, which replaces table inet keel and touches no other table.
 func (r Ruleset) Script() string {
 	return fmt.Sprintf(`%s from the appliance manifests
 # Do not edit: keel spec apply overwrites this file.

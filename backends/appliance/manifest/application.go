@@ -216,7 +216,8 @@ func (v *validator) web() {
 	}
 }
 
-// checkApplication validates the manifest sections that Application holds against the other manifests of the chain.
+// checkApplication validates the manifest sections that describe the application, such as its services and workers,
+// against the manifests of the base appliances and overlays.
 func (c *Chain) checkApplication() error {
 	var errs []error
 	top := c.Top()

@@ -27,7 +27,8 @@ type record struct {
 	Overlays  []string `yaml:"overlays"`
 }
 
-// Record returns the content of RecordFile for a spec.
+// Record returns the content of RecordFile, which lists the overlays that a spec declares. The next apply uses that
+// list to notice an overlay that was removed from the spec.
 func Record(spec *apispec.Spec) string {
 	names := slices.DeleteFunc(spec.Keys("overlays"), func(name string) bool {
 		return !spec.Has("overlays", name)
@@ -40,8 +41,9 @@ func Record(spec *apispec.Spec) string {
 	return "# written by keel\n" + string(text)
 }
 
-// readRecord reads RecordFile. It returns an empty record if the file is missing or invalid, or belongs to another
-// appliance. The only error is a format version that is newer than recordVersion.
+// readRecord reads which overlays the spec declared at the last apply. It returns an empty record if RecordFile is
+// missing or invalid, or belongs to another appliance. The only error is a format version that is newer than this Keel
+// supports.
 func readRecord(insp observe.Inspector, appliance string) (record, error) {
 	var last record
 
@@ -60,14 +62,15 @@ func readRecord(insp observe.Inspector, appliance string) (record, error) {
 	return last, nil
 }
 
-// A Selection is a Chain together with the choice of which overlays are enabled.
+// A Selection holds the manifests of an appliance, its bases and its overlays (optional components), together with the
+// choice of which overlays are enabled.
 type Selection struct {
 	*Chain
 	States   map[string]string // Enabled or Disabled, by overlay name
 	Warnings []string
 }
 
-// SelectDefaults returns the default selection for an installation mode.
+// SelectDefaults enables or disables each overlay as the manifests specify for an installation mode, such as "simple".
 func (c *Chain) SelectDefaults(mode string) *Selection {
 	s := &Selection{Chain: c, States: map[string]string{}}
 	for name, ref := range c.Defaults {
@@ -77,8 +80,8 @@ func (c *Chain) SelectDefaults(mode string) *Selection {
 	return s
 }
 
-// Select returns the state of each overlay according to insp.Spec, with the manifests' defaults for overlays that the spec
-// omits. It returns an error if the overlays, secrets or options of the spec do not fit the chain.
+// Select returns the state of each overlay according to insp.Spec, with the manifests' defaults for overlays that the
+// spec omits. It returns an error if the overlays, secrets or options of the spec contradict the manifests.
 func (c *Chain) Select(insp observe.Inspector) (*Selection, error) {
 	last, err := readRecord(insp, c.Top().Name)
 	if err != nil {

@@ -33,7 +33,8 @@ const (
 	Public   = "public"
 )
 
-// Modes lists the installation modes.
+// Modes lists the installation modes. A spec chooses one, and the mode determines which overlays are enabled by
+// default.
 func Modes() []string { return []string{"simple", "cloud_simple", "cloud_advanced"} }
 
 // A Manifest describes the processes, ports and health checks of an appliance or of an overlay, which is an optional
@@ -69,7 +70,7 @@ type Manifest struct {
 	value  *document.Value
 }
 
-// PerMode holds a value for each installation mode.
+// PerMode holds a value for each installation mode: simple, cloud_simple and cloud_advanced.
 type PerMode struct {
 	Simple        string `yaml:"simple"`
 	CloudSimple   string `yaml:"cloud_simple"`
@@ -183,7 +184,7 @@ func (m *Manifest) Units() (units []string) {
 	return units
 }
 
-// HookDir returns the directory of an overlay's state hooks.
+// HookDir returns the directory of the programs that Keel runs when the overlay is enabled or disabled.
 func (m *Manifest) HookDir() string { return "/usr/lib/keel/overlays/" + m.Name }
 
 // has reports whether the manifest file sets a key, which is given as a dotted path such as "hooks.state".

@@ -244,7 +244,8 @@ func (v *validator) process(at document.Path, p *Process) {
 	v.restart(at.Key("restart"), p)
 }
 
-// restart validates p.Restart, and sets p.Limit accordingly.
+// restart validates the "restart" key of a process, and stores in p.Limit how often Monit may restart the process. The
+// default is 3 attempts within 5 poll cycles, and "never" results in a nil limit.
 func (v *validator) restart(at document.Path, p *Process) {
 	p.Limit = &RestartLimit{Attempts: 3, WithinCycles: 5}
 	if p.Restart == nil {

@@ -41,8 +41,9 @@ func (w *writer) alert(test, level, args string) {
 	w.line(`    else if succeeded then exec "%s"`, w.notifyCommand("recovery", args))
 }
 
-// sustained is like alert, but the test must fail for the given number of minutes before Monit notifies. If that takes
-// more cycles than Monit supports, it records an error. The check argument is the spec key to name in that error.
+// sustained writes a Monit test that runs "keel notify" once the test has failed for the given number of minutes. If
+// that takes more poll cycles than Monit supports, it records an error. The check argument is the spec key to name in
+// that error.
 func (w *writer) sustained(check string, minutes float64, test, level, args string) {
 	cycles := w.Cycles(int(minutes))
 	if cycles > manifest.MaxCycles {
@@ -64,7 +65,8 @@ func decimal(n float64) string { return strconv.FormatFloat(n, 'f', -1, 64) }
 
 var nonAlphanumeric = regexp.MustCompile(`[^A-Za-z0-9]`)
 
-// RenderChecks returns the content of ChecksFile for a spec and the host's mount points.
+// RenderChecks returns the Monit configuration for the resource checks in a spec's monitor section, such as the disk
+// usage of the given mount points. Keel installs it as ChecksFile.
 func (s Settings) RenderChecks(spec *apispec.Spec, mounts []string) (string, error) {
 	w := s.newWriter("the monitor section of the instance spec")
 	if !s.hasHTTPD {
@@ -165,8 +167,9 @@ func (w *writer) networkChecks(spec *apispec.Spec, names slugs) {
 	}
 }
 
-// RenderManifest returns the content of ManifestFile, which checks each active process and runs the probes of the
-// active manifests. It also returns a warning for each probe that is omitted because Monit could not run it.
+// RenderManifest returns the Monit configuration that watches the processes and runs the health checks of the appliance
+// and its enabled overlays. Keel installs it as ManifestFile. RenderManifest also returns a warning for each health
+// check that is omitted because Monit could not run it.
 func (s Settings) RenderManifest(
 	spec *apispec.Spec,
 	selection *manifest.Selection,
@@ -218,8 +221,9 @@ func (s Settings) RenderManifest(
 }
 
 // asMonitCounts returns the process with its restart limit adjusted to the way Monit counts restarts. The limit is
-// doubled if the process has a probe, because Monit then counts each restart twice. The probe depends on the check of
-// the process's unit, and Monit reads that check's failed result again when it starts the probe.
+// doubled if the process has a health check, because Monit then counts each restart twice. In Monit, the health check
+// depends on a second check that watches the process's unit, and Monit reads that check's failed result again when it
+// starts the health check.
 func asMonitCounts(p manifest.Process, selection *manifest.Selection) manifest.Process {
 	hasProbe := slices.ContainsFunc(selection.Active(), func(m *manifest.Manifest) bool {
 		return slices.ContainsFunc(m.Checks, func(c manifest.Check) bool { return c.Process == p.Name })
@@ -288,8 +292,9 @@ func (w *writer) probe(c manifest.Check, address string, p manifest.Process) {
 	w.supervise(fmt.Sprintf("%s for %d cycles", test, cycles), c.Name, p, restart)
 }
 
-// supervise writes what Monit does when a test fails. Monit always sends an alert. If p.Limit is set, Monit also runs
-// the restart command. Once the limit is reached, Monit stops running the check and sends another alert.
+// supervise writes what Monit does when a test fails. Monit always sends an alert. If the process may be restarted
+// (p.Limit is not nil), Monit also runs the restart command. After too many restarts, Monit stops running the check and
+// sends another alert.
 func (w *writer) supervise(test, name string, p manifest.Process, restart string) {
 	args := " --name " + name
 	if p.Unit != "" {

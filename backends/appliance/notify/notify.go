@@ -34,7 +34,8 @@ const Marker = `"written_by": "keel`
 // timeout limits the delivery of one alert. All channels are tried concurrently, so each has the full time.
 const timeout = 20 * time.Second
 
-// Settings is the content of SettingsFile. It contains the paths of token files, but never a token itself.
+// Settings lists the channels to which keel notify sends alerts, and is stored in SettingsFile. It contains the paths
+// of token files, but never a token itself.
 type Settings struct {
 	Address   string   `json:"address,omitempty"`
 	Details   bool     `json:"details"`
@@ -65,7 +66,7 @@ func (s Settings) SecretFiles() (files []string) {
 	return slices.DeleteFunc(files, func(file string) bool { return file == "" })
 }
 
-// Render returns the content of SettingsFile for a spec.
+// Render returns the notification settings of a spec as the JSON text to store in SettingsFile.
 func Render(spec *apispec.Spec) string {
 	channel := func(name string) *Channel {
 		text := func(keys ...string) string {

@@ -193,8 +193,9 @@ func (insp Inspector) Exists(names ...string) (bool, *drift.Unknown) {
 	return false, nil
 }
 
-// missing returns the problem to report for a file that does not exist. The kind is normally drift.Absent. For a
-// symlink into /run on an offline root, the kind is drift.Offline, because the target may be created at boot.
+// missing returns the problem to report for a file that does not exist. The kind is normally drift.Absent. If the root
+// is not the running system and the path is a symlink into /run, the kind is drift.Offline, because the target may be
+// created at boot.
 func (insp Inspector) missing(name string) *drift.Unknown {
 	target := insp.ResolveLinks(name)
 	switch {
@@ -234,8 +235,8 @@ func (insp Inspector) ResolveLinks(name string) string {
 }
 
 // Query runs a read-only command with DefaultTimeout, and returns the command's output. A non-zero exit status is
-// reported as a problem of kind drift.Malformed. On an offline root, Query runs nothing and reports a problem of kind
-// drift.Offline.
+// reported as a problem of kind drift.Malformed. If the root is not the running system, Query runs nothing and reports
+// a problem of kind drift.Offline.
 func (insp Inspector) Query(ctx context.Context, argv ...string) Content {
 	return insp.QueryTimeout(ctx, DefaultTimeout, argv...)
 }

@@ -625,9 +625,9 @@ func (a *agent) run(ctx context.Context) error {
 	return cmp.Or(moved, err)
 }
 
-// report receives the result of each run of the manager. It wakes the Ingress store, because a backend may have
-// changed. It also logs each step that changed something. An error or a reason to wait is logged only if the previous
-// run for the same target had a different one.
+// report receives the result of each of the manager's attempts to reconcile a jail. It has the Ingresses look up their
+// backends again, because a backend may have changed. It also logs each step that changed something. An error or a
+// reason to wait is logged only if the previous run for the same target had a different one.
 func (a *agent) report(r drift.Result) {
 	a.ingresses.JailsChanged()
 

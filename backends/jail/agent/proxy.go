@@ -115,7 +115,8 @@ func detach(ctx context.Context, argv []string) error {
 	return err
 }
 
-// maintain calls the driver's Maintain function, if it has one, every second until ctx is done.
+// maintain restarts the process that serves the jails' DNS and local ports when necessary. It checks every second until
+// ctx is done, and returns at once if the driver uses no such process.
 func (a *agent) maintain(ctx context.Context) {
 	if a.drv.Maintain != nil {
 		a.repeat(ctx, time.Second, "serve the DNS and the local ports of jails", a.drv.Maintain)

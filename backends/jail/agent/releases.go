@@ -31,8 +31,9 @@ func (h applicationHandlers) lock(ctx context.Context, w http.ResponseWriter, r 
 	return h.locks.Serve(ctx, w, r)
 }
 
-// beginRelease starts a release, sends it to the client, and keeps the request open. When the client disconnects, the
-// manager rolls back an automatic release that is not complete. beginRelease also returns when ctx is done.
+// beginRelease starts a release, which is a change of an application that succeeds or fails as a whole. It sends the
+// release to the client, and keeps the request open until the client disconnects or ctx is done. If the client
+// disconnects before completing a release that has automatic rollback, the release is rolled back.
 func (h applicationHandlers) beginRelease(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
 	name := r.PathValue("name")
 
@@ -89,8 +90,9 @@ func (h applicationHandlers) rollBack(ctx context.Context, r request) (int, any,
 	return http.StatusOK, release, err
 }
 
-// withinRelease handles the header [jailapi.ReleaseHeader]. It refuses a request whose release has been replaced or
-// rolled back. Otherwise it makes a rollback of that release wait until the request has finished.
+// withinRelease wraps a handler for requests that are part of a release, which is one change of an application. Such a
+// request names its release in [jailapi.ReleaseHeader]. It is refused if that release has been replaced or rolled back.
+// Otherwise a rollback of that release waits until the request has finished.
 func withinRelease(releases *manager.Releases, next http.Handler) http.Handler {
 	return handler(func(w http.ResponseWriter, r *http.Request) error {
 		if header := r.Header.Get(jailapi.ReleaseHeader); header != "" {

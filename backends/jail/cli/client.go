@@ -56,7 +56,8 @@ func defaultClient() Client {
 	return Client{Socket: jailapi.Socket, Timeout: 5 * time.Minute, cluster: new(connection)}
 }
 
-// withTimeout returns a context that expires after --timeout. Each call of noteProgress restarts the timeout.
+// withTimeout returns a context that expires after --timeout. The timeout starts again whenever the command reports
+// progress with noteProgress, such as a new replica that has become ready.
 func (c *Client) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if c.Timeout == 0 {
 		return context.WithCancel(ctx)

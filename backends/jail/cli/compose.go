@@ -46,9 +46,9 @@ type ProjectSettings struct {
 	restrict string // the restrict setting of this host's agent; see askAgent
 }
 
-// askAgent fetches the restrict setting from this host's agent. It does nothing if the application runs in a cluster.
-// Reading the agent's configuration file would not be enough, because the setting may come from a flag or an
-// environment variable.
+// askAgent fetches the restrict setting from this host's agent, which says which jails may only use the host paths and
+// devices that the agent allows. askAgent does nothing if the application runs in a cluster. Reading the agent's
+// configuration file would not be enough, because the setting may come from a flag or an environment variable.
 func (s *ProjectSettings) askAgent(ctx context.Context) error {
 	if s.Context != "" {
 		return nil
@@ -76,8 +76,8 @@ func (s *ProjectSettings) target() compose.Target {
 }
 
 // trustsPaths reports whether the Compose file may name files outside its project directory. That is always allowed if
-// the command does not convert the file to Keel documents. Otherwise the agent must be known not to restrict the
-// applications of its own host.
+// the command does not convert the file to Keel documents. Otherwise the agent must be known to let the applications of
+// its own host use any host path, as with --restrict=cluster or --restrict=none.
 func (s *ProjectSettings) trustsPaths() bool {
 	isUnrestricted := s.restrict == permission.RestrictCluster || s.restrict == permission.RestrictNone
 

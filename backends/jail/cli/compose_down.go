@@ -377,8 +377,8 @@ func (p *project) stopServices(ctx context.Context, members application.Objects)
 	return nil
 }
 
-// startable returns the deployed objects of the services that the command selects. It fails if there are none, or if a
-// named service is not deployed.
+// startable returns the deployed objects of the services that the command line names, or of all active services if it
+// names none. It fails if there are none, or if a named service is not deployed.
 func (p *project) startable(members application.Objects) (application.Objects, error) {
 	selected := p.selected(members, p.env.Args)
 	if len(selected) == 0 {

@@ -294,7 +294,8 @@ func (p *project) keepReplicas(ctx context.Context) error {
 	return nil
 }
 
-// prepare compares a request with what is deployed, and returns the deployment that carries the request out.
+// prepare compares the requested documents with what is deployed, and returns the deployment that would make the
+// necessary changes.
 func (s *upSettings) prepare(ctx context.Context, p *project, request application.Request) (*deployment, error) {
 	existing, err := p.inventory(ctx)
 	if err == nil && !p.results.DryRun {

@@ -25,8 +25,9 @@ import (
 // are no longer wanted, stores the documents, and only then waits for them. Every step can be repeated, so if a
 // deployment is killed, the next one completes the change.
 //
-// When an application is deployed to a single host, the agent records the change as a release. If the agent would roll
-// that release back after a failure, the deployment proceeds in stages instead, and waits after each stage.
+// When an application is deployed to a single host, the agent records the change as a release, which can be rolled back
+// as a whole. If the agent would roll that release back after a failure, the deployment proceeds in stages instead, and
+// waits after each stage.
 type deployment struct {
 	server  *Client
 	env     plugin.Env
@@ -189,7 +190,8 @@ func warn(env plugin.Env, text string) {
 	_, _ = fmt.Fprintf(env.Err, "Warning: %s\n", document.Printable(text))
 }
 
-// run carries out the plan, and reports whether all documents were stored.
+// run pulls the images and has the server check all documents. If none is refused, it deletes the obsolete objects,
+// stores the documents and waits for them. It reports whether all documents were stored.
 func (d *deployment) run(ctx context.Context) bool {
 	verdicts := d.pull(ctx, d.set())
 	if !verdicts.anyRefused() {
@@ -311,8 +313,9 @@ type storedObject struct {
 	await func(context.Context) error
 }
 
-// storeAndWait carries out the stages in order, and then reports on the backups. It returns true if all documents were
-// stored and the release has not failed.
+// storeAndWait stores the documents one group (stage) at a time, and waits for each group before it stores the next. It
+// then reports failed backups. It returns true if all documents were stored, and no jail has failed in a way that rolls
+// the deployment back.
 func (d *deployment) storeAndWait(ctx context.Context, stages ...application.Stage) bool {
 	backups := watchBackups(ctx, d)
 
@@ -339,8 +342,9 @@ func (d *deployment) storeAndWait(ctx context.Context, stages ...application.Sta
 	return true
 }
 
-// makeRoom deletes the objects that a stage removes. Before the first stage, it also stops the workloads whose data or
-// ports another workload takes over. It reports whether all of that succeeded.
+// makeRoom deletes the old objects that must be gone before the next group of documents (a stage) is stored. Before the
+// first stage, it also stops the workloads whose data or ports another workload takes over. It reports whether all of
+// that succeeded.
 func (d *deployment) makeRoom(ctx context.Context, stage application.Stage, isFirst bool) bool {
 	hasRoom := d.remove(ctx, stage.Remove)
 	if hasRoom && isFirst {
@@ -354,7 +358,8 @@ func (d *deployment) makeRoom(ctx context.Context, stage application.Stage, isFi
 	return hasRoom
 }
 
-// carryOut stores the documents of a stage and waits for them. It reports whether all were stored.
+// carryOut stores one group of a deployment's documents (a stage), and waits until they have taken effect. It reports
+// whether all were stored.
 func (d *deployment) carryOut(ctx context.Context, stage application.Stage, isLast bool, backups backupWatch) bool {
 	// Once begun, storing ignores an interrupt. Otherwise only some of the services might receive a new password.
 	storing := ctx
@@ -466,9 +471,9 @@ func (d *deployment) store(ctx context.Context, o application.Object) storedObje
 	}
 }
 
-// keep handles an object that the plan leaves unchanged, so it stores nothing. It does not start a workload at once.
-// The workload starts when the caller waits for the result, which the caller does after waiting for the workload's
-// dependencies.
+// keep returns the result for an object whose deployed version is to remain as it is. It sends no document to the
+// server. If the object is a workload, the await function of the result starts it. The caller runs that function after
+// waiting for the workload's dependencies.
 func (d *deployment) keep(o application.Object) storedObject {
 	starts := o.IsWorkload() && !d.noStart
 

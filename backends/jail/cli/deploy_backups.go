@@ -45,7 +45,8 @@ func concernsBackups(o application.Object) bool {
 	return o.IsWorkload() && o.Spec != nil && slices.ContainsFunc(o.Spec.Volumes, hasBackup)
 }
 
-// volumes returns the volumes whose backups are configured by the watched objects. Their Backup field is never nil.
+// volumes returns the volumes whose backups are configured by the documents of this deployment. Their Backup field is
+// never nil.
 func (w backupWatch) volumes(ctx context.Context) (concerned []jailapi.Volume, _ error) {
 	if len(w.objects) == 0 {
 		return nil, nil

@@ -92,7 +92,7 @@ func (d *deployment) set() *jailapi.Set {
 }
 
 // pull downloads the images of a set of documents, on the host or on the nodes that would run the workloads. If that
-// fails, it returns verdicts that say why. It returns nil on success.
+// fails, it returns the reason for each affected document. It returns nil on success.
 func (d *deployment) pull(ctx context.Context, set *jailapi.Set) verdicts {
 	res, err := d.server.send(ctx, jailapi.PullSet, "", "", set)
 	if err != nil {
@@ -244,8 +244,8 @@ func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 }
 
 // recheckFinished returns the jobs that have finished successfully. It checks these jobs again without asking to start
-// them, and replaces their verdicts. Every keel compose up runs such jobs again, so their restart must not be reported
-// as a difference.
+// them, and replaces the results of their earlier check. Every keel compose up runs such jobs again, so their restart
+// must not be reported as a difference.
 func (d *deployment) recheckFinished(ctx context.Context, all verdicts) application.Objects {
 	finished := d.plan.Store.OfKind(apijail.Kind).Where(func(o application.Object) bool {
 		old, exists := d.plan.Existing(o)

@@ -83,8 +83,8 @@ func (s *rollbackSettings) run(ctx context.Context, env plugin.Env) error {
 
 func applicationID(name string) string { return "application/" + name }
 
-// awaitRollback waits until the latest release of an application has been rolled back, and returns that release. It
-// keeps waiting while the agent restarts.
+// awaitRollback waits until the latest deployment (release) of a Compose application has been rolled back, and returns
+// that release. It keeps waiting while the agent restarts.
 func (c *Client) awaitRollback(ctx context.Context, env plugin.Env, name string) (release jailapi.Release, err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
@@ -139,8 +139,9 @@ func warnOfStatefulJails(env plugin.Env, release jailapi.Release) {
 	}
 }
 
-// An openRelease is a release whose documents this command is storing. The zero value stands for a deployment that is
-// not a release, such as a deployment to a cluster. The methods of the zero value do nothing.
+// An openRelease is the release whose documents this command is storing. A release is one change of a Compose
+// application on a single host, which the agent can roll back as a whole. The zero value stands for a deployment that
+// is not a release, such as a deployment to a cluster. The methods of the zero value do nothing.
 type openRelease struct {
 	jailapi.Release
 
@@ -219,8 +220,8 @@ func (d *deployment) noteStatefulServices() {
 	}
 }
 
-// noteResult records the first failure of a release, and which jail caused it. It ignores the errors of objects that
-// are not in the release's Guarded list.
+// noteResult records the first failure of a deployment, and which jail caused it, so that the deployment is later
+// rolled back. It only considers the jails in the Guarded list, whose failure is meant to cause a rollback.
 func (r *openRelease) noteResult(o application.Object, err error) {
 	if err != nil && r.failure == "" && o.Kind == apijail.Kind && slices.Contains(r.Guarded, o.Name) {
 		const maxLength = 500
@@ -230,7 +231,7 @@ func (r *openRelease) noteResult(o application.Object, err error) {
 	}
 }
 
-// completeRelease tells the agent that all documents of the release have been stored.
+// completeRelease tells the agent that all documents of this deployment have been stored.
 func (d *deployment) completeRelease(ctx context.Context) error {
 	if d.release.Number == 0 {
 		return nil
@@ -242,7 +243,8 @@ func (d *deployment) completeRelease(ctx context.Context) error {
 	return err
 }
 
-// endRelease closes the release. If the release has failed, endRelease waits for the rollback, and reports it.
+// endRelease tells the agent that the deployment is over. The agent rolls back a deployment that has failed or is
+// incomplete. In that case, endRelease waits for the rollback, and reports it.
 func (d *deployment) endRelease(ctx context.Context) {
 	release := &d.release
 	d.server.release = ""
@@ -268,8 +270,8 @@ func (d *deployment) endRelease(ctx context.Context) {
 	}
 }
 
-// reportRollback checks whether the agent is rolling the release back. If so, it waits for the rollback, and returns an
-// error that describes it.
+// reportRollback checks whether the agent is rolling this deployment back. If so, it waits for the rollback, and
+// returns an error that describes it.
 func (d *deployment) reportRollback(ctx context.Context) error {
 	name := d.application
 

@@ -78,7 +78,8 @@ func (s *repositorySettings) findSecret(ctx context.Context, owner string, mayDe
 	return nil
 }
 
-// useRepository is like copyData, but also tells the server which repository --secret or --from-env names.
+// useRepository sends a request about a volume without a timeout, and decodes the response. The request tells the
+// server which backup repository --secret or --from-env names.
 func useRepository[T any](ctx context.Context, s *repositorySettings, pattern, volume string, query url.Values) (result T, err error) {
 	query.Set("secret", s.Secret)
 

@@ -69,8 +69,8 @@ func secretTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drif
 }
 
 // storeSecret stores a Secret. The server then updates the workloads that use the Secret, except for those that this
-// deployment stores itself. Waiting on the result waits for the updated workloads that run an update trial. With
-// --wait, it waits for all updated workloads.
+// deployment stores itself. The await function of the result waits for the updated workloads that test their new
+// version first (spec.updateTrial). With --wait, it waits for all updated workloads.
 func (d *deployment) storeSecret(ctx context.Context, o application.Object) storedObject {
 	change, err := fetch[jailapi.SecretChange](ctx, d.forSecret(ctx, o), jailapi.PutSecret, o.Name, o.Document)
 	result := drift.Result{
@@ -112,7 +112,7 @@ func (d *deployment) forSecret(ctx context.Context, o application.Object) *Clien
 }
 
 // awaitUser waits until a workload, such as jail/db or service/web, has been updated with the new values of a Secret.
-// Without --wait, it only waits for a jail that runs an update trial.
+// Without --wait, it only waits for a jail that tests its new version first (spec.updateTrial).
 func (c *Client) awaitUser(ctx context.Context, env plugin.Env, secretName, user string) error {
 	if service, isService := strings.CutPrefix(user, servicePrefix); isService {
 		if !c.Wait {

@@ -189,7 +189,7 @@ func listSnapshots(ctx context.Context, env plugin.Env, s any) error {
 	return report.WriteTable(env.Out, rows)
 }
 
-// volumesOf returns all volumes that are part of the named snapshot of a volume.
+// volumesOf returns the names of all volumes in the named snapshot of a volume. One snapshot can cover several volumes.
 func (c *Client) volumesOf(ctx context.Context, volume, name string) ([]string, error) {
 	snapshots, err := fetch[[]jailapi.Snapshot](ctx, c, jailapi.GetSnapshots, volume, nil)
 	if err != nil {

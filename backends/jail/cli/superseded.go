@@ -34,7 +34,8 @@ func superseded(pattern string, body any, now *jailapi.JailStatus) error {
 	return errReplaced
 }
 
-// declaredSpec returns the spec of a jail without the image volumes, which the agent adds itself.
+// declaredSpec returns the spec of a jail without the volumes for the image's VOLUME paths, which the agent adds
+// itself.
 func declaredSpec(j *apijail.Jail) apijail.Spec {
 	spec := j.Spec
 	spec.Volumes = slices.DeleteFunc(slices.Clone(spec.Volumes), func(v apijail.Volume) bool {

@@ -31,8 +31,8 @@ type request struct {
 	status int    // the HTTP status of the response
 }
 
-// callers returns the kinds of caller that the authenticated peer belongs to. A node is also a NamedNode if the path
-// contains its own name.
+// callers returns the roles in which the sender of the request may call endpoints: operator, viewer or node. A node
+// also gets the role NamedNode if the name in the request's path is its own.
 func (r *request) callers() jailapi.Callers {
 	switch r.peer.Role {
 	case clusterapi.RoleOperator:

@@ -22,7 +22,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// archive returns all committed records, and the revision of the last commit.
+// archive returns all committed records of the store for a backup, and the sequence number (revision) of the last
+// committed write.
 func (t *term) archive() (backup.Archive, uint64, error) {
 	fence := t.peek(func(c *cluster.Cluster) { c.Journal().Fence() })
 	if err := t.flush(fence); err != nil { // confirms the leadership; a deposed leader has outdated records
@@ -104,7 +105,7 @@ func (b backupSource) Archive() (archive backup.Archive, version backup.Version,
 	return archive, version, err
 }
 
-// newSchedule returns the backup schedule for a term, or nil if no repository is configured.
+// newSchedule returns the backup schedule for one period of leadership, or nil if no repository is configured.
 func (s *server) newSchedule(t *term) *backup.Schedule {
 	if s.settings.BackupCredentials == "" {
 		return nil
@@ -118,8 +119,8 @@ func (s *server) newSchedule(t *term) *backup.Schedule {
 	}
 }
 
-// backUpRegularly checks at the given interval whether a backup is due, until the term ends. If it finds that the
-// cluster has been restored elsewhere, it ends the term.
+// backUpRegularly checks at the given interval whether a backup is due, for as long as this control plane is the
+// leader. If it finds that the cluster has been restored elsewhere, it gives up the leadership.
 func (t *term) backUpRegularly(interval time.Duration) {
 	if t.backups == nil {
 		t.recordBackupState(clusterapi.StoreBackupResumed, "no repository is configured any more")

@@ -9,8 +9,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/application"
 )
 
-// tagScope returns the name of the application whose pinned tags a workload shares, or "" if it resolves its image on
-// its own. A workload with a nodeSelector shares no tags, because its nodes may have another platform.
+// tagScope returns the name of the application whose workloads all use the same digest for an image tag. It returns ""
+// if the given workload resolves its tag on its own. A workload with a nodeSelector shares no tags, because its nodes
+// may have another platform.
 func tagScope(o application.Object) string {
 	if !o.Spec.RecreateOnChange || len(o.Spec.NodeSelector) > 0 {
 		return ""

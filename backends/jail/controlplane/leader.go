@@ -24,8 +24,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// campaign takes part in the leader election until ctx ends, and runs a term whenever it wins. It retries after an
-// error, unless the error needs an operator.
+// campaign takes part in the leader election until ctx ends, and leads the cluster whenever it wins. It retries after
+// an error, unless the error needs an operator.
 func (s *server) campaign(ctx context.Context, db store.Store) error {
 	for ctx.Err() == nil {
 		s.health.Heartbeat(s.env.Now(), math.MaxInt64) // a standby may wait forever, and is still healthy
@@ -55,7 +55,8 @@ func (s *server) campaign(ctx context.Context, db store.Store) error {
 	return nil
 }
 
-// lead runs one term: it loads the cluster from the stored records, and schedules until the term ends.
+// lead acts as the leader for one period of leadership (a term): it loads the cluster from the stored records, and
+// schedules until the term ends.
 func (s *server) lead(ctx context.Context, stored map[string][]byte, commit store.Commit) error {
 	loaded, err := s.load(stored)
 	if err != nil {
@@ -98,8 +99,9 @@ func (s *server) lead(ctx context.Context, stored map[string][]byte, commit stor
 	return s.schedule(t)
 }
 
-// load builds the cluster from the stored records. It validates the whole store at every term, because another control
-// plane may have changed the store since this process started, or a newer Keel may have upgraded it.
+// load builds the cluster from the stored records. It validates the whole store whenever this control plane becomes the
+// leader, because another control plane may have changed the store since this process started, or a newer Keel may have
+// upgraded it.
 func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 	records, err := state.Decode(stored)
 	if err != nil {
@@ -135,7 +137,8 @@ func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 	return loaded, nil
 }
 
-// schedule runs a scheduling pass at every tick and after every change, until the term ends.
+// schedule runs a scheduling pass at every tick and after every change, until this control plane stops being the
+// leader.
 func (s *server) schedule(t *term) error {
 	// The cluster's time advances by one interval for each tick, and not by the clock. A pause of this process
 	// therefore does not make nodes look dead.

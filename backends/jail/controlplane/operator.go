@@ -11,9 +11,9 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// keepOperatorValid renews the certificate in operator.json whenever it is due, until the term ends. The CLI only
-// renews a certificate while someone uses it. This one must never expire, because it is needed to create new tokens for
-// all other users.
+// keepOperatorValid renews the certificate in operator.json whenever it is due, while this control plane is the leader.
+// The CLI only renews a certificate while someone uses it. This one must never expire, because it is needed to create
+// new tokens for all other users.
 func (s *server) keepOperatorValid(t *term) {
 	for t.ctx.Err() == nil {
 		if err := s.renewOperator(t); err != nil {

@@ -70,8 +70,8 @@ func (p *setPull) report(progress jailapi.Progress) {
 	_ = http.NewResponseController(p.request.w).Flush()
 }
 
-// run resolves the images of the changed workloads, prepares their nodes, and then pins the tags. If any workload
-// fails, run returns its ID and pins no tag.
+// run resolves the images of the changed workloads, has their nodes pull the images, and then records the digest of
+// each tag. If any workload fails, run returns its ID and records no digest.
 func (p *setPull) run() (failedID string, err error) {
 	var objects application.Objects
 	for _, doc := range p.set.Jails {

@@ -54,7 +54,8 @@ func (s *server) checkSet(r *request) (any, error) {
 	return check.verdicts, nil
 }
 
-// A setCheck is the dry run of a set of documents. It collects one verdict for each Jail and Service.
+// A setCheck is the dry run of a set of documents. It collects one result for each Jail and Service, which says whether
+// the document would be accepted and what it would change.
 type setCheck struct {
 	request   request
 	forwarder forwarder

@@ -37,8 +37,8 @@ type term struct {
 	durable  atomic.Uint64     // the last committed revision
 }
 
-// peek calls f with the cluster locked, and returns the revision after the call. It does not wait for a commit, so f
-// may see state that is not durable yet.
+// peek calls f with the cluster locked, and returns the number of the last queued write (the revision) after the call.
+// It does not wait for a commit, so f may see state that is not durable yet.
 func (t *term) peek(f func(*cluster.Cluster)) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,8 +76,8 @@ func (t *term) reconcile(elapsed time.Duration) {
 	}
 }
 
-// flush returns once the given revision is durable. It commits all queued writes, including those of other goroutines,
-// so concurrent requests share one commit. A failed commit ends the term.
+// flush returns once the write with the given number (revision) is durable. It commits all queued writes, including
+// those of other goroutines, so concurrent requests share one commit. A failed commit ends the term.
 func (t *term) flush(revision uint64) error {
 	if t.durable.Load() >= revision {
 		return nil

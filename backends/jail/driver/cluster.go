@@ -95,8 +95,8 @@ func flowsOf(frontends []Frontend) (flows []Flow) {
 	return flows
 }
 
-// DirectAddress returns the address of the extra Frontend through which an Ingress reaches a service without the proxy.
-// It is the service's virtual IP with port 7626, or 7627 if the service itself uses 7626.
+// DirectAddress returns the address at which an Ingress reaches a service's replicas through the kernel's NAT, without
+// the proxy process. It is the service's virtual IP with port 7626, or 7627 if the service itself uses 7626.
 func DirectAddress(service netip.AddrPort) netip.AddrPort {
 	port := uint16(RelayPort + 1)
 	if port == service.Port() {

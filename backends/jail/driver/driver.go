@@ -458,8 +458,8 @@ type MAC [6]byte
 
 func (m MAC) String() string { return net.HardwareAddr(m[:]).String() }
 
-// UnusedGateways returns the gateway addresses of a bridge that none of the bridge's links needs. It never returns the
-// bridge's other addresses, because an operator may have added them.
+// UnusedGateways returns those gateway addresses of a bridge whose subnet has no jail on that bridge any more. It never
+// returns the bridge's other addresses, because an operator may have added them.
 func (n Net) UnusedGateways(bridge string) []netip.Prefix {
 	used := map[netip.Prefix]bool{}
 	for _, l := range n.Links {

@@ -126,8 +126,8 @@ func SourcePorts(published []apijail.Port, protocol string) (first, last uint16)
 	return uint16(taken[widest-1] + 1), uint16(taken[widest] - 1)
 }
 
-// CheckSourcePorts returns an error if the published ports leave fewer than 4096 [SourcePorts]. All jails of a host
-// share that range, so a smaller one would allow too few outgoing connections.
+// CheckSourcePorts returns an error if the published ports leave no run of 4096 adjacent ephemeral ports. All jails of
+// a host share that run for their outgoing connections (see [SourcePorts]), so a shorter one would allow too few.
 func CheckSourcePorts(published []apijail.Port) error {
 	const minimum = 4096
 

@@ -73,8 +73,9 @@ func (c *blobCache) claim(img *Image, layers []v1.Descriptor) error {
 	return nil
 }
 
-// release removes the claims of images that no longer exist. The gone function reports this for each image ID. It then
-// deletes the layers that are neither claimed nor being read, and returns their total size in bytes.
+// release forgets which layers were used by images that no longer exist. The gone function reports this for each image
+// ID. It then deletes the layers that are neither used by an image nor being read, and returns their total size in
+// bytes.
 func (c *blobCache) release(gone func(id string) bool) (freed int64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

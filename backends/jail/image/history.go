@@ -118,7 +118,7 @@ func (h *history) isRelease(id string) bool {
 }
 
 // isGarbage reports whether an OCI image can be deleted. An imported image cannot be pulled again, so it is kept as
-// long as it is among a workload's releases, no matter how long that workload has been down.
+// long as it is among the images that a workload has run most recently, no matter how long that workload has been down.
 func (h *history) isGarbage(e Entry, needs Needs, now time.Time) bool {
 	entry := h.Images[e.ID]
 	isRecent := now.Sub(entry.Used) < maxIdle

@@ -54,7 +54,7 @@ func (e *extraction) run(ctx context.Context) error {
 }
 
 // reserve sets the limit on the disk space that the unpacked layers may use. For a pull, it also sets aside disk space
-// for the downloads, and claims the layers in the blob cache.
+// for the downloads, and keeps the downloaded layers from being deleted from the cache.
 func (e *extraction) reserve(ctx context.Context, missing []layer) (err error) {
 	var blobs []v1.Descriptor
 

@@ -62,8 +62,9 @@ func (s *Store) findGarbage(ctx context.Context, needs Needs) ([]Entry, error) {
 	return except(list, func(e Entry) bool { return !s.history.isGarbage(e, needs, now) }), err
 }
 
-// except filters a list of images, and returns one entry for each remaining image. It omits base images. It also omits
-// an image if the stays function returns true for any of that image's entries.
+// except returns the images that need not stay. An image with several names has several entries in the list, but is
+// returned once. It is omitted if the stays function returns true for any of its entries. Base images are always
+// omitted.
 func except(list []Entry, stays func(Entry) bool) []Entry {
 	skip := map[string]bool{}
 	for _, e := range list {

@@ -75,8 +75,8 @@ func (r request) withImage(found *image.Image) request {
 	return r
 }
 
-// reassigns reports whether a control plane has assigned a new generation of an application's jail. In a cluster, a new
-// generation has the effect that jailapi.Start has on a single host.
+// reassigns reports whether a control plane has assigned an application's jail again with a different generation label.
+// That makes a stopped or finished jail run again, as jailapi.Start does on a single host.
 func (r request) reassigns(old Record) bool {
 	const generation = clusterapi.GenerationLabel
 
@@ -231,8 +231,8 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	return accept(record.resumedIf(req.start || req.reassigns(old)))
 }
 
-// checkAlone runs the checks that do not depend on other jails. It reports whether an existing jail can be changed in
-// place, which means that the jail keeps its root.
+// checkAlone runs those checks of a new spec that do not depend on other jails. It reports whether an existing jail can
+// be changed in place, which means that the jail keeps its root.
 func (a *admission) checkAlone(
 	ctx context.Context,
 	listed *listing,
@@ -409,7 +409,8 @@ func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
 	return a.markRemoving(imageDataset(a.options.Pool, id), "image "+ref)
 }
 
-// markRemoving marks a dataset as being deleted until unlock is called. The caller must hold a.mu.
+// markRemoving records that a dataset is being deleted, so that jails which need it are rejected until unlock is
+// called. The caller must hold a.mu.
 func (a *admission) markRemoving(dataset, what string) (unlock func(), err error) {
 	if a.removing[dataset] {
 		return nil, driver.ErrBusy.Withf("%s is still being deleted", what)

@@ -12,7 +12,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// checkSpec rejects a spec that this agent cannot run, or that the host's allow-lists forbid.
+// checkSpec rejects a spec that this agent cannot run, or that needs access which the host's operator has not allowed,
+// such as a capability or a host path.
 func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 	spec := &wanted.Spec.Spec
 	if argv := wanted.workload().Command().Argv; len(argv) == 0 || argv[0] == "" {

@@ -9,11 +9,11 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A collector destroys retired roots. A root is retired if it could not be destroyed together with its jail, because
-// something still held it (driver.ErrHeld).
+// A collector destroys the root file systems that deleted jails have left behind. Such a root is called retired: it
+// could not be destroyed together with its jail, because something was still using it (driver.ErrHeld).
 type collector struct{ options *Options }
 
-// run regularly tries to destroy the retired roots, until ctx is done.
+// run regularly tries to destroy the root file systems that deleted jails have left behind, until ctx is done.
 func (c *collector) run(ctx context.Context) {
 	// A backup job may hold many roots for weeks, so the pause grows with the number of roots.
 	for roots := 0; wait.Sleep(ctx, interval*time.Duration(max(1, roots))) == nil; {

@@ -99,7 +99,7 @@ func (a *admission) compare(ctx context.Context, host *hostCache, req request) (
 }
 
 // asIfAdmitted returns the record that the jail would have if the request's spec were its current spec. Comparing that
-// record with the host shows what a spec would change, even if the spec was rejected or needs a new root.
+// record with the host shows what a spec would change, even if the spec was rejected or needs a new root file system.
 func asIfAdmitted(old Record, req request) Record {
 	record := old
 	record.Spec = req.jail
@@ -113,7 +113,8 @@ func asIfAdmitted(old Record, req request) Record {
 	return record
 }
 
-// imageContent adds a field that reports a base image whose content has changed since the jail's root was cloned.
+// imageContent adds a difference to the comparison if the base image's content has changed since the jail's root was
+// cloned from it.
 func (s *sides) imageContent(changed bool, err error) {
 	switch {
 	case err != nil:
@@ -178,8 +179,9 @@ func recordedFields(j *apijail.Jail) map[string]recordedField {
 	return fields
 }
 
-// immutable marks the fields that cannot be changed, according to the error of apijail.Transition. The observed value
-// of such a field is taken from the record, because the host may not have that value.
+// immutable adds a difference with the note "cannot change" for each immutable field that the new spec would change.
+// The argument is the error of apijail.Transition, which lists those fields. The old value is taken from the jail's
+// record, because the host may not have that value.
 func (s *sides) immutable(err error) {
 	joined, _ := err.(interface{ Unwrap() []error })
 	if joined == nil {
@@ -224,7 +226,7 @@ func toFields(side drift.State) []jailapi.Field {
 	return list
 }
 
-// Steps returns the steps of a run, as keel apply prints them.
+// Steps converts the steps that were performed or planned for a jail to the form that keel apply prints.
 func Steps(r drift.Result, dryRun bool) []jailapi.Step {
 	r.Steps = slices.DeleteFunc(slices.Clone(r.Steps), func(o drift.Outcome) bool {
 		return errors.As(o.Err, new(*drift.Wait))

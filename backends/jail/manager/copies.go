@@ -15,7 +15,7 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// jailCopies implements volume.Copies.
+// jailCopies implements volume.Copies: it provides the temporary copies of jails in which backups are tested.
 type jailCopies struct {
 	options  *Options
 	registry *registry
@@ -23,7 +23,7 @@ type jailCopies struct {
 	prober   *prober
 }
 
-// jailCopy implements volume.Copy.
+// jailCopy implements volume.Copy. It is a temporary copy of a jail, in which a backup is tested or a dump is loaded.
 type jailCopy struct {
 	original Record
 	target   *target

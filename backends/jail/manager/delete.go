@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A teardownPlan adds the steps that remove a jail from the host, either permanently or to make way for a successor.
+// A teardownPlan adds the steps that remove a jail from the host, either permanently or to create it again from a new
+// spec.
 type teardownPlan struct{ *plan }
 
 // proceed stops the jail's command, and then plans the deletion. It first checks that the root can be destroyed, so
@@ -74,9 +75,9 @@ func (p teardownPlan) delete() {
 	p.try(field, "remove the record of "+t.name(), everything(), p.removeRecord, nil)
 }
 
-// removeRecord is the last step of a teardown. It observes the host again, and fails if anything of the jail remains.
-// If the jail has a successor, the successor's record then takes its place. If not, removeRecord removes the jail's
-// isolation rules, output and record.
+// removeRecord is the last step in removing a jail. It observes the host again, and fails if anything of the jail
+// remains. If the jail is being replaced, the record of the new version then takes its place. If not, removeRecord
+// removes the jail's isolation rules, output and record.
 func (p teardownPlan) removeRecord(ctx context.Context) error {
 	p.t.host.forget()
 
@@ -116,8 +117,8 @@ func (p teardownPlan) removeRecord(ctx context.Context) error {
 	return p.t.remove()
 }
 
-// destroyRoot destroys the jail's root. If something still holds the root, destroyRoot marks it as retired, and the
-// collector destroys it later in the background.
+// destroyRoot destroys the jail's root. If something still uses the root, destroyRoot writes a marker file instead, so
+// that the root is destroyed later in the background.
 func (p teardownPlan) destroyRoot(ctx context.Context) error {
 	t := p.t
 	err := t.Driver.Datasets.Destroy(ctx, t.rootDataset())
@@ -129,7 +130,8 @@ func (p teardownPlan) destroyRoot(ctx context.Context) error {
 	return ignore(err, driver.ErrNotFound)
 }
 
-// promote replaces the record of a removed jail with its successor.
+// promote replaces the record of a removed jail with the record of the new version that was waiting to replace it
+// (Record.Next).
 func (t *target) promote(ctx context.Context) error {
 	instance, err := t.Store.freeInstance(t.name())
 	if err != nil {

@@ -16,8 +16,9 @@ import (
 // dependencyInterval is how often a jail checks a dependency that is expected to reach its condition soon.
 const dependencyInterval = 250 * time.Millisecond
 
-// An obstacle is something that a jail waits for, such as a dependency that has not reached its condition, or a surge
-// replica that has not taken over yet. The zero value means that there is no obstacle.
+// An obstacle is something that a jail waits for, such as a dependency that has not reached its condition, or a
+// temporary jail with the new version (a surge replica) that has not taken over the requests yet. The zero value means
+// that there is no obstacle.
 type obstacle struct {
 	reason string
 	// transient is true if the obstacle is expected to disappear by itself. It is false for a dependency that is
@@ -34,8 +35,8 @@ func (r Record) awaiting() Record {
 	return r
 }
 
-// released returns a copy of the record in which neither the jail nor its successor waits for dependencies or for a
-// surge replica.
+// released returns a copy of the record that no longer waits for dependencies, or for a temporary jail to prove the new
+// version (a surge replica). The same applies to a pending replacement in Record.Next.
 func (r Record) released() Record {
 	r.AwaitsDependencies = false
 	r.AwaitsSurge = false
@@ -95,8 +96,9 @@ func (r Record) hasReached(condition apijail.Condition, ready bool) bool {
 	}
 }
 
-// isHeldUp reports whether a record must wait for a dependency or a surge replica, and stores the reason in the run's
-// obstacle field. The record is either the jail's current record or its successor.
+// isHeldUp reports whether a version of the jail must wait for a dependency, or for a temporary jail to prove that
+// version (a surge replica). It stores the reason in t.run.obstacle. Pass the jail's current record or its pending
+// replacement.
 func (t *target) isHeldUp(record Record) bool {
 	t.run.obstacle = t.registry.obstacleOf(record, t.Now())
 

@@ -131,8 +131,9 @@ func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict,
 	return v, r.checkFirstStart(ctx, admitted.record)
 }
 
-// checkFirstStart returns an error if a jail that has no root yet could not start from its image. A new jail may take
-// the place of a jail that the set removes, so it needs the check that checkSuccessor runs before a replacement.
+// checkFirstStart returns an error if a jail that has no root yet could not start from its image. For example, the
+// image may lack the program. This must be known early, because the new jail may take the place of a working jail that
+// the same deployment removes.
 func (r *DryRun) checkFirstStart(ctx context.Context, record Record) error {
 	options := r.admission.options
 	latest := cmp.Or(record.Next, &record)
@@ -155,8 +156,8 @@ func (r *DryRun) checkFirstStart(ctx context.Context, record Record) error {
 	return jailapi.Invalid.Errorf("jail %s could not start from %s: %v", record.name(), latest.Spec.Spec.Image, unfit)
 }
 
-// checkTrialPorts rejects a jail that takes over a port from another jail of the set, if that other jail's update has a
-// trial. The other jail needs the port again if its update is rolled back.
+// checkTrialPorts rejects a jail that takes over a port from another jail of the set, if that other jail's update can
+// still be rolled back (spec.updateTrial). The other jail needs the port again if its update is rolled back.
 func (r *DryRun) checkTrialPorts(j *apijail.Jail) error {
 	for _, other := range r.set.Jails {
 		actual, _ := r.actual.get(other.Metadata.Name)
@@ -202,8 +203,8 @@ func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string)
 	return nil
 }
 
-// withoutPorts returns a copy of a record without the matching ports. It also removes them from the successor, and from
-// the version that a trial may return to.
+// withoutPorts returns a copy of a record without the matching ports. It also removes them from the jail's pending
+// replacement, and from the version that a failed spec.updateTrial would return to.
 func withoutPorts(r Record, remove func(apijail.Port) bool) Record {
 	r.Spec = new(*r.Spec)
 	r.Spec.Spec.Ports = slices.DeleteFunc(slices.Clone(r.Spec.Spec.Ports), remove)

@@ -37,7 +37,7 @@ func (o *Options) checkPorts(ports []apijail.Port) error {
 	return nil
 }
 
-// policyOf returns a jail's part of the isolation policy.
+// policyOf returns a jail's entry in the host's firewall policy.
 func (o *Options) policyOf(r Record) isolation.Jail {
 	return isolation.Jail{
 		Address:  addressingOf(&r).Address,

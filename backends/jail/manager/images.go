@@ -71,7 +71,7 @@ func (m *Manager) deleteImage(ctx context.Context, ref string) error {
 }
 
 // PruneImages removes the images that no jail uses and that could be pulled again, and the layers that belong to no
-// image. It handles a cancelled ctx as DeleteImage does.
+// image. If ctx is done after the removal has begun, the removal continues in the background.
 func (m *Manager) PruneImages(ctx context.Context) (jailapi.Pruned, error) {
 	var pruned jailapi.Pruned
 

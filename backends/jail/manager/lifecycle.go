@@ -16,9 +16,9 @@ func (m *Manager) Stop(ctx context.Context, name string) (drift.Result, error) {
 	return m.control(ctx, name, Record.stopped)
 }
 
-// Start starts a jail that was stopped, has failed or has finished. It does not start a job whose version belongs to a
-// release that was rolled back. Such a job may be a migration that has damaged the data, and must not run again after
-// the data was restored.
+// Start starts a jail that was stopped, has failed or has finished. It does not start a job whose version came with a
+// deployment that was rolled back. Such a job may be a migration that has damaged the data, and must not run again
+// after the data was restored.
 func (m *Manager) Start(ctx context.Context, name string) (drift.Result, error) {
 	isRejected := m.Releases.isRejectedJob(name)
 
@@ -31,8 +31,8 @@ func (m *Manager) Start(ctx context.Context, name string) (drift.Result, error) 
 	})
 }
 
-// Restart stops a jail gracefully, if it is running, and starts it. It refuses a job whose version belongs to a release
-// that was rolled back.
+// Restart stops a jail gracefully, if it is running, and starts it. It refuses a job whose version came with a
+// deployment that was rolled back.
 func (m *Manager) Restart(ctx context.Context, name string) (drift.Result, error) {
 	if m.Releases.isRejectedJob(name) {
 		return drift.Result{}, jailapi.Conflict.Errorf("job %s was not run again, because its version belongs to a "+
@@ -99,7 +99,7 @@ func (m *Manager) control(ctx context.Context, name string, next func(Record) Re
 }
 
 // Delete records that a jail must be deleted, and begins the deletion at once. The jail's volumes are kept. It returns
-// ErrNotFound if there is no record with that name, and handles a cancelled ctx as Apply does.
+// ErrNotFound if there is no record with that name. Cancelling ctx does not interrupt a deletion that has begun.
 //
 // If the jail is in an update trial, the update is rolled back first. While the deletion waits for that, or for the
 // command to stop, the error of the Result is a drift.Wait. The Manager continues the deletion by itself after a wait,

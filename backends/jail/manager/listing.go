@@ -72,9 +72,9 @@ func newHostCache(o *Options, registry *registry) *hostCache {
 	return &hostCache{options: o, registry: registry}
 }
 
-// listFor returns a listing that began after the last call of forget, and that covers at least the given records of one
-// jail. If the cached listing is outdated, listFor lists only that jail where possible. Changing one jail then costs
-// the same on a full host as on an empty one.
+// listFor returns a listing that was taken after the cache was last invalidated, and that covers at least the given
+// records of one jail. If the cached listing is outdated, listFor lists only that jail where possible. Changing one
+// jail then costs the same on a full host as on an empty one.
 func (c *hostCache) listFor(ctx context.Context, allMounts bool, records ...Record) (*listing, error) {
 	c.mu.Lock()
 	last := c.last
@@ -113,8 +113,9 @@ func (c *hostCache) forget() {
 	c.generation++
 }
 
-// list returns a complete listing that began after the last call of forget. Only one listing is in progress at a time,
-// and all callers that need a newer listing share the next one. It returns an error only if ctx is done.
+// list returns a listing of the whole host that was taken after the cache was last invalidated. Only one listing is in
+// progress at a time, and all callers that need a newer listing share the next one. It returns an error only if ctx is
+// done.
 func (c *hostCache) list(ctx context.Context) (*listing, error) {
 	c.mu.Lock()
 	wanted := c.generation

@@ -250,7 +250,8 @@ type ApplyOptions struct {
 	Replacing []string
 }
 
-// ApplyWith is like Apply, but accepts all the options that a jail needs when it is applied as part of a set.
+// ApplyWith is like Apply, but accepts all the options that a jail needs when it is applied together with other
+// documents, as in keel compose up.
 func (m *Manager) ApplyWith(ctx context.Context, j *apijail.Jail, o ApplyOptions) (drift.Result, error) {
 	secrets, err := secret.Bind(&j.Spec, m.Secrets.store.Lookup)
 	if err != nil {
@@ -276,9 +277,9 @@ func (m *Manager) ApplyWith(ctx context.Context, j *apijail.Jail, o ApplyOptions
 	return result, nil
 }
 
-// Submit is like Apply, but waits at most a second for the run, whose result is then available from Status. Use Submit
-// to change several jails in a row, so that a slow jail does not hold up the rest. The jail gets the given secrets, and
-// not the Secrets of this host.
+// Submit is like Apply, but waits at most a second for the host to match the spec. The result is then available from
+// Status. Use Submit to change several jails in a row, so that a slow jail does not hold up the rest. The jail gets the
+// given secrets, and not the Secrets of this host.
 func (m *Manager) Submit(ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool) error {
 	run, _, err := m.submit(ctx, j, secrets, ApplyOptions{Recreate: recreate})
 	if err == nil {
@@ -288,7 +289,7 @@ func (m *Manager) Submit(ctx context.Context, j *apijail.Jail, secrets apijail.B
 	return err
 }
 
-// submit records a spec and begins a run. It reports whether the record changed.
+// submit records a spec and begins to make the host match it. It reports whether the record changed.
 func (m *Manager) submit(
 	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, o ApplyOptions,
 ) (run pendingRun, recorded bool, err error) {
@@ -345,5 +346,6 @@ func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	return notes
 }
 
-// Restrict returns the setting that selects the jails to which the allow-lists apply, such as permission.RestrictAll.
+// Restrict returns the setting that selects the jails to which the host's limits on capabilities, devices and host
+// paths apply, such as permission.RestrictAll.
 func (m *Manager) Restrict() string { return m.options.Allowed.Restrict }

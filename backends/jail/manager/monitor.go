@@ -30,7 +30,8 @@ type monitor struct {
 	failure atomic.Pointer[string] // the most recent failure of a probe, or nil
 }
 
-// newMonitor returns the monitor for a record, or nil if the record needs no monitor.
+// newMonitor returns a monitor that probes a jail's new version every second, or nil if nothing depends on whether that
+// version becomes healthy.
 func newMonitor(r Record) *monitor {
 	labels := r.Spec.Metadata.Labels
 	update := r.Spec.Spec.Update

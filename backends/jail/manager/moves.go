@@ -59,7 +59,8 @@ func (m *Manager) CheckArrival(j *apijail.Jail) error {
 	return nil
 }
 
-// clusterJail returns a jail that is labelled as belonging to a cluster, so that the allow-lists apply to it.
+// clusterJail returns a jail that is labelled as belonging to a cluster, so that it is checked against what the host
+// allows a cluster's jails.
 func clusterJail(name string, spec apijail.Spec) *apijail.Jail {
 	labels := map[string]string{clusterapi.ClusterLabel: "any"}
 

@@ -51,7 +51,7 @@ type networkObservation struct {
 	firewallModified bool
 }
 
-// linkDrifts reports whether the link must be attached, repaired or detached.
+// linkDrifts reports whether the jail's network link must be attached, repaired or detached.
 func (n networkObservation) linkDrifts() bool {
 	wrongLink := n.link.drifts() || n.bridge.drifts() || n.macs.drifts() || n.state.drifts()
 

@@ -101,7 +101,7 @@ func (o observer) observe() observation {
 	return seen
 }
 
-// resources observes everything that is created for a jail.
+// resources observes the jail itself, its root file system, its network, its limits and its volumes.
 func (o observer) resources() observation {
 	t := o.jail
 	spec := &t.rec.Spec.Spec

@@ -122,5 +122,6 @@ func (p Phase) wantsRunning() bool { return p == Creating || p == Started }
 // keepsStopped reports whether the command must remain stopped until an operator makes the jail run again.
 func (p Phase) keepsStopped() bool { return p == Stopped || p == Failed }
 
-// tearsDown reports whether the jail is being removed from the host. Only its volumes are kept.
+// tearsDown reports whether the jail is being removed from the host. That happens when it is deleted or replaced. Only
+// its volumes are kept.
 func (p Phase) tearsDown() bool { return p == Replacing || p == Deleting || p == deleted }

@@ -11,8 +11,9 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// A plan collects the steps of one run. The plan itself decides what the jail needs, and adds the steps that stop the
-// jail. All other steps come from a provisionPlan, a teardownPlan, a trialPlan or a rolloutPlan.
+// A plan collects the steps that make the host match the record of one jail. The plan itself decides what the jail
+// needs, and adds the steps that stop the jail. All other steps come from a provisionPlan, a teardownPlan, a trialPlan
+// or a rolloutPlan.
 type plan struct {
 	t     *target
 	seen  observation
@@ -69,8 +70,8 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	return p.steps, err
 }
 
-// replace adds the step that begins to replace the jail with its successor. If the successor could not start, or data
-// would be lost, replace keeps managing the current jail and reports the reason.
+// replace adds the step that begins to replace the jail with the new version in Record.Next. If that version could not
+// start, or data would be lost, replace keeps managing the current jail and reports the reason.
 func (p *plan) replace(ctx context.Context) error {
 	t := p.t
 	text := "recreate " + t.name()
@@ -189,8 +190,9 @@ func (p *plan) otherImage() {
 	}
 }
 
-// withBackoff calls the given function, which adds the steps. If the jail is in a backoff, withBackoff returns a Wait
-// instead. The what argument names the delayed action in the Wait's reason, such as "is started again".
+// withBackoff calls the given function, which adds the steps. If the delay after the previous attempt is not over yet,
+// withBackoff returns a drift.Wait instead. The what argument names the delayed action in the Wait's reason, such as
+// "is started again".
 func (p *plan) withBackoff(what string, steps func()) error {
 	pause := p.t.backoff
 	if backoff().Ready(pause, p.t.Now()) {
@@ -208,10 +210,10 @@ func (p *plan) withBackoff(what string, steps func()) error {
 	return &drift.Wait{Until: pause.Until, Reason: p.t.name() + " " + what + " after a backoff" + why}
 }
 
-// writes returns the Writes of a step that changes one field.
+// writes returns the value of drift.Step.Writes for a step that changes only the field with the given path.
 func writes(path ...string) []drift.Path { return []drift.Path{path} }
 
-// everything returns the Writes of a step that may change any field.
+// everything returns the value of drift.Step.Writes for a step that may change any field of the jail's state.
 func everything() []drift.Path { return []drift.Path{{}} }
 
 func (p *plan) refuse(text, reason string) {
@@ -255,7 +257,7 @@ func (p *plan) do(field, text string, writes []drift.Path, do, undo action) {
 }
 
 // try adds a step that is part of an attempt to start or delete the jail. The first such step of a plan begins the
-// backoff, whether the step succeeds or not.
+// delay before the next attempt (the backoff), whether the step succeeds or not.
 func (p *plan) try(field, text string, writes []drift.Path, do, undo action) {
 	p.do(field, text, writes, func(ctx context.Context) error {
 		if !p.armed {

@@ -214,7 +214,7 @@ func (p *workerPool) do(ctx context.Context, name string, change edit) (drift.Re
 	return run.wait(ctx), nil
 }
 
-// run runs a worker, and schedules its next run. The caller must hold the worker's lock.
+// run makes a worker reconcile its jail once, and schedules the next time. The caller must hold the worker's lock.
 func (p *workerPool) run(ctx context.Context, w *worker) drift.Result {
 	p.mu.Lock()
 	w.schedule = schedule{began: p.options.Now(), running: true}
@@ -296,8 +296,8 @@ func (p *workerPool) dispatch(ctx context.Context) {
 	}
 }
 
-// takeDue locks and returns the idle workers that are due. It invalidates the cached listing, so that these workers
-// share a new one.
+// takeDue locks and returns the idle workers that are due. It drops the cached state of the host, so that these workers
+// share one fresh query.
 func (p *workerPool) takeDue(now time.Time, regular bool) []*worker {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -345,7 +345,7 @@ func (p *workerPool) untilDue(next time.Time) time.Duration {
 	return min(next.Sub(p.options.Now()), interval)
 }
 
-// stuck reports whether any run is still in progress after its deadline.
+// stuck reports whether any worker is still reconciling its jail after its deadline.
 func (p *workerPool) stuck(now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

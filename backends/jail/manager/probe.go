@@ -68,7 +68,8 @@ func (w *watch) failsReadiness() bool {
 	return probed && unready != ""
 }
 
-// covers reports whether the watch is for the current command and probes of a jail.
+// covers reports whether these probe results still apply to a jail. They do not once its command was restarted or its
+// probes have changed.
 func (w *watch) covers(t *target) bool {
 	sameLivenessProbe := sameJSON(w.record.Spec.Spec.LivenessProbe, t.rec.Spec.Spec.LivenessProbe)
 	sameProbes := sameLivenessProbe && w.hasReadinessProbeOf(t.rec)
@@ -81,9 +82,9 @@ func (w *watch) hasReadinessProbeOf(record Record) bool {
 	return sameJSON(w.record.workload().ReadinessProbe(), record.workload().ReadinessProbe())
 }
 
-// update returns the watch that a jail needs after a run, or nil if the jail needs none. It keeps the previous watch if
-// that still applies. Otherwise it stops the previous watch, and starts a new one if needed. The previous watch may be
-// nil.
+// update returns the watch, which runs the probes and holds their results, for a jail that was just reconciled. It
+// returns nil if the jail needs none. It keeps the previous watch if the command and the probes are the same. Otherwise
+// it stops the previous watch, and starts a new one if needed. The previous watch may be nil.
 func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch {
 	began := t.history.Alive && !t.history.Starting
 	running := began && t.rec.Phase.wantsRunning() && !t.halted()

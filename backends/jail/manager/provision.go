@@ -216,8 +216,8 @@ func (p *provisionPlan) recordStarted(started *bool) {
 	})
 }
 
-// volumes adds the steps that create and mount the missing volumes, in the order of the spec. A volume is added to
-// Record.UsedVolumes before the jail can write to it.
+// volumes adds the steps that create and mount the missing volumes, in the order of the spec. Before the jail can write
+// to a volume, the volume is recorded as possibly holding data (Record.UsedVolumes).
 //
 // Nothing is mounted while the jail exists, because the jail's processes could replace the mount point with a symlink
 // that leads out of the jail.

@@ -110,8 +110,8 @@ func (r Record) unhealthy(reason string) Record {
 	return r
 }
 
-// replacing returns the record of a jail that is about to be removed for its successor. The argument lists the
-// successor's volumes that already exist.
+// replacing returns the record of a jail that is about to be removed and created again from a new spec. The argument
+// lists the new spec's volumes that already exist.
 func (r Record) replacing(existing []string) Record {
 	next := r.Next.released()
 	next.UsedVolumes = existing
@@ -137,8 +137,8 @@ func (r Record) stopped() Record {
 	return r.in(Stopped)
 }
 
-// unstarted implements jailapi.NoStart: it returns a copy of the record in which the new version will not start. If the
-// new version replaces an old one, the old version is stopped too.
+// unstarted implements the option jailapi.NoStart. It returns a copy of the record in which the new version will not
+// start. If the new version replaces an old one, the old version is stopped too.
 func unstarted(r Record) Record {
 	switch {
 	case r.Phase == Replacing:
@@ -150,12 +150,12 @@ func unstarted(r Record) Record {
 	return r.released()
 }
 
-// isOutdated reports whether the current command must be stopped for a restart or for a successor.
+// isOutdated reports whether the current command must be stopped because the jail is about to be restarted or replaced.
 func (r Record) isOutdated() bool { return r.Next != nil || r.Phase == Restarting }
 
 // resumedIf returns a record that makes the jail run again, even if it was stopped or has exited. The jail still waits
-// for its dependencies. If the argument is false, the record is returned unchanged. If the jail has a successor, only
-// the successor is started, and not the outdated version.
+// for its dependencies. If the argument is false, the record is returned unchanged. If the jail is about to be
+// replaced, only the new version is started, and not the outdated version.
 func (r Record) resumedIf(requested bool) Record {
 	switch {
 	case !requested:
@@ -170,7 +170,7 @@ func (r Record) resumedIf(requested bool) Record {
 	return r
 }
 
-// resumes reports whether the successor will start even if the jail is stopped.
+// resumes reports whether a new version is waiting to replace the jail, and will start even if the jail is stopped.
 func (r Record) resumes() bool { return r.Next != nil && r.Next.Phase == Restarting }
 
 // withSpec returns the record after an update that keeps the jail's root. The phase becomes Restarting if the change
@@ -222,8 +222,8 @@ func (r Record) stoppedByOperator() bool {
 	return r.Phase == Stopped && !r.resumes()
 }
 
-// withNext returns the record and its successor, if it has one. Both reserve addresses, ports, volumes and images. For
-// the zero Record, withNext returns nil.
+// withNext returns the record and the new version that is waiting to replace it, if there is one. Both reserve
+// addresses, ports, volumes and images. For the zero Record, withNext returns nil.
 func (r Record) withNext() []Record {
 	switch {
 	case r.Spec == nil:
@@ -235,7 +235,7 @@ func (r Record) withNext() []Record {
 	return []Record{r}
 }
 
-// latest returns the successor, or the record itself if it has none.
+// latest returns the new version that is waiting to replace the jail, or the record itself if there is none.
 func (r Record) latest() Record { return *cmp.Or(r.Next, &r) }
 
 func (r Record) name() string { return r.Spec.Metadata.Name }
@@ -312,7 +312,7 @@ func (r Record) hasUsed(volume string) bool {
 	return slices.Contains(r.UsedVolumes, volume)
 }
 
-// validate checks a record that was read for the named jail, and its successor.
+// validate checks a record that was read for the named jail, and the pending replacement in its Next field.
 func (r Record) validate(name string) error {
 	switch {
 	case r.Spec == nil:

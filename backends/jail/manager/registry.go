@@ -8,8 +8,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 )
 
-// A registry holds the latest entry of each jail. Only workers write to the registry. All other code reads a jail's
-// state from here, and therefore never waits for a worker.
+// A registry holds the latest record and status of each jail. Only workers write to the registry. All other code reads
+// a jail's state from here, and therefore never waits for a worker.
 type registry struct {
 	mu      sync.Mutex
 	entries map[string]*entry // by name
@@ -85,8 +85,8 @@ func (r *registry) all() []*entry {
 	return all
 }
 
-// records returns all readable records, sorted by name. It includes their successors, and the versions that their
-// trials may return to.
+// records returns all readable records, sorted by name. It includes the versions that are waiting to replace a jail,
+// and the versions that a failed spec.updateTrial would return to.
 func (r *registry) records() []Record {
 	entries := r.all()
 

@@ -95,7 +95,7 @@ func (r release) isOpen() bool {
 	return r.State == jailapi.ReleaseRollingBack || (r.State == jailapi.ReleaseStoring && r.Automatic)
 }
 
-// rollingBack returns the release at the beginning of its rollback.
+// rollingBack returns a copy of the release whose state says that it is being rolled back because of the given failure.
 func (r release) rollingBack(failure string) release {
 	r.State = jailapi.ReleaseRollingBack
 	r.Failure = failure
@@ -104,8 +104,9 @@ func (r release) rollingBack(failure string) release {
 	return r
 }
 
-// interrupted returns the release after its client has disappeared. Nothing is known to be wrong with the new versions,
-// so the next deployment may try them again.
+// interrupted returns the state of a deployment whose client has disappeared. If the client had not stored all
+// documents yet and rollback is automatic, the result is being rolled back. Nothing is known to be wrong with the new
+// versions, so the next deployment may try them again.
 func (r release) interrupted() release {
 	if r.State != jailapi.ReleaseStoring || !r.Automatic {
 		return r
@@ -117,8 +118,8 @@ func (r release) interrupted() release {
 	return r
 }
 
-// isRepeatedBy reports whether this release was rejected, and the next release would only deploy the same versions
-// again.
+// isRepeatedBy reports whether this deployment was rolled back as faulty, and the next one would only deploy the same
+// versions again.
 func (r release) isRepeatedBy(next release) bool {
 	repeats := false
 
@@ -133,7 +134,8 @@ func (r release) isRepeatedBy(next release) bool {
 	return repeats && r.Rejected
 }
 
-// undoes reports whether a rollback of this release includes a change. A rollback on request includes all changes.
+// undoes reports whether rolling back this deployment reverts the change to one jail. An operator's rollback reverts
+// all changes. A rollback after a failure reverts only the changes that allow automatic rollback.
 func (r release) undoes(change jailChange) bool { return change.Automatic || r.Failure == "" }
 
 func (r release) status() jailapi.Release {
@@ -263,7 +265,8 @@ func (p releasePlanner) changesIngresses(stored []*apijail.Ingress) bool {
 	return slices.ContainsFunc(p.set.Ingresses, isNew) || slices.ContainsFunc(p.set.Leaving, isIngress)
 }
 
-// isHalfStored reports whether a release was abandoned before all of its jails had got their documents.
+// isHalfStored reports whether the client of a deployment went away before it had stored the documents of all its
+// jails.
 func (p releasePlanner) isHalfStored(last release) bool {
 	for name, change := range last.Changes {
 		current := p.members[name]

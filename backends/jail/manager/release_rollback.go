@@ -21,9 +21,9 @@ const (
 	rollbackInterval = 100 * time.Millisecond
 )
 
-// A rollback returns an application to the versions from before its latest release. Each previous version is admitted
-// like any other update, so a temporary surge replica serves a web site while its jail is replaced. Every step can be
-// repeated, so a new agent simply starts over.
+// A rollback returns an application to the versions from before its latest deployment (release). Each previous version
+// is admitted like any other update, so a temporary second jail serves a web site while its jail is replaced. Every
+// step can be repeated, so a new agent simply starts over.
 type rollback struct {
 	manager *Manager
 	release release
@@ -169,8 +169,8 @@ func (r rollback) admit(ctx context.Context, w *worker, change jailChange) error
 	return err
 }
 
-// withLatest applies a change to the record's successor, and returns the updated record. If there is no successor, it
-// applies the change to the record itself.
+// withLatest applies a change to the new version that is waiting to replace the jail, and returns the updated record.
+// If there is no such version, it applies the change to the record itself.
 func (r Record) withLatest(change func(Record) Record) Record {
 	if r.Next == nil {
 		return change(r)
@@ -181,8 +181,8 @@ func (r Record) withLatest(change func(Record) Record) Record {
 	return r
 }
 
-// await waits until a jail has settled. It returns nil if the jail is then back on its previous version, and otherwise
-// an error that says what went wrong.
+// await waits until a jail's update is over and its health has been judged. It returns nil if the jail is then back on
+// its previous version, and otherwise an error that says what went wrong.
 func (r rollback) await(ctx context.Context, name string) error {
 	var current entry
 	var status jailapi.JailStatus

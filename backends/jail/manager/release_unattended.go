@@ -8,9 +8,9 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// BeginUnattended is like Begin, for a release that nobody watches. Such a release is always rolled back if it fails,
-// and never retries a version that was rejected. It only begins after a snapshot of the application's volumes has been
-// taken. The caller must hold the application's lock.
+// BeginUnattended is like Begin, for a deployment that no operator watches. Such a deployment is always rolled back if
+// it fails, and never retries a version that was rolled back as faulty. It only begins after a snapshot of the
+// application's volumes has been taken. The caller must hold the application's lock.
 func (r *Releases) BeginUnattended(ctx context.Context, application string, set *jailapi.Set) (none jailapi.Release, err error) {
 	planner := releasePlanner{set: set, dryRun: r.manager.DryRun(set), members: r.manager.registry.membersOf(application)}
 

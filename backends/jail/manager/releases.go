@@ -65,7 +65,8 @@ func openReleases(m *Manager) (*Releases, error) {
 	}, nil
 }
 
-// membersOf returns the jails of an application by name, without one-off jails and surge replicas.
+// membersOf returns the jails of an application by name, without the temporary ones: those of keel compose run, and
+// those that serve requests during an update.
 func (r *registry) membersOf(application string) map[string]*entry {
 	members := map[string]*entry{}
 
@@ -145,8 +146,8 @@ func (r *Releases) save(ctx context.Context, next release) error {
 	return nil
 }
 
-// beginRollback is like save, for a release that has failed. It ignores errors, because the rollback must begin even if
-// the record cannot be written.
+// beginRollback stores a failed deployment as the latest of its application, so that its rollback can start. It ignores
+// errors, because the rollback must begin even if the record cannot be written.
 func (r *Releases) beginRollback(ctx context.Context, next release) {
 	if err := r.save(ctx, next); err != nil {
 		r.latest[next.Application] = next
@@ -333,7 +334,8 @@ func (r release) checkReversible(datasets map[string]driver.Dataset, pool string
 	return nil
 }
 
-// guards reports whether a jail is about to get a version whose failure would roll its release back.
+// guards reports whether a jail is about to get a version whose failure would roll back the deployment of the whole
+// application.
 func (r *Releases) guards(j *apijail.Jail) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -358,8 +360,8 @@ func (r *Releases) noteFailure(ctx context.Context, failed Record, reason string
 	}
 }
 
-// isRejectedJob reports whether a jail is a job that still has the version of a rejected release. A rollback does not
-// restore the previous version of a job, because that would run it.
+// isRejectedJob reports whether a jail is a job that still has its version from a deployment which was rolled back as
+// faulty. A rollback does not restore the previous version of a job, because that would run it.
 func (r *Releases) isRejectedJob(name string) bool {
 	current, _ := r.manager.registry.get(name)
 	if current.record.Spec == nil {

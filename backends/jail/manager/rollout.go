@@ -67,8 +67,8 @@ func (r Record) withRollout(change func(*Rollout)) Record {
 	return r
 }
 
-// isMonitored reports whether this version has neither passed nor failed yet. During that time, a single failure makes
-// the update fail.
+// isMonitored reports whether this version comes from an update, and has neither proved healthy nor failed yet. During
+// that time, a single failure makes the update fail.
 func (r Record) isMonitored() bool {
 	return r.Rollout != nil && r.Rollout.Passed.IsZero() && !r.Rollout.Failed
 }
@@ -86,7 +86,9 @@ func (e *entry) isWorking() bool {
 	return isUnobserved || (e.status.Running && !e.watch.failsReadiness())
 }
 
-// lastGoodVersion returns the version of a jail that is worth returning to, or nil.
+// lastGoodVersion returns the version that a failed update should roll back to, or nil if there is none. That is
+// normally the current version, if it works. If an earlier update is still undecided, it is the version before that
+// update.
 func (e *entry) lastGoodVersion() *Record {
 	old := e.record
 
@@ -107,8 +109,9 @@ func dataPreventsRollback(previous, next *apijail.Spec) bool {
 	return previous.IsStateful() && next.IsStateful() && !next.Update.SharesVolumes()
 }
 
-// rolloutFor returns the Rollout for a new jail or a successor. It returns nil if nothing depends on whether the new
-// version passes. Set isInRelease if a failure of the new version would roll back the application's release.
+// rolloutFor returns the state that tracks whether a jail's new version becomes healthy. It returns nil if nothing,
+// such as a rollback, depends on that. Set isInRelease if a failure of the new version would roll back the deployment
+// of the whole application.
 func (e *entry) rolloutFor(next Record, isInRelease bool) *Rollout {
 	spec := &next.Spec.Spec
 
@@ -173,8 +176,8 @@ func (t *target) evaluateUpdate() verdict {
 	return verdict{failure: cmp.Or(t.startFailure(), t.healthFailure())}
 }
 
-// currentWatch returns the watch of the running command. If the command has just started, it returns an empty watch
-// that has no results.
+// currentWatch returns the probe results (the watch) of the running command. If the command has just started, it
+// returns an empty watch that has no results.
 func (t *target) currentWatch() *watch {
 	if w := t.run.watch; w != nil && w.covers(t) {
 		return w
@@ -296,7 +299,7 @@ func (p rolloutPlan) carryOut(v verdict) {
 // rolledBack is the prefix of the FailedUpdate of a jail that runs its previous version.
 const rolledBack = "the update was rolled back: "
 
-// fail adds the step that handles a failed update. If the Rollout has a previous version, the step rolls back to that
+// fail adds the step that ends a failed update. If the Rollout has a previous version, the step rolls back to that
 // version. Otherwise the failed version stays in place, and the step only records the failure.
 func (p rolloutPlan) fail(reason string) {
 	t := p.t
@@ -347,7 +350,7 @@ func (t *target) outputOfVersion(ctx context.Context) string {
 	return t.Output(ctx, driver.JailName(t.name()), cmp.Or(t.history.promoted, t.managedSince))
 }
 
-// previous returns the record of the previous version, prepared to become the successor of the failed version.
+// previous returns the record of the previous version, prepared to replace the failed version.
 func (p rolloutPlan) previous() Record {
 	t := p.t
 
@@ -364,8 +367,8 @@ func (p rolloutPlan) previous() Record {
 }
 
 // keepingItsSecrets prepares the record of a previous version for a rollback. If the host's Secrets now have other
-// values than the record, those values came with the failed update. They are marked as failed, so that the jail does
-// not get them again automatically.
+// values than the record, those values came with the failed update. They are stored in FailedSecrets, so that the jail
+// does not get them again automatically.
 func (r Record) keepingItsSecrets(secrets *secret.Store) Record {
 	stored, err := secret.Bind(&r.Spec.Spec, secrets.Lookup)
 	if err == nil && !sameJSON(stored, r.Secrets) {

@@ -33,9 +33,9 @@ func (w *worker) expectsDocument() bool {
 	return announced != nil && w.pool.options.Now().Sub(*announced).Abs() < documentTimeout
 }
 
-// refreshSecrets admits the jail's specs again if the values of their Secrets have changed. In a cluster, the control
-// plane assigns the jail again instead. The requested argument is true when an operator applies a Secret, and false in
-// the worker's periodic runs.
+// refreshSecrets updates the jail if the values of its Secrets have changed, with the same checks as for a new spec. In
+// a cluster, the control plane assigns the jail again instead. The requested argument is true when an operator applies
+// a Secret, and false in the worker's periodic runs.
 func (w *worker) refreshSecrets(ctx context.Context, requested bool) error {
 	if w.target == nil || w.target.tearsDown() || w.target.rec.Trial.isUnderWay() {
 		return nil
@@ -57,7 +57,8 @@ func (w *worker) refreshSecrets(ctx context.Context, requested bool) error {
 	return errors.Join(err, w.refreshVersion(ctx, w.target.rec, requested))
 }
 
-// refreshVersion does the work of refreshSecrets for one version, which is the jail's record or its successor.
+// refreshVersion gives the current values of its Secrets to one version of the jail: the current record, or the version
+// that is waiting to replace it.
 func (w *worker) refreshVersion(ctx context.Context, version Record, requested bool) error {
 	if !version.usesLocalSecrets() {
 		return nil
@@ -86,12 +87,14 @@ func (w *worker) refreshVersion(ctx context.Context, version Record, requested b
 	return nil
 }
 
-// hasCostlyUpdates reports whether new values of Secrets cause a trial or a new root, and not just a restart.
+// hasCostlyUpdates reports whether new values of Secrets cause more than a restart: a snapshot and test of the update
+// (spec.updateTrial), or a new root file system.
 func hasCostlyUpdates(r Record) bool {
 	return r.Spec.Spec.UpdateTrial != nil || r.Spec.Spec.RecreateOnChange
 }
 
-// isSettledOn reports whether the record already has these values, and has no FailedSecrets that must be cleared.
+// isSettledOn reports whether the record already has these Secret values, and remembers no values from a failed update
+// (FailedSecrets) that would have to be cleared.
 func (r Record) isSettledOn(bound apijail.BoundSecrets) bool {
 	return sameJSON(r.Secrets, bound) && r.FailedSecrets == nil
 }

@@ -76,8 +76,8 @@ func (s *Secrets) Apply(
 	return change, err
 }
 
-// update gives a jail the current values of its Secrets, even if those values have failed a trial. When it returns, the
-// jail's status shows the update.
+// update gives a jail the current values of its Secrets, even if those values have made an earlier update fail. When it
+// returns, the jail's status shows the update.
 func (s *Secrets) update(ctx context.Context, name string) (refusal error) {
 	// If the jail's lock cannot be acquired in time, the jail's next run finds the new values.
 	_, _ = s.workers.submit(ctx, name, func(ctx context.Context, w *worker) error {
@@ -197,7 +197,8 @@ func (s *Secrets) Delete(name string) error {
 }
 
 // usesLocalSecrets reports whether the jail takes values from the Secrets of this host. A jail of a cluster gets its
-// values from the control plane instead, and a surge replica gets them from the version that it tries.
+// values from the control plane instead, and the temporary jail that tries an update (a surge replica) gets them from
+// the new version.
 func (r Record) usesLocalSecrets() bool {
 	spec := &r.Spec.Spec
 	refersToSecrets := len(spec.SecretKeys())+len(spec.ImagePullSecrets)+len(spec.BackupKeys()) > 0

@@ -38,8 +38,8 @@ func unreadable(err error) *entry {
 	return &entry{status: jailapi.JailStatus{Phase: jailapi.Unknown, LastError: err.Error()}, readErr: err}
 }
 
-// Status returns the status of every jail as of its last run, sorted by name. It never waits for a run or for the host.
-// The caller must not modify the data that the results point to.
+// Status returns the status of every jail as of the last time that it was reconciled, sorted by name. It never waits
+// for a change in progress or for the host. The caller must not modify the data that the results point to.
 func (m *Manager) Status() []jailapi.JailStatus {
 	entries := m.registry.all()
 
@@ -61,8 +61,8 @@ func (m *Manager) StatusOf(name string) (status jailapi.JailStatus, exists bool)
 	return m.statusOf(&s), true
 }
 
-// statusOf returns the current status of an entry, and also takes the jail's surge replica into account. An update is
-// reported as in progress until that replica is gone.
+// statusOf returns the current status of a jail. If a temporary jail with the new version (a surge replica) was started
+// for an update, the update is reported as in progress until that jail is gone.
 func (m *Manager) statusOf(e *entry) jailapi.JailStatus {
 	status := e.statusAt(m.options.Now(), m.since, m.workers.isShuttingDown())
 

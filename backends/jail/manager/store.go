@@ -140,8 +140,8 @@ func (s *Store) read(name string) (Record, error) {
 	return stored.Record, nil
 }
 
-// capabilityOf returns the capability version of a record, ignoring any unknown fields. It returns 0 if the file cannot
-// be read even then.
+// capabilityOf returns the capability version in a record's file, which reveals whether a later Keel release wrote it.
+// It ignores unknown fields. It returns 0 if the file cannot be read even then.
 func (s *Store) capabilityOf(file string) int {
 	lenient := recordFormat()
 	lenient.Strict = false
@@ -186,7 +186,8 @@ func (s *Store) Save(ctx context.Context, r *Record) error {
 	return nil
 }
 
-// Ballast returns the ballast files in the Store's directory.
+// Ballast returns the filler files in the Store's directory, which can be deleted to make room for a record on a full
+// disk.
 func (s *Store) Ballast() storage.Ballast { return storage.Ballast{Files: s.files} }
 
 // Remove deletes the record of a jail, unless it has a newer format. A missing record is not an error.
@@ -200,7 +201,7 @@ func (s *Store) Remove(name string) error {
 
 func retiredFormat() statefile.Format { return statefile.Format{Version: 1} }
 
-// retiredRoot is the content of the file that marks a root for the collector.
+// retiredRoot is the content of the file that schedules the root file system of a deleted jail to be destroyed later.
 type retiredRoot struct {
 	Root string `json:"root"`
 }
@@ -209,7 +210,8 @@ func (s *Store) retire(ctx context.Context, root string) error {
 	return retiredFormat().Save(ctx, s.files, root+retiredSuffix, retiredRoot{Root: root}, host.Attr{})
 }
 
-// checkRetired returns nil if a root has a valid mark, which means that the collector may destroy the root.
+// checkRetired returns nil if a valid ROOT.retired.json file exists for a root file system. The root then belongs to a
+// deleted jail, and may be destroyed.
 func (s *Store) checkRetired(root string) error {
 	var mark retiredRoot
 	if err := retiredFormat().Load(s.files, root+retiredSuffix, &mark); err != nil {
@@ -227,7 +229,8 @@ func (s *Store) forgetRetired(root string) error {
 	return retiredFormat().Remove(s.files, root+retiredSuffix)
 }
 
-// retired returns the roots that have a mark, even if the mark is unreadable.
+// retired returns the root file systems of deleted jails that still have to be destroyed. These are the roots with a
+// ROOT.retired.json file, even an unreadable one.
 func (s *Store) retired() ([]string, error) { return s.list(retiredSuffix) }
 
 // freeInstance returns the lowest Record.Instance that a new jail can use. The instance is part of the root's name, so

@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// checkSuccessor returns an error if the root of a jail must not be destroyed for a successor, because the successor
-// could not start or because data would be lost. The map must contain the host's datasets.
+// checkSuccessor returns an error if the root of a jail must not be destroyed to make way for a new version, because
+// that version could not start or because data would be lost. The map must contain the host's datasets.
 func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets map[string]driver.Dataset) error {
 	if _, hasRoot := datasets[rootDataset(o.Pool, old.rootName())]; !hasRoot {
 		return nil
@@ -56,7 +56,7 @@ func (o *Options) checkImage(r Record) error {
 }
 
 // checkImageVolumes fails if replacing a jail would lose data. Data is at risk if the jail has written it to a VOLUME
-// of its image where no volume is mounted. The replacement is still allowed if the successor mounts a tmpfs at that
+// of its image where no volume is mounted. The replacement is still allowed if the new version mounts a tmpfs at that
 // path, or a new volume that will get the data. The receivers argument lists those new volumes.
 func (o *Options) checkImageVolumes(ctx context.Context, old, next Record, receivers []apijail.Volume) error {
 	// Do not refuse a stateless replica. The control plane would only move the replica, and blame this node.
@@ -163,8 +163,8 @@ func (p teardownPlan) keepImageVolumes(field string) {
 	}
 }
 
-// moveImageVolumes copies the data in the image's VOLUMEs to the new volumes of the successor. If that fails, the
-// replacement is abandoned, and the jail starts again with its old root.
+// moveImageVolumes copies the data in the image's VOLUMEs to the new volumes of the version that replaces the jail. If
+// that fails, the replacement is abandoned, and the jail starts again with its old root.
 //
 // It repeats checkImageVolumes, because a program such as Redis may have written its first file while it stopped.
 func (t *target) moveImageVolumes(ctx context.Context) error {
@@ -192,8 +192,8 @@ func (t *target) moveImageVolumes(ctx context.Context) error {
 	return errors.Join(err, t.save(ctx, t.rec.in(phase)))
 }
 
-// seedVolume creates a volume of the successor as a copy of the old root's directory at the same path. It only does so
-// if the volume overlaps a VOLUME of the image to which the jail has written data.
+// seedVolume creates a volume for the version that replaces the jail, as a copy of the old root's directory at the same
+// path. It only does so if the volume overlaps a VOLUME of the image to which the jail has written data.
 func (t *target) seedVolume(ctx context.Context, v apijail.Volume) error {
 	overlaps := slices.ContainsFunc(imageVolumes(t.rec, *t.rec.Next), func(dir string) bool {
 		return rootfs.Within(dir, v.MountPath) || rootfs.Within(v.MountPath, dir)

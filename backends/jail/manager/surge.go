@@ -34,10 +34,12 @@ const (
 	switchTimeout = time.Minute
 )
 
-// isSurge reports whether the jail is the surge replica of another.
+// isSurge reports whether the jail is a surge replica: a temporary jail that runs the new version of another jail, and
+// serves that jail's requests during its update.
 func (r Record) isSurge() bool { return r.standsInFor() != "" }
 
-// standsInFor returns the name of the jail whose surge replica this is, or "".
+// standsInFor returns the name of the jail whose requests this temporary jail serves during an update, or "" if this is
+// an ordinary jail.
 func (r Record) standsInFor() string {
 	if r.Spec == nil {
 		return ""
@@ -46,8 +48,8 @@ func (r Record) standsInFor() string {
 	return r.Spec.Metadata.Labels[apijail.SurgeLabel]
 }
 
-// surgeDocument returns the document of this version's surge replica. The replica runs beside the jail, so it gets no
-// published port, no alias and no fixed address.
+// surgeDocument returns the document of a temporary jail (a surge replica) that tries this version before the real jail
+// is replaced. The replica runs beside the jail, so it gets no published port, no alias and no fixed address.
 func (r Record) surgeDocument() *apijail.Jail {
 	doc := *r.Spec
 
@@ -63,7 +65,8 @@ func (r Record) surgeDocument() *apijail.Jail {
 	return &doc
 }
 
-// awaits reports whether the successor of this jail is waiting for the given surge replica to pass.
+// awaits reports whether the replacement of this jail is waiting for the given temporary jail (a surge replica) to
+// prove the new version healthy.
 func (r Record) awaits(surge Record) bool {
 	if r.Next == nil || !r.Next.AwaitsSurge {
 		return false
@@ -74,14 +77,15 @@ func (r Record) awaits(surge Record) bool {
 	return isSameImage && sameJSON(r.Next.surgeDocument(), surge.Spec) && sameJSON(r.Next.Secrets, surge.Secrets)
 }
 
-// surgeOf returns the entry of a jail's surge replica.
+// surgeOf returns the state of the temporary jail that runs the named jail's new version during an update.
 func (r *registry) surgeOf(name string) (surge entry, exists bool) {
 	surge, _ = r.get(apijail.SurgeName(name))
 
 	return surge, surge.record.standsInFor() == name
 }
 
-// needsSurge reports whether a surge replica has to pass before a jail is replaced.
+// needsSurge reports whether the new version must prove healthy in a temporary jail (a surge replica) before the jail
+// is replaced. That applies to a working Ingress backend with spec.update, if both versions can run at once.
 func (a *admission) needsSurge(current *entry, next Record) bool {
 	old := current.record
 	spec := &next.Spec.Spec
@@ -102,9 +106,9 @@ func (a *admission) needsSurge(current *entry, next Record) bool {
 	return isServing && canOverlap && a.options.Traffic.IsBackend(old.name())
 }
 
-// checkRoomForSurge refuses a surge replica if the host has so little memory that the kernel might kill the version
-// which is serving. The new version is assumed to need as much memory as the running one. If the host cannot report its
-// memory, the replica is allowed.
+// checkRoomForSurge refuses to start a temporary second jail for an update (a surge replica) if the host has so little
+// memory that the kernel might kill the version which is serving. The new version is assumed to need as much memory as
+// the running one. If the host cannot report its memory, the replica is allowed.
 func (a *admission) checkRoomForSurge(ctx context.Context, name string) error {
 	drv := &a.options.Driver
 
@@ -126,7 +130,8 @@ func (a *admission) checkRoomForSurge(ctx context.Context, name string) error {
 	return nil
 }
 
-// answers reports whether the jail's current command has passed its checks, and still passes them.
+// answers reports whether the jail's current command can serve requests: it is running, has proved healthy since its
+// start, and is not failing its readiness probe.
 func (e *entry) answers() bool {
 	isRunning := e.status.Running && e.record.Phase == Started && e.watch != nil
 	if !isRunning || e.watch.monitor.isPending(e.lastSeen()) {
@@ -138,7 +143,8 @@ func (e *entry) answers() bool {
 	return unready == "" || e.record.workload().ReadinessProbe() == nil
 }
 
-// canServe reports whether a surge replica has passed, and is not known to have failed since.
+// canServe reports whether the temporary jail of an update (a surge replica) has proved healthy, and is not known to
+// have failed since.
 func (e *entry) canServe() bool {
 	hasPassed := !e.record.isMonitored() && !e.record.Rollout.hasFailed()
 	mayBeRunning := e.status.Running || e.status.Phase == jailapi.Unknown
@@ -146,8 +152,9 @@ func (e *entry) canServe() bool {
 	return hasPassed && mayBeRunning && e.record.Phase != Deleting
 }
 
-// yieldsTo reports whether a jail's requests go to its surge replica. The answer depends only on the records and the
-// probes. A restarted agent therefore finds a working backend without any other stored state.
+// yieldsTo reports whether a jail's requests go to the given temporary jail, which runs the new version during an
+// update. The answer depends only on the records and the probes. A restarted agent therefore finds a working backend
+// without any other stored state.
 func (e *entry) yieldsTo(surge *entry) bool {
 	record := e.record
 
@@ -255,8 +262,8 @@ func isInterruption(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, task.ErrStopped)
 }
 
-// advance takes the next step in the update of a jail. Call it once the surge replica is the only thing that the jail's
-// successor still waits for.
+// advance takes the next step in the update of a jail. Call it once the update waits for nothing but the temporary jail
+// that tries the new version (the surge replica).
 func (c *surgeController) advance(ctx context.Context, e *entry) error {
 	record := e.record
 	surge, exists := c.registry.surgeOf(record.name())
@@ -299,8 +306,8 @@ func (c *surgeController) isDrained(record Record) bool {
 	return c.options.Traffic.IsDrained(record.name(), addressingOf(&record).Address.Addr(), graceOf(record))
 }
 
-// isOverdue reports whether it has taken too long to move a jail's requests to its surge replica. Time during which no
-// agent was running is not counted.
+// isOverdue reports whether it has taken too long to move a jail's requests to the temporary jail that serves them
+// during an update. Time during which no agent was running is not counted.
 func (c *surgeController) isOverdue(record, surge Record) bool {
 	now := c.options.Now()
 
@@ -323,7 +330,8 @@ func (c *surgeController) edit(ctx context.Context, name string, change edit) er
 }
 
 // editSuccessor applies a change to the jail's record, and stores the result. The seen argument is the record that the
-// caller has read earlier. If the jail's successor has changed since then, nothing is stored.
+// caller has read earlier. If the version that is waiting to replace the jail has changed since then, nothing is
+// stored.
 func (c *surgeController) editSuccessor(ctx context.Context, seen Record, change func(Record) Record) error {
 	return c.edit(ctx, seen.name(), func(ctx context.Context, w *worker) error {
 		if w.target == nil || w.target.rec.Next != seen.Next {
@@ -351,7 +359,8 @@ func (c *surgeController) create(ctx context.Context, record Record) error {
 	return c.reject(ctx, record, "the surge replica could not be created: "+report.OneLine(err), "")
 }
 
-// letReplace allows a jail's worker to replace the jail.
+// letReplace lets an update replace the jail, without waiting any longer for the temporary jail that tries the new
+// version. Set isProven if the new version has proved healthy there.
 func (c *surgeController) letReplace(ctx context.Context, seen Record, isProven bool) error {
 	return c.editSuccessor(ctx, seen, func(record Record) Record {
 		next := record.Next.withRollout(func(rollout *Rollout) { rollout.Proven = isProven })
@@ -362,8 +371,8 @@ func (c *surgeController) letReplace(ctx context.Context, seen Record, isProven 
 	})
 }
 
-// reject drops the successor of a jail, and records why the update has failed. The jail keeps running its current
-// version.
+// reject drops the new version that was waiting to replace a jail, and records why the update has failed. The jail
+// keeps running its current version.
 func (c *surgeController) reject(ctx context.Context, seen Record, reason, output string) error {
 	return c.editSuccessor(ctx, seen, func(record Record) Record {
 		c.workers.releases.noteFailure(ctx, *record.Next, reason)
@@ -380,7 +389,8 @@ func (c *surgeController) reject(ctx context.Context, seen Record, reason, outpu
 	})
 }
 
-// removeIfUnused deletes a surge replica that no successor waits for, once the replica no longer serves any requests.
+// removeIfUnused deletes the temporary jail of an update (a surge replica), once no update waits for it and it serves
+// no requests.
 func (c *surgeController) removeIfUnused(ctx context.Context, surge *entry) error {
 	original, _ := c.registry.get(surge.record.standsInFor())
 

@@ -48,7 +48,7 @@ type target struct {
 	observing sync.Mutex // guards seen, history and backoff, because Observe may be called concurrently
 }
 
-// runState is the state of one run. It is reset at the beginning of each run.
+// runState is the state of one run, in which a jail is reconciled once. It is reset at the beginning of each run.
 type runState struct {
 	shutdown   bool                  // see Manager.Shutdown
 	evicted    bool                  // one of the jail's volumes is being restored or read
@@ -82,7 +82,8 @@ func (t *target) ID() string { return targetID(t.name()) }
 // Forget drops the cached listing of the host.
 func (t *target) Forget() { t.host.forget() }
 
-// halted reports whether the jail must not run.
+// halted reports whether the jail must not run: it was stopped or has failed, the host is shutting down, an operation
+// on its volumes needs it stopped, or a failed update's data is being restored.
 func (t *target) halted() bool {
 	return t.rec.Phase.keepsStopped() || t.run.shutdown || t.run.evicted || t.rec.Trial.is(Reverting)
 }

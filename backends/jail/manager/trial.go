@@ -61,8 +61,8 @@ const (
 // is reports whether the trial is in the given stage. The trial may be nil.
 func (t *Trial) is(stage TrialStage) bool { return t != nil && t.Stage == stage }
 
-// isUnderWay reports whether the trial is past Preparing. It then has to end before the jail can be changed again. The
-// trial may be nil.
+// isUnderWay reports whether the update is past the snapshot of its volumes, so that the new version may have run. The
+// trial then has to end before the jail can be changed again. The trial may be nil.
 func (t *Trial) isUnderWay() bool { return t != nil && t.Stage != Preparing }
 
 // isFirst reports whether this is the trial of a new jail on the volumes of a deleted jail. There is no version to
@@ -90,7 +90,8 @@ func (r Record) withTrial(change func(*Trial)) Record {
 	return r
 }
 
-// withPrevious is like withNext, but includes the version that a trial may return to.
+// withPrevious returns the record, the version that is waiting to replace it, and the version that a failed
+// spec.updateTrial would return to, as far as these exist.
 func (r Record) withPrevious() []Record {
 	if r.Trial == nil {
 		return r.withNext()
@@ -99,9 +100,9 @@ func (r Record) withPrevious() []Record {
 	return append(r.withNext(), *r.Trial.Previous)
 }
 
-// asksForTrial reports whether an update from the old record to this one gets a trial. It assumes that the update
-// restarts the command. There is no trial if the old version is a job, or has never used its volumes, because such a
-// version is not worth returning to.
+// asksForTrial reports whether an update from the old record to this one gets a trial, in which the volumes are
+// restored from a snapshot if the new version fails. It assumes that the update restarts the command. There is no trial
+// if the old version is a job, or has never used its volumes, because such a version is not worth returning to.
 func (r Record) asksForTrial(old Record) bool {
 	isService := old.Spec.Spec.Restart() == apijail.Always
 
@@ -124,8 +125,8 @@ func (r Record) trialAfter(old Record, newRoot bool) *Trial {
 	return &Trial{Stage: Preparing, Previous: old.asPrevious(), NewRoot: newRoot}
 }
 
-// withFirstTrial returns a record whose next start is a trial on its UsedVolumes, with no previous version to return
-// to. See Trial.isFirst.
+// withFirstTrial returns the record for a new jail on the existing volumes in UsedVolumes. A snapshot of them is taken
+// before its first start. If the jail then fails, the data is restored and the jail stays stopped.
 func withFirstTrial(r Record) Record {
 	none := r.in(Failed)
 	none.Trial = nil
@@ -160,8 +161,8 @@ func lastProven(r Record) *Record {
 	}
 }
 
-// deleting returns the record of a jail that is being deleted. If an unproven version may have changed the data, the
-// trial is kept in the stage Reverting, so that the data is restored before the deletion.
+// deleting returns the record of a jail that is being deleted. If a new version has not passed its spec.updateTrial yet
+// but may have changed the data, the record asks for that data to be restored before the deletion.
 func deleting(r Record) Record {
 	r.Next = nil
 

@@ -58,8 +58,9 @@ func (p trialPlan) fail(reason string) {
 	})
 }
 
-// prepare takes the snapshot of the jail's volumes, and then begins the stage Probing. The jail must not exist on the
-// host. If the snapshot fails, the new version is never started.
+// prepare takes the snapshot of the jail's volumes, and then moves the trial to the stage Probing, in which the new
+// version is started and tested. The jail must not exist on the host. If the snapshot fails, the new version is never
+// started.
 func (p trialPlan) prepare() error {
 	t := p.t
 	volumes := triedVolumes(t.rec)

@@ -6,7 +6,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// metered describes the jails to a usage.Meter.
+// metered lists the jails with their roots and volumes, so that a usage.Meter can measure their CPU, memory and disk
+// use.
 func (r *registry) metered(pool string) (jails []usage.Jail) {
 	for _, s := range r.all() {
 		jail := usage.Jail{Name: s.status.Name, HostName: driver.JailName(s.status.Name)}

@@ -18,7 +18,7 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// volumeUsers implements volume.Jails.
+// volumeUsers implements volume.Jails, through which package volume lists, pauses and stops the jails that use volumes.
 type volumeUsers struct {
 	options   *Options
 	registry  *registry
@@ -124,8 +124,9 @@ func (r Record) sensitiveValues() (values []string) {
 	return values
 }
 
-// admitVolume asks the volume.Admission whether the jail may use a volume. When it runs for Manager.Compare, it only
-// checks that the volume has not been lost. The full check would access the backup repository.
+// admitVolume returns an error if the jail may not start on a volume, for example because a volume with data is
+// missing. When it runs for Manager.Compare, it only checks that the volume has not been lost. The full check would
+// access the backup repository.
 func (p *plan) admitVolume(ctx context.Context, r Record, v apijail.Volume, exists bool) error {
 	switch {
 	case !v.IsManaged():
@@ -156,9 +157,9 @@ func (p *plan) admitVolumes(ctx context.Context) (err error) {
 	return err
 }
 
-// admitNextVolumes checks the successor's volumes before a running command is stopped for the successor. It skips
-// existing volumes that the current version has not used, because only the successor could restore a pending backup
-// into them.
+// admitNextVolumes checks the volumes of the version that will replace the jail, before the running command is stopped.
+// It skips existing volumes that the current version has not used, because only the new version could restore a pending
+// backup into them.
 func (p *plan) admitNextVolumes(ctx context.Context, datasets map[string]driver.Dataset) (err error) {
 	t := p.t
 
@@ -171,8 +172,8 @@ func (p *plan) admitNextVolumes(ctx context.Context, datasets map[string]driver.
 	return err
 }
 
-// awaitVolume handles an error that blocks a step. It returns a Wait if a volume is only being prepared, which will end
-// by itself. For any other cause, it adds the step as refused.
+// awaitVolume is called when a volume's error blocks a step. If the volume is only being prepared, for example restored
+// from a backup, it returns a drift.Wait. Otherwise it adds the step as refused, with the error as the reason.
 func (p *plan) awaitVolume(step string, cause error) error {
 	if !errors.Is(cause, volume.ErrPreparing) {
 		p.t.run.refused = !errors.Is(cause, driver.ErrBusy)
@@ -240,8 +241,8 @@ func (u volumeUsers) Hold(
 	return len(watches) > 0, capture(hostNames)
 }
 
-// Evict implements volume.Jails. It runs the jail once, and reports whether the previous run had already removed the
-// jail from the host.
+// Evict implements volume.Jails. It is called repeatedly to stop a jail, for example before its volume is restored.
+// Each call reconciles the jail once, and reports whether the jail had already left the host before that.
 func (u volumeUsers) Evict(ctx context.Context, name string) bool {
 	left := false
 

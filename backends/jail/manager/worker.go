@@ -79,7 +79,8 @@ func (w *worker) drop() {
 	w.pool.releases.wake.Notify() // this may have been the last jail of its application
 }
 
-// admit passes a request through admission, and stores the resulting record. It reports whether the record changed.
+// admit checks a requested spec against the host and the other jails, and stores the resulting record. It reports
+// whether the record changed.
 func (w *worker) admit(ctx context.Context, req request) (changed bool, err error) {
 	if req.start {
 		w.noticeExit(ctx)
@@ -208,8 +209,9 @@ func (w *worker) runsAJob() bool {
 	return record.Phase == Started && record.Spec.Spec.Restart() != apijail.Always
 }
 
-// noticeExit runs the jail once if it is a job, so that an exit since the last run is recorded. Call it before a
-// request to start the jail. The request would otherwise do nothing, because the job would still appear to be running.
+// noticeExit reconciles the jail once if it is a job, so that a recent exit of its command is recorded. Call it before
+// a request to start the jail. The request would otherwise do nothing, because the job would still appear to be
+// running.
 func (w *worker) noticeExit(ctx context.Context) {
 	if w.runsAJob() {
 		w.run(ctx)

@@ -97,7 +97,7 @@ func (a *Admission) checkOwner(ctx context.Context, use Use) error {
 	return a.store.checkOwner(ctx, cmp.Or(use.Owner, jailapi.HostOwner), []string{use.Volume})
 }
 
-// ask checks in the background whether the repository has backups of a new volume. It returns an error until the
+// ask checks in the background whether the backup repository has backups of a new volume. It returns an error until the
 // repository has answered that there are none. The error suggests a keel volume promote command, with the given flags
 // appended.
 func (a *Admission) ask(declared DeclaredBackup, flags string) error {

@@ -66,8 +66,8 @@ func (a *attempts) repeat(volume string) {
 	}
 }
 
-// postponeRetention makes the scheduler apply the volume's retention in its next round. It records a failure that is
-// not reported and has no pause.
+// postponeRetention makes the scheduler remove the volume's expired backups in its next round. It records a failure
+// that is not reported and has no pause.
 func (a *attempts) postponeRetention(volume string) {
 	a.failures.Store(volume, backupFailure{err: errors.Join(errRetention, errUploading)})
 }

@@ -157,8 +157,8 @@ func (b *backupScheduler) due() map[jailID][]backupPlan {
 	return byJail
 }
 
-// A backupJob is one task of the scheduler: either a backup, or the removal of expired backups. The backup slots of its
-// volumes must be claimed before it runs; see backupSlot. The result appears in the backup status of each volume.
+// A backupJob is one task of the scheduler: either a backup, or the removal of expired backups. Before it runs, its
+// volumes must be locked against other backups; see backupSlot. The result appears in the backup status of each volume.
 type backupJob struct {
 	plans   []backupPlan
 	perform func(context.Context)
@@ -202,8 +202,8 @@ func (b *backupScheduler) run(ctx context.Context) {
 	}
 }
 
-// start runs a job in the background. It does nothing if a backup slot of the job is still claimed, for example by the
-// previous run.
+// start runs a job in the background. It does nothing if one of the job's volumes is still locked against other
+// backups, for example by the previous run.
 func (b *backupScheduler) start(job backupJob) {
 	claim, err := b.guard.claimBackupSlots(job.plans)
 	if err != nil {

@@ -22,8 +22,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A backupRun backs up several volumes of one jail as they are at one instant. The caller must hold the backup slots of
-// the volumes.
+// A backupRun backs up several volumes of one jail as they are at one instant. The caller must have locked the volumes
+// against other backups; see backupSlot.
 type backupRun struct {
 	*backupScheduler
 
@@ -77,7 +77,7 @@ func (b *backupScheduler) backUp(ctx context.Context, plans []backupPlan, manual
 	return made, cmp.Or(sharedErr, err)
 }
 
-// conclude applies the retention for one volume, and records the result of the attempt.
+// conclude removes the expired backups of one volume, and records the result of the attempt.
 func (r *backupRun) conclude(ctx context.Context, u *upload) {
 	// Skip the retention if any volume on the same schedule has failed. The last instant for which all volumes have a
 	// backup must be kept until there is a newer one.
@@ -224,8 +224,8 @@ func (r *backupRun) date(ctx context.Context) {
 }
 
 // storeFiles takes a snapshot of the volumes, and uploads their files from it. It calls the captured function as soon
-// as the snapshot exists. That function releases the claim on the volumes, so that an update or a restore can go ahead
-// during the upload.
+// as the snapshot exists. That function unlocks the volumes, so that an update or a restore can go ahead during the
+// upload.
 func (r *backupRun) storeFiles(ctx context.Context, claim *volumeClaim, files []*upload, captured func()) error {
 	for _, u := range files {
 		dir := cmp.Or(u.HostPath, r.store.Driver.Datasets.Path(Dataset(r.store.Pool, u.Volume)))
@@ -379,7 +379,7 @@ func (r *backupRun) remember(ctx context.Context, u *upload) error {
 }
 
 // updateHistory changes the backup history of the plan's volume. It does not apply the change if the volume has got
-// another ID or epoch since the plan was made.
+// another identity (ID or epoch) since the plan was made, for example in a recovery.
 func (s *store) updateHistory(ctx context.Context, plan backupPlan, change func(*backup.History)) error {
 	_, err := s.metadata.Update(ctx, plan.Volume, func(l *metadata.Volume) {
 		if l.VolumeIdentity == plan.meta.VolumeIdentity {

@@ -58,8 +58,8 @@ type backupSource struct {
 	backups    []restic.Backup
 }
 
-// declared returns the backup settings of a volume. If the volume has no usable plan, it falls back to the settings of
-// a jail that is waiting for the volume.
+// declared returns the backup settings of a volume. If the volume has no settings or their Secret is missing, it falls
+// back to the settings of a jail that is waiting to start on the volume.
 func (b *Backups) declared(volume string) (DeclaredBackup, error) {
 	plan, err := b.store.planOf(volume)
 
@@ -206,7 +206,7 @@ func (s backupSource) extract(ctx context.Context, backup restic.Backup, dir str
 }
 
 // List returns the backups with a volume's name from the volume's repository, oldest first. It returns
-// driver.ErrNotFound if the volume has no backup plan. Like the other methods, it may return restic.ErrFailed.
+// driver.ErrNotFound if the volume has no backup settings. Like the other methods, it may return restic.ErrFailed.
 func (b *Backups) List(ctx context.Context, volume string) ([]jailapi.Backup, error) {
 	declared, err := b.declared(volume)
 	if err != nil {
@@ -223,8 +223,8 @@ func (b *Backups) List(ctx context.Context, volume string) ([]jailapi.Backup, er
 	return source.describe(own), err
 }
 
-// Find is like List, but the volume needs no backup plan if the given secret names the repository. The volume may be
-// [jailapi.AllVolumes].
+// Find is like List, but the volume needs no backup settings if the given secret names the repository. The volume may
+// be [jailapi.AllVolumes].
 func (b *Backups) Find(ctx context.Context, volume string, secret BackupSecret) ([]jailapi.Backup, error) {
 	if err := checkName(volume); err != nil && volume != jailapi.AllVolumes {
 		return nil, err
@@ -323,7 +323,7 @@ func (b *Backups) Retry(ctx context.Context, volume string) error {
 	})
 }
 
-// Take backs up a volume now, together with the other volumes of its jail that have a backup plan. The backups are
+// Take backs up a volume now, together with the other volumes of its jail that have backup settings. The backups are
 // marked as manual, so the retention never removes them.
 func (b *Backups) Take(ctx context.Context, volume string) (made []jailapi.Backup, err error) {
 	b.store.savePlans(ctx)

@@ -90,7 +90,7 @@ func (c *Catalog) Delete(ctx context.Context, name string) error {
 	return err
 }
 
-// destroy deletes a claimed volume.
+// destroy deletes a volume that the caller has locked with Guard.acquire.
 func (c *Catalog) destroy(ctx context.Context, name string) error {
 	if err := c.store.Driver.Datasets.CanDestroy(ctx, Dataset(c.store.Pool, name)); err != nil {
 		return fmt.Errorf("delete volume %s: %w", name, err)
@@ -159,7 +159,7 @@ func noVolume(name string) error {
 	return driver.ErrNotFound.Withf("there is no volume %s: keel get volumes lists them", document.Quote(name))
 }
 
-// destroySnapshots removes a claimed volume from all snapshots.
+// destroySnapshots removes a volume from all snapshots. The caller must have locked it with Guard.acquire.
 func (c *Catalog) destroySnapshots(ctx context.Context, volume string) error {
 	all, err := c.snapshots.list(ctx)
 	if err != nil {

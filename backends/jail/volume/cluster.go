@@ -21,9 +21,9 @@ type Cluster struct {
 	inTouchUntil atomic.Pointer[time.Time]
 }
 
-// Follow applies the control plane's assignments: it activates the local copies that are primaries, and marks the
-// replaced copies as outdated. Call it before applying the assigned jails. Follow keeps the pointer, so the caller must
-// not modify the assignments afterwards.
+// Follow applies the control plane's assignments: jails may then use the local copies of volumes that are named as
+// current, and may no longer use those that another copy has replaced. Call it before applying the assigned jails.
+// Follow keeps the pointer, so the caller must not modify the assignments afterwards.
 func (c *Cluster) Follow(ctx context.Context, assignments *clusterapi.Assignments) error {
 	c.assigned.Store(assignments)
 	c.inTouchUntil.CompareAndSwap(nil, new(time.Time))
@@ -52,8 +52,8 @@ func (c *Cluster) Follow(ctx context.Context, assignments *clusterapi.Assignment
 	return err
 }
 
-// CheckPresent fails unless this node has the primary copy of each of the volumes. A copy can be missing or outdated if
-// the node was reinstalled under its old name, or if an old disk was put back.
+// CheckPresent fails unless this node has the copy of each volume that the control plane names as current. A copy can
+// be missing or outdated if the node was reinstalled under its old name, or if an old disk was put back.
 func (c *Cluster) CheckPresent(ctx context.Context, volumes []string) error {
 	for _, volume := range volumes {
 		exists, err := c.store.hasVolume(ctx, volume)

@@ -64,9 +64,9 @@ func (s *store) withContent(ctx context.Context, dataset string, use func(dir st
 	return s.Driver.Directories.Open(dataset, use)
 }
 
-// CheckAdoptions validates the locations of a jail's volumes. Each volume must pass [CheckSource], and the driver must
-// be able to adopt each managed hostPath. The directories argument is nil on a system that cannot adopt host
-// directories.
+// CheckAdoptions validates the locations of a jail's volumes. An existing volume must still be in its declared
+// directory; see [CheckSource]. The driver must also be able to adopt each managed hostPath, which means turning that
+// directory into a volume. The directories argument is nil on a system that cannot do so.
 func CheckAdoptions(j *apijail.Jail, pool string, all map[string]driver.Dataset, directories driver.Directories) error {
 	for _, v := range j.Spec.Volumes {
 		if err := CheckSource(v, Dataset(pool, v.Name), all); err != nil {

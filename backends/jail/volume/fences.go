@@ -7,8 +7,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// DropStaleFences removes the fence of each listed volume that does not exist. A killed agent can leave such fences
-// behind. If a fence cannot be removed, it remains, and no error is reported.
+// DropStaleFences removes the fence of each listed volume that does not exist. A fence is a file with which a move
+// keeps jails from starting on a volume. A killed agent can leave such fences behind. If a fence cannot be removed, it
+// remains, and no error is reported.
 func (m *Moves) DropStaleFences(ctx context.Context, volumes []string) {
 	for _, volume := range volumes {
 		if m.store.records().checkUnfenced(volume) == nil {
@@ -59,7 +60,8 @@ func (m *Moves) fence(ctx context.Context, move Move, volume string) error {
 	return m.store.records().saveFence(ctx, volume, fence{Move: move.ID, Peer: move.Peer})
 }
 
-// Keep lifts the fences of a move, so that jails can use this host's copies of the volumes.
+// Keep removes the locks (fences) that a move has put on this host's copies of its volumes, so that jails can start on
+// them.
 func (m *Moves) Keep(ctx context.Context, move Move) (err error) {
 	for _, volume := range move.Volumes {
 		lift := func() error { return m.store.records().removeFence(volume) }
@@ -70,7 +72,8 @@ func (m *Moves) Keep(ctx context.Context, move Move) (err error) {
 	return err
 }
 
-// Discard deletes the volumes that this move has fenced, with their snapshots.
+// Discard deletes this host's copies of a move's volumes, with their snapshots. It only deletes copies that this very
+// move has locked (fenced) against use by jails.
 func (m *Moves) Discard(ctx context.Context, move Move) error {
 	return m.store.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
 		var errs []error
@@ -86,8 +89,8 @@ func (m *Moves) Discard(ctx context.Context, move Move) error {
 	})
 }
 
-// ifFenced acquires a volume, and calls the given function if this move has fenced the volume. If the move has not,
-// ifFenced does nothing and returns nil, even if the volume is busy.
+// ifFenced acquires a volume and calls the given function, if this move has locked (fenced) the volume against use by
+// jails. If the move has not, ifFenced does nothing and returns nil, even if the volume is busy.
 func (m *Moves) ifFenced(ctx context.Context, op operation, move Move, volume string, work func() error) error {
 	claim, refusal := m.guard.acquire(ctx, op, volume)
 	if refusal == nil {

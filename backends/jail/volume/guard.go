@@ -23,7 +23,8 @@ type Guard struct {
 	claims map[string]*volumeClaim // by volume or backupSlot
 }
 
-// A volumeClaim holds the volumes and reservations that one operation has acquired.
+// A volumeClaim is one operation's lock on a set of volumes. It keeps other operations away, and may also keep new
+// jails from declaring the volumes.
 type volumeClaim struct {
 	guard        *Guard
 	volumes      []string
@@ -32,11 +33,11 @@ type volumeClaim struct {
 	evicts       bool     // guarded by guard.mu
 }
 
-// acquire claims all the volumes for an operation, or none of them. Every operation must get its volumes this way, and
-// must release the claim afterwards.
+// acquire locks (claims) all the volumes for an operation, or none of them. Every operation must get its volumes this
+// way, and must release the claim afterwards.
 //
-// A refusal normally wraps driver.ErrBusy. The error is different if a fence file is unreadable, or if a control plane
-// asks for a volume that belongs to the host.
+// A refusal normally wraps driver.ErrBusy. The error is different if the lock file of a move is unreadable, or if a
+// control plane asks for a volume that belongs to the host.
 func (g *Guard) acquire(ctx context.Context, op operation, volumes ...string) (*volumeClaim, error) {
 	const retryInterval = 10 * time.Millisecond
 
@@ -65,9 +66,9 @@ func (g *Guard) acquire(ctx context.Context, op operation, volumes ...string) (*
 	}
 }
 
-// pass checks the guards that apply to an operation, and returns the first guard that refuses. The guards "declared"
-// and "claimed" come first, because checking them also reserves and claims the volumes. The operation therefore already
-// holds the volumes when "onTrial" and "fenced" are checked.
+// pass checks each reason to refuse an operation, and returns the first that applies: a jail declares a volume, another
+// operation holds it, an update trial may restore it, or a move has locked it. The first two checks also lock the
+// volumes, so the operation already holds them during the last two.
 func (c *volumeClaim) pass(op operation) (refusing guards, err error) {
 	checks := []struct {
 		guard guards
@@ -92,7 +93,8 @@ func (c *volumeClaim) pass(op operation) (refusing guards, err error) {
 	return 0, nil
 }
 
-// keys returns the keys in Guard.claims that the operation occupies for these volumes.
+// keys returns the names of the locks in Guard.claims that the operation takes: one for each volume and, if the
+// operation must not overlap a backup, one for each volume's backup.
 func (o operation) keys(volumes []string) []string {
 	keys := slices.Clone(volumes)
 
@@ -105,12 +107,12 @@ func (o operation) keys(volumes []string) []string {
 	return keys
 }
 
-// backupSlot returns the key that a backup claims while restic reads a snapshot of the volume. The volume itself is not
-// claimed during that time, so an update or a restore can go ahead.
+// backupSlot returns the name of the lock that a backup holds while restic reads a snapshot of the volume. The volume
+// itself is not locked during that time, so an update or a restore can go ahead.
 func backupSlot(volume string) string { return volume + "'s backup" }
 
-// claimBackupSlots claims the backup slots of the plans' volumes, but not the volumes themselves. It returns
-// driver.ErrBusy if a backup of one of the volumes is running.
+// claimBackupSlots locks the plans' volumes against other backups, but leaves them free for updates and restores. It
+// returns driver.ErrBusy if a backup of one of the volumes is running.
 func (g *Guard) claimBackupSlots(plans []backupPlan) (*volumeClaim, error) {
 	var slots []string
 	for _, plan := range plans {
@@ -172,8 +174,8 @@ func (c *volumeClaim) release() {
 	maps.DeleteFunc(c.guard.claims, func(_ string, owner *volumeClaim) bool { return owner == c })
 }
 
-// setEviction sets whether the jails that declare the claimed volumes must stay stopped. It takes effect the next time
-// that each jail is reconciled.
+// setEviction sets whether the jails that declare these volumes must stay stopped. It takes effect the next time that
+// each jail is reconciled.
 func (c *volumeClaim) setEviction(evicts bool) {
 	c.guard.mu.Lock()
 	defer c.guard.mu.Unlock()
@@ -228,8 +230,8 @@ func (g *Guard) checkNoTrial(volumes []string, snapshot string) error {
 	return nil
 }
 
-// CheckUnfenced returns driver.ErrBusy if a move has fenced one of the volumes. It returns a different error if a fence
-// file cannot be read.
+// CheckUnfenced returns driver.ErrBusy if a move between nodes has locked (fenced) one of the volumes against use by
+// jails. It returns a different error if such a lock file cannot be read.
 func (g *Guard) CheckUnfenced(volumes []string) error {
 	for _, volume := range volumes {
 		if err := g.store.records().checkUnfenced(volume); err != nil {

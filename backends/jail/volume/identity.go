@@ -14,8 +14,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// create creates the dataset and the metadata of a claimed volume, unless the volume exists. The fill function writes
-// the content, and returns the metadata. The boolean result says whether the volume was created.
+// create creates the dataset and the metadata of a volume, unless the volume exists. The caller must have locked it
+// with Guard.acquire. The fill function writes the content, and returns the metadata. The boolean result says whether
+// the volume was created.
 func (s *store) create(
 	ctx context.Context, volume string, quota int64, fill func(dir string) (metadata.Volume, error),
 ) (created bool, err error) {
@@ -68,7 +69,8 @@ func (s *store) adopt(ctx context.Context, volume, dir string, arriving metadata
 	return s.metadata.Put(ctx, volume, arriving)
 }
 
-// setMetadata gives an existing, claimed volume a new identity. It also removes any fence that a failed move has left.
+// setMetadata gives an existing volume a new identity. It also removes any lock (fence) with which a failed move still
+// keeps jails off the volume. The caller must have acquired the volume from the Guard.
 func (s *store) setMetadata(ctx context.Context, volume string, next metadata.Volume) (err error) {
 	next.Owner, err = s.ownerForNew(ctx, volume)
 	if err != nil {
@@ -88,9 +90,9 @@ func (s *store) setMetadata(ctx context.Context, volume string, next metadata.Vo
 	return s.records().removeFence(volume)
 }
 
-// identify returns the metadata of an existing volume, and records the current Place of its content. It fails if the
-// content seems to be missing; see locate. If the volume has no metadata, because an operator has created it by hand,
-// identify creates the metadata.
+// identify returns the metadata of an existing volume, and records which directory or dataset now holds its content. It
+// fails if the content seems to be missing; see locate. If the volume has no metadata, because an operator has created
+// it by hand, identify creates the metadata.
 func (s *store) identify(ctx context.Context, volume string) (metadata.Volume, error) {
 	before, err := s.metadata.Get(volume)
 	if err != nil {
@@ -122,9 +124,9 @@ func (s *store) identify(ctx context.Context, volume string) (metadata.Volume, e
 	return after, err
 }
 
-// locate returns the current Place of a volume's content, and compares it with the given Place, which was recorded
-// earlier. It returns metadata.ErrDamaged if the content seems to be missing. This detects an unmounted disk that holds
-// the content of a volume, but not its metadata.
+// locate identifies the directory or dataset that now holds a volume's content, and compares it with the given one,
+// which was recorded earlier. It returns metadata.ErrDamaged if the content seems to be missing. This detects an
+// unmounted disk that holds the content of a volume, but not its metadata.
 func (s *store) locate(ctx context.Context, volume string, was volumefs.Place) (place volumefs.Place, err error) {
 	if s.Driver.Serial != nil {
 		return s.locateDataset(ctx, volume, was)
@@ -167,7 +169,8 @@ func (s *store) locate(ctx context.Context, volume string, was volumefs.Place) (
 		"restore it with keel volume restore, or discard the data with keel volume promote %[1]s", volume, err)
 }
 
-// locateDataset is locate for a volume that is a file system of its own.
+// locateDataset identifies the dataset of a volume that is a file system of its own. It returns metadata.ErrDamaged if
+// that is not the dataset which was recorded earlier, for example after a zfs rename.
 func (s *store) locateDataset(ctx context.Context, volume string, was volumefs.Place) (volumefs.Place, error) {
 	dataset := Dataset(s.Pool, volume)
 
@@ -233,8 +236,9 @@ func (s *store) describe(volume string) jailapi.VolumeCopy {
 	return described
 }
 
-// Promote makes this host's copy of a volume the primary, even if another copy conflicts with it. The copy gets an
-// epoch that is higher than all known epochs, and no lower than the given minimum. Promote returns the new identity.
+// Promote makes this host's copy of a volume the one that jails must use, even if another copy conflicts with it.
+// Copies are ranked by a number, the epoch. This copy gets an epoch that is higher than all known epochs, and no lower
+// than the given minimum. Promote returns the new identity.
 func (b *Backups) Promote(ctx context.Context, volume string, lowest uint64) (chosen jailapi.VolumeIdentity, err error) {
 	err = b.snapshots.with(ctx, choosing(), []string{volume}, func(ctx context.Context, _ *volumeClaim) error {
 		if _, err := b.store.existingVolumes(ctx, volume); err != nil {

@@ -12,9 +12,10 @@ import (
 // An extractor fills an empty directory, using at most budget bytes of disk space.
 type extractor func(ctx context.Context, dir string, budget int64) error
 
-// importVolume fills a claimed volume by calling the extractor, which unpacks an archive or a backup, for example. A
-// missing volume is created with the given metadata. An existing volume keeps its identity, and is only overwritten if
-// the replace argument is set. In that case, importVolume returns the name of a snapshot with the previous content.
+// importVolume fills a volume, which the caller has locked, by calling the extractor, which unpacks an archive or a
+// backup, for example. A missing volume is created with the given metadata. An existing volume keeps its identity, and
+// is only overwritten if the replace argument is set. In that case, importVolume returns the name of a snapshot with
+// the previous content.
 func (s *snapshotter) importVolume(
 	ctx context.Context, claim *volumeClaim, fresh metadata.Volume, replace bool, fill extractor,
 ) (kept string, err error) {

@@ -59,8 +59,9 @@ func (m *Moves) CheckSnapshots(ctx context.Context, move Move) error {
 }
 
 // Send writes one line with a volume's metadata, followed by the stream of volumefs.Send. The caller closes the fenced
-// channel once [Moves.Fence] has succeeded, which starts the last round. Send needs no disk space on this host.
-// Snapshots, restores and backups of the volume are refused meanwhile.
+// channel once [Moves.Fence] has succeeded, which means that no jail writes any more, and Send then transfers the
+// remaining changes. Send needs no disk space on this host. Snapshots, restores and backups of the volume are refused
+// meanwhile.
 func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-chan struct{}) error {
 	return m.snapshots.with(ctx, sending(), []string{volume}, func(ctx context.Context, _ *volumeClaim) error {
 		exists, err := m.store.hasVolume(ctx, volume)
@@ -93,9 +94,10 @@ func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-
 	})
 }
 
-// Receive creates a fenced volume from the output of [Moves.Send], which it reads from the stream that the connect
-// function returns. The volume only appears once it is complete and on the disk. If an earlier call for the same move
-// has already created the volume, Receive does nothing. See volumefs.ReceiveOptions for the caughtUp callback.
+// Receive creates a volume from the output of [Moves.Send], which it reads from the stream that the connect function
+// returns. The volume is locked (fenced) against use by jails until [Moves.Keep] is called. It only appears once it is
+// complete and on the disk. If an earlier call for the same move has already created the volume, Receive does nothing.
+// See volumefs.ReceiveOptions for the caughtUp callback.
 func (m *Moves) Receive(
 	ctx context.Context, move Move, volume string, connect func(context.Context) (io.ReadCloser, error), caughtUp func(),
 ) error {
@@ -118,8 +120,8 @@ func (m *Moves) Receive(
 	})
 }
 
-// prepareReception fences the name of a volume before the volume is received. It returns true if this move has already
-// delivered the volume, and fails if an unrelated volume has the same name.
+// prepareReception locks (fences) the name of a volume before the volume is received, so that no jail can start on it.
+// It returns true if this move has already delivered the volume, and fails if an unrelated volume has the same name.
 func (m *Moves) prepareReception(ctx context.Context, move Move, volume string) (complete bool, err error) {
 	if err := apijail.CheckName(volume); err != nil {
 		return false, noVolume(volume)

@@ -23,8 +23,9 @@ const (
 	fenced
 )
 
-// An operation describes one kind of work on volumes for Guard.acquire. All guards apply to an operation, except for
-// those in its ignores field. The functions below return the operations, and explain why each may ignore a guard.
+// An operation describes one kind of work on volumes for Guard.acquire. A guard is a reason to refuse the work, such as
+// a jail that declares the volume. All guards apply, except for those in the ignores field. The functions below return
+// the operations, and explain why each may ignore a guard.
 type operation struct {
 	activity string // completes "volume data is busy with"
 	ignores  guards
@@ -62,8 +63,8 @@ func beforeRelease() operation {
 	return operation{activity: "a snapshot", ignores: declared | fenced, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// backingUp is the start of a backup. Unlike a plain read, it is refused on a copy that a move has fenced, so that an
-// obsolete copy cannot become the latest backup.
+// backingUp is the start of a backup. Unlike a plain read, it is refused on a copy that a move to another node has
+// locked (fenced), so that an obsolete copy cannot become the latest backup.
 func backingUp() operation {
 	return operation{activity: "a backup", ignores: declared}
 }
@@ -74,10 +75,10 @@ func replacing(activity string) operation {
 	return operation{activity: activity, ignores: declared}
 }
 
-// recovering is a restore that gives the volume a new identity. It is allowed on a fenced copy, because it is the way
-// out of a failed move. It is allowed while jails declare the volume, because it serves a jail whose volume is lost;
-// restoration.checkUnused protects the other jails. If the volume is missing, it is also allowed during an update
-// trial. The trial has nothing to restore there, but may be waiting for the volume.
+// recovering is a restore that gives the volume a new identity. It is allowed on a copy that a move has locked
+// (fenced), because it is the way out of a failed move. It is allowed while jails declare the volume, because it serves
+// a jail whose volume is lost; restoration.checkUnused protects the other jails. If the volume is missing, it is also
+// allowed during an update trial. The trial has nothing to restore there, but may be waiting for the volume.
 func recovering(exists bool) operation {
 	if !exists {
 		return operation{activity: "a recovery", ignores: declared | fenced | onTrial}
@@ -92,8 +93,8 @@ func loading() operation {
 	return operation{activity: "a recovery", ignores: declared | onTrial, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// choosing promotes a copy to be the primary. It changes no content, so it is only refused while another operation
-// holds the volume.
+// choosing is the operation that makes this host's copy of a volume the one that jails must use. It changes no content,
+// so it is only refused while another operation holds the volume.
 func choosing() operation {
 	return operation{
 		activity: "a promotion to primary",
@@ -113,14 +114,14 @@ func removingSnapshot(name string) operation {
 	return operation{activity: "the removal of a snapshot", ignores: declared | fenced, onlySnapshot: name}
 }
 
-// deleting deletes a volume. It is allowed on a fenced copy, because this is also how a move or an operator removes
-// such a copy. It waits briefly for a running backup to end.
+// deleting deletes a volume. It is allowed on a copy that a move has locked (fenced), because this is also how a move
+// or an operator removes such a copy. It waits briefly for a running backup to end.
 func deleting() operation {
 	return operation{activity: "its deletion", ignores: fenced, excludesBackups: true, awaits: claimed, timeout: trialClaimTimeout}
 }
 
-// handingOver changes the owner of a volume. It changes no content, but is refused while a jail declares the volume,
-// because a jail must never use a volume of the other owner.
+// handingOver changes the owner of a volume from the host to the cluster, or back. It changes no content, but is
+// refused while a jail declares the volume, because a jail must never use a volume of the other owner.
 func handingOver() operation {
 	return operation{activity: "a change of its owner", awaits: claimed, timeout: trialClaimTimeout}
 }
@@ -131,26 +132,28 @@ func updating() operation {
 	return operation{activity: "an update", ignores: declared | onTrial, awaits: claimed, timeout: trialClaimTimeout}
 }
 
-// sending is the source side of a move. It is allowed while jails declare the volume, because it begins while they
-// still run. It is allowed on a fenced copy, because it may be repeated after the move has set its fence.
+// sending is the operation that sends a volume to another node in a move. It is allowed while jails declare the volume,
+// because it begins while they still run. It is allowed on a copy that the move has locked (fenced), because it may be
+// repeated after that point.
 func sending() operation {
 	return operation{activity: "a move", ignores: declared | fenced, awaits: claimed | onTrial, timeout: moveClaimTimeout}
 }
 
-// receiving is the target side of a move. It is allowed on a fenced copy, because an earlier attempt may have left its
-// fence.
+// receiving is the operation that receives a volume from another node. It is allowed on a copy that a move has locked
+// (fenced), because an earlier attempt may have left that lock.
 func receiving() operation {
 	return operation{activity: "a move", ignores: fenced, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// fencing sets the fence on the source of a move, as soon as the jails are gone. It is allowed while another operation
-// holds the volume, because the move is still sending the volume at that time.
+// fencing is the operation that locks (fences) a departing volume against use by jails, as soon as its jails are gone.
+// It is allowed while another operation holds the volume, because the move is still sending the volume at that time.
 func fencing() operation {
 	return operation{ignores: claimed | fenced, awaits: declared, timeout: evictionTimeout}
 }
 
-// unfencing lifts the fence of a move. It changes no content. It is allowed while another operation holds the volume,
-// because it must not wait for a long export while the jails are down.
+// unfencing is the operation that lets jails use a volume again after a move has locked (fenced) it. It changes no
+// content. It is allowed while another operation holds the volume, because it must not wait for a long export while the
+// jails are down.
 func unfencing() operation {
 	return operation{ignores: declared | claimed | fenced}
 }

@@ -61,8 +61,8 @@ func (p backupPlan) sharesSchedule(other backupPlan) bool {
 // files are backed up instead, because they are then complete and need no pause.
 func (p backupPlan) dumps() bool { return p.Dump != nil && p.jail.Running }
 
-// isActive reports whether this copy should be backed up. It returns false for a copy that is not yet in use, and for a
-// replaced copy whose jail is gone.
+// isActive reports whether this copy should be backed up. It returns false for a copy whose move or restore is
+// incomplete. It also does so if another copy has taken over and this copy's jail is gone.
 func (p backupPlan) isActive() bool {
 	isReplaced := p.meta.ReplacedBy.Epoch != 0 && p.jail.Name == ""
 
@@ -138,7 +138,7 @@ func (s *store) activePlans() []backupPlan {
 	return slices.DeleteFunc(s.plans(), func(plan backupPlan) bool { return !plan.isActive() })
 }
 
-// planOf returns the plan of one volume, or driver.ErrNotFound.
+// planOf returns the backup settings and state of one volume, or driver.ErrNotFound.
 func (s *store) planOf(volume string) (backupPlan, error) {
 	for _, plan := range s.plans() {
 		if plan.Volume == volume {
@@ -150,7 +150,7 @@ func (s *store) planOf(volume string) (backupPlan, error) {
 		"no jail has started with a backup for volume %q: apply one that has spec.volumes.backup", volume)
 }
 
-// savePlans writes the current plan of each volume to its metadata, if the plan has changed.
+// savePlans writes the current backup settings of each volume to its metadata, if they have changed.
 func (s *store) savePlans(ctx context.Context) {
 	all := s.metadata.Known()
 
@@ -166,7 +166,8 @@ func (s *store) savePlans(ctx context.Context) {
 	}
 }
 
-// savePlan writes a plan to the volume's metadata. It ignores errors, because the scheduler's next round tries again.
+// savePlan writes backup settings to the volume's metadata. It ignores errors, because the scheduler's next round tries
+// again.
 func (s *store) savePlan(ctx context.Context, volume string, plan metadata.Plan) {
 	_, _ = s.metadata.Update(ctx, volume, func(l *metadata.Volume) {
 		if !l.Plan.IsSet() {

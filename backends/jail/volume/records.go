@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// A recordFiles stores the fences and last versions of volumes, as private, synced files in the top directory of a
-// tree.
+// A recordFiles stores two facts about volumes: whether a move has locked (fenced) a volume, and which version of a
+// deleted jail last used it. They are private, synced files in the top directory of a tree.
 type recordFiles struct{ files *host.Tree }
 
 const fenceSuffix = ".fence.json"
@@ -25,7 +25,8 @@ type fence struct {
 
 func fenceFormat() statefile.Format { return statefile.Format{Version: 1} }
 
-// loadFence returns the fence of a volume, or the zero value if the volume is not fenced.
+// loadFence returns the lock (fence) with which a move keeps jails from starting on a volume, or the zero value if
+// there is none.
 func (r recordFiles) loadFence(volume string) (fence, error) {
 	var record fence
 
@@ -47,7 +48,7 @@ func (r recordFiles) removeFence(volume string) error {
 	return fenceFormat().Remove(r.files, volume+fenceSuffix)
 }
 
-// checkUnfenced returns ErrBusy if a volume has a fence.
+// checkUnfenced returns ErrBusy if a move between nodes has locked (fenced) the volume against use by jails.
 func (r recordFiles) checkUnfenced(volume string) error {
 	record, err := r.loadFence(volume)
 	if err != nil || record.Move == "" {

@@ -112,8 +112,8 @@ type repositoryLock struct {
 	listed    atomic.Pointer[[]restic.Backup] // the result of the last listing; see Backups.lookUp
 }
 
-// beginUpload waits for a running retention to finish, and prevents the next retention until the returned function is
-// called. Restores call it too.
+// beginUpload waits for a running removal of expired backups to finish, and prevents the next removal until the
+// returned function is called. Restores call it too.
 func (l *repositoryLock) beginUpload(ctx context.Context) (end func(), err error) {
 	err = l.exclusive.With(ctx, func() error {
 		l.uploads.Add(1)

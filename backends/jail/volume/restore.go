@@ -241,15 +241,16 @@ func (r *restoration) inPlace(ctx context.Context, claim *volumeClaim) (err erro
 	return err
 }
 
-// deferLoad marks the chosen backup in the metadata, so that it is restored at the next start of the volume's jail.
+// deferLoad writes the ID of the chosen backup to the volume's metadata, so that it is restored at the next start of
+// the volume's jail.
 func (r *restoration) deferLoad(l *metadata.Volume) {
 	l.Unloaded = r.chosen.ShortID()
 
 	r.backups.deferredFrom.Store(r.Volume, r.source.declared.secret())
 }
 
-// withNewIdentity restores the backup under a new ID or epoch. It creates the volume, or replaces a copy that no jail
-// can use.
+// withNewIdentity restores the backup as an independent volume (a new ID), or as the copy that takes over from the
+// original (a higher epoch). It creates the volume, or replaces a copy that no jail can use.
 func (r *restoration) withNewIdentity(ctx context.Context, claim *volumeClaim) (err error) {
 	if err := r.checkUnused(ctx); err != nil {
 		return err
@@ -295,8 +296,8 @@ func (r *restoration) withNewIdentity(ctx context.Context, claim *volumeClaim) (
 }
 
 // newMetadata returns the metadata of the restored volume. If the request has TakeOver set, or if this host has lost
-// the volume that the backup was made from, the result continues the original at a higher epoch. Otherwise it is an
-// independent volume with a new ID.
+// the volume that the backup was made from, the result takes over from the original: it keeps the ID, and outranks
+// older copies by a higher epoch. Otherwise it is an independent volume with a new ID.
 func (r *restoration) newMetadata() metadata.Volume {
 	next := metadata.New(r.store.Now())
 	next.Epoch = max(next.Epoch, r.Epoch)

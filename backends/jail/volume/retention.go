@@ -18,7 +18,8 @@ import (
 const pruneInterval = 24 * time.Hour
 
 // applyRetention removes the backups of a volume that its plan does not keep. It removes nothing if another copy of the
-// volume has replaced this copy, or is also making backups. The caller must hold the volume's backup slot.
+// volume has replaced this copy, or is also making backups. The caller must have locked the volume against other
+// backups; see backupSlot.
 func (b *backupScheduler) applyRetention(ctx context.Context, plan backupPlan) error {
 	if err := b.removeExpired(ctx, plan); err != nil {
 		return fmt.Errorf("%w: %w", errRetention, err)
@@ -27,7 +28,8 @@ func (b *backupScheduler) applyRetention(ctx context.Context, plan backupPlan) e
 	return nil
 }
 
-// retryRetention repeats a failed retention. It does nothing if a backup has been attempted since the job was planned.
+// retryRetention repeats a failed removal of expired backups. It does nothing if a backup has been attempted since the
+// job was planned.
 func (b *backupScheduler) retryRetention(ctx context.Context, plan backupPlan) {
 	if !errors.Is(b.attempts.failureOf(plan.Volume).err, errRetention) {
 		return
@@ -99,8 +101,8 @@ func (b *backupScheduler) forget(ctx context.Context, plan backupPlan, repositor
 	return b.store.updateHistory(ctx, plan, func(h *backup.History) { h.Pruned = now })
 }
 
-// noteOtherWriter updates OtherWriter in a volume's metadata, according to whether the listed backups show that another
-// copy is in use.
+// noteOtherWriter records in a volume's metadata whether the listed backups show that another copy of the volume is
+// also in use.
 func (s *store) noteOtherWriter(ctx context.Context, volume string, listed []restic.Backup) error {
 	const maxHostName = 100
 

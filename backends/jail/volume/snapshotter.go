@@ -110,8 +110,8 @@ func (s *snapshotter) datasets(volumes []string) (datasets []string) {
 	return datasets
 }
 
-// create makes a new snapshot of claimed volumes. It reserves a name that is unique on this host, and passes that name
-// to the build function.
+// create makes a new snapshot of volumes that the caller has locked. It reserves a name that is unique on this host,
+// and passes that name to the build function.
 func (s *snapshotter) create(
 	ctx context.Context, cause string, volumes []string, build func(name string) error,
 ) (jailapi.Snapshot, error) {
@@ -150,7 +150,8 @@ func (s *snapshotter) reserveName(ctx context.Context, cause string, volumes []s
 	}
 }
 
-// take takes a snapshot of claimed volumes while their jails run. The jails may be paused for up to maxPause.
+// take takes a snapshot of volumes that the caller has locked, while their jails run. The jails may be paused for up to
+// maxPause.
 func (s *snapshotter) take(
 	ctx context.Context, cause string, volumes []string, maxPause time.Duration,
 ) (jailapi.Taken, error) {
@@ -229,8 +230,8 @@ func (s *snapshotter) holdWriters(
 	return paused, nil
 }
 
-// restore replaces the content of claimed volumes with a snapshot. Their jails keep running until everything is
-// prepared, and are started again afterwards, even if the restore fails.
+// restore replaces the content of volumes, which the caller has locked, with a snapshot. Their jails keep running until
+// everything is prepared, and are started again afterwards, even if the restore fails.
 func (s *snapshotter) restore(ctx context.Context, claim *volumeClaim, snapshot string) (jailapi.Restored, error) {
 	evicted := false
 
@@ -249,8 +250,8 @@ func (s *snapshotter) restore(ctx context.Context, claim *volumeClaim, snapshot 
 	return jailapi.Restored{Volumes: claim.volumes, Kept: kept}, err
 }
 
-// replaceContent restores claimed volumes from a snapshot, and returns the name of a new snapshot with their previous
-// content. The unmount argument is explained in driver.Restoration.
+// replaceContent restores volumes, which the caller has locked, from a snapshot, and returns the name of a new snapshot
+// with their previous content. The unmount argument is explained in driver.Restoration.
 func (s *snapshotter) replaceContent(
 	ctx context.Context, cause, snapshot string, volumes []string, unmount func(context.Context) error,
 ) (kept string, err error) {
@@ -289,8 +290,9 @@ func (s *snapshotter) replaceContent(
 	return replaced.Name, nil
 }
 
-// whileStill calls the given function while nothing writes to the claimed volumes. Unlike a snapshot, this needs no
-// disk space. If all jails of the volumes are down, they are kept down. Otherwise they are paused, for up to maxPause.
+// whileStill calls the given function while nothing writes to the volumes that the caller has locked. Unlike a
+// snapshot, this needs no disk space. If all jails of the volumes are down, they are kept down. Otherwise they are
+// paused, for up to maxPause.
 func (s *snapshotter) whileStill(
 	ctx context.Context, claim *volumeClaim, maxPause time.Duration, read func(context.Context) error,
 ) error {
@@ -322,7 +324,8 @@ func (s *snapshotter) whileStill(
 	return err
 }
 
-// destroyIfEmpty removes a snapshot of one claimed volume if the snapshot contains no files. It ignores errors.
+// destroyIfEmpty removes a snapshot of one volume, which the caller has locked, if the snapshot contains no files. It
+// ignores errors.
 func (s *snapshotter) destroyIfEmpty(ctx context.Context, name, volume string) {
 	var isBlank bool
 
@@ -335,7 +338,7 @@ func (s *snapshotter) destroyIfEmpty(ctx context.Context, name, volume string) {
 	}
 }
 
-// awaitEviction calls Jails.Evict for the jails of the volumes until all have stopped, for up to evictionTimeout.
+// awaitEviction stops the jails that declare the volumes, and waits up to evictionTimeout until all have stopped.
 func (s *snapshotter) awaitEviction(ctx context.Context, volumes []string) error {
 	ctx, cancel := context.WithTimeout(ctx, evictionTimeout)
 	defer cancel()
@@ -355,7 +358,8 @@ func (s *snapshotter) awaitEviction(ctx context.Context, volumes []string) error
 	return err
 }
 
-// readmit starts the jails of the volumes without a backoff.
+// readmit starts the jails of the volumes again after they were stopped for a restore or a backup, without the usual
+// restart delay.
 func (s *snapshotter) readmit(ctx context.Context, volumes []string) {
 	ctx, cancel := context.WithTimeout(ctx, jailapi.ResponseTimeout)
 	defer cancel()
@@ -365,7 +369,7 @@ func (s *snapshotter) readmit(ctx context.Context, volumes []string) {
 	}
 }
 
-// destroy removes a snapshot of claimed volumes.
+// destroy removes a snapshot of volumes that the caller has locked.
 func (s *snapshotter) destroy(ctx context.Context, name string, volumes ...string) error {
 	for _, dataset := range s.datasets(volumes) {
 		err := s.store.Driver.Snapshots.Destroy(ctx, name, dataset)
@@ -377,8 +381,8 @@ func (s *snapshotter) destroy(ctx context.Context, name string, volumes ...strin
 	return nil
 }
 
-// pin keeps prune from removing a temporary snapshot after the claim on its volumes is released. Call pin while the
-// volumes are still claimed.
+// pin keeps a temporary snapshot from being removed as expired once its volumes are unlocked. Call pin while the
+// volumes are still locked.
 func (s *snapshotter) pin(name string) (unpin func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

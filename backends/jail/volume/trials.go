@@ -98,8 +98,8 @@ func (t *Trials) Revert(ctx context.Context, snapshot string, volumes []string) 
 	return "", nil
 }
 
-// discardContent empties the claimed volumes of a stopped jail. It first checks that the snapshot can be read for all
-// the volumes, and deletes nothing otherwise.
+// discardContent empties the volumes of a stopped jail, which the caller has locked. It first checks that the snapshot
+// can be read for all the volumes, and deletes nothing otherwise.
 func (t *Trials) discardContent(ctx context.Context, snapshot string, volumes []string) error {
 	drv := t.store.Driver
 

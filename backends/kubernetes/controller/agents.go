@@ -126,7 +126,7 @@ func (a AgentPods) down(ctx context.Context, c client.Reader) (func(node string)
 	return func(node string) bool { return !alive[node] }, nil
 }
 
-// listNodes returns all cached Nodes by name. It marks each Node that has no ready agent Pod.
+// listNodes returns all cached Nodes by name. It sets agentDown on each Node that has no ready agent Pod.
 func (a AgentPods) listNodes(ctx context.Context, c client.Reader) (map[string]*nodeInfo, error) {
 	isDown, err := a.down(ctx, c)
 	if err != nil {
@@ -167,7 +167,7 @@ func (a AgentPods) watch(b *builder.Builder, enqueue handler.EventHandler) *buil
 	return b.Watches(&corev1.Pod{}, enqueue, builder.WithPredicates(isAgent, changed))
 }
 
-// AgentSelector selects the Pods of both agents.
+// AgentSelector selects the Pods of the node agent and of the kata agent.
 func AgentSelector() labels.Selector {
 	isAgent, err := labels.NewRequirement(NameLabel, selection.In, []string{NodeAgent, KataAgent})
 	utilruntime.Must(err)

@@ -50,9 +50,9 @@ func (n *nodeInfo) assignment() assignment {
 	return assignment{label: n.labels[kata.Label], ref: n.ref, owner: n.owner, rollout: n.rollout}
 }
 
-// desiredAssignment returns the label and annotations that a Node should have, given the oldest claim on the Node. The
-// claim is nil if there is none. If the Node's current owner is outside the given scope, the Node keeps its current
-// values.
+// desiredAssignment returns the label and annotations that a Node should have, given the oldest request (claim) to
+// deliver a containerd drop-in to it. The claim is nil if there is none. The Node keeps its current values if its owner
+// is outside the given scope, for example if a ScheduledMachine owns it and the scope is that of the KataConfigs.
 func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 	current := n.ownership()
 	switch {
@@ -82,9 +82,9 @@ func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 	return kept
 }
 
-// assign returns the label and annotations that deliver a claim's content to a Node. The Node keeps its current
-// reference in two cases: another controller or program conflicts with the claim, or the Node is NotReady and does not
-// receive this owner's content yet.
+// assign returns the label and annotations that tell a Node's kata agent to install the ConfigMap or Secret that a
+// claim names. The Node keeps its current reference to content in two cases: another controller or program manages the
+// Node's drop-in, or the Node is NotReady and does not receive content from the claim's owner yet.
 func assign(n *nodeInfo, c *claim) assignment {
 	// A Node that already receives this owner's content is eligible even while it is NotReady. The last content may
 	// have broken the Node, and a fix must still reach it.
@@ -114,9 +114,9 @@ func assign(n *nodeInfo, c *claim) assignment {
 	return assignment{label: kata.Enabled, ref: ref, owner: next.encode(), rollout: c.rollout}
 }
 
-// release returns the assignment for a Node that should no longer have the containerd drop-in. It removes the reference
-// but keeps the label, because the label keeps the agent's pod running. The agent removes the label after it has
-// deleted the file, and only then does release drop the owner annotation.
+// release returns the assignment for a Node that should no longer have the containerd drop-in. It removes the
+// annotation that names the content, but keeps the label, because the label keeps the agent's pod running. The agent
+// removes the label after it has deleted the file, and only then does release drop the owner annotation.
 func release(n *nodeInfo) assignment {
 	a := n.assignment()
 	current := n.ownership()
@@ -143,8 +143,8 @@ func release(n *nodeInfo) assignment {
 	return a
 }
 
-// conflict describes how another controller or program keeps a claim from being delivered to a Node. It returns "" if
-// nothing does.
+// conflict describes how another controller or program keeps a KataConfig or ScheduledMachine from delivering its
+// containerd drop-in to a Node, for example by overwriting the Node's annotation. It returns "" if nothing does.
 func conflict(n *nodeInfo, c *claim) string {
 	current, err := n.decodeOwnership()
 
@@ -168,8 +168,9 @@ func conflict(n *nodeInfo, c *claim) string {
 	return ""
 }
 
-// deliveryState returns the reason and message that describe how far the delivery of a claim to a Node has progressed.
-// The caller also passes the oldest claim on that Node, and whether the agent has made no progress within its timeout.
+// deliveryState returns the reason and message that describe how far the delivery of a requested containerd drop-in (a
+// claim) to a Node has progressed. The caller also passes the oldest claim on that Node, and whether the agent has made
+// no progress within its timeout.
 func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, message string) {
 	if oldest.owner != c.owner {
 		return reasonConflict, "owned by " + oldest.owner.String() + ", which is older"

@@ -19,15 +19,16 @@ import (
 
 func kataScope() ownerScope { return ownerScope{Kind: v1alpha1.KataConfigKind} }
 
-// kataClaim is a KataConfig's claim on the Nodes that match its selector.
+// kataClaim is a KataConfig's request to deliver its containerd drop-in to the Nodes that match its selector.
 type kataClaim struct {
 	claim
 	selector labels.Selector
 }
 
-// newKataClaim returns the claim of a KataConfig. It reads the state of the referenced ConfigMap or Secret from the
-// KataConfig's status. That source counts as unresolved while the status is outdated. It also counts as unresolved
-// until the KataConfig has its finalizer, which guarantees that the Nodes are cleaned up after a deletion.
+// newKataClaim returns a KataConfig's request (claim) to deliver its containerd drop-in. It reads the state of the
+// referenced ConfigMap or Secret from the KataConfig's status. That source counts as unresolved while the status is
+// outdated. It also counts as unresolved until the KataConfig has its finalizer, which guarantees that the Nodes are
+// cleaned up after a deletion.
 func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
 	owner := ownerRef{kataScope(), kc.Name}
 	c := &kataClaim{
@@ -56,7 +57,7 @@ func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
 // kataClaims is a list of claims, sorted by the age of their KataConfigs, oldest first.
 type kataClaims []*kataClaim
 
-// listKataClaims returns the claims of all KataConfigs that are not being deleted.
+// listKataClaims returns the delivery requests (claims) of all KataConfigs that are not being deleted.
 func listKataClaims(ctx context.Context, c client.Reader) (kataClaims, error) {
 	var list v1alpha1.KataConfigList
 	if err := c.List(ctx, &list); err != nil {
@@ -82,7 +83,7 @@ func compareAge(a, b client.Object) int {
 	)
 }
 
-// oldest returns the oldest claim that selects a Node, or nil.
+// oldest returns the delivery request of the oldest KataConfig that selects a Node, or nil.
 func (claims kataClaims) oldest(n *nodeInfo) *claim {
 	for _, c := range claims {
 		if c.selector.Matches(n.labels) {
@@ -108,8 +109,8 @@ func (s kataSummary) stalled() bool {
 	return s.counts.Failed > 0 || s.reason == reasonRolloutHalted || s.reason == reasonRolloutStalled || invalid
 }
 
-// summarizeDelivery counts the Nodes that a claim selects, grouped by delivery state. The most severe state becomes the
-// reason of the summary.
+// summarizeDelivery counts the Nodes that a KataConfig selects, grouped by how far the delivery of its drop-in has
+// progressed. The most severe state becomes the reason of the summary.
 func summarizeDelivery(c *kataClaim, all kataClaims, nodes map[string]*nodeInfo, timedOut func(*nodeInfo) bool) kataSummary {
 	var counts v1alpha1.NodeCounts
 	examples := map[string]string{} // the first Node for each reason

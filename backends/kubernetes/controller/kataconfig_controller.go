@@ -24,8 +24,8 @@ import (
 // kataFinalizer delays the deletion of a KataConfig until the agents have removed its file from the Nodes.
 const kataFinalizer = "keel.tlspu.io/kata-config"
 
-// KataConfigReconciler resolves the source of a KataConfig and reports the progress of the delivery. It publishes the
-// SourceReady condition, on which NodeReconciler bases its decisions.
+// KataConfigReconciler validates the ConfigMap or Secret that a KataConfig names, and reports how many Nodes have
+// received its content. It publishes the SourceReady condition, on which NodeReconciler bases its decisions.
 type KataConfigReconciler struct {
 	client.Client
 	Timing
@@ -135,8 +135,8 @@ func (r *KataConfigReconciler) reconcileNormal(
 	return r.patchStatus(ctx, kc, base, delivery.during(rollout.Progress(policy, kc.RolloutSubject())))
 }
 
-// reconcileDelete handles a KataConfig that is being deleted. It removes the finalizer once the drop-in is gone from
-// all Nodes, or once the wait for that has timed out.
+// reconcileDelete removes the finalizer of a deleted KataConfig once its containerd drop-in is gone from all Nodes, or
+// once the wait for that has timed out. Until then, it reports the remaining Nodes in the status.
 func (r *KataConfigReconciler) reconcileDelete(
 	ctx context.Context,
 	kc *v1alpha1.KataConfig,

@@ -24,7 +24,8 @@ type NodeReconciler struct {
 // An admission policy restricts these patches to the kata label and annotations.
 // +kubebuilder:rbac:groups="",resources=nodes,verbs=get;list;watch;patch
 
-// Reconcile assigns a Node to the oldest KataConfig that selects it, or releases the Node.
+// Reconcile assigns a Node to the oldest KataConfig that selects it, or has the Node's containerd drop-in removed if
+// none does.
 func (r *NodeReconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result, error) {
 	var node corev1.Node
 	if err := r.Get(ctx, req.NamespacedName, &node); err != nil {

@@ -135,8 +135,9 @@ func selectedResults(
 	return selected
 }
 
-// currentDigest returns the digest that most Ready nodes have applied. In a tie, the most recently applied digest wins.
-// Because this is a vote, no single node or wrong clock can decide the result.
+// currentDigest returns the digest of a NodeConfig's inputs (NodeStatus.TriggerDigest) that most Ready nodes have
+// applied. In a tie, the most recently applied digest wins. Because this is a vote, no single node or wrong clock can
+// decide the result.
 //
 // The digest covers the referenced ConfigMaps and Secrets and is the same on all nodes. The controller can therefore
 // detect a node with outdated data, although it has no permission to read that data.

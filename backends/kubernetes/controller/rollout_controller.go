@@ -226,8 +226,9 @@ func (r *RolloutReconciler) store(ctx context.Context, in rolloutInput, d rollou
 	return true, nil
 }
 
-// confirmDeletions asks the API server about each Node that has a slot but is missing from the cache, and reports
-// whether all those Nodes are really gone. The cache of a new leader may be older than that of the previous leader.
+// confirmDeletions asks the API server about each Node that has permission to update (a slot) but is missing from the
+// cache, and reports whether all those Nodes are really gone. The cache of a new leader may be older than that of the
+// previous leader.
 func (r *RolloutReconciler) confirmDeletions(ctx context.Context, in rolloutInput) (bool, error) {
 	for _, slot := range in.Policy.Status.Slots {
 		if cached := in.nodes[slot.Node]; cached != nil && cached.UID == slot.NodeUID {

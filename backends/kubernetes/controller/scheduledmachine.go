@@ -45,8 +45,8 @@ type secretKeyRef struct {
 	Key  string
 }
 
-// newScheduledMachine decodes a ScheduledMachine. If the machine is invalid, its claim is marked as paused, so that its
-// Node is left unchanged.
+// newScheduledMachine decodes a ScheduledMachine. If the machine is invalid, the delivery of its containerd drop-in is
+// paused, which leaves its Node unchanged.
 func newScheduledMachine(obj *unstructured.Unstructured) *scheduledMachine {
 	m := &scheduledMachine{object: obj}
 
@@ -106,8 +106,9 @@ func (m *scheduledMachine) hasNode(n *nodeInfo) bool {
 	return ref.UID == "" || ref.UID == n.uid
 }
 
-// oldestMachineClaim returns the oldest claim on a Node, or nil. A machine that temporarily has no nodeRef keeps the
-// Node that it owns. The machines must be sorted oldest first, and each must have a claim.
+// oldestMachineClaim returns the request (claim) of the oldest machine that wants a containerd drop-in on a Node, or
+// nil. A machine that temporarily has no nodeRef keeps the Node that it owns. The machines must be sorted oldest first,
+// and each must have a claim.
 func oldestMachineClaim(machines []*scheduledMachine, n *nodeInfo) (previous *claim) {
 	owner := n.ownership().ownerRef
 	for _, m := range machines {

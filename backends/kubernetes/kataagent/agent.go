@@ -183,8 +183,9 @@ func (a *agent) start(ctx context.Context) (err error) {
 	return a.serve(ctx)
 }
 
-// startStager creates the stager, which delivers content through rollouts, and connects it to the agent's loop. If an
-// earlier agent left rollout records on the host, startStager loads them, so that an interrupted update resumes.
+// startStager creates the stager, which applies the content of a KataConfig with spec.rollout under health checks, and
+// connects it to the agent's loop. If an earlier agent left rollout records on the host, startStager loads them, so
+// that an interrupted update resumes.
 func (a *agent) startStager(ctx context.Context) {
 	env := a.env
 	env.Root = a.settings.SystemRoot

@@ -96,8 +96,8 @@ func (n node) restarted() (rec kata.Restarted, malformed bool) {
 	return rec, false
 }
 
-// unit returns the service that the restart record names, or "" without a valid record. Unlike node.restarted, it also
-// accepts a record whose content is not applied yet.
+// unit returns the service that the Node's restart record (kata.RestartedAnnotation) names, or "" without a valid
+// record. Unlike node.restarted, it also accepts a record whose content is not applied yet.
 func (n node) unit() string {
 	rec, err := kata.ParseRestarted(n.keys[kata.RestartedAnnotation])
 	if err != nil {

@@ -185,13 +185,13 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, nil
 }
 
-// outdated reports whether the run has no content to enforce. That happens if a rollout does not allow the latest
-// content on this node, and the node has no earlier revision.
+// outdated reports whether a rollout allows the run to write no content at all to the drop-in. That happens if the node
+// may not have the latest content, and has no earlier revision to keep.
 func (t *target) outdated() bool { return t.rollout != nil && t.rollout.enforced == nil }
 
-// observeOutdated returns the declared and observed states for a run with no content to enforce. The file is not
-// compared. The only possible drift is a kata.AppliedAnnotation that still names content that the rollout has rolled
-// back.
+// observeOutdated returns the declared and observed states for a run in which a rollout allows no content to be
+// written. The file is not compared. The only possible drift is a kata.AppliedAnnotation that still names content that
+// the rollout has rolled back.
 func (t *target) observeOutdated() (declared, observed drift.State) {
 	skip := drift.Skip{Reason: "the rollout holds the content back"}
 	declared = drift.State{{Path: drift.Path{contentField}, Value: skip}}
@@ -226,8 +226,8 @@ func (t *target) checkVersion() error {
 	return katasource.CheckVersion(t.desired.content, t.containerd.major(t.tree))
 }
 
-// read reads the Node and the source, and sets t.offered and t.desired. During a rollout, the stager decides which
-// revision is desired.
+// read reads the Node and the ConfigMap or Secret that it names. It stores the latest content in t.offered, and the
+// content to write in t.desired. The two differ while a rollout keeps the node on an earlier revision.
 func (t *target) read(ctx context.Context) error {
 	n, offered, err := readDesired(ctx, t.server, t.fresh)
 	if err != nil {

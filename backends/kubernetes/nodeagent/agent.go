@@ -199,8 +199,9 @@ func (a *agent) prepare(ctx context.Context) *drift.Loop {
 	return l
 }
 
-// onStep is the drift.Hook of all runs, which is called before and after each step. Before a step, it marks the coming
-// change in the changeLog. After a change, it makes the file watch ignore the agent's own writes.
+// onStep is the drift.Hook of all runs, which is called before and after each step. Before a step, it notes on the host
+// that a change is coming, so that the change is reported even if the agent is killed. After a change, it makes the
+// file watch ignore the agent's own writes.
 func (a *agent) onStep(ctx context.Context, i int, step drift.Step, done *drift.Outcome) error {
 	if done != nil && done.Changed && !step.Deferred {
 		a.files.accept(&a.runner.host.Tree.View, a.runner.current)
@@ -234,7 +235,8 @@ func (a *agent) refresh(ctx context.Context) error {
 
 // yieldToCorrection is polled while a run waits for a service. If a running or failing NodeConfig has been edited, it
 // returns a drift.Wait that defers the run. The agent can then apply the edit, which may be a fix, without waiting for
-// the broken service. The deferred run later resumes from its restart journal.
+// the broken service. The deferred run later resumes from the list of pending service restarts that it has stored on
+// the host.
 func (a *agent) yieldToCorrection(ctx context.Context) error {
 	if a.sync(ctx) != nil {
 		return nil //nolint:nilerr // a shutdown lets the step finish
@@ -311,7 +313,7 @@ func (a *agent) sync(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// forget drops all state of a target.
+// forget drops the schedule, the run history and the file watch of a NodeConfig.
 func (a *agent) forget(id string) {
 	a.scheduler.remove(id)
 	a.runner.forget(id)

@@ -161,7 +161,8 @@ func (c *catalog) add(config *nodeconfig.Config) {
 	c.stale = append(c.stale, config.Name)
 }
 
-// hasDocuments reports whether the catalog has any NodeConfig other than the tombstones of deleted NodeConfigs.
+// hasDocuments reports whether the catalog has any NodeConfig other than the stand-ins (tombstones) that prune deleted
+// NodeConfigs.
 func (c *catalog) hasDocuments() bool {
 	for _, e := range c.entries {
 		if !e.config.Deleted {
@@ -189,8 +190,8 @@ func (c *catalog) remove(names []string, a *nodeconfig.Applier) (removed []strin
 	return removed
 }
 
-// takeStale moves the names in c.stale to the set of entries to resolve again, and drops those whose entries no longer
-// exist.
+// takeStale adds the NodeConfigs that were passed to agent.Invalidate to the set of those to render and check for
+// conflicts again. It skips those that no longer exist, and empties c.stale.
 func (c *catalog) takeStale(dirty map[string]bool) {
 	for _, name := range c.stale {
 		if _, ok := c.entries[name]; ok {
@@ -218,9 +219,9 @@ func (c *catalog) refreshFacts(ctx context.Context, a *nodeconfig.Applier, dirty
 	}
 }
 
-// resolve resolves the entries in the dirty set again. It updates their claims on host objects, and the set of watched
-// ConfigMaps and Secrets. If a changed claim starts or ends a conflict for another entry, that entry is added to the
-// dirty set.
+// resolve renders the NodeConfigs in the dirty set again. It updates the record of which files and other host objects
+// they manage (their claims), and the set of watched ConfigMaps and Secrets. If a changed claim starts or ends a
+// conflict for another entry, that entry is added to the dirty set.
 func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 	for name := range dirty {
 		e := entry{config: c.entries[name].config, bootID: c.facts.current.Node.BootID}
@@ -280,8 +281,8 @@ func (c *catalog) render(e entry) *nodeconfig.Config {
 	return config
 }
 
-// hostChanged is called after the host root was reopened. It registers all claims with the new Applier, and discards
-// the facts of the previous host.
+// hostChanged is called after the host root was reopened. It tells the new Applier which files and other objects each
+// NodeConfig manages, and discards the facts of the previous host.
 func (c *catalog) hostChanged(a *nodeconfig.Applier) {
 	c.facts.invalidate()
 	for name, e := range c.entries {

@@ -80,7 +80,8 @@ func (l *changeLog) open(tree *host.Tree) {
 	}
 }
 
-// mark records that a NodeConfig is about to change the host.
+// mark writes a note (a changeMark) to the host that a NodeConfig is about to change something. If the agent is killed,
+// the next agent finds the note and reports the change.
 func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.Time) {
 	earlier := l.marks[name]
 	if earlier != nil && (earlier.state == markRunning || earlier.state == markDeferred) {
@@ -106,8 +107,9 @@ func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.
 	l.warn(markFormat().Save(ctx, l.tree, markPath(name), m, attr))
 }
 
-// finish updates the changeMark of a NodeConfig after a run. It returns true if the outcome must also report a change
-// that an earlier run made and did not report.
+// finish updates the note of a NodeConfig's unreported change (its changeMark) after a run, and removes it if there is
+// nothing to report. It returns true if the outcome must also report a change that an earlier run made and did not
+// report.
 func (l *changeLog) finish(o outcome) (resumed bool) {
 	m := l.marks[o.Target]
 	if m == nil || m.state == markQueued {
@@ -130,14 +132,14 @@ func (l *changeLog) finish(o outcome) (resumed bool) {
 	return resumed
 }
 
-// reported checks whether the stored status already includes the marked change. That happens if an earlier agent stored
-// the status, but stopped before it removed the mark.
+// reported reports whether the stored status already includes the change that a changeMark announced. That happens if
+// an earlier agent stored the status, but stopped before it removed the changeMark.
 func (l *changeLog) reported(m *changeMark) bool {
 	s, ok := l.store.Current(m.Name)
 	return ok && s.Changed && s.TriggerDigest == m.Digest && !s.LastRunTime.Before(&m.Time)
 }
 
-// release removes the mark of each change that a stored status now includes.
+// release removes the note of an unreported change (the changeMark) for each change that a stored status now includes.
 func (l *changeLog) release() {
 	for name, m := range l.marks {
 		if m.state == markQueued && l.store.Stored(name) {

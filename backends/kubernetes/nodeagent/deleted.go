@@ -30,8 +30,8 @@ func (s settings) sourceName() string {
 	return s.Source + ":" + dir
 }
 
-// adoptDeleted handles the NodeConfigs that are in the host's inventory, but no longer in the source. If such a
-// NodeConfig asked for pruning, adoptDeleted adds a tombstone to the catalog: a stand-in whose run removes the
+// adoptDeleted cleans up after the NodeConfigs that were applied to the host, but are no longer in the source. If such
+// a NodeConfig asked for pruning, adoptDeleted adds a tombstone to the catalog: a stand-in whose run removes the
 // NodeConfig's objects. Otherwise it reports the objects as orphaned. Call it only while catalog.incomplete returns
 // nil.
 func (a *agent) adoptDeleted(ctx context.Context) {

@@ -24,7 +24,7 @@ import (
 // maxCause limits the cause of a change, in bytes, to leave room in the status message.
 const maxCause = 160
 
-// outcome is the result of one run together with the entry that it applied.
+// outcome is the result of one run together with the version of the NodeConfig that it applied.
 type outcome struct {
 	drift.Result
 	entry
@@ -279,8 +279,8 @@ func (o outcome) summary(cause string) string {
 	return text
 }
 
-// performed reports whether a step with the given restart action changed the host. The
-// empty action selects the handler's own steps.
+// performed reports whether the run has carried out the given kind of service restart or reload, as restartAction names
+// it. With an empty action, it reports whether any other step changed the host, such as writing a file.
 func (o outcome) performed(action string) bool {
 	return slices.ContainsFunc(o.Steps, func(s drift.Outcome) bool {
 		return s.Changed && restartAction(s.Step) == action

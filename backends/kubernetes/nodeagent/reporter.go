@@ -120,8 +120,8 @@ func (r *reporter) report(ctx context.Context, o outcome) {
 	}
 }
 
-// interrupted handles a run that a signal has cut short. The run gets no status, because the next agent completes it.
-// With --once, the steps that it has started are printed.
+// interrupted adds a run that a signal has cut short to the results that --once prints, if the run has started any
+// step. The run gets no status, because the next agent completes it.
 func (r *reporter) interrupted(res drift.Result) {
 	started := slices.ContainsFunc(res.Steps, func(s drift.Outcome) bool { return !s.Skipped })
 	if r.results != nil && started {
@@ -180,7 +180,8 @@ func (r *reporter) logOutcome(o outcome, cause string, prev history) {
 	}
 }
 
-// recordEvents records one Event per change or transition.
+// recordEvents emits an Event if a run changed the host, and for each new development since the previous run, such as a
+// new error or a recovery.
 func (r *reporter) recordEvents(o outcome, cause string, prev history) {
 	event := func(eventType, reason, message string) {
 		r.event(o.Target, o.config.UID, eventType, reason, nodeconfig.Truncate(message, v1alpha1.MaxMessage))

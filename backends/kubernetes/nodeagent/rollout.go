@@ -12,7 +12,8 @@ import (
 
 // The exported methods in this file implement update.Catalog for the agent's update.Manager.
 
-// Sync keeps the catalog and the liveness probe current during an update.
+// Sync reads the latest NodeConfigs and tells the liveness probe that the agent is alive. It is called during an
+// update, which blocks the agent's loop.
 func (a *agent) Sync(ctx context.Context) {
 	a.heartbeat()
 	_ = a.sync(ctx) // fails only if ctx is cancelled
@@ -42,7 +43,8 @@ func (a *agent) Deleted(name string) bool {
 	return a.catalog.entries[name].config == nil && a.catalog.incomplete() == nil
 }
 
-// Invalidate makes the next sync resolve the claims of a NodeConfig again.
+// Invalidate makes the next sync work out again which files and other objects a NodeConfig manages, for example after
+// an update has changed its revision on this node.
 func (a *agent) Invalidate(name string) {
 	a.catalog.stale = append(a.catalog.stale, name)
 }
@@ -61,7 +63,8 @@ func (a *agent) openUpdates() {
 	}
 }
 
-// noteRollout makes a new or changed NodeConfig with spec.rollout a candidate for the next advanceUpdates.
+// noteRollout remembers a new or changed NodeConfig with spec.rollout, so that the next advanceUpdates checks whether
+// its update may start.
 func (a *agent) noteRollout(c *nodeconfig.Config) {
 	a.candidates = append(a.candidates, c.Name)
 

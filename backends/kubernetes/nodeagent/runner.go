@@ -144,7 +144,8 @@ func (r *runner) checkRoot(ctx context.Context) (changed bool) {
 	return true
 }
 
-// beginPass drops cached observations and persists the claims before anything is changed.
+// beginPass prepares for a pass over the NodeConfigs. It drops cached observations of the host, and stores which
+// NodeConfig manages which object before anything is changed.
 func (r *runner) beginPass(ctx context.Context) {
 	r.host.BeginPass()
 	r.saveClaims(ctx)
@@ -199,8 +200,9 @@ func (r *runner) start(id string, e entry, s update.Selection) drift.Target {
 	return r.host.Target(id, s.Enforce)
 }
 
-// beforeStep writes a mark to the changeLog before a step changes the host. Deferred steps, such as restarts, need no
-// mark: they follow a change that is already marked, and the restart journal resumes them.
+// beforeStep notes on the host that a step is about to change something, so that the change is reported even if the
+// agent is killed. Deferred steps, such as service restarts, need no note: they follow a change that is already noted,
+// and the next agent finds them in the stored list of pending restarts.
 func (r *runner) beforeStep(ctx context.Context, _ int, step drift.Step, done *drift.Outcome) error {
 	o := r.active[r.current]
 	if done == nil && !step.Deferred && o != nil && o.config != nil {
@@ -265,7 +267,7 @@ func (r *runner) restartPending(ctx context.Context, res drift.Result) bool {
 	return open || err != nil
 }
 
-// journals returns the file names of the restart journals on the host.
+// journals returns the names of the files on the host that list pending service restarts.
 func (r *runner) journals() []string {
 	if r.rootErr != nil {
 		return nil
@@ -282,8 +284,8 @@ func (r *runner) journals() []string {
 	})
 }
 
-// changeCommitted reports whether a restart journal records a change that was completed. The service restarts for such
-// a change are required, whatever the current spec says.
+// changeCommitted reports whether the named list of pending service restarts (a journal) records a change that was
+// completed. The service restarts for such a change are required, whatever the current spec says.
 func (r *runner) changeCommitted(ctx context.Context, journal string) bool {
 	record, open, err := r.host.Journal(journal).Load(ctx)
 	return err == nil && open && record.Phase == restart.Restarting

@@ -54,7 +54,8 @@ type scheduleState struct {
 	recheck    bool // the next run only follows another NodeConfig's package change
 }
 
-// trigger holds everything whose change makes a NodeConfig due.
+// trigger holds the values whose change makes a NodeConfig run again: its revision, its interval, its errors and the
+// host's boot ID.
 type trigger struct {
 	revision
 	interval time.Duration
@@ -62,8 +63,8 @@ type trigger struct {
 	errs     string
 }
 
-// update schedules a NodeConfig if its trigger has changed. A NodeConfig does not run while its ConfigMaps and Secrets
-// have not been loaded.
+// update schedules a NodeConfig if its revision, its interval, its errors or the host's boot ID have changed. A
+// NodeConfig does not run while its ConfigMaps and Secrets have not been loaded.
 func (s *scheduler) update(name string, e entry, now time.Time) {
 	state := s.states[name]
 	if state == nil {

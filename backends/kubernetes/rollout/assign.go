@@ -12,16 +12,16 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A planner assigns new update slots. A slot is one node's permission to update. Each slot is for a repair, a join or a
-// canary update; see v1alpha1.Purpose.
+// A planner assigns new update slots. A slot is one node's permission to update. Each slot is for a repair, for a new
+// node that joins the cluster, or for an ordinary (canary) update; see v1alpha1.Purpose.
 type planner struct {
 	*decider
 	// waves holds the current wave of each revision that needs slots.
 	waves []*wave
 }
 
-// assignSlots assigns new slots in order of urgency. Repairs of broken nodes come first, then new nodes that join the
-// cluster, and last the ordinary (canary) updates.
+// assignSlots gives nodes permission to update (slots), in order of urgency. Repairs of broken nodes come first, then
+// new nodes that join the cluster, and last the ordinary (canary) updates.
 func (p planner) assignSlots() {
 	for _, r := range p.revisions {
 		for _, n := range r.updating {
@@ -60,8 +60,8 @@ func (p planner) assignSlots() {
 	}
 }
 
-// assignWave gives slots to the nodes that wait for a revision, as many as its wave and the limits allow. If a node has
-// to wait, the reason is recorded in w.blocked.
+// assignWave gives permission to update (a slot) to the nodes that wait for a revision, as many as the rollout's
+// current step (its wave) and the limits allow. If a node has to wait, the reason is recorded in w.blocked.
 func (p planner) assignWave(w *wave, l limits) {
 	for _, n := range w.queue {
 		if w.isFull() {
@@ -74,8 +74,8 @@ func (p planner) assignWave(w *wave, l limits) {
 	}
 }
 
-// assign gives a node a slot for a wave's revision, and for all revisions that can share the slot. If the node has to
-// wait, it returns an error that explains why.
+// assign gives a node permission (a slot) to update to a wave's revision, and to all revisions that can be applied
+// together with it. If the node has to wait, it returns an error that explains why.
 func (p planner) assign(w *wave, n *Node, l limits) error {
 	if err := p.checkTurn(w, n, l); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (p planner) assign(w *wave, n *Node, l limits) error {
 }
 
 // checkTurn returns an error if it is not yet a node's turn to get a wave's revision, for example because workers must
-// update first. It does not check the budgets.
+// update first. It does not check the limits on unavailable nodes.
 func (p planner) checkTurn(w *wave, n *Node, l limits) error {
 	r := w.revision
 
@@ -146,7 +146,7 @@ func (p planner) awaitBetterCanary(r *revision, n *Node) error {
 }
 
 // checkDue returns an error if a node may not get a revision yet, for example because the maintenance window is closed
-// or the node is postponed.
+// or the node has to pause after a failed drain.
 func (p planner) checkDue(r *revision, n *Node, l limits) error {
 	i := indexOf(r.Postponed, n.Name)
 	needsWindow := r.spec().Disruption.Drains() && !r.reverting() && !n.Starting && n.healthy()
@@ -178,8 +178,8 @@ func (p planner) checkRoom(n *Node, l limits) error {
 	return l.check(n)
 }
 
-// startSlot creates a slot for a node, counts the node against the budgets, and takes the slot's first step. At least
-// one revision must be given.
+// startSlot gives a node permission to update (a slot), counts the node as unavailable, and takes the first step, such
+// as cordoning the node. At least one revision must be given.
 func (p planner) startSlot(n *Node, l limits, purpose v1alpha1.Purpose, revisions ...*revision) {
 	l.reserve(n)
 	p.Status.LastSlotID++
@@ -234,8 +234,8 @@ const (
 	rankRepeated = rankPostponed + maxPostponed
 )
 
-// queue returns the nodes that need a slot for a revision, in the order in which they should get one. It omits new
-// nodes that are joining the cluster, which belong to no wave.
+// queue returns the nodes that wait for permission to update to a revision, in the order in which they should get it.
+// It omits new nodes that are joining the cluster, which belong to no wave.
 func (p planner) queue(r *revision) []*Node {
 	queue := slices.DeleteFunc(slices.Clone(r.candidates()), r.isJoinedBy)
 	rank := make(map[string]int64, len(queue))

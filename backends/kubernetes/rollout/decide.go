@@ -41,7 +41,7 @@ func (d Decision) Acts() bool {
 	return len(d.Slots)+len(d.Cordon)+len(d.Drain)+len(d.Uncordon)+len(d.Reboots)+len(d.Protect) > 0
 }
 
-// Repairs reports whether the slot with the given ID is for a repair.
+// Repairs reports whether the node update with the given slot ID is a repair, which undoes or corrects another rollout.
 func (d Decision) Repairs(id int64) bool {
 	return slices.ContainsFunc(d.Status.Slots, func(slot v1alpha1.Slot) bool {
 		return slot.Spec.ID == id && slot.Spec.Purpose == v1alpha1.PurposeRepair
@@ -311,7 +311,8 @@ func (d *decider) busy(n *Node) bool {
 	return d.slotted[n.Name] || assigned || IsUpdating(n.State)
 }
 
-// unavailable returns why a node counts against the budgets, or "" if the node is available.
+// unavailable returns why a node counts towards the limits on unavailable nodes, such as "updating" or "cordoned". It
+// returns "" if the node is available.
 func (d *decider) unavailable(n *Node) string {
 	switch {
 	case d.busy(n):

@@ -24,15 +24,16 @@ const (
 	joinWindow = time.Hour
 )
 
-// latestID returns the ID under which a new node would report the revision.
+// latestID returns the revision ID that a new node would report for this content. The same content can get a new ID,
+// for example after a Secret got a new annotation.
 func (r *revision) latestID() string { return cmp.Or(r.RepeatedAs, r.Revision) }
 
 func (r *revision) isVerifiedBy(p v1alpha1.VerifiedRevision) bool {
 	return p.UID == r.UID && p.Revision == r.latestID() && p.NodeSelector == Selector(r.config).String()
 }
 
-// isJoinedBy reports whether a waiting node would get the revision as a newly joining node, outside the waves. The node
-// must be new, and the revision must already be verified.
+// isJoinedBy reports whether a waiting node gets the revision as part of joining the cluster, without waiting for its
+// turn in the rollout. The node must be new, and the revision must already have proved to work on other nodes.
 func (r *revision) isJoinedBy(n *Node) bool {
 	switch {
 	case r.halted():
@@ -45,20 +46,21 @@ func (r *revision) isJoinedBy(n *Node) bool {
 	}
 }
 
-// hasJoined reports whether the node's last accepted slot for this NodeConfig was a join slot, which new nodes get
-// outside the waves.
+// hasJoined reports whether the node got its last update of this NodeConfig as part of joining the cluster, without
+// waiting for its turn in a rollout.
 func (r *revision) hasJoined(n *Node) bool {
 	return n.State.AcceptedSlot(r.NodeConfig).Purpose == v1alpha1.PurposeJoin
 }
 
-// joinsAlone reports whether a revision needs a slot of its own on a new node.
+// joinsAlone reports whether a new node must apply this revision separately from those of other NodeConfigs. That is so
+// for a KataConfig, and after the node has failed to join with the revision maxSharedJoins times.
 func (r *revision) joinsAlone(n *Node) bool {
 	i := indexOf(r.Postponed, n.Name)
 	return isKata(r.NodeConfig) || (i >= 0 && r.Postponed[i].FailedJoins >= maxSharedJoins)
 }
 
-// assignJoins gives each new node a single slot for all the verified revisions that it needs. The revision of the
-// oldest NodeConfig comes first in the slot.
+// assignJoins lets each new node apply, in a single update, all the revisions that it needs and that have proved to
+// work on other nodes. The revision of the oldest NodeConfig comes first.
 func (p planner) assignJoins(l limits) {
 	byAge := func(a, b *revision) int { return compareAge(a.config, b.config) }
 	due := map[*Node][]*revision{}
@@ -89,8 +91,8 @@ func (p planner) assignJoins(l limits) {
 	}
 }
 
-// join gives a new node one slot for as many of the given revisions as can share it. It returns the revisions that have
-// to wait, and the reason.
+// join gives a new node one permission to update (a slot), for as many of the given revisions as can be applied
+// together. It returns the revisions that have to wait, and the reason.
 func (p planner) join(n *Node, due []*revision, l limits) (left []*revision, reason error) {
 	hasJustStarted := p.Now.Sub(n.State.CreationTimestamp.Time) < acceptTimeout
 	if missing := p.unreported(n); hasJustStarted && len(missing) > 0 {
@@ -176,8 +178,9 @@ func (d *decider) runsEverywhere(r *revision) (works bool) {
 	return works
 }
 
-// recordVerified updates Status.Verified. It adds the revisions whose rollouts have completed, removes those that have
-// halted, and keeps the latest maxVerified revisions of each NodeConfig.
+// recordVerified updates Status.Verified, the list of revisions that are known to work. It adds the revisions whose
+// rollouts have completed, removes those that have halted, and keeps the latest maxVerified revisions of each
+// NodeConfig.
 func (d *decider) recordVerified() {
 	verifications := slices.Clone(d.Policy.Status.Verified)
 

@@ -42,7 +42,7 @@ func resolveLimit(value intstr.IntOrString, total int) (int, error) {
 	return max(limit, 1), err
 }
 
-// budget is a v1alpha1.Budget evaluated against the current nodes.
+// budget is a limit on unavailable nodes (a v1alpha1.Budget), evaluated against the current nodes.
 type budget struct {
 	selector    labels.Selector
 	limit       int
@@ -142,7 +142,7 @@ func (l limits) budgetsFor(n *Node) []*budget {
 	return slices.DeleteFunc(slices.Clone(l.budgets), func(b *budget) bool { return !b.covers(n) })
 }
 
-// check returns an error if an update of a node would exceed a budget.
+// check returns an error if an update of a node would exceed a limit on unavailable nodes (a budget).
 func (l limits) check(n *Node) error {
 	for _, b := range l.budgetsFor(n) {
 		if len(b.unavailable) >= b.limit {
@@ -153,7 +153,7 @@ func (l limits) check(n *Node) error {
 	return nil
 }
 
-// reserve counts a node that is about to get a slot against the budgets.
+// reserve counts a node that is about to update towards the limits on unavailable nodes.
 func (l limits) reserve(n *Node) {
 	for _, b := range l.budgetsFor(n) {
 		b.unavailable = append(b.unavailable, n.Name+" is updating")

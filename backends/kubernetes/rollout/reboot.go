@@ -27,7 +27,8 @@ func (p planner) checkBootable(r *revision, n *Node) error {
 	return nil
 }
 
-// bootsPatches reports whether the NodeConfig uses the reboot handler.
+// bootsPatches reports whether the NodeConfig uses the reboot handler, which reboots a node to activate the OS patches
+// that the host's own updater has installed.
 func (r *revision) bootsPatches() bool {
 	const handler = "reboot"
 
@@ -36,7 +37,7 @@ func (r *revision) bootsPatches() bool {
 	return r.config.Spec.Type == handler || slices.ContainsFunc(r.config.Spec.Resources, usesHandler)
 }
 
-// wasLastRebooted reports whether the node's latest slot allowed a reboot.
+// wasLastRebooted reports whether the node's latest update was allowed to reboot it.
 func (n *Node) wasLastRebooted() bool {
 	for name := range n.State.Status.Rollouts {
 		if g := n.State.AcceptedSlot(name); g.ID == n.State.Status.AcceptedSlotID {

@@ -25,7 +25,7 @@ func (p planner) repairBy(r *revision) (repair, bool) {
 	return fix, fix.goesBack || slices.ContainsFunc(p.Nodes, r.corrects)
 }
 
-// goesBack reports whether a rollout is an undo, or a return to a verified revision.
+// goesBack reports whether a rollout is an undo, or a return to an earlier revision whose rollout had completed.
 func (r *revision) goesBack() bool {
 	hasOtherRevision := func(n *Node) bool {
 		g := n.State.AcceptedSlot(r.NodeConfig)
@@ -49,7 +49,8 @@ func (r *revision) corrects(n *Node) bool {
 	return g.ID == n.State.Status.AcceptedSlotID || n.State.Status.Rollouts[name].Unhealthy || n.wasLastRebooted()
 }
 
-// unavailable is like decider.unavailable, but returns "" for the nodes that the repair disregards.
+// unavailable returns why a node counts towards the repair's limits on unavailable nodes, or "". Unlike
+// decider.unavailable, it does not count some nodes that are already down; see repair.disregards.
 func (fix repair) unavailable(n *Node) string {
 	if fix.disregards(n) {
 		return ""
@@ -58,7 +59,8 @@ func (fix repair) unavailable(n *Node) string {
 	return fix.decider.unavailable(n)
 }
 
-// disregards reports whether a node is left out of the repair's budgets even if it is unavailable.
+// disregards reports whether an unavailable node does not count towards the repair's limits on unavailable nodes. For
+// example, a broken node that the repair may fix must not block that repair.
 func (fix repair) disregards(n *Node) bool {
 	r := fix.rollout
 	g := n.State.AcceptedSlot(r.NodeConfig)

@@ -121,7 +121,8 @@ func failed(report v1alpha1.NodeRollout) bool {
 	return report.Phase == v1alpha1.PhaseRolledBack || report.Phase == v1alpha1.PhaseFailed
 }
 
-// countIdentity records whether a node reports this content under the revision's own ID or under another ID.
+// countIdentity counts a node's report as new content, or as a repeat of this rollout's content under another revision
+// ID. The same content can get a new ID, for example after a Secret got a new annotation.
 func (r *revision) countIdentity(n *Node, report v1alpha1.NodeRollout) {
 	switch {
 	case n.Starting: // a new node has seen no earlier revision to compare with
@@ -156,7 +157,7 @@ func (r *revision) fail(node, message string, now time.Time) {
 	}
 }
 
-// addActivity records what a node with a slot is doing, for the rollout's status message.
+// addActivity records what a node is doing for its update, for the rollout's status message.
 func (r *revision) addActivity(activity string, isJoining bool) {
 	if isJoining {
 		r.joining = append(r.joining, activity)
@@ -222,7 +223,8 @@ func indexOf(issues []v1alpha1.NodeIssue, node string) int {
 	return slices.IndexFunc(issues, func(i v1alpha1.NodeIssue) bool { return i.Node == node })
 }
 
-// candidates returns the nodes that need a slot now.
+// candidates returns the nodes that need permission to update now: the waiting nodes, or the updated nodes if the
+// rollout is being rolled back.
 func (r *revision) candidates() []*Node {
 	switch {
 	case r.Undo != nil && !r.config.Spec.Suspend:

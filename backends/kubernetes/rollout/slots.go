@@ -54,8 +54,9 @@ func disruptionOf(revisions []*revision) v1alpha1.Disruption {
 	return disruption
 }
 
-// releaseSlots drops the policy's slots that have ended, and returns those that are still needed. A node that is
-// unhealthy after its update does not keep its slot, because it counts against the budgets anyway.
+// releaseSlots drops the permissions to update (slots) that have ended from the policy, and returns those that are
+// still needed. A node that is unhealthy after its update does not keep its slot, because it counts against the budgets
+// anyway.
 func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
 	for _, slot := range d.Policy.Status.Slots {
 		n := d.node(slot.Node)
@@ -102,8 +103,9 @@ func (d *decider) checkDeadline(slot v1alpha1.Slot, age time.Duration) {
 	}
 }
 
-// endSlot handles a slot whose outcome the node has reported. It records when the rollout last made progress. If a
-// newly joining node has failed, it postpones that node instead.
+// endSlot records that a rollout has made progress, once a node has reported the outcome of its update. The update of a
+// node that is joining the cluster is not progress. If such an update has failed, endSlot postpones the node's next
+// attempt.
 func (d *decider) endSlot(s v1alpha1.SlotSpec, n *Node) {
 	for _, r := range d.revisionsOf(s) {
 		switch cause := n.Report(r.config).JoinError; {
@@ -115,9 +117,9 @@ func (d *decider) endSlot(s v1alpha1.SlotSpec, n *Node) {
 	}
 }
 
-// resolveDeletion handles the slot of a deleted Node. It records a failure, unless the update is known not to have
-// begun. Only the final version of the NodeState shows whether it began. Garbage collection takes a moment to delete
-// the NodeState, so the slot is kept for up to reportTimeout.
+// resolveDeletion records a failure for a Node that was deleted while it had permission to update (a slot), unless the
+// update is known not to have begun. Only the final version of the NodeState shows whether it began. Garbage collection
+// takes a moment to delete the NodeState, so the slot is kept for up to reportTimeout.
 func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
 	slot.NodeDeletedTime = cmp.Or(slot.NodeDeletedTime, new(metav1.NewTime(d.Now)))
 
@@ -139,14 +141,16 @@ func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
 	}
 }
 
-// revoked reports whether the NodeState proves that the agent can no longer accept the given slot.
+// revoked reports whether the NodeState proves that the agent can no longer accept the given permission to update
+// (slot).
 func revoked(n *Node, s v1alpha1.SlotSpec) bool {
 	delivered := n.State.Spec.Slot
 	return delivered != nil && delivered.ID == s.ID && delivered.Revoked
 }
 
-// advance takes the next step for a slot, and adds the slot to the new status. The steps are to cordon the node, to
-// drain it, and to deliver the slot to the agent. A slot that is no longer wanted is revoked instead.
+// advance takes the next step towards a node's update, and keeps the node's permission to update (its slot) in the new
+// status. The steps are to cordon the node, to drain it, and to deliver the slot to the agent. A slot that is no longer
+// wanted is revoked instead.
 func (d *decider) advance(slot v1alpha1.Slot) {
 	n := d.node(slot.Node)
 	accepted := n.State.Status.AcceptedSlotID >= slot.Spec.ID

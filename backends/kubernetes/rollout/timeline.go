@@ -33,7 +33,7 @@ type Wave struct {
 	Waiting int
 }
 
-// slotOutcome is the outcome of a revision on a node that had a slot for it.
+// slotOutcome is the outcome of a revision on a node that was given permission to update to it.
 type slotOutcome struct {
 	node   string
 	time   time.Time
@@ -143,7 +143,8 @@ func (t *Timeline) wave(number int) *Wave {
 	return &t.Waves[number-1]
 }
 
-// addSlots distributes the outcomes over the waves in order of time, and returns how many nodes have passed.
+// addSlots adds the nodes whose updates have ended to the timeline's waves, in order of time. It returns how many of
+// them have passed their health checks.
 func (t *Timeline) addSlots(outcomes []slotOutcome) (passed int) {
 	slices.SortStableFunc(outcomes, func(a, b slotOutcome) int { return a.time.Compare(b.time) })
 

@@ -28,8 +28,9 @@ type wave struct {
 	unavailable func(*Node) string
 }
 
-// A slotKind holds what revisions must have in common to share a slot. For example, a revision that needs no drain must
-// not wait for a PodDisruptionBudget, or be checked on an empty node, because another revision needs a drain.
+// A slotKind holds what revisions must have in common for a node to apply them together, in one update slot. For
+// example, a revision that needs no drain must not wait for a PodDisruptionBudget, or be checked on an empty node,
+// because another revision needs a drain.
 type slotKind struct {
 	purpose    v1alpha1.Purpose
 	goesBack   bool

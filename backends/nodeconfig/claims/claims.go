@@ -17,7 +17,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Claimant describes a NodeConfig and the resources that it claims.
+// Claimant describes a NodeConfig and the files, packages and other resources that it manages (claims).
 type Claimant struct {
 	Name         string
 	Source       string // the document, for messages
@@ -53,9 +53,9 @@ func (c *Claimant) equivalent(before *Claimant) bool {
 	return c.Digest == before.Digest && c.Partial == before.Partial && slices.Equal(c.Claims, before.Claims)
 }
 
-// Of returns the known claims of a resource that its handler has described. The resource may be invalid. The second
-// result is true if claims may be missing. That happens if a claim contains a template or is malformed, or if the
-// handler is not a Describer.
+// Of returns the files, packages and other objects that a resource manages (its claims), as far as they are known. The
+// resource may be invalid. The second result is true if claims may be missing. That happens if a claim contains a
+// template or is malformed, or if the handler is not a Describer.
 func Of(h handler.Handler, r handler.Resource) (claims []handler.Claim, partial bool) {
 	if _, ok := h.(handler.Describer); !ok {
 		return nil, true

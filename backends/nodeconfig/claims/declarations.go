@@ -15,8 +15,8 @@ type Declarations map[handler.Claim]declaration
 // value.
 type declaration [16]byte
 
-// Add records the declarations of a resource. The resource's parameters must be fully rendered, and must hold no
-// secret.
+// Add records a digest of the state that a resource declares for each object that it manages. The resource's parameters
+// must be fully rendered, and must hold no secret.
 //
 // The last argument lists what the NodeConfig does after the resource has changed, such as the services that it
 // restarts. For a file, the reactions are part of the declaration, because only the NodeConfig that happens to write
@@ -57,7 +57,8 @@ func statedParams(d handler.Describer, params map[string]string) (stated []strin
 	return stated
 }
 
-// Over returns a copy of the older declarations, in which the given claims have this map's entries instead.
+// Over merges two sets of digests of declared state. The given claims get their digests from this map, and all other
+// claims keep those of the older map. Neither map is modified.
 func (d Declarations) Over(claims []handler.Claim, older Declarations) Declarations {
 	merged := Declarations{}
 	maps.Copy(merged, older)

@@ -21,12 +21,12 @@ func fileFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 256 << 20}
 }
 
-// fileContent is the content of File.
+// fileContent is the content of File, which stores what each NodeConfig manages on the host.
 type fileContent struct {
 	NodeConfigs []record `json:"nodeConfigs"`
 }
 
-// record is one entry in File.
+// record is one entry in File: a NodeConfig and the objects that it manages.
 type record struct {
 	Name    string          `json:"name"`
 	Created time.Time       `json:"created,omitzero"`

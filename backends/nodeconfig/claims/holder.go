@@ -119,8 +119,9 @@ func (r *Registry) freshResolver() resolver {
 	return resolver{view: r.view, directories: map[string]resource{}}
 }
 
-// Runner finds a NodeConfig that declares a script with one of the given traits. It returns the name of the NodeConfig
-// and the inventory ID of the script, or two empty strings if there is none.
+// Runner finds a NodeConfig that declares a script with one of the given traits, which are digests by which Keel
+// recognizes a script after an edit or a move. It returns the name of the NodeConfig and the inventory ID of the
+// script, or two empty strings if there is none.
 func (r *Registry) Runner(traits ...string) (name, id string) {
 	for _, trait := range traits {
 		for _, c := range r.claimants() {

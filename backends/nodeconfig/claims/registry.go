@@ -41,7 +41,7 @@ type Registry struct {
 	unsaved bool      // claims differ from those in File
 }
 
-// member is a registered Claimant with its resolved claims.
+// member is one NodeConfig in the Registry, with the resources on the host that it manages.
 type member struct {
 	id       string
 	config   *Claimant
@@ -60,8 +60,8 @@ type claim struct {
 	declaration declaration
 }
 
-// goesWith reports whether two claims on the same resource are compatible: they declare the same state, or both are
-// shared claims.
+// goesWith reports whether two claims on the same resource are compatible: they declare the same state, or neither
+// needs the resource for itself alone (handler.KindShared).
 func (c claim) goesWith(other claim) bool {
 	declaresTheSame := c.declaration == other.declaration && c.declaration != declaration{}
 	return declaresTheSame || (c.shares && other.shares)
@@ -370,8 +370,8 @@ func (o owner) conflictError(claim handler.Claim) error {
 	return fmt.Errorf("%s belongs to the older NodeConfig %s%s: %s", claim.Short(), o.config.Name, where, advice)
 }
 
-// HostChanged invalidates the resolved claims after a NodeConfig has modified the host, because a new directory or
-// symlink can make two paths refer to the same file.
+// HostChanged makes the registry look up again where the claimed paths lead. Call it after a NodeConfig has modified
+// the host, because a new directory or symlink can make two paths refer to the same file.
 func (r *Registry) HostChanged(id string, config *Claimant) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -15,7 +15,7 @@ type resource struct {
 	rest      string
 }
 
-// resolver converts claims to resources.
+// resolver finds the objects on the host that claims refer to, so that two paths to the same file compare equal.
 type resolver struct {
 	view        *host.View // nil to compare paths literally
 	directories map[string]resource
@@ -53,7 +53,8 @@ func (r resolver) declared(list []handler.Claim, declarations Declarations) []cl
 	return claims
 }
 
-// resources returns the resources that a claim occupies. A shared claim occupies two, and an archive none.
+// resources returns the objects on the host that a claim refers to, which is usually one. A claim of handler.KindShared
+// refers to two: the path itself, and the file that it leads to. A claim on an archive refers to none.
 func (r resolver) resources(claim handler.Claim) []resource {
 	file := r.location(claim)
 

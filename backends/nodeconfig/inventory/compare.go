@@ -54,8 +54,9 @@ func (o *Object) fileChanges() (map[string]revert.Change, map[string]revert.Cond
 	return changes, conditions, nil
 }
 
-// restCondition returns the condition of everything that fileChanges does not cover: edits to shared files, a captured
-// state, and the effects of commands.
+// restCondition returns whether the changes that fileChanges does not cover are intact, reverted or modified by someone
+// else. Those are edits to files that others edit too, a state that the handler has saved (as for a package), and the
+// effects of commands.
 func (o *Object) restCondition(ctx context.Context) (revert.Condition, error) {
 	edits, err := o.editCondition()
 	if err != nil {
@@ -112,9 +113,9 @@ func (o *Object) hasCommands() bool {
 	return slices.ContainsFunc(o.records, func(r *host.UndoRecord) bool { return r.Command != nil })
 }
 
-// liveCondition returns the condition of a change that commands have made to the running system. It asks the handler to
-// compare the host with the stored parameters. The object is Intact if no field differs, and Reverted if no field still
-// has its declared value.
+// liveCondition returns whether a change that commands have made to the running system is intact, reverted or modified
+// by someone else. It asks the handler to compare the host with the stored parameters. The object is Intact if no field
+// differs, and Reverted if no field still has its declared value.
 func (o *Object) liveCondition(ctx context.Context) (revert.Condition, error) {
 	if o.Params == nil {
 		return revert.Intact, nil

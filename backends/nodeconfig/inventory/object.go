@@ -234,7 +234,8 @@ func (o *Object) discardLog() error {
 	return tree.RemoveFlat(trash)
 }
 
-// capture returns the current state of the object if its handler is a handler.Restorer or Editor, and otherwise nil.
+// capture returns the object's current state, so that pruning can restore it later. It returns nil unless the handler
+// can save such a state: a handler.Restorer, as for packages, or a handler.Editor, for parts of a file.
 func (o *Object) capture(ctx context.Context, params map[string]string) (handler.ObjectState, error) {
 	request := o.request
 	request.Params = params

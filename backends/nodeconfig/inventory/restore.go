@@ -113,8 +113,8 @@ func (r *Restoration) chooseFiles(changes map[string]revert.Change, files []stri
 	return nil
 }
 
-// LeaveTo returns a Restoration that changes nothing on the host. It only passes the history on to the successor, which
-// is given as an object ID.
+// LeaveTo returns a pruning plan that changes nothing on the host, for an object that is still declared elsewhere. The
+// plan only passes the record of Keel's changes on to that declaration (the successor), which is given as an object ID.
 func (o *Object) LeaveTo(label, successor string) *Restoration {
 	return &Restoration{Object: o, label: label, Successor: successor}
 }
@@ -376,7 +376,8 @@ func (r *Restoration) run(ctx context.Context, c handler.Call, record *host.Undo
 	return err
 }
 
-// statesOf returns the states to which a handler.Restorer returns its objects.
+// statesOf returns the saved original states of the objects that their handler restores by itself (a handler.Restorer),
+// such as packages and users.
 func statesOf(all []*Restoration) (states []handler.ObjectState) {
 	for _, r := range all {
 		if _, restores := r.handler.(handler.Restorer); restores && r.Before != nil {

@@ -272,7 +272,7 @@ func (c *Change) recordFile(ctx context.Context, change host.Change) error {
 
 // announceRewrite stores in advance that Keel is about to rewrite a file, so that after a crash the new content is not
 // mistaken for someone else's. If the resulting state is known, announceRewrite stores that state at once, which saves
-// Seal a write. Otherwise it sets Rewriting.
+// Seal a write. Otherwise it only stores that a rewrite is in progress.
 func (c *Change) announceRewrite(ctx context.Context, change host.Change) error {
 	at := slices.IndexFunc(c.Files, func(f sealedFile) bool { return string(f.Path) == change.Path() })
 

@@ -58,7 +58,8 @@ func compile(text string, functions template.FuncMap, checkPath func(path []stri
 	return trees, c.err
 }
 
-// A compiler walks the parse trees of one value's templates, checks them, and inserts the hooks.
+// A compiler walks the parse trees of one value's templates, checks them, and rewrites field accesses, output and
+// ranges into calls of this package's functions (the hooks).
 type compiler struct {
 	trees     map[string]*parse.Tree
 	walked    map[string]bool // false while the template is being walked
@@ -100,7 +101,8 @@ func (c *compiler) template(name string) bool {
 	return true
 }
 
-// list walks a list of actions and inserts the hook that counts them.
+// list checks and rewrites a list of template actions. It also inserts a call that counts them towards the limit on
+// executed actions.
 func (c *compiler) list(l *parse.ListNode) {
 	if l == nil {
 		return
@@ -180,7 +182,8 @@ func (c *compiler) pipe(p *parse.PipeNode) {
 	}
 }
 
-// makeOptional lets a compiled lookup accept a missing key. It does not change any other command.
+// makeOptional makes a field access in a template, such as .Vars.port, return "" instead of an error if its last key is
+// missing. It leaves any other command unchanged.
 func makeOptional(cmd *parse.CommandNode) {
 	if calls(cmd, fieldHook) {
 		cmd.Args[0] = parse.NewIdentifier(optionalHook).SetPos(cmd.Pos)
@@ -192,8 +195,8 @@ func calls(cmd *parse.CommandNode, function string) bool {
 	return ok && name.Ident == function
 }
 
-// command checks one command of a pipeline and inserts its hooks. Pass true if the command receives the result of the
-// previous one.
+// command checks one command of a pipeline and rewrites its field accesses, such as .Vars.port, into calls of
+// Run.field. Pass true if the command receives the result of the previous one.
 func (c *compiler) command(cmd *parse.CommandNode, piped bool) {
 	first := cmd.Args[0]
 	c.checkIndex(cmd)
@@ -233,7 +236,8 @@ func allText(nodes []parse.Node) bool {
 	return true
 }
 
-// arg walks an argument and returns its replacement.
+// arg checks an argument of a template command and returns its replacement. A field access such as .Vars.port becomes a
+// call of Run.field.
 func (c *compiler) arg(n parse.Node) parse.Node {
 	if p, ok := n.(*parse.PipeNode); ok {
 		c.pipe(p)
@@ -248,7 +252,7 @@ func (c *compiler) arg(n parse.Node) parse.Node {
 	return pipe(&parse.CommandNode{NodeType: parse.NodeCommand, Pos: n.Position(), Args: path})
 }
 
-// path translates a lookup such as .A.B, $x.A or (…).A into a call of the field hook, and returns the arguments of that
+// path translates a lookup such as .A.B, $x.A or (…).A into a call of Run.field, and returns the arguments of that
 // command. It returns nil if the node is not a lookup.
 func (c *compiler) path(n parse.Node) (args []parse.Node) {
 	var base parse.Node
@@ -289,7 +293,7 @@ func (c *compiler) path(n parse.Node) (args []parse.Node) {
 	return args
 }
 
-// call returns a command that calls a hook.
+// call returns a template command that calls the named one of this package's internal functions (a hook).
 func call(pos parse.Pos, hook string, args ...parse.Node) *parse.CommandNode {
 	return &parse.CommandNode{
 		NodeType: parse.NodeCommand,

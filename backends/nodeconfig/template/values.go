@@ -19,7 +19,8 @@ type container interface {
 	has(name string) (bool, error)
 }
 
-// hooks returns the functions that compile inserts.
+// hooks returns the internal functions whose calls compile inserts into a template. They check each field access,
+// output and range, and count the executed actions.
 func (r *Run) hooks() map[string]any {
 	return map[string]any{
 		fieldHook:    r.field,
@@ -48,8 +49,8 @@ func (r *Run) optionalField(from any, names ...string) (any, error) {
 	}
 }
 
-// field implements the hook for lookups such as .A.B. It starts at the given value and looks up each name in turn. It
-// returns an error if a name does not exist.
+// field carries out a field access in a template, such as .A.B. It starts at the given value and looks up each name in
+// turn. It returns an error if a name does not exist.
 func (r *Run) field(from any, names ...string) (any, error) {
 	path := ""
 	if _, ok := from.(*root); ok {
@@ -115,7 +116,8 @@ func size(v any) int {
 	return 0
 }
 
-// emit implements the hook for output. It converts a string, number or boolean to text, and rejects all other values.
+// emit is called on every value that a template prints. It converts a string, number or boolean to text, and rejects
+// all other values.
 func (r *Run) emit(v any) (string, error) {
 	text, ok := scalar(v)
 	if !ok {
@@ -128,7 +130,8 @@ func (r *Run) emit(v any) (string, error) {
 	return text, nil
 }
 
-// each implements the hook for ranges. It returns the list or map to iterate over, and rejects all other values.
+// each is called on every value that a template ranges over. It returns the list or map to iterate over, and rejects
+// all other values.
 func (r *Run) each(v any) (any, error) {
 	switch list := v.(type) {
 	case *object:

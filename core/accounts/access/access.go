@@ -83,8 +83,8 @@ func (p LoginPolicy) Level(a Account) Level {
 	return Login
 }
 
-// possibleLevel is like Level, but assumes that the account has access whenever the host's files do not settle the
-// question.
+// possibleLevel returns the most access over SSH that an account may have. Unlike Level, it assumes that the account
+// has access whenever the host's files do not settle the question, as when an AuthorizedKeysCommand supplies keys.
 func (p LoginPolicy) possibleLevel(a Account) Level {
 	groups := a.AllGroups()
 	sshd := p.sshd.ForGroups(groups)
@@ -211,7 +211,7 @@ func (p LoginPolicy) with(after Account) LoginPolicy {
 	return p
 }
 
-// best returns the highest Level of all accounts.
+// best returns the highest access over SSH that any account certainly has: none, an ordinary login, or administrator.
 func (p LoginPolicy) best() (level Level) {
 	for _, account := range p.Accounts {
 		level = max(level, p.Level(account))

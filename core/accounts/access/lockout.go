@@ -13,8 +13,8 @@ type LockoutError struct{ Reason string }
 
 func (e *LockoutError) Error() string { return e.Reason }
 
-// adminLevel returns the level that an account needs to administer the host. That is usually Admin. On a Linux host
-// where no account has that level but root has a password, Login is enough, because any user can run su.
+// adminLevel returns the access over SSH that an account needs to administer the host. That is usually Admin. On a
+// Linux host where no account has that level but root has a password, Login is enough, because any user can run su.
 func (p LoginPolicy) adminLevel() Level {
 	if !p.isFreeBSD && p.best() == Login && p.Accounts["root"].Usable {
 		return Login

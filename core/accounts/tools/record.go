@@ -17,7 +17,8 @@ import (
 // unknownID is the placeholder in a prediction for a UID or GID that the tool will choose.
 const unknownID = "59999"
 
-// usermodKeys maps each option of useradd and usermod that sets one field to the key of that field in a State.
+// usermodKeys maps options of useradd and usermod to the name of the account field that each sets, such as "-s" to
+// "shell".
 func usermodKeys() map[string]string {
 	return map[string]string{"-u": uidKey, "-g": gidKey, "-c": "comment", "-d": homeKey, "-s": "shell"}
 }

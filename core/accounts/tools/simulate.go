@@ -10,8 +10,8 @@ import (
 )
 
 // Simulate predicts what a command such as useradd would change, and writes that to an in-memory draft of the host's
-// files. In addition to the result of Predict, it writes the IDs that the tool would choose, the user's own group, and
-// a new home directory. It does nothing for a command that Predict does not know.
+// files. That includes the IDs that the tool would choose, the group that is named after a new user, and a new home
+// directory. It does nothing for commands other than useradd, usermod, userdel, groupadd and groupdel.
 func Simulate(draft *host.Draft, argv []string) error {
 	change, err := Predict(draft, argv)
 	if change == nil || err != nil {

@@ -81,8 +81,8 @@ const (
 	ownGroupKey = "own group"
 )
 
-// columns returns the State key for each field of an account file, starting after the name. A field that is not stored
-// in a State has the key "".
+// columns returns the names of the colon-separated fields of an account file such as passwd, starting after the
+// account's name. They serve as the keys of a State. A field that a State does not store has the name "".
 func columns(file string) []string {
 	switch file {
 	case passwdFile:
@@ -221,7 +221,8 @@ func (a Account) Read(files accounts.Files) (State, error) {
 	return s, err
 }
 
-// noteGroup adds to s what one line of group(5) says about the account: its memberships, and a user's own group.
+// noteGroup adds to s what one line of group(5) says about the account: its memberships, and the GID of the group that
+// is named after the user.
 func (a Account) noteGroup(s State, group []string) {
 	members := accounts.Members(group)
 

@@ -16,8 +16,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Try checks a step and adds it to the forecast. It returns the error with which the real run would refuse the step, or
-// nil if a refusal is not certain. The step is added in either case.
+// Try checks whether a step of a dry run would succeed after the earlier steps, and adds its changes to the predicted
+// state of the host. It returns the error with which the real run would refuse the step, or nil if a refusal is not
+// certain. The step is added in either case.
 func (f *Forecast) Try(ctx context.Context, s Step) error {
 	found := s.observe(ctx, f.draft)
 	effects, isKnown := s.effects(ctx, f.draft)
@@ -77,9 +78,9 @@ func (f *Forecast) check(ctx context.Context, s Step, found observation, effects
 	return nil
 }
 
-// Recheck handles a step that is in sync on the real host, but that the earlier steps may affect. If those steps would
-// make a field drift, Recheck marks that field in the observed state. If they would cause the step to be refused,
-// Recheck returns the reason instead.
+// Recheck finds out whether the earlier steps of a dry run would disturb a resource that has no drift on the real host.
+// If they would make one of its fields drift, Recheck replaces that field's observed value with "changed by an earlier
+// step". If they would make the real run refuse the resource, Recheck returns the reason instead.
 func (f *Forecast) Recheck(ctx context.Context, s Step, observed drift.State) error {
 	found := s.observe(ctx, f.draft)
 	if found.obstacle != nil {
@@ -95,9 +96,9 @@ func (f *Forecast) Recheck(ctx context.Context, s Step, observed drift.State) er
 	return nil
 }
 
-// lasting returns the error that blocked a step in the draft, if the real run is certain to fail with it too. An
-// earlier step may provide something that is missing, such as a user. In that case lasting ignores what is missing, and
-// returns only conflicts.
+// lasting returns the error that a step met in the simulated files of a dry run, if the real run is certain to fail
+// with it too. The earlier steps may provide something that the simulation lacks, as a package may create a user. In
+// that case lasting ignores errors about missing things, and returns only conflicts with what exists.
 func (f *Forecast) lasting(ctx context.Context, s Step, found observation) error {
 	if found.obstacle == nil || f.did.anyOf(ranScript) {
 		return nil
@@ -118,8 +119,8 @@ func (f *Forecast) lasting(ctx context.Context, s Step, found observation) error
 	}
 }
 
-// mayResolve reports whether the earlier steps may provide what a step lacks, even though the draft does not show it.
-// For example, a newly installed package may bring a unit or a user.
+// mayResolve reports whether the earlier steps may provide what a step lacks, even though the simulated files of the
+// dry run do not show it. For example, a newly installed package may bring a unit or a user.
 func (f *Forecast) mayResolve(s Step, found observation) bool {
 	switch {
 	case f.did.anyOf(installed):
@@ -167,8 +168,8 @@ const undecided = "decided in the real run, after the earlier package or script"
 // step lacks.
 func (f *Forecast) isOpenEnded() bool { return f.did.anyOf(ranScript | installed) }
 
-// checkOwners returns an error if the ownership rule of host.View is certain to refuse the given effect. It checks only
-// the paths that the step manages.
+// checkOwners returns an error if the real run is certain to refuse a planned file change because an untrusted user
+// could redirect its path, for example with a symlink (see host.View). It checks only the paths that the step manages.
 func (f *Forecast) checkOwners(s Step, e drift.Effect) error {
 	isOfFile := e.Path != "" && len(s.Objects) > 0 && s.Objects[0].ID.Location() != ""
 	if !isOfFile || f.did.anyOf(ranScript) || f.draft.CheckOwners(e.Path, lastOf(e)) == nil {
@@ -185,9 +186,9 @@ func (f *Forecast) checkOwners(s Step, e drift.Effect) error {
 	return fmt.Errorf("change %s: %w", e.Path, err)
 }
 
-// Validate runs the validate command of an effect on the file's new content. The command sees the real host, without
-// the changes of the earlier steps. If those changes could alter its verdict, Validate reports a rejection only as a
-// note, and returns nil.
+// Validate runs a file's validate command on the content that a step plans to write. The command sees the real host,
+// without the changes of the earlier steps. If those changes could alter its verdict, Validate reports a rejection only
+// as a note, and returns nil.
 func (f *Forecast) Validate(ctx context.Context, s Step, e drift.Effect) error {
 	if e.Validator == "" || e.Absent || e.Content == nil {
 		return nil
@@ -226,8 +227,8 @@ func (f *Forecast) mayChangeVerdict(e drift.Effect, verdict error) bool {
 	return f.did != 0 || probe.IsUncertain() || slices.ContainsFunc(f.written, isNamed)
 }
 
-// askHandler calls the DryRun method of the step's handler, if it has one. It skips the call if the earlier steps may
-// change the answer.
+// askHandler lets the step's handler predict a failure with its own slow checks, if it implements handler.DryRunner.
+// Those checks see the real host, so askHandler skips them if the earlier steps may change the answer.
 func (f *Forecast) askHandler(ctx context.Context, s Step) error {
 	dryRunner, ok := s.Handler.(handler.DryRunner)
 	if !ok || f.did.anyOf(ranScript|uninstalled) || slices.ContainsFunc(f.written, s.isConfiguredBy) {

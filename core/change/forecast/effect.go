@@ -13,7 +13,8 @@ import (
 // maxText is the size of the largest file that is edited or validated, in bytes.
 const maxText = 16 << 20
 
-// PathOf returns the path that an effect changes in a draft, with symlinks resolved.
+// PathOf returns the path that a planned change would modify. It resolves symlinks as the earlier planned changes would
+// leave them.
 func PathOf(files *host.Draft, e drift.Effect) string { return files.Resolve(e.Path, lastOf(e)) }
 
 func lastOf(e drift.Effect) host.Link {
@@ -24,14 +25,14 @@ func lastOf(e drift.Effect) host.Link {
 	return host.Replace
 }
 
-// Stage applies an effect on a path to a draft.
+// Stage simulates a planned change to a path, by writing it to an in-memory draft of the host's files.
 func Stage(files *host.Draft, e drift.Effect) {
 	path := PathOf(files, e)
 	files.Stage(path, stateAfter(files, path, e), contentAfter(files, path, e))
 }
 
-// contentAfter returns the content of a file after an effect. If the effect is an edit, the result keeps the edits that
-// earlier effects made to the same file.
+// contentAfter returns the content that a file would have after a planned change. If the change edits a part of the
+// file, the result keeps the edits that earlier planned changes made to the same file.
 func contentAfter(files *host.Draft, path string, e drift.Effect) []byte {
 	if e.Base == nil {
 		return e.Content
@@ -46,7 +47,7 @@ func contentAfter(files *host.Draft, path string, e drift.Effect) []byte {
 	return []byte(host.RevertEdit(string(e.Content), string(e.Base), string(current)))
 }
 
-// stateAfter returns the state of a path after an effect.
+// stateAfter returns the mode, owner and other state that a path would have after a planned change.
 func stateAfter(files *host.Draft, path string, e drift.Effect) host.Fingerprint {
 	state := host.Fingerprint{Mode: 0o644}
 

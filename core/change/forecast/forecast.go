@@ -76,9 +76,9 @@ func (f *Forecast) Add(ctx context.Context, s Step) {
 	f.add(s, effects, isKnown && s.observe(ctx, f.draft).obstacle == nil)
 }
 
-// add applies the effects of a step to the forecast. Pass false for isExact if the effects are unknown, or if the step
-// cannot run in the draft. The step's paths are then marked as unknown, because the step can only succeed on a host
-// that differs from the draft.
+// add updates the predicted state of the host with the changes that a step would make. Pass false for isExact if those
+// changes are unknown, or if the step fails in the simulation. The content of the step's paths is then treated as
+// unknown, because the step can only succeed on a host that differs from the prediction.
 func (f *Forecast) add(s Step, effects []drift.Effect, isExact bool) {
 	f.steps++
 
@@ -136,7 +136,7 @@ func (f *Forecast) AddPruning(o handler.Object, files []string, effects []drift.
 	f.addUnknown(unknown...)
 }
 
-// AddRestart implements restart.Forecast.
+// AddRestart adds a service restart to the steps of the dry run. It implements restart.Forecast.
 func (f *Forecast) AddRestart() {
 	f.steps++
 	f.did |= started
@@ -210,7 +210,8 @@ func pathsOf(o handler.Object) (paths []string) {
 	return paths
 }
 
-// MayChangeUnit implements restart.Forecast.
+// MayChangeUnit reports whether the steps so far could create the named unit or, if it exists, change its state. It
+// implements restart.Forecast.
 func (f *Forecast) MayChangeUnit(name string, exists bool) bool {
 	if f.did.anyOf(ranScript|installed|uninstalled) || (exists && f.did.anyOf(changedUnits)) {
 		return true

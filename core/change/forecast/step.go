@@ -35,14 +35,14 @@ func isAccount(o handler.Object) bool {
 	return slices.Contains([]handler.Kind{tools.User, tools.Group, handler.KindMembership, handler.KindKeys}, o.ID.Kind)
 }
 
-// canObserveDraft reports whether the step's handler can observe a draft. It cannot if its observation depends on a
-// script or a package manager, and not on files.
+// canObserveDraft reports whether the step's handler can read the state of its resource from the simulated files of a
+// dry run. It cannot if it asks a script or a package manager instead of reading files.
 func (s Step) canObserveDraft() bool {
 	return len(s.Objects) > 0 && s.Objects[0].Script == nil && !s.manages(handler.KindPackage) && !handler.IsPlain(s.Handler)
 }
 
-// An observation is the state in which a handler finds a step's resource in a draft, with any error that blocks the
-// step.
+// An observation is the state in which a handler finds a step's resource in the simulated files of a dry run, with any
+// error that blocks the step.
 type observation struct {
 	report drift.Report
 	// obstacle is the reason why the step would be refused, or nil. conflict is the same reason, limited to the fields
@@ -77,8 +77,8 @@ func (s Step) observe(ctx context.Context, draft *host.Draft) (o observation) {
 	return o
 }
 
-// effects returns the effects that the step would have on a draft. The second result is false if the handler cannot
-// predict them.
+// effects returns the changes that the step would make, starting from the given simulated files. The second result is
+// false if the handler cannot predict them.
 func (s Step) effects(ctx context.Context, draft *host.Draft) (_ []drift.Effect, isKnown bool) {
 	previewer, ok := s.Handler.(handler.Previewer)
 	if !ok {
@@ -98,7 +98,7 @@ func (s Step) needs(account string) bool {
 	return slices.Contains(s.Users, account) || slices.Contains(s.Groups, account)
 }
 
-// lacksAccount reports whether a user or a group that the step needs is missing in a draft.
+// lacksAccount reports whether a user or a group that the step needs is missing from the simulated account files.
 func (s Step) lacksAccount(draft *host.Draft) bool {
 	lacks := func(source accounts.Source, names []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool {
@@ -110,7 +110,8 @@ func (s Step) lacksAccount(draft *host.Draft) bool {
 	return lacks(accounts.Users(), s.Users) || lacks(accounts.Groups(), s.Groups)
 }
 
-// isConfiguredBy reports whether a file is in one of the step's ConfigDirs.
+// isConfiguredBy reports whether a file is in a configuration directory that influences the dry run of the step's
+// handler, such as that of a package manager.
 func (s Step) isConfiguredBy(file string) bool {
 	return slices.ContainsFunc(s.ConfigDirs, func(dir string) bool { return strings.HasPrefix(file, dir+"/") })
 }

@@ -19,10 +19,11 @@ type Baseline struct {
 }
 
 // TakeBaseline runs the checks before a change, and records which of them fail. A check that fails BaselineAttempts
-// times is skipped for this change. A check whose command is not found is deferred, because the change may install it.
+// times is skipped for this change. A check whose command is not found must pass only once the change is complete,
+// because the change may install it.
 //
-// The isOwed callback reports whether an earlier change broke the named check. Such a check is deferred too, so it must
-// pass after this change. The callback may be nil.
+// The isOwed callback reports whether an earlier change broke the named check. Such a check is not skipped, and must
+// also pass once this change is complete. The callback may be nil.
 func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) bool, log *slog.Logger) (b Baseline) {
 	checks = slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.PassedBefore })
 
@@ -53,8 +54,8 @@ func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) 
 	return b
 }
 
-// Select returns the checks that a change must pass. It omits the Skipped checks, and makes the Deferred checks pass
-// until the change is complete.
+// Select returns the checks that a change must pass. It omits those that were already failing before the change. A
+// check that only has to pass afterwards (b.Deferred) reports success until the change is complete.
 func (b Baseline) Select(checks []Check) (selected []Check) {
 	for _, c := range checks {
 		if run := c.Run; slices.Contains(b.Deferred, c.Name) {

@@ -78,7 +78,7 @@ var ErrUnconfirmed = errors.New("not confirmed yet")
 // ErrUnusable is returned by a Slow check that cannot work on this host. The check is then skipped without a retry.
 var ErrUnusable = errors.New("it cannot be used on this node")
 
-// An UnusableError is ErrUnusable with an explanation for the user.
+// An UnusableError explains to the user why a health check cannot work on this host. It matches ErrUnusable.
 type UnusableError string
 
 func (e UnusableError) Error() string { return string(e) }
@@ -123,7 +123,8 @@ func (c Check) RunBounded(ctx context.Context, applied bool) error {
 	return err
 }
 
-// SplitSlow separates the Slow checks from the others.
+// SplitSlow separates the checks that may run every second from the slow ones, which run only before and after a
+// change.
 func SplitSlow(checks []Check) (quick, slow []Check) {
 	for _, c := range checks {
 		if c.Slow {

@@ -15,9 +15,10 @@ type Watchdog interface {
 	Heartbeat(ctx context.Context, failure error) error
 }
 
-// Probe runs the checks once and passes the result to the watchdog. It returns true if every check passed and none
-// returned ErrUnconfirmed. If several checks fail, the error is the first decisive failure (see IsDecisive), or the
-// first failure if none is decisive. If no check fails, Probe returns the watchdog's error, if any.
+// Probe runs the checks once and passes the result to the watchdog. It returns true if every check passed and none is
+// still unable to tell (ErrUnconfirmed). If several checks fail, the error is the first failure that requires an
+// immediate rollback (see IsDecisive), or else the first failure. If no check fails, Probe returns the watchdog's
+// error, if any.
 func Probe(ctx context.Context, w Watchdog, checks []Check, applied bool) (confirmed bool, failure error) {
 	errs := RunAll(ctx, checks, applied)
 	for _, err := range errs {
@@ -49,8 +50,8 @@ type Watch struct {
 	Pause func(context.Context) error
 }
 
-// Until repeats the checks, and returns nil once all of them have passed without a break for MinReady. It returns an
-// error after a decisive failure, or if Pause fails.
+// Until repeats the checks, and returns nil once all of them have passed without a break for the duration w.MinReady.
+// It returns an error after a failure that requires an immediate rollback (see IsDecisive), or if Pause fails.
 func (w Watch) Until(ctx context.Context, checks []Check) error {
 	var healthySince time.Time
 

@@ -30,8 +30,9 @@ func (s *Store) NoteAttempt(ctx context.Context, continues int) error {
 	return s.editIndex(ctx, func(i *index) { i.Attempt = Attempt{After: newest, Continues: continues} })
 }
 
-// NoteUnchanged records an Attempt for a command that found the named documents already in sync. It records nothing if
-// one of the documents is part of the newest entry, because the command then only repeated that change.
+// NoteUnchanged records that a command changed nothing because the host already matched the named documents. A
+// following keel undo then does not revert an unrelated earlier change. NoteUnchanged records nothing if one of the
+// documents is part of the newest entry, because the command then only repeated that change.
 func (s *Store) NoteUnchanged(ctx context.Context, documents []string) error {
 	if len(documents) == 0 || s.Newest() == 0 {
 		return nil
@@ -45,7 +46,8 @@ func (s *Store) NoteUnchanged(ctx context.Context, documents []string) error {
 	return s.NoteAttempt(ctx, 0)
 }
 
-// LastAttempt returns the latest Attempt, or the zero value if there was none.
+// LastAttempt returns the record of the latest command that tried to change the host but created no history entry. It
+// returns the zero value if there was none.
 func (s *Store) LastAttempt() (Attempt, error) {
 	i, err := s.loadIndex()
 	return i.Attempt, err
@@ -58,9 +60,9 @@ func (s *Store) Unresolved() ([]string, error) {
 	return i.Unresolved, err
 }
 
-// Resolve records that the host now matches the named documents, and removes them from Unresolved. This needs its own
-// call because a successful run may have changed nothing, and then has no entry. If the newest change of such a
-// document was interrupted, Resolve marks that change as Applied.
+// Resolve records that the host now matches the named documents, and removes them from the list of documents whose last
+// change went wrong. This needs its own call because a successful run may have changed nothing, and then has no entry.
+// If the newest change of such a document was interrupted, Resolve marks that change as Applied.
 func (s *Store) Resolve(ctx context.Context, documents []string) error {
 	if completed := s.interrupted(documents); len(completed) > 0 {
 		if err := s.SetResults(ctx, completed); err != nil {
@@ -74,7 +76,7 @@ func (s *Store) Resolve(ctx context.Context, documents []string) error {
 }
 
 // NoteLeft records what an incomplete undo could not revert. The map holds a description for each affected document of
-// an entry. NoteLeft also adds those documents to Unresolved.
+// an entry. NoteLeft also adds those documents to the list of those whose last change went wrong.
 func (s *Store) NoteLeft(ctx context.Context, left map[Part]string) error {
 	if len(left) == 0 {
 		return nil
@@ -120,8 +122,8 @@ func (s *Store) interrupted(documents []string) map[Part]Result {
 	return results
 }
 
-// noteUnresolved adds each document of the entry to index.Unresolved if its change went wrong. The caller must hold the
-// history's lock.
+// noteUnresolved adds the entry's documents whose change went wrong to the stored list that Store.Unresolved returns.
+// The caller must hold the history's lock.
 func (s *Store) noteUnresolved(ctx context.Context, e *Entry) error {
 	i, changed, err := s.editedIndex(func(i *index) {
 		for _, d := range e.Documents {
@@ -137,8 +139,8 @@ func (s *Store) noteUnresolved(ctx context.Context, e *Entry) error {
 	return format().Save(ctx, s.tree, indexFile, i, host.Attr{})
 }
 
-// editIndex changes the index with the given function and saves the result. It takes the history's lock only if the
-// function changes something, so the function may be called twice.
+// editIndex changes the history's index file with the given function and saves the result. It takes the history's lock
+// only if the function changes something, so the function may be called twice.
 func (s *Store) editIndex(ctx context.Context, edit func(*index)) error {
 	if _, changed, err := s.editedIndex(edit); !changed {
 		return err

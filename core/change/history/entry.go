@@ -133,7 +133,8 @@ const UndoneByHand = "keel undo was run"
 // HidesOutput reports whether errors about this document must not quote a command or the log of a unit.
 func (d *Document) HidesOutput() bool { return d.Sensitive || d.QuietUnits }
 
-// State returns Result, or Unconfirmed while a watchdog may roll the change back.
+// State returns the result to show for the change. That is d.Result, except that an applied change is Unconfirmed while
+// a watchdog may still roll it back.
 func (d *Document) State() Result {
 	if d.Watchdog != "" && d.Result == Applied {
 		return Unconfirmed
@@ -168,11 +169,11 @@ func (e *Entry) repairs(r *host.UndoRecord) bool {
 	return d != nil && d.Repair
 }
 
-// Follow sets d.Repair and d.RetryOf by comparing this change with the previous change of the same document. Pass that
-// previous change, or nil, and the number of its history entry.
+// Follow works out whether this change corrects drift (d.Repair) or retries an earlier change (d.RetryOf). Pass the
+// previous change of the same document, or nil, and the number of its history entry.
 //
-// If the declaration is unchanged, the previous result decides. After an applied change, this one is a repair. After a
-// change that stopped halfway, this one is a retry.
+// Either requires that the declaration is unchanged. This change then corrects drift if the previous one was applied,
+// and is a retry if the previous one stopped halfway.
 func (d *Document) Follow(latest *Document, number int) {
 	if latest == nil || d.Digest == "" || d.Digest != latest.Digest {
 		return
@@ -187,8 +188,8 @@ func (d *Document) Follow(latest *Document, number int) {
 	}
 }
 
-// isRoutine reports whether every document of the entry is a repair, a retry that failed again, or a change that was
-// rolled back. Such entries have their own limit; see Limits.
+// isRoutine reports whether every document of the entry is a correction of drift, a retry that failed again, or a
+// change that was rolled back. Such entries have their own limit; see Limits.
 func (e *Entry) isRoutine() bool {
 	return !slices.ContainsFunc(e.Documents, func(d *Document) bool {
 		failedAgain := d.RetryOf != 0 && d.Result != Applied

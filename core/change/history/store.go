@@ -31,7 +31,8 @@ const (
 
 func format() statefile.Format { return statefile.Format{Version: 1, MaxSize: 64 << 20} }
 
-// index is the content of indexFile.
+// index holds the data that concerns the whole history instead of one entry, such as the last number that was used. It
+// is stored in indexFile.
 type index struct {
 	// Last is the number of the newest entry that was closed and kept. Users may have seen that number, so it is never
 	// reused.
@@ -98,8 +99,8 @@ func (s *Store) loadIndex() (i index, err error) {
 	return i, err
 }
 
-// numbers returns the numbers of the changes, newest first. The result includes index.Last even if the directory of
-// that entry is missing.
+// numbers returns the numbers of the changes, newest first. The result includes the last number that was used, even if
+// the directory of that entry is missing.
 func (s *Store) numbers() (numbers []int, err error) {
 	names, err := s.tree.List(Dir)
 	if err != nil && !host.IsMissing(err) {
@@ -229,7 +230,8 @@ func (s *Store) update(ctx context.Context, edit func(*Entry) (changed bool)) er
 
 // Settle records the outcome of the changes that the named watchdog supervised, and clears their Document.Watchdog. If
 // the result argument is empty, the changes keep their results. Otherwise Settle stores the given result, and the cause
-// as their error. If one of those changes was an undo, Settle then also reopens the change that it had undone.
+// as their error. If one of those changes was an undo, Settle then also marks the change that it had undone as in
+// effect again.
 func (s *Store) Settle(ctx context.Context, watchdog string, result Result, cause string) error {
 	undone := 0
 

@@ -75,7 +75,8 @@ func (w *Writer) open(ctx context.Context) error {
 	})
 }
 
-// Seal completes the records of the changes made so far; see host.UndoLog.Seal.
+// Seal adds to the recent undo records the state in which each change left its file. Call it as soon as the changes are
+// made; see host.UndoLog.Seal.
 func (w *Writer) Seal(ctx context.Context) error {
 	if w.log == nil {
 		return nil
@@ -191,8 +192,8 @@ func (w *Writer) countAsRetry(ctx context.Context, effects map[string][]*host.Un
 }
 
 // Effects returns the records that describe a real change to the host, grouped by the name of their document. It omits
-// records that are marked Void, and records of Keel's own bookkeeping files. It also omits files and accounts that
-// ended in the state in which they began.
+// changes that were recorded but never made, and changes to Keel's own bookkeeping files. It also omits files and
+// accounts that ended in the state in which they began.
 func Effects(records []*host.UndoRecord) map[string][]*host.UndoRecord {
 	first := map[string]*host.UndoRecord{}
 	last := map[string]*host.UndoRecord{}

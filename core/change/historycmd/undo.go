@@ -147,8 +147,8 @@ func abort(ctx context.Context, env plugin.Env, tree *host.Tree) error {
 	return nil
 }
 
-// selectChange selects what to undo: the change with the given number, or the newest attempt if number is 0. If there
-// is nothing to undo, it prints the reason and returns nil.
+// selectChange selects what to undo: the change with the given number, or the change of the most recent command if the
+// number is 0. If there is nothing to undo, it prints the reason and returns nil.
 func (s *undoSettings) selectChange(env plugin.Env, store *history.Store, number int) (selected *selection, err error) {
 	var reason string
 

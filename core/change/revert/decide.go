@@ -13,7 +13,7 @@ import (
 const changedSince = "it has changed since"
 
 // A Change describes what Keel has done to one path or account. The history has one Change for each write, whereas the
-// inventory has one for all writes together.
+// inventory, which lists the managed objects for pruning, has one for all writes together.
 type Change struct {
 	// Record holds the states in which Keel found and left the object. Older are the earlier records of the same
 	// object, oldest first.
@@ -107,8 +107,8 @@ type decider struct {
 	files *host.Draft
 }
 
-// decide sets the Decision, Object and Err of an action, based on the state of the host in the given draft. It discards
-// any earlier decision.
+// decide works out what an action must do, such as restore or keep a file, and stores that in the action's Decision,
+// Object and Err. It reads the state of the host from the given draft, and discards any earlier decision.
 func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 	*a = Action{Record: a.Record, later: a.later, older: a.older, blocked: a.blocked}
 
@@ -155,9 +155,10 @@ func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 	}
 }
 
-// decideOwnFile handles one of Keel's own files, such as the inventory, that would otherwise be kept as it is. The file
-// must describe both the objects that are kept and those that are restored, so its earlier and current versions are
-// merged. If the file is missing now, the earlier version is restored.
+// decideOwnFile decides how to revert one of Keel's own state files, such as the inventory of managed objects, when a
+// later change prevents a plain restore. The file must describe both the objects that are kept and those that are
+// restored, so its earlier and current versions are merged. If the file is missing now, the earlier version is
+// restored.
 func (p *Plan) decideOwnFile(a *Action) {
 	f := a.File
 

@@ -122,8 +122,9 @@ func (d *decider) decideNewDirectory() error {
 	return nil
 }
 
-// decideWithoutDirectory handles a file whose directory someone has removed. It does not create the directory again,
-// because Keel knows neither the owner nor the mode with which the directory protected the file.
+// decideWithoutDirectory decides how to revert a file whose directory someone has removed: it either leaves the file
+// missing or returns an error. It does not create the directory again, because Keel knows neither the owner nor the
+// mode with which the directory protected the file.
 func (d *decider) decideWithoutDirectory() error {
 	switch {
 	case d.Record.IsOwn():
@@ -239,9 +240,9 @@ func (d *decider) decideEdit(edit Edit) {
 	}
 }
 
-// decideConflict handles a path that someone has changed after Keel did, when the two changes cannot be merged. If the
-// mode keeps later edits, the path stays as it is. Otherwise it is restored as a whole, except that mode Overwrite
-// keeps Keel's own files.
+// decideConflict decides whether to keep or overwrite a path that someone has changed after Keel did, when the two
+// changes cannot be merged. If the mode keeps later edits, the path stays as it is. Otherwise it is restored as a
+// whole, except that mode Overwrite keeps Keel's own files.
 func (d *decider) decideConflict(reason string) {
 	r := d.Record
 	d.Condition = Modified

@@ -47,9 +47,9 @@ func (p *Plan) call(ctx context.Context, a *Action) handler.Call {
 	return handler.NewExecutor(p.Root, p.Tree.Foreign(), p.Run).WithUndo(p.recorder(a)).Call(ctx, spec)
 }
 
-// validate runs a file's validate command on the text that is about to be restored. It does so only in mode KeepLater,
-// because a rollback must not depend on a program. It also skips the original configuration of a package that the plan
-// removes, which does not have to work.
+// validate runs a file's validate command on the text that is about to be restored. It does so only for an undo that
+// keeps later edits (mode KeepLater), because a rollback must not depend on a program. It also skips the original
+// configuration of a package that the plan removes, which does not have to work.
 func (p *Plan) validate(ctx context.Context, a *Action) error {
 	r := a.Record
 

@@ -136,8 +136,9 @@ func New(ctx context.Context, o Options, records []*host.UndoRecord) *Plan {
 	return p
 }
 
-// actionsFor returns the undecided actions for records, in the order in which they run: first the normal actions,
-// newest first; then the deferred actions, newest first; and then the commands to repeat, oldest first.
+// actionsFor turns undo records into actions, without deciding yet what each will do. It returns them in the order in
+// which they run. First come the ordinary actions, newest first. Then come the commands that must wait until all else
+// is reverted, newest first. Last come the commands that the undo runs again, oldest first.
 func actionsFor(records []*host.UndoRecord) []*Action {
 	var immediate, deferred, repeated []*Action
 
@@ -187,8 +188,8 @@ func groupOf(r *host.UndoRecord) string {
 	}
 }
 
-// simulate decides all actions without changing the host. It stages each result in p.draft, so that every action sees
-// the files as the earlier actions would leave them.
+// simulate works out what each action would do, without changing the host. It writes each result to an in-memory draft
+// of the files, so that every action sees them as the earlier actions would leave them.
 func (p *Plan) simulate(ctx context.Context) {
 	p.draft = host.NewDraft(&p.Tree.View)
 	followsProgram := false

@@ -30,8 +30,8 @@ func (p *Plan) ApplyEarly(ctx context.Context) {
 }
 
 // Apply performs the actions, and then restarts or reloads the given units. Pass nil for the units if no init system is
-// running. Apply returns only the errors of the units, and ErrUnconfigured. Call Problems for the errors of the
-// actions.
+// running. Apply returns only the errors of the units, and ErrUnconfigured if a package remains whose configuration was
+// removed. Call Problems for the errors of the actions.
 func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	p.pass(ctx, func(a *Action) bool { return !a.Record.Deferred })
 
@@ -88,8 +88,8 @@ func (p *Plan) pass(ctx context.Context, selected func(*Action) bool) {
 	}
 }
 
-// attempt performs one action. It decides the action again first, because an earlier command may have changed the
-// object.
+// attempt performs one action. It first works out again what the action must do, because an earlier command may have
+// changed the object.
 func (p *Plan) attempt(ctx context.Context, a *Action) {
 	p.decide(ctx, a, host.NewDraft(&p.Tree.View))
 

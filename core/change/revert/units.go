@@ -81,8 +81,8 @@ func (u *Units) note(err error) {
 	}
 }
 
-// restore restarts or reloads the listed units, so that they read the restored files. It then starts any unit in
-// u.Active that is down, and verifies that the units stay up.
+// restore restarts or reloads the listed units, so that they read the restored files. It then starts any unit that must
+// be running (u.Active) but is down, and verifies that the units stay up.
 func (u *Units) restore(ctx context.Context) []error {
 	defer wait.Announce(ctx, cmp.Or(u.Listed.String(), "start the units again"))()
 
@@ -141,9 +141,9 @@ func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
 	return touched
 }
 
-// startActiveUnits starts each unit in u.Active that is down or crash-looping. It returns the starts that the caller
-// must verify. Those include the units of u.Active that the caller has just restarted or reloaded, which it passes as
-// the last argument.
+// startActiveUnits starts each unit that must be running (u.Active) but is down or crash-looping. It returns the starts
+// that the caller must verify. Those include the units of u.Active that the caller has just restarted or reloaded,
+// which it passes as the last argument.
 func (u *Units) startActiveUnits(ctx context.Context, touched []string) (started []*systemd.Invocation) {
 	client := u.manager()
 	verifier := u.Verifier

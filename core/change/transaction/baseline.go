@@ -54,8 +54,8 @@ func (b *baseline) servers() []string {
 	return b.server.active
 }
 
-// check compares the host with the baseline, and returns an error if the administrators have lost access. For a
-// sensitive document, the error omits the output of sshd.
+// check compares the host with its state before the change, and returns an error if the administrators have lost
+// access. For a sensitive document, the error omits the output of sshd.
 func (b *baseline) check(ctx context.Context, sensitive bool) error {
 	if b.checkpoint == nil {
 		return nil
@@ -99,8 +99,8 @@ func (b *baseline) sudoAgrees(ctx context.Context, who access.LoginPolicy) bool 
 }
 
 // recordDifferences finds changes to accounts and login files that are missing from the history entry, such as those
-// that a script made. It compares the host with the checkpoint, and passes each such change to the recorder. A rollback
-// then restores the administrators' access too.
+// that a script made. It compares the host with the copy of those accounts and files from before the change, and passes
+// each such change to the recorder. A rollback then restores the administrators' access too.
 func (b *baseline) recordDifferences(ctx context.Context, entry *history.Writer, to host.Recorder) error {
 	records, err := entry.Records()
 	errs := []error{err}

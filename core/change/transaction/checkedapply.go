@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// HasHealthChecks reports whether the target's document has health checks that apply. Such a target must run alone
-// through Ensure, and not together with other targets in a pass.
+// HasHealthChecks reports whether the target's document has health checks that --skip-rollout has not turned off. Such
+// a target must run alone through Ensure, and not together with other targets in a pass.
 func (t *Transaction) HasHealthChecks(target drift.Target) bool {
 	// Avoid DocumentOf if possible. It reads files, which is too slow for hundreds of documents without a rollout.
 	if document, ok := target.(interface{ HasRollout() bool }); ok && !document.HasRollout() {
@@ -133,7 +133,8 @@ func (a *checkedApply) run(ctx context.Context, res drift.Result) drift.Result {
 	return res
 }
 
-// prepare finds out which health checks and units must work after the change, and arms the watchdog.
+// prepare finds out which health checks and units must work after the change, and starts the watchdog that rolls the
+// change back if they do not.
 func (a *checkedApply) prepare(ctx context.Context) (err error) {
 	if err := a.CheckIdle(); err != nil {
 		return err

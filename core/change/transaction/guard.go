@@ -176,8 +176,8 @@ func (g *guard) foreseeSyntax(ctx context.Context, effects []drift.Effect, sensi
 	return nil
 }
 
-// staging returns a function that applies an effect to a draft, and reports whether the effect may change who can log
-// in.
+// staging returns a function that simulates a planned change in an in-memory draft of the host's files. It also reports
+// whether the change may affect who can log in.
 func (g *guard) staging(files *host.Draft, e drift.Effect) (stage func() error, concernsAccess bool) {
 	if account, _ := tools.Predict(files, e.Command); account != nil {
 		return func() error { return tools.AccountOf(account).Stage(files, account.After) }, true
@@ -197,7 +197,7 @@ func (g *guard) staging(files *host.Draft, e drift.Effect) (stage func() error, 
 }
 
 // check is called before each change, and returns an error if the change would lock the administrators out. If the
-// change may affect access, check also saves a baseline, which guard.review later compares with the host.
+// change may affect access, check also records who can log in now, so that guard.review can compare afterwards.
 func (g *guard) check(ctx context.Context, c host.Change) error {
 	files := host.NewDraft(&g.tree.View)
 	if c.File != nil && !g.concerns(files, c.Path()) && !isServerFile(c.Path()) {
@@ -239,8 +239,8 @@ func readAtMost(r io.ReadSeeker, limit int64) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(r, limit))
 }
 
-// remember saves a baseline of who can log in now, for the next call of guard.review. It does nothing if a baseline is
-// already saved.
+// remember records who can log in now, so that the next call of guard.review can detect a lockout. It does nothing if
+// such a record already exists.
 func (g *guard) remember(ctx context.Context) {
 	if g.before == nil {
 		who := g.read(host.NewDraft(&g.tree.View))
@@ -259,8 +259,9 @@ func (g *guard) recheck() error {
 	return g.before.checkFiles()
 }
 
-// review compares the host with the baseline, and returns an error if the administrators have lost access. It also
-// returns the baseline, which is nil if no change could affect access, and resets the guard for the next changes.
+// review returns an error if the administrators have lost the access that guard.remember recorded before the changes.
+// It also returns that record, which is nil if no change could affect access, and resets the guard for the next
+// changes.
 func (g *guard) review(ctx context.Context, sensitive bool) (before *baseline, err error) {
 	before = g.before
 	if before == nil {

@@ -48,7 +48,8 @@ func (t *Transaction) Record(ctx context.Context, change host.Change) error {
 	return nil
 }
 
-// setCheckpoint stores a checkpoint with the armed watchdogs, or removes their checkpoint if c is nil.
+// setCheckpoint gives the running watchdogs a copy of the administrators' accounts and login files, from which a
+// rollback can restore access. If c is nil, it removes their copy.
 func (t *Transaction) setCheckpoint(ctx context.Context, c *revert.Checkpoint) (err error) {
 	if c == t.checkpoint {
 		return nil
@@ -89,7 +90,7 @@ func (t *Transaction) guardChange(ctx context.Context, change host.Change) error
 }
 
 // record writes a change to the history and to the logs of the watchdogs. If a confirmation is required, the first call
-// arms the Confirm watchdog.
+// starts the watchdog that reverts the changes unless keel confirm is run.
 func (t *Transaction) record(ctx context.Context, change host.Change) (err error) {
 	if t.ConfirmWithin > 0 && t.confirmation == nil {
 		t.confirmation, err = armConfirmation(ctx, t.env, t.tree, t.ConfirmWithin)

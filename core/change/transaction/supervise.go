@@ -311,8 +311,8 @@ func verifier(sensitive bool) systemd.Verifier {
 	return systemd.Verifier{Window: time.Second, Sensitive: func(string) bool { return sensitive }}
 }
 
-// RemoveJournals removes the journals of a change that was rolled back, so that no later run resumes the change's
-// unfinished work. It ignores paths that are not among Keel's own files.
+// RemoveJournals removes the files in which a rolled-back change had noted unfinished work, such as pending restarts,
+// so that no later run resumes that work. It ignores paths that are not among Keel's own files.
 func RemoveJournals(tree *host.Tree, journals []string) (errs error) {
 	for _, journal := range journals {
 		if host.OwnPath(path.Clean(journal)) {

@@ -76,7 +76,7 @@ type Transaction struct {
 	paused      map[string]pausedChange // by the name of the document
 }
 
-// pass is the part of a Transaction's state that Finish resets.
+// pass holds the state that a Transaction collects for one history entry. Finish resets it.
 type pass struct {
 	writer       *history.Writer
 	guard        *guard
@@ -184,7 +184,8 @@ func (t *Transaction) begin() {
 	}
 }
 
-// changeOf returns the change of a target. It creates the change, and begins the pass, if that has not happened yet.
+// changeOf returns the state that the transaction keeps for a target's document, and creates it on first use. The first
+// call for any target also prepares the new history entry.
 func (t *Transaction) changeOf(target drift.Target) *change {
 	if t.writer == nil {
 		t.begin()
@@ -368,7 +369,8 @@ func irreversibleIn(entry *history.Writer) string {
 	return handler.Listed(names)
 }
 
-// noteAttempt records a history.Attempt for an undo or a failed command that created no entry.
+// noteAttempt records that an undo or a failed command ran without creating a history entry. A following keel undo then
+// does not revert the previous command's change by mistake.
 func (t *Transaction) noteAttempt(ctx context.Context, documents []*history.Document) {
 	at := slices.IndexFunc(documents, func(d *history.Document) bool { return d.Result != history.Applied || t.Undoes != 0 })
 	if at >= 0 {
@@ -377,9 +379,9 @@ func (t *Transaction) noteAttempt(ctx context.Context, documents []*history.Docu
 	}
 }
 
-// NoteRefusal records a history.Attempt on the host with the given root directory. Call it if a command fails before it
-// has a target to run, for example because a document is invalid. A following keel undo then does not revert the
-// previous command's change by mistake.
+// NoteRefusal records that a command failed without changing anything, in the history of the host at the given root.
+// Call it if a command fails before it has a target to run, for example because a document is invalid. A following keel
+// undo then does not revert the previous command's change by mistake.
 func NoteRefusal(ctx context.Context, root string) {
 	if tree, err := host.OpenTree(root); err == nil {
 		_ = history.Open(tree).NoteAttempt(ctx, 0) // a user who cannot write the history cannot undo either

@@ -32,9 +32,10 @@ func (w *Watchdog) isAdministered() bool {
 	return err == nil && len(who.Administrators()) > 0
 }
 
-// completeLog adds the records that are missing from the undo log if Keel died during a script. Using the stored
-// checkpoint, it records any changes that have locked the administrators out. It also records the commands that make
-// the SSH servers read the restored files. Without a checkpoint, it does nothing.
+// completeLog adds the records that are missing from the undo log if Keel died during a script. It compares the host
+// with the stored copy of the administrators' accounts and login files (the checkpoint), and records any changes that
+// have locked the administrators out. It also records the commands that make the SSH servers read the restored files.
+// Without a checkpoint, it does nothing.
 func (w *Watchdog) completeLog(ctx context.Context, log *host.UndoLog) error {
 	var checkpoint revert.Checkpoint
 
@@ -71,8 +72,8 @@ func (w *Watchdog) completeLog(ctx context.Context, log *host.UndoLog) error {
 	return w.SetCheckpoint(ctx, nil)
 }
 
-// kernelFile returns the path of the file that holds the netstate.Snapshot. The file is in /run because the snapshot is
-// obsolete after a boot, which rebuilds the kernel's state from the configuration files.
+// kernelFile returns the path of the file that holds the snapshot of the running firewall and network. The file is in
+// /run because the snapshot is obsolete after a boot, which rebuilds the kernel's state from the configuration files.
 func (w *Watchdog) kernelFile() string { return w.service().heartbeatFile() + ".kernel" }
 
 // SetKernel stores a snapshot, so that a rollback also restores the running firewall and network. Passing nil removes
@@ -85,7 +86,7 @@ func (w *Watchdog) SetKernel(ctx context.Context, s *netstate.Snapshot) error {
 	return w.save(ctx, w.kernelFile(), s)
 }
 
-// kernel returns the stored snapshot, or nil if it is missing or unreadable.
+// kernel returns the stored snapshot of the firewall and network, or nil if it is missing or unreadable.
 func (r *reverter) kernel() *netstate.Snapshot {
 	s := new(netstate.Snapshot)
 

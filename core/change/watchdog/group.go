@@ -34,7 +34,8 @@ func (w *Watchdog) storedGroup() group {
 	return w.group(u)
 }
 
-// records calls completeLog for each member, and returns the readable records of all their logs.
+// records returns the readable undo records of all watchdogs in the group. It first adds to each log any lockout that a
+// script caused before Keel could record it (see completeLog).
 func (g group) records(ctx context.Context) (all []*host.UndoRecord, errs []error) {
 	for _, w := range g {
 		log := w.Log()

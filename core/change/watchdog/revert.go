@@ -33,8 +33,8 @@ const (
 )
 
 // noteRunningState saves facts in the update that a rollback needs, but that the undo log does not record: which units
-// are running, and whether an administrator can log in. It also removes the journals that already exist from
-// u.Journals.
+// are running, and whether an administrator can log in. It also drops from u.Journals the files of unfinished work that
+// already exist, so that a rollback does not delete them.
 func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 	const properties = "ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires"
 

@@ -112,8 +112,9 @@ type Update struct {
 	With []string `json:"with,omitempty"`
 }
 
-// include adds the units of the given documents to the update, and marks the update as sensitive if a document hides
-// its output. Unless u.Late is set, it also adds the documents' journals.
+// include extends the update to cover the given documents. It adds their units, and marks the update as sensitive if a
+// document hides its output. It also adds their files of unfinished work (journals) for the rollback to delete, unless
+// the update is being undone after its commit.
 func (u *Update) include(documents []*history.Document) {
 	for _, d := range documents {
 		u.Units = u.Units.With(d.Units)
@@ -323,8 +324,8 @@ func (w *Watchdog) reset() error {
 	return w.Log().Create()
 }
 
-// BeginRevert starts to undo the previous update after it was committed, by putting the watchdog into phase Aborted. It
-// sets u.Late.
+// BeginRevert starts to undo the previous update after it was committed, by putting the watchdog into phase Aborted.
+// Such an undo keeps what others have changed since the commit.
 func (w *Watchdog) BeginRevert(ctx context.Context, u Update, cause string) error {
 	u.Late = true
 

@@ -20,8 +20,8 @@ func (r *Record) setDown(name string, down bool) {
 	}
 }
 
-// recordDown saves in the journal whether a unit is down, given its state after its restart or reload. A crash-looping
-// unit is not recorded as down, because it becomes inactive only if an operator stops it.
+// recordDown saves with the pending restarts whether a unit is down, given its state after its restart or reload. A
+// crash-looping unit is not recorded as down, because it becomes inactive only if an operator stops it.
 func (r *restarter) recordDown(ctx context.Context, name string, s systemd.State) error {
 	failed := s.ActiveState == "failed"
 	inactive := s.ActiveState == "inactive" && s.LoadState != "not-found"
@@ -39,7 +39,7 @@ func (r *restarter) recordDown(ctx context.Context, name string, s systemd.State
 	return r.save(ctx)
 }
 
-// checkDown calls recordDown with the unit's current state.
+// checkDown reads a unit's current state, and saves with the pending restarts whether the unit is down.
 func (r *restarter) checkDown(ctx context.Context, name string) error {
 	s, err := r.manager().State(ctx, name)
 	if err != nil {
@@ -49,9 +49,9 @@ func (r *restarter) checkDown(ctx context.Context, name string) error {
 	return r.recordDown(ctx, name, s)
 }
 
-// unloaded handles a unit that systemd has unloaded right after its restart, so that the result of the start is lost.
-// If the unit has no start conditions, it must have exited, which is a failure. Otherwise a condition may have
-// prevented the start, so the unit is removed from the pending restarts with a note.
+// unloaded decides whether a restart has failed when systemd has unloaded the unit right afterwards, which loses the
+// result of the start. If the unit has no start conditions, it must have exited, which is a failure. Otherwise a
+// condition may have prevented the start, so the unit is removed from the pending restarts with a note.
 func (r *restarter) unloaded(ctx context.Context, name string, s systemd.State) error {
 	if !r.Plain {
 		conditional, err := r.manager().HasConditions(ctx, name)

@@ -14,7 +14,8 @@ import (
 // that could make another start succeed.
 const HealthField = "units"
 
-// health returns one field below HealthField for each unhealthy unit. It skips the units in p.Stops.
+// health reports each failed or crash-looping unit as drift, with one field below HealthField. It skips the units that
+// the change may stop (p.Stops).
 func (p Pending) health(ctx context.Context, units Units) (declared, observed drift.State) {
 	if len(units.All()) == 0 || !booted(p.View) {
 		return nil, nil

@@ -34,7 +34,8 @@ type Forecast interface {
 }
 
 // Pending performs the service restarts that are due after a change, such as restarting sshd after a NodeConfig has
-// edited its configuration. Keel may be killed between any two steps, because the next run resumes from the journal.
+// edited its configuration. Keel may be killed between any two steps, because the next run resumes from a stored list
+// of the pending restarts (the journal).
 type Pending struct {
 	// Forecast holds the steps that precede the restart in a dry run. It is nil in a real run, and if those steps are
 	// unknown.
@@ -167,8 +168,8 @@ func (l leftover) dropUnknownUnits(ctx context.Context, rec *Record) error {
 	return nil
 }
 
-// field returns the declared and the observed value of Field. The declared value is nil, and the observed value lists
-// the units in the journal.
+// field reports the pending restarts as a drift field. The declared value is nil and the observed value lists the units
+// that still need a restart, so any pending restart is drift.
 func (p Pending) field(ctx context.Context) (declared, observed drift.Field) {
 	declared.Path = drift.Path{Field}
 	observed.Path = drift.Path{Field}
@@ -329,7 +330,8 @@ func (p Pending) foresee(name string, s systemd.State, reload bool) error {
 	return nil
 }
 
-// withRemedy adds advice on what to do to a fatal error. It returns other errors unchanged.
+// withRemedy adds advice on what to do to an error that affects all units, such as an unreachable systemd. It returns
+// other errors unchanged.
 func (p Pending) withRemedy(err error) error {
 	if isFatal(err) {
 		return p.withDropHint(systemd.WithHint(err, cmp.Or(p.UnreachableHint, systemd.ExecModeHint)))

@@ -39,8 +39,8 @@ type Change struct {
 	Observe func(context.Context) (declared, observed drift.State, err error)
 }
 
-// WithUnits adds the state of the units to an observation of the change. It adds Field, which lists the pending
-// restarts, and one field below HealthField for each unhealthy unit.
+// WithUnits extends the declared and the observed state of a change, so that pending restarts and unhealthy units show
+// as drift. It adds one field that lists the pending restarts, and one field for each failed or crash-looping unit.
 func (c *Change) WithUnits(ctx context.Context, declared, observed drift.State) (_, _ drift.State, _ error) {
 	if err := c.Pending.check(ctx, c.Units); err != nil {
 		return nil, nil, err
@@ -214,7 +214,7 @@ func (p *Plan) Track(step drift.Step) drift.Step {
 	return step
 }
 
-// restore returns the journal to the state in which the plan found it.
+// restore resets the stored list of pending restarts to what it was when the plan was made.
 func (p *Plan) restore(ctx context.Context) error {
 	if p.isOpen {
 		return p.change.Pending.Journal.Save(ctx, p.before)
@@ -262,7 +262,8 @@ func (c *Change) newRecord(before Record) Record {
 	return rec
 }
 
-// syncRecord updates the record to the units that are declared now.
+// syncRecord updates the stored pending restarts to the units that are declared now. If the change was already made, it
+// also saves the InvocationID of each added unit, by which a later restart is recognized.
 func (c *Change) syncRecord(ctx context.Context, rec *Record) error {
 	if added := c.syncUnits(rec); len(added) > 0 && rec.Phase == Restarting {
 		return c.Pending.recordChange(ctx, rec, added)

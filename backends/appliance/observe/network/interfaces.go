@@ -21,8 +21,8 @@ import (
 // ContainerMarker is a file that exists if the appliance runs in a container whose host manages the network.
 const ContainerMarker = "/var/lib/turnkey-info/inithooks.service/lxc"
 
-// ReadManagedBy reads network.managed_by. The value is "host" if ContainerMarker exists, and "file" otherwise. The
-// field is unknown if no interface is configured.
+// ReadManagedBy reads network.managed_by. The value is "host" if the appliance runs in a container whose host manages
+// the network (see ContainerMarker), and "file" otherwise. The field is unknown if no interface is configured.
 func ReadManagedBy(_ context.Context, insp observe.Inspector) []observe.Reading {
 	at := []string{"network", "managed_by"}
 	uplinks, problem := configuredInterfaces(insp)
@@ -288,9 +288,9 @@ func managedInterfaces(insp observe.Inspector) ([]conf.Interface, *drift.Unknown
 	return append(found, besides(legacy, found)...), cmp.Or(networkdProblem, profileProblem, legacyProblem)
 }
 
-// startsAtBoot checks that the service that configures the interface is enabled. It returns the given reading of the
-// interface's method. If the service is disabled, it first sets the reading's Running value, so that keel diff reports
-// drift.
+// startsAtBoot checks that the service that configures the interface, such as networking.service, is enabled. The last
+// argument holds the interface's configured method, such as "dhcp", and is returned. If the service is disabled, the
+// result says so in its Running field, so that keel diff reports drift.
 func startsAtBoot(ctx context.Context, insp observe.Inspector, i conf.Interface, method observe.Reading) observe.Reading {
 	if !insp.Booted() || i.Method == "manual" {
 		return method

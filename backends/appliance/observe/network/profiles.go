@@ -125,8 +125,8 @@ func profileInterfaces(insp observe.Inspector) (found []conf.Interface, incomple
 	return found, incomplete
 }
 
-// selectedNames returns the names of the interfaces that a profile applies to. An offline root has no list of
-// interfaces, so the name is inferred from the profile if possible.
+// selectedNames returns the names of the interfaces that a netplan or NetworkManager profile applies to. A root that is
+// not the running system has no list of interfaces, so the name is then inferred from the profile if possible.
 func selectedNames(insp observe.Inspector, p conf.Profile) (names []string, problem *drift.Unknown) {
 	isLiteral := p.Pattern != "" && !strings.ContainsAny(p.Pattern, "*?[")
 

@@ -126,8 +126,8 @@ func ambiguous(servers []server) *drift.Unknown {
 	return nil
 }
 
-// ignoredServersHint returns a hint that the resolver never queries the given servers, because they come after the
-// first maxServers. The result is "" if there are no such servers.
+// ignoredServersHint returns a hint that the resolver never queries the given servers, because libc uses only the first
+// three in resolv.conf. The result is "" if there are no such servers.
 func ignoredServersHint(source string, never []server) string {
 	if len(never) == 0 {
 		return ""

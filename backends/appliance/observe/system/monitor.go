@@ -95,8 +95,9 @@ func monitStatus(ctx context.Context, insp observe.Inspector) observe.Reading {
 	return r
 }
 
-// runningMonit adds the daemon's state to the reading of monitor.enabled. It returns a problem
-// if Monit rejects its configuration.
+// runningMonit checks that Monit is running, starts at boot, and was reloaded after the last apply. If not, it says so
+// in the returned reading of monitor.enabled, so that keel diff reports drift. It returns a problem if Monit rejects
+// its configuration.
 func runningMonit(ctx context.Context, insp observe.Inspector, enabled observe.Reading) (observe.Reading, *drift.Unknown) {
 	running, err := monit.Running(ctx, insp)
 	if err != nil {

@@ -211,8 +211,8 @@ func ReadFirstBootUpdates(_ context.Context, insp observe.Inspector) []observe.R
 	return []observe.Reading{r}
 }
 
-// ReadHub reads hub.api_key by checking whether the host is registered with the hub. It only tests whether the key
-// files exist, and never reads the key.
+// ReadHub reads hub.api_key by checking whether the host has an API key for the hub, the remote service with which an
+// appliance can register. It only tests whether the key files exist, and never reads the key.
 func ReadHub(_ context.Context, insp observe.Inspector) []observe.Reading {
 	at := []string{"hub", "api_key"}
 	key, problem := insp.Exists("/etc/keel/secrets/cloud_api_key")

@@ -17,9 +17,8 @@ import (
 // maxUsers limits the number of accounts that ReadUsers handles, because it reads key files for each account.
 const maxUsers = 10000
 
-// ReadUsers reads the SSH keys, the shell and the groups of each account in /etc/passwd. The readings of an account
-// without SSH keys are marked Unlisted, so that system accounts appear only if the spec declares them. The reading of
-// root's keys is always listed.
+// ReadUsers reads the SSH keys, the shell and the groups of each account in /etc/passwd. An account without SSH keys,
+// such as a system account, is left out of the output unless the spec declares it. Root's keys are always listed.
 func ReadUsers(ctx context.Context, insp observe.Inspector) []observe.Reading {
 	source := insp.DisplayPath("/etc/passwd")
 	users, err := accounts.Users().Load(insp.Files)

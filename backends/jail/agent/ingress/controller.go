@@ -194,8 +194,8 @@ func (c *Controller) Run(ctx context.Context, changed func()) {
 	}
 }
 
-// sync runs one pass and publishes the result. It returns true if the pass is waiting for something, such as the start
-// of nginx, so that the next pass should follow soon.
+// sync makes one attempt to bring nginx and the certificates to the desired state, and stores the result for Report. It
+// returns true if it is waiting for something, such as the start of nginx, so that the next attempt should follow soon.
 func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
 	want, err := c.withKept(want)
 	if err != nil {
@@ -223,8 +223,9 @@ func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
 	return waiting
 }
 
-// confirmTraffic tells Traffic which backends nginx uses after a pass. If the pass has failed while nginx is running,
-// nothing is confirmed, because nginx may still have its earlier configuration.
+// confirmTraffic records which backends nginx uses after an attempt to configure it, so that the other jails can be
+// stopped without losing requests. If the attempt has failed while nginx is running, nothing is recorded, because nginx
+// may still have its earlier configuration.
 func (c *Controller) confirmTraffic(want *desired, passErr error) {
 	switch status := c.nginx.server.status(); {
 	case !status.Running && status.Phase != jailapi.Unknown:
@@ -234,8 +235,8 @@ func (c *Controller) confirmTraffic(want *desired, passErr error) {
 	}
 }
 
-// publish builds the Report from the results of converge, and logs new errors. The sharedErr argument is the error that
-// affects all Ingresses, if there is one.
+// publish stores the states of the Ingresses as the result of [Controller.Report], and logs new errors. The sharedErr
+// argument is the error that affects all Ingresses, if there is one.
 func (c *Controller) publish(want *desired, states map[string]clusterapi.IngressState, sharedErr error) {
 	previous := c.Report()
 	next := clusterapi.IngressReport{ACME: previous.ACME, Synced: previous.Synced, States: states}
@@ -278,8 +279,9 @@ func (c *Controller) publish(want *desired, states map[string]clusterapi.Ingress
 	c.report.Store(&next)
 }
 
-// blocked marks an Ingress as not ready, because nginx could not be brought to the desired state. A waitError becomes
-// the message of the state, and any other cause marks the Ingress as failed.
+// blocked returns the state of an Ingress with Ready cleared, because nginx could not be brought to the desired state.
+// A temporary cause, such as "starting nginx", becomes the Message. Any other cause becomes the LastError, and sets
+// Failed.
 func blocked(state clusterapi.IngressState, cause error) clusterapi.IngressState {
 	state.Ready = false
 

@@ -28,9 +28,9 @@ func (s *Standalone) KeepServing(manager *manager.Manager, c *Controller) {
 	}
 }
 
-// withKept returns the cluster's desired state together with the host's own Ingresses. If an Ingress of the cluster has
-// the same host name as one of the host's own, the cluster's Ingress gets that name. The host's own Ingress continues
-// to serve its other host names.
+// withKept returns the cluster's desired state together with the Ingresses that the host had before it joined the
+// cluster. If both have an Ingress for the same host name, such as example.com, the cluster's Ingress serves that name.
+// The older Ingress continues to serve its other host names.
 func (c *Controller) withKept(cluster *desired) (*desired, error) {
 	if c.kept == nil {
 		return cluster, nil
@@ -102,8 +102,8 @@ func (d *desired) divideHosts(hosts []string) (free, taken []string) {
 	return free, taken
 }
 
-// withOwnNames returns a copy of a report in which the host's own Ingresses appear under their real names, instead of
-// the names from [spareName].
+// withOwnNames returns a copy of a report in which the Ingresses that are stored on this host appear under their real
+// names. Such an Ingress is served under a substitute name if the cluster has an Ingress of the same name.
 func (r standaloneRecord) withOwnNames(served clusterapi.IngressReport) clusterapi.IngressReport {
 	served.States = maps.Clone(served.States)
 
@@ -131,8 +131,8 @@ func (s *Standalone) noteTakenHosts(status clusterapi.Ingress) clusterapi.Ingres
 	return status
 }
 
-// isLocal reports whether an Ingress is one of the host's own. Its backends are then jails of this host, and not
-// Services.
+// isLocal reports whether an Ingress is stored on this host, and was not assigned by a cluster. Its backends are then
+// jails of this host, and not Services.
 func (d *desired) isLocal(name string) bool {
 	_, isAssigned := d.ofCluster[name]
 

@@ -18,7 +18,7 @@ import (
 const portCheckTimeout = time.Second
 
 // A portCheck finds backends that pass their own readiness probe, but refuse connections on the port that their Ingress
-// names. nginx would answer 502 for such a backend. Once a listener has accepted a test connection, it is not tested
+// names. nginx would answer 502 for such a backend. Once a jail's port has accepted a test connection, it is not tested
 // again.
 type portCheck struct {
 	dial     driver.DialFunc
@@ -31,7 +31,7 @@ type listener struct {
 	pid     int // 0 for a replica of a Service, which is missing from the endpoints while it restarts
 }
 
-// run tests the backends of each ready Ingress. If all listeners of a backend refuse the connection, it marks the
+// run tests the backends of each ready Ingress. If every jail behind a backend refuses the connection, it marks the
 // Ingress as not ready and sets its error.
 func (p *portCheck) run(ctx context.Context, want *desired, states map[string]clusterapi.IngressState) {
 	ctx, cancel := context.WithTimeout(ctx, portCheckTimeout)

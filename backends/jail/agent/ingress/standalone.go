@@ -361,7 +361,8 @@ func (r standaloneRecord) desired(backendOf backendLookup) *desired {
 	return &desired{Assignments: &clusterapi.Assignments{Ingresses: served}, jails: backends}
 }
 
-// withPasswords adds the password files to the host's own Ingresses, and returns its receiver. The receiver may be nil.
+// withPasswords fills in the htpasswd files of the Ingresses that are stored on this host, from their Secrets. It
+// returns its receiver, which may be nil.
 func (d *desired) withPasswords(lookup secret.Lookup) *desired {
 	if d == nil {
 		return nil

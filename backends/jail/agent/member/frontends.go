@@ -82,8 +82,9 @@ func (m *Member) frontends(network clusterapi.Network) []driver.Frontend {
 	return all
 }
 
-// frontendOf returns the Frontend for one port of a service. The routed argument is the service's entry in the result
-// of [proxy.KernelPath.Route]. It says which replicas get new flows and which are draining.
+// frontendOf returns the Frontend for one port of a service: its virtual IP and port, and the replicas to which the
+// kernel forwards it. The routed argument, from [proxy.KernelPath.Route], says which replicas get new connections and
+// which only keep their existing ones.
 func frontendOf(service clusterapi.Endpoints, port clusterapi.Port, routed driver.Frontend) driver.Frontend {
 	frontend := driver.Frontend{Address: netip.AddrPortFrom(service.VIP.Addr(), port.Number), Protocol: "tcp"}
 
@@ -110,8 +111,8 @@ func frontendOf(service clusterapi.Endpoints, port clusterapi.Port, routed drive
 	return frontend
 }
 
-// datagramTargets returns the replicas that receive a service's UDP traffic. If no replica is active, it falls back on
-// the draining replicas that the service still lists, as the proxy does for TCP.
+// datagramTargets returns the replicas that receive a service's UDP traffic, which are normally the healthy ones. If
+// there are none, it returns the failing and standby replicas that the service still lists, as the proxy does for TCP.
 func datagramTargets(service clusterapi.Endpoints, routed driver.Frontend) []netip.AddrPort {
 	if len(routed.Replicas) > 0 {
 		return routed.Replicas

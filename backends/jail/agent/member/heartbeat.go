@@ -155,8 +155,8 @@ func (m *Member) renewCertificate(ctx context.Context) {
 }
 
 // pause returns the time until the next heartbeat. The interval is shorter during a rolling update, because each step
-// of the update waits for a heartbeat. It is shortened while a new replica is being monitored, and remains short for a
-// while afterwards, when the old replica stops.
+// of the update waits for a heartbeat. It is shortened while a new replica still has to prove itself by passing its
+// probes, and remains short for a while afterwards, when the old replica stops.
 func (s *heartbeatState) pause() time.Duration {
 	const speedUp = 4
 

@@ -161,8 +161,8 @@ func (m *Member) current() state {
 	return m.state
 }
 
-// generation returns the generation with which the control plane assigned a jail, or 0 if this cluster does not own the
-// jail.
+// generation returns the number that identifies the version of a jail that the control plane assigned, or 0 if this
+// cluster does not own the jail.
 func (m *Member) generation(status jailapi.JailStatus) uint64 {
 	document := status.Record.Spec
 	if document == nil || document.Metadata.Labels[clusterapi.ClusterLabel] != m.cluster {

@@ -38,7 +38,8 @@ func (m *Member) guard(ctx context.Context, network clusterapi.Network) error {
 }
 
 // routes returns how to reach the subnets of the other nodes: a gateway for each subnet in a routed network, or a
-// WireGuard mesh in an encrypted network. It leaves out the subnets that applyFencing has cut off.
+// WireGuard mesh in an encrypted network. It leaves out the subnets of nodes that the control plane has reported as
+// revoked, removed or lost (see applyFencing).
 func (m *Member) routes(network clusterapi.Network) (map[netip.Prefix]netip.Addr, *driver.Mesh) {
 	peers := maps.Clone(network.Routes)
 	delete(peers, m.Subnet)
@@ -89,7 +90,9 @@ func (m *Member) noteAnswer(err error) {
 	}
 }
 
-// applyFencing removes the routes to the given subnets until the next Network arrives. It changes nothing else.
+// applyFencing removes the routes to the subnets of nodes that were revoked, removed or declared lost. It is used while
+// the node ignores other updates, because the control plane was restored from an older backup. The removal lasts until
+// the control plane sends the cluster's network again.
 func (m *Member) applyFencing(fenced []netip.Prefix) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -50,8 +50,8 @@ func newSubmitter() *submitter {
 	return &submitter{applied: map[string]clusterapi.Assignment{}, pending: map[string]*submission{}}
 }
 
-// beginPass starts a pass. It forgets the applied assignments that have changed or were removed, and collects the
-// submissions that have finished in the background.
+// beginPass starts a new round of handing the assigned jails to the Manager. It forgets the applied assignments that
+// have changed or were removed, and collects the results of changes that have finished in the background.
 func (s *submitter) beginPass(assigned map[string]clusterapi.Assignment) {
 	maps.DeleteFunc(s.applied, func(name string, assignment clusterapi.Assignment) bool {
 		return !reflect.DeepEqual(assignment, assigned[name])
@@ -69,8 +69,8 @@ func (s *submitter) beginPass(assigned map[string]clusterapi.Assignment) {
 	}
 }
 
-// endPass returns the errors of this pass by jail name. A jail whose retry is still pending keeps its previous error
-// until the retry has a result.
+// endPass returns the errors of this round of changes, by jail name. A jail whose retry is still pending keeps its
+// previous error until the retry has a result.
 func (s *submitter) endPass() map[string]string {
 	for name := range s.pending {
 		if problem := s.previous[name]; problem != "" {
@@ -81,7 +81,7 @@ func (s *submitter) endPass() map[string]string {
 	return s.problems
 }
 
-// complete reports whether the Manager has accepted or rejected every change of this pass.
+// complete reports whether the Manager has accepted or rejected every change to a jail that was submitted to it.
 func (s *submitter) complete() bool { return len(s.pending) == 0 }
 
 // submit runs the given change to a jail, and waits up to submitTimeout for the result. It reports whether the Manager

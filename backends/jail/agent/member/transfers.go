@@ -34,8 +34,8 @@ type transfers struct {
 	tasks map[string]*transferTask // by the ID of the move
 }
 
-// A transferTask performs one step of a move. The task for clusterapi.Send also performs clusterapi.Finish, because the
-// same streams remain open during both steps.
+// A transferTask performs one step of moving volumes to another node. The task that sends the volumes (clusterapi.Send)
+// also sends their last changes (clusterapi.Finish), because the same streams remain open during both steps.
 type transferTask struct {
 	move   volume.Move
 	ctx    context.Context
@@ -73,8 +73,8 @@ func (t *transfers) sync(ctx context.Context, wanted map[string]clusterapi.Trans
 	return states
 }
 
-// assign starts and cancels tasks to match the wanted transfers. It returns the newly started tasks for the step
-// clusterapi.Keep, which let jails use their volumes on this node again.
+// assign starts and cancels tasks to match the wanted steps of volume moves. It returns the newly started tasks for the
+// step clusterapi.Keep, which unlocks the volumes so that jails can start on them on this node.
 func (t *transfers) assign(ctx context.Context, wanted map[string]clusterapi.Transfer) (lifting []*transferTask) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -116,8 +116,8 @@ func (t *transfers) assign(ctx context.Context, wanted map[string]clusterapi.Tra
 	return lifting
 }
 
-// continuesWith reports whether an existing task also performs the given step, so that no new task is needed. The
-// receiver may be nil.
+// continuesWith reports whether an existing task also performs the given step of a volume move, so that no new task is
+// needed. That holds for the task's own step, and for Finish if the task performs Send. The receiver may be nil.
 func (task *transferTask) continuesWith(step clusterapi.TransferStep) bool {
 	if task == nil || task.ctx.Err() != nil {
 		return false
@@ -187,7 +187,7 @@ func (t *transfers) update(change func()) {
 	change()
 }
 
-// conclude records the result of a step for the node's next report.
+// conclude records whether a step of a volume move has succeeded, for the node's next report to the control plane.
 func (t *transfers) conclude(task *transferTask, err error) {
 	if err != nil && task.ctx.Err() == nil {
 		t.Log.Warn("a step of a move has failed", "volumes", task.move.Volumes, "err", err)
@@ -214,8 +214,8 @@ func (t *transfers) repeat(task *transferTask, step func(context.Context, volume
 	}
 }
 
-// send performs the steps Send and Finish on the source node of a move. It lets the target node open streams until the
-// control plane orders Finish. It then fences the volumes, so that no jail can start on them here. It returns after all
+// send lets the target node of a move read this node's volumes, until the control plane asks for the last changes (the
+// step Finish). It then locks (fences) the volumes, so that no jail can start on them here. It returns after all
 // streams have ended.
 func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
 	defer task.streams.Wait()
@@ -252,8 +252,9 @@ func (t *transfers) send(task *transferTask, first clusterapi.TransferStep) {
 	t.conclude(task, err)
 }
 
-// awaitFinish waits until the control plane orders the step Finish. Meanwhile it keeps checking that the jails can
-// still leave the node. Copying may take hours, and an operator may, for example, stop one of the jails in that time.
+// awaitFinish waits until the control plane tells the source of a volume move to send the last changes (the step
+// Finish). Meanwhile it keeps checking that the jails can still leave the node. Copying may take hours, and an operator
+// may, for example, stop one of the jails in that time.
 func (t *transfers) awaitFinish(task *transferTask) error {
 	copying, stop := context.WithCancel(task.ctx)
 	defer stop()

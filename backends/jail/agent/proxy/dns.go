@@ -138,7 +138,7 @@ func startServer(server *dns.Server) error {
 }
 
 // resolve returns the response to a query, in wire format. It answers names in the cluster's zone itself, and forwards
-// lookups of other names to the upstream servers, unless the client is listed in Config.Internal.
+// lookups of other names to the upstream servers. It refuses those lookups for a jail that has only internal networks.
 func (p *Proxy) resolve(ctx context.Context, from origin, query *dns.Msg, upstream func() []string) []byte {
 	response := new(dns.Msg).SetReply(query)
 	response.RecursionAvailable = true

@@ -76,7 +76,8 @@ func (k *KernelPath) Route(services []clusterapi.Endpoints) map[netip.Addr]drive
 }
 
 // track updates the set of probed replicas to match the given services. It returns a map with an entry for each replica
-// of those services. The value is false if the replica is on standby.
+// of those services. The value is false for a standby replica, such as one on an unreachable node, which is only used
+// as a last resort.
 func (k *KernelPath) track(services []clusterapi.Endpoints) (inRotation map[driver.Flow]bool) {
 	inRotation = map[driver.Flow]bool{}
 

@@ -104,8 +104,8 @@ func (l *listener) targetOf(client *net.TCPConn) *target {
 	return nil
 }
 
-// retarget replaces the listener's targets, given the endpoints of each port. Replicas that are still listed keep their
-// probe results and their watched connections.
+// retarget replaces the replicas to which the listener relays, given the endpoints of each port. Replicas that are
+// still listed keep their probe results, and the list of connections to reset if they become unreachable.
 func (l *listener) retarget(ports []clusterapi.Endpoints, gateway netip.Prefix) {
 	var previous []*target
 	if stored := l.targets.Load(); stored != nil {

@@ -99,8 +99,8 @@ func (d dialer) examine(ctx context.Context, address netip.AddrPort) (accepts, r
 	return own == accepted, own != unanswered || <-reached
 }
 
-// A replica holds the health and the long-lived connections of one replica address. The proxy probes a replica only
-// while it is avoided, or has connections older than watchDelay.
+// A replica holds the health and the long-lived connections of one replica address. The proxy probes a replica only if
+// it did not accept the last connection, or has connections older than watchDelay.
 type replica struct {
 	address netip.AddrPort
 	dialer  dialer
@@ -156,8 +156,8 @@ func (r *replica) watch(ctx context.Context, c *connection) {
 	r.startProbing(ctx)
 }
 
-// forget stops watching a connection that has ended. It may run before watch does, in which case watch will not
-// register the connection.
+// forget removes an ended connection from those that are reset if the replica becomes unreachable. It may run before
+// watch does, in which case watch will not register the connection.
 func (r *replica) forget(c *connection) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -205,9 +205,9 @@ func (r *replica) probe(ctx context.Context) {
 	}
 }
 
-// answers reports whether the replica's jail is reachable, and updates whether the proxy avoids the replica. It
-// normally probes only a closed port of the jail. It also connects to the application if that port does not answer, or
-// if the replica is being avoided.
+// answers reports whether the replica's jail is reachable. It normally probes only a closed port of the jail. If that
+// port does not answer, or the replica did not accept the last connection, it also connects to the application. The
+// proxy prefers other replicas until such a connection succeeds.
 func (r *replica) answers(ctx context.Context) bool {
 	if !r.avoided.Load() && r.dialer.reaches(ctx, r.address.Addr()) {
 		return true

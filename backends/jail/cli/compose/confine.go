@@ -18,7 +18,8 @@ import (
 // Compose file.
 type boundary []string
 
-// check fails unless a file lies within the boundary once all symlinks are resolved. A missing file passes the check.
+// check fails unless a file lies in the project's directory, or at or below another path that the application may read,
+// once all symlinks are resolved. A missing file passes the check.
 func (b boundary) check(key, file string) error {
 	resolved, err := resolve(file)
 	if errors.Is(err, fs.ErrNotExist) || resolved == os.DevNull {

@@ -146,8 +146,9 @@ func (c *converter) protect(key, source string, backup apijail.Backup) {
 	c.protected[source] = cmp.Or(earlier, backup)
 }
 
-// withProtection returns the volume with the backup that x-keel declares for its source, in any service. A bind
-// directory that x-keel names also becomes a managed volume.
+// withProtection returns the volume with the backup settings that the x-keel block of any service declares for the same
+// volume or directory. A bind-mounted directory that x-keel names also gets Managed set, so that Keel includes the
+// directory in snapshots.
 func (c *converter) withProtection(volume apijail.Volume, source string) apijail.Volume {
 	backup, isNamed := c.protected[path.Clean(source)]
 
@@ -207,8 +208,9 @@ func (s *service) convertTrial() {
 	}
 }
 
-// checkBindOnTrial checks a bind mount of a service with an update trial. It warns if a failed update would not roll
-// the directory back. It fails if the rollback would also revert the project's own files, or data that other jails use.
+// checkBindOnTrial checks a bind mount of a service with an update trial, a test of a new version after whose failure
+// Keel rolls back the jail and its data. checkBindOnTrial warns if a failed update would not roll the directory back.
+// It fails if the rollback would also revert the project's own files, or data that other jails use.
 func (s *service) checkBindOnTrial(key, source string, readOnly bool) {
 	_, isCovered := s.protected[source]
 

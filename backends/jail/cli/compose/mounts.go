@@ -302,7 +302,7 @@ func (s *service) copyFile(source, target string) bool {
 }
 
 // addVolume adds a volume to the spec. The source argument is the volume's key or host path in the Compose file. If the
-// service already mounts that volume, addVolume adds an extra mount instead.
+// service already mounts that volume, addVolume only adds a second mount path for it.
 //
 // In a cluster, a volume with data is shared: it has the same name in every replica, and all its users run on one node.
 func (s *service) addVolume(volume apijail.Volume, source string) {

@@ -154,8 +154,8 @@ func firstOf(mappings ...types.Mapping) dotenv.LookupFn {
 	}
 }
 
-// admit fails unless the application may read a file. With TrustsPaths, it also accepts a path that is written as lying
-// outside the project, such as /etc/app.env. The result isOutside is true in that case.
+// admit fails unless the application may read a file. If [Source.TrustsPaths] is set, it also accepts a path that is
+// written as lying outside the project, such as /etc/app.env. The result isOutside is true in that case.
 func (r *reading) admit(key, file string) (isOutside bool, err error) {
 	if r.Purpose == ToFind {
 		return false, nil

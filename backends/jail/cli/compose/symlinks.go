@@ -40,9 +40,9 @@ func fileClock() time.Time { return time.Now() } //nolint:forbidigo // must matc
 // errUnsettled is wrapped by the error for a file that may have changed while the application was being read.
 var errUnsettled = errors.New("was changed while it was read, perhaps by a service: stop that service, or try again")
 
-// checkSettled fails if any file that was read, or any element of its path, has changed since the reading began. A file
-// is checked and then opened by name, so a jail could present a regular file to the check, and swap in a symlink for
-// the read. But such a swap updates a change time, which no jail can hide.
+// checkSettled fails if any file that was read, or any element of its path, has changed since this attempt to load the
+// application began. A file is checked and then opened by name, so a jail could present a regular file to the check,
+// and swap in a symlink for the read. But such a swap updates a change time, which no jail can hide.
 func (r *reading) checkSettled(project string) error {
 	trusted := rootfs.Follow(project).Entries
 

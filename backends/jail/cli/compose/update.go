@@ -23,8 +23,9 @@ func (s *service) updateOrder() string {
 	return map[string]string{"start-first": apijail.StartFirst, "stop-first": apijail.StopFirst}[updateConfigOf(s.config).Order]
 }
 
-// convertUpdate configures the surge replica and the automatic rollback of a jail on a single host. For a cluster, it
-// only checks the keys. It must be called after the volumes have been converted.
+// convertUpdate converts deploy.update_config for a jail on a single host: whether the new version starts before the
+// old one stops, and whether a failed update is rolled back. For a cluster, it only checks the keys. It must be called
+// after the volumes have been converted.
 func (s *service) convertUpdate() {
 	config := updateConfigOf(s.config)
 	key := s.key("deploy.update_config")
@@ -80,7 +81,7 @@ func (s *service) checkUpdateConfig(key string, config types.UpdateConfig) {
 	}
 }
 
-// setRollingUpdate converts deploy.update_config for a Service, as convertUpdate does for a Jail.
+// setRollingUpdate converts deploy.update_config to the update settings of a Service.
 func (s *service) setRollingUpdate(spec *apijail.ServiceSpec) {
 	config := updateConfigOf(s.config)
 

@@ -19,7 +19,7 @@ func (f *fleet) membersOf(name string) application.Objects {
 	return f.workloads.Where(func(o application.Object) bool { return o.Application() == name })
 }
 
-// findReleases fetches the latest release of each application of a single host.
+// findReleases fetches the record of the latest deployment (release) of each Compose application on a single host.
 func (f *fleet) findReleases(ctx context.Context) {
 	if f.IsCluster {
 		return

@@ -148,9 +148,9 @@ type halt struct {
 	canUndo  bool // an earlier revision has worked
 }
 
-// findHalts fetches the revisions of Services whose update has failed, to distinguish a halted update from one that was
-// rolled back. A halted update needs an undo, but after a rollback an undo would go back one revision too far. If the
-// revisions cannot be fetched, the pages suggest no undo.
+// findHalts fetches the revisions of Services whose update has failed, to distinguish an update that has stopped
+// partway (halted) from one that was rolled back. A halted update needs an undo, but after a rollback an undo would go
+// back one revision too far. If the revisions cannot be fetched, the pages suggest no undo.
 func (f *fleet) findHalts(ctx context.Context) {
 	for _, s := range f.services {
 		// A Service that has converged despite a failure was rolled back, so do not spend a request on it.
@@ -171,7 +171,8 @@ func (f *fleet) findHalts(ctx context.Context) {
 	}
 }
 
-// keel returns a remedy that runs keel with the given arguments, against the server that the statuses came from.
+// keel returns a command to suggest to the operator. The command runs keel with the given arguments, against the server
+// that the statuses came from.
 func (f *fleet) keel(purpose string, args ...string) ui.Remedy {
 	return ui.Remedy{Purpose: purpose, Command: ui.Shell(slices.Concat([]string{"keel"}, args, f.Flags)...)}
 }

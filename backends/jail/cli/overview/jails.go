@@ -29,7 +29,7 @@ func jailStatus(j jailapi.JailStatus, now time.Time) ui.Cell {
 	return status
 }
 
-// phaseStatus returns the status cell of a jail, ignoring the warnings that jailStatus adds.
+// phaseStatus returns the table cell that shows a jail's phase. The cell lacks the additional warnings of jailStatus.
 func phaseStatus(j jailapi.JailStatus) ui.Cell {
 	status := ui.Cell{Text: string(j.Phase), State: ui.Pending}
 	stopped := j.Phase == jailapi.Stopped

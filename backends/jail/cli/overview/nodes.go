@@ -134,7 +134,8 @@ func (d diagnosis) addOutage(ps *ui.Problems) {
 	}
 }
 
-// approvalCause explains why a node awaits approval, and what the operator would lose by approving it too early.
+// approvalCause explains that a node awaits an operator's approval because its state is newer than the control plane's,
+// as after a restore. The text names the jails that approving the node would delete.
 func approvalCause(n clusterapi.Node) string {
 	cause := "The control plane's state is older than this node's, as after a restore. " +
 		"Approving the node changes its jails to match the stored documents"
@@ -214,7 +215,7 @@ func (d diagnosis) addNodeProblems(ps *ui.Problems, n clusterapi.Node) {
 	ps.Merge(p, ui.Ref{Kind: nodeKind, Name: n.Name})
 }
 
-// nodeRemedy returns the remedy for a jail or volume whose node is not Alive.
+// nodeRemedy returns the command to suggest for a jail or volume whose node is not Alive.
 func (d diagnosis) nodeRemedy(name string) ui.Remedy {
 	node := d.fleet.nodeByName[name]
 	if node.Status == clusterapi.AwaitingApproval {

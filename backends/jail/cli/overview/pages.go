@@ -12,14 +12,15 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// pages builds the pages that show a fleet and its problems. It implements ui.Fleet.
+// pages builds the pages that show the objects of a cluster or a single host, and their problems. It implements
+// ui.Fleet.
 type pages struct {
 	fleet     *fleet
 	diagnosis diagnosis
 	overview  ui.Page
 }
 
-// A diagnosis finds the problems of a fleet, and their remedies.
+// A diagnosis finds the problems of a cluster or a single host, and the commands to suggest for each problem.
 type diagnosis struct {
 	fleet *fleet
 }
@@ -113,8 +114,8 @@ func (pg *pages) Outage() ui.Remedy {
 		"On the control plane's host", "keel-controlplane", platform)
 }
 
-// daemonStatus returns a remedy that shows the status of a daemon. The caller passes the name of the daemon's systemd
-// unit. For a platform such as freebsd/amd64, the remedy uses the corresponding rc.d service instead.
+// daemonStatus returns a command to suggest, which shows the status of a daemon. The caller passes the name of the
+// daemon's systemd unit. For a platform such as freebsd/amd64, the command uses the corresponding rc.d service instead.
 func daemonStatus(purpose, unit, platform string) ui.Remedy {
 	command := ui.Shell("systemctl", "status", unit)
 	if strings.HasPrefix(platform, "freebsd") {

@@ -133,8 +133,8 @@ func (d diagnosis) addServiceProblems(ps *ui.Problems, s clusterapi.Service) {
 	ps.Add(p)
 }
 
-// serviceRemedy returns the remedy for the first replica that is not ready. If all replicas are ready, it suggests
-// following the rollout.
+// serviceRemedy returns the command to suggest for the first replica that is not ready. If all replicas are ready, it
+// suggests following the rollout.
 func (d diagnosis) serviceRemedy(s clusterapi.Service) ui.Remedy {
 	for _, j := range d.fleet.replicas[s.Name] {
 		if !j.Ready {

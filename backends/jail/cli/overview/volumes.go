@@ -196,8 +196,9 @@ func (d diagnosis) lostVolumeProblem(v jailapi.Volume) ui.Problem {
 	return p
 }
 
-// blockedRemedies returns the commands for inspecting the copies of a blocked volume and choosing one. It only suggests
-// promoting the copy that is in use, because that changes nothing for the volume's jails.
+// blockedRemedies returns the commands for inspecting the copies of a volume and choosing one, when the cluster cannot
+// tell on which copy jails may start. It only suggests choosing the copy that is in use, because that changes nothing
+// for the volume's jails.
 func (d diagnosis) blockedRemedies(v jailapi.Volume) []ui.Remedy {
 	remedies := []ui.Remedy{d.fleet.keel("Compare its copies", "volume", "copies", v.Name)}
 	if len(v.Copies) < 2 {

@@ -36,7 +36,8 @@ type Version struct {
 	Revision uint64
 }
 
-// series returns the tags for the cluster and the era, as the comma-separated list that restic expects.
+// series returns the restic tags that all backups of a cluster share between two restores (one era). The result is the
+// comma-separated list that restic expects.
 func (v Version) series() string { return clusterTag + v.Cluster + "," + fmt.Sprintf(eraTag, v.Era) }
 
 // An Entry is one backup in a Repository.

@@ -13,7 +13,7 @@ import (
 var ErrNotEmpty = errors.New("the store is not empty")
 
 // Restore writes the archive's records into an empty store. If it is interrupted, it can be repeated. The restored
-// store gets at least the given era number: see [state.Meta].
+// store gets at least the given era, a number that increases with each restore: see [state.Meta].
 //
 // If a prepare function is given, Restore calls it once the store is known to be empty, and before anything is written.
 func (a Archive) Restore(ctx context.Context, db store.Store, era int64, prepare func() error) error {

@@ -48,7 +48,8 @@ func (s Services) CheckAdoption(document *apijail.Service, imageVolumes []string
 	return nil
 }
 
-// RunsLocally reports whether the service is new to the cluster, and a node has an unmanaged jail with the same name.
+// RunsLocally reports whether the service is new to the cluster, and a node runs a jail with the same name that the
+// cluster does not manage, such as one from before the node joined.
 func (s Services) RunsLocally(document *apijail.Service) bool {
 	name := document.Metadata.Name
 

@@ -10,8 +10,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Approve lets a node that awaits approval accept assignments again. A node awaits approval if it has seen changes that
-// this store lacks, for example after a restore. Approve does not check for changed images; see [Nodes.CheckImages].
+// Approve lets a node that awaits approval accept workloads from this control plane again. A node awaits approval if it
+// has seen changes that this store lacks, for example after a restore. Approve does not check for changed images; see
+// [Nodes.CheckImages].
 func (n Nodes) Approve(name string) (changed bool, err error) {
 	node, err := n.find(name)
 	if err != nil || node.Alive() {
@@ -50,10 +51,11 @@ func (n Nodes) checkApproval(node *state.Node) error {
 	}
 }
 
-// afterApproval returns the version of a jail that its node will receive once the node is approved. That is normally
-// the stored version. The exception is a replica with data that already runs the service's current image, while its
-// stored version has another image. Such a replica gets the current template at once. Otherwise it would go back to the
-// stored image until the update reaches it.
+// afterApproval returns the version of a jail that its node will receive once an operator has approved the node, as is
+// necessary after a restore of the control plane. That is normally the stored version. The exception is a replica that
+// keeps data in a volume, and already runs the service's current image. For example, the service and the running
+// replica have postgres:17, but the replica's record still has postgres:16. Such a replica gets the current template at
+// once, so that it does not go back to the old image.
 func (n Nodes) afterApproval(jail *state.Jail) *state.Jail {
 	service := n.state.Services[jail.Service]
 	if service == nil || !jail.HasData() || jail.Deleting || jail.Image == service.Image {

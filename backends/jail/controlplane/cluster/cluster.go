@@ -43,7 +43,8 @@ type Cluster struct {
 	nextPass time.Duration // when the next scheduling pass is due, even if nothing changes
 }
 
-// New loads the stored records, and returns the Cluster for a new term. The name of the term must be unique.
+// New loads the stored records, and returns the Cluster for a new period of leadership (a term). The name of the term
+// must be unique.
 func New(config Config, term string, records *state.Records) (*Cluster, error) {
 	journal, err := state.BeginTerm(term, config.Ranges, records)
 	if err != nil {
@@ -159,7 +160,8 @@ func (c *Cluster) Tick(elapsed time.Duration) {
 	}
 }
 
-// noteTimeouts requests a scheduling pass if the periodic pass is due, or if a service has reached its Recheck time.
+// noteTimeouts requests a scheduling pass if the periodic pass is due, or if a service must be examined again, for
+// example because the deadline of its update has passed.
 func (c *Cluster) noteTimeouts(input scheduler.Input) {
 	if input.Now >= c.nextPass {
 		c.nextPass = input.Now + input.ErrorTimeout
@@ -174,6 +176,6 @@ func (c *Cluster) noteTimeouts(input scheduler.Input) {
 	}
 }
 
-// Stage prepares the assignments and the network that nodes get with their next heartbeats. Call the returned function
-// once all queued writes are durable, and before the next Stage.
+// Stage prepares the workloads, routes and service endpoints that nodes get with their next heartbeats. Call the
+// returned function once all queued writes are durable, and before the next Stage.
 func (c *Cluster) Stage() (publish func()) { return c.monitor.Stage() }

@@ -187,7 +187,7 @@ func (i Ingresses) List() []clusterapi.Ingress {
 	return list(i.state.Ingresses, i.status)
 }
 
-// Get returns the status of the current generation of an Ingress.
+// Get returns the status of the version of an Ingress that was stored last.
 func (i Ingresses) Get(name string) (clusterapi.Ingress, error) {
 	ingress := i.state.Ingresses[name]
 	if ingress == nil {

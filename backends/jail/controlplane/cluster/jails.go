@@ -84,8 +84,8 @@ func (j Jails) Apply(
 	return true, nil
 }
 
-// RunAgain restarts a standalone jail that is stopped or has exited, such as the job of an application, by storing a
-// new generation. It reports whether it did so.
+// RunAgain restarts a standalone jail that is stopped or has exited, such as the job of an application, by storing the
+// jail again with a higher version number (generation). It reports whether it did so.
 func (j Jails) RunAgain(name string) bool {
 	jail := j.state.Standalone[name]
 	if jail == nil || j.state.IsMoving(jail) || jailStatus(j.state, jail).Phase != jailapi.Stopped {
@@ -112,8 +112,8 @@ func (j Jails) DryRun(document *apijail.Jail, node string, recreate bool) error 
 	return err
 }
 
-// nextGeneration checks the requested record of a jail, and returns the jail to store. The result is assigned to a node
-// if one is available. It is nil if the jail is unchanged.
+// nextGeneration checks the requested record of a jail, and returns the new version of the jail to store. The result is
+// assigned to a node if one is available. It is nil if the jail is unchanged.
 func (j Jails) nextGeneration(wanted state.JailRecord) (*state.Jail, error) {
 	if err := j.Check(&wanted.Document, wanted.Requested, wanted.Recreate); err != nil {
 		return nil, err
@@ -201,7 +201,7 @@ func (j Jails) List() []jailapi.JailStatus {
 	return list(j.state.Jails, func(jail *state.Jail) jailapi.JailStatus { return jailStatus(j.state, jail) })
 }
 
-// Get returns the status of a jail's current generation.
+// Get returns the status of the version of a jail that was stored last.
 func (j Jails) Get(name string) (jailapi.JailStatus, error) {
 	jail := j.state.Jails[name]
 	if jail == nil {
@@ -236,8 +236,8 @@ func jailStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	return status
 }
 
-// observedStatus returns the status that the node reports for the jail's current generation. If there is no such
-// report, it returns a status that explains why.
+// observedStatus returns the status that the node reports for the version of the jail that was stored last. If there is
+// no such report, it returns a status that explains why.
 func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	node := cluster.Nodes[jail.Node]
 	if node == nil {

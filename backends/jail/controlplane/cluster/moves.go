@@ -66,7 +66,7 @@ func (m Moves) Begin(volume string, request clusterapi.MoveRequest) (clusterapi.
 }
 
 // underWay returns an unfinished move of one of the volumes, or nil. A move that only has to delete leftover copies is
-// ignored, because it has already decided which copy is the primary.
+// ignored, because it has already decided which copy the jails use from now on.
 func (m Moves) underWay(volumes []string) *state.Move {
 	for _, volume := range volumes {
 		move := m.state.LastMove(volume)

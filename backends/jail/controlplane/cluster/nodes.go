@@ -136,7 +136,8 @@ func (n Nodes) Uncordon(name string) (changed bool, err error) {
 	})
 }
 
-// Drain cordons a node and starts moving its movable jails.
+// Drain cordons a node and starts moving its jails to other nodes, except for those that cannot move, for example
+// because they would lose data.
 func (n Nodes) Drain(name string) (changed bool, err error) {
 	return n.edit(name, func(record *state.NodeRecord) {
 		record.Cordoned = true

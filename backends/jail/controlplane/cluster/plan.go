@@ -8,7 +8,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// carryOut applies the steps of a plan to the state for which the plan was made, and records notable steps as events.
+// carryOut applies the scheduler's decisions, such as placing a jail on a node, to the state for which they were made.
+// It records the notable ones as events.
 func carryOut(cluster *state.State, plan scheduler.Plan) {
 	for _, step := range plan {
 		switch step.Action {

@@ -12,8 +12,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// reviewVolumes decides again which copy is the primary, for each volume that has changed or is blocked. It updates the
-// volume's record according to the copies that the nodes report.
+// reviewVolumes decides again which node's copy of a volume is the primary, the only copy on which jails may start. It
+// does so for each volume that has changed, or on which no jail may start at present. It updates the volume's record
+// according to the copies that the nodes report.
 func reviewVolumes(cluster *state.State, nodeTimeout time.Duration) {
 	unsettled := cluster.Volumes.TakeUnsettled()
 	if len(unsettled) == 0 {
@@ -49,8 +50,9 @@ func takeover(volume, node string, identity jailapi.VolumeIdentity) state.Reloca
 	}
 }
 
-// checkNoSplitBrain returns an error if, for one of the volumes, a copy other than the recorded one may be the primary.
-// That is the case during a split brain, and while the copies are still being compared.
+// checkNoSplitBrain returns an error if it is unclear which node has the authoritative copy of one of the volumes. That
+// is the case if a copy on another node competes with the recorded copy (a split brain), and while the copies are still
+// being compared.
 func checkNoSplitBrain(cluster *state.State, volumes ...string) error {
 	for _, volume := range volumes {
 		if record := cluster.Volumes.Record(volume); record.SplitBrain || (record.Unconfirmed && record.BlockReason == "") {
@@ -61,8 +63,9 @@ func checkNoSplitBrain(cluster *state.State, volumes ...string) error {
 	return nil
 }
 
-// CheckPromotion checks whether an operator may make the copy of a volume on a node the primary. It returns that node,
-// and the lowest epoch that the promoted copy may get. The node's name may be omitted if the volume has only one copy.
+// CheckPromotion checks whether an operator may make the copy of a volume on a node the primary, the only copy on which
+// jails may start. It returns that node, and the lowest epoch that the promoted copy may get. The copy with the highest
+// epoch counts as the newest. The node's name may be omitted if the volume has only one copy.
 func (v Volumes) CheckPromotion(name, node string) (chosen string, epoch uint64, err error) {
 	copies := v.state.Volumes.Copies(name)
 	if node == "" && len(copies) == 1 {
@@ -93,8 +96,9 @@ func errMayWrite(home *state.Node, volume string) error {
 		"run keel cluster declare-lost %[1]s", home.Name, home.Status, volume)
 }
 
-// Promote makes the copy on a node the primary, and assigns the volume's jails to that node. Call it after
-// [Volumes.CheckPromotion], with the new identity that the node has given its copy.
+// Promote makes the copy on a node the only copy on which jails may start (the primary), and assigns the volume's jails
+// to that node. Call it after [Volumes.CheckPromotion], with the new ID and takeover counter (epoch) that the node has
+// given its copy.
 func (v Volumes) Promote(name, node string, identity jailapi.VolumeIdentity) error {
 	if _, _, err := v.CheckPromotion(name, node); err != nil {
 		return err
@@ -145,8 +149,8 @@ func (v Volumes) PromoteEmpty(name string) (jailapi.VolumeIdentity, error) {
 	return record.VolumeIdentity, nil
 }
 
-// newIdentity returns the identity of the empty volume that replaces a discarded one. The identity has a higher epoch
-// than all old copies, which marks those copies as replaced.
+// newIdentity returns the identity of the empty volume that replaces a discarded one. The identity has a higher
+// takeover counter (epoch) than all old copies, which marks those copies as replaced.
 func newIdentity(cluster *state.State, volume string) jailapi.VolumeIdentity {
 	sum := sha256.Sum256(fmt.Append(nil, volume, cluster.Position()))
 

@@ -87,8 +87,8 @@ func (p *RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []strin
 }
 
 // Options returns the options with which the node must restore the chosen backup. If the backup comes from the very
-// volume that the cluster has lost, the restored copy continues that volume. Any other backup becomes a new,
-// independent volume, unless the operator has requested a takeover.
+// volume that the cluster has lost, the restored copy counts as the same volume and supersedes its older copies. Any
+// other backup becomes a new, independent volume, unless the operator has passed --take-over.
 func (p *RecoveryPlan) Options(source BackupSource, chosen jailapi.Backup) jailapi.RestoreOptions {
 	return jailapi.RestoreOptions{
 		TakeOver:         p.request.TakeOver || chosen.Series == source.lostID,
@@ -239,8 +239,8 @@ func (r Recoveries) awaitsPromotion(volume string) bool {
 	return record.Empty && record.Backup.Secret != "" && r.state.Nodes[record.Node].Alive()
 }
 
-// findMissing returns the volumes that have to be restored, and sets plan.From. If one of the given volumes is recorded
-// on a live node, that node becomes the destination.
+// findMissing returns the volumes that have to be restored, and stores the node on which they were lost in plan.From.
+// If one of the given volumes is recorded on a live node, that node becomes the destination.
 func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing []string, err error) {
 	for _, volume := range volumes {
 		home := r.state.Nodes[r.state.Volumes.Recorded[volume]]
@@ -279,8 +279,9 @@ func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing [
 	return missing, nil
 }
 
-// checkStartEmpty validates the request's StartEmpty list. Each name must be a volume that was lost. The list must
-// include every hostPath volume on a lost node, because that directory remains on the lost host.
+// checkStartEmpty validates the list of volumes that the operator wants to start empty instead of restoring them. Each
+// name must be a volume that was lost. The list must include every hostPath volume on a lost node, because that
+// directory remains on the lost host.
 func (r Recoveries) checkStartEmpty(plan RecoveryPlan, missing []string) error {
 	known := slices.Clone(missing)
 
@@ -311,8 +312,8 @@ func (r Recoveries) checkStartEmpty(plan RecoveryPlan, missing []string) error {
 	return nil
 }
 
-// checkVersions refuses to recover a jail whose stored version has failed its update trial. The new node would start
-// that version directly, without another trial.
+// checkVersions refuses to recover a jail whose stored version was rolled back after a failed test (an update trial).
+// The new node would start that version directly, without testing it again.
 func (r Recoveries) checkVersions(jails []*state.Jail) error {
 	for _, jail := range jails {
 		node := r.state.Nodes[jail.Node]
@@ -495,7 +496,7 @@ func (r Recoveries) Complete(restored RecoveryPlan) (jails []string, err error) 
 	return jails, nil
 }
 
-// confirm makes the plan again from the current state, and returns the new plan. It fails if the new plan no longer
+// confirm plans a recovery again from the current state, and returns the new plan. It fails if the new plan no longer
 // matches the volumes that were restored.
 func (r Recoveries) confirm(restored RecoveryPlan) (RecoveryPlan, error) {
 	request := restored.request

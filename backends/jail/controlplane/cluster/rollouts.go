@@ -14,8 +14,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// templateID returns a hash that identifies a service's template with its image, port, restart mark and Secrets. The ID
-// depends only on that content, so after a rollback the replicas that were never updated match again, and keep running.
+// templateID returns a hash that identifies a service's template with its image, port and Secrets, and the value that
+// keel rollout restart changes to force new replicas. The ID depends only on that content, so after a rollback the
+// replicas that were never updated match again, and keep running.
 func templateID(record *state.ServiceRecord) uint64 {
 	content := []any{new(record.Document.Spec.Template.WithoutBackups()), record.Image, record.Port}
 	if record.Restart != 0 {
@@ -35,8 +36,8 @@ func templateID(record *state.ServiceRecord) uint64 {
 // not to a revision.
 func sameTemplate(a, b apijail.Template) bool { return same(a.WithoutBackups(), b.WithoutBackups()) }
 
-// beginUpdate archives the current revision of a service, and stores the given record as a new revision. The last
-// argument is the reason to show in the event log.
+// beginUpdate moves the current revision of a service to the service's history, and stores the given record as a new
+// revision. The last argument is the reason to show in the event log.
 func beginUpdate(cluster *state.State, service *state.Service, next state.ServiceRecord, why string) {
 	previous := service.Current()
 	switch previous.Rollout.State {
@@ -86,9 +87,9 @@ func completeUpdate(cluster *state.State, service *state.Service) {
 	}
 }
 
-// rollbackTarget returns the last good revision, and whether an automatic rollback to it is safe. A rollback is not
-// safe if there is no such revision, or if the new version may have changed the data in a way that the old version
-// cannot read.
+// rollbackTarget returns the last revision whose rollout completed, and whether an automatic rollback to it is safe. A
+// rollback is not safe if there is no such revision, or if the new version may have changed the data in a way that the
+// old version cannot read.
 func rollbackTarget(service *state.Service) (good state.RevisionRecord, isSafe bool) {
 	good, exists := service.Earlier(service.Rollout.Good)
 	sharesData := good.Template.IsStateful() && service.Document.Spec.Template.IsStateful()
@@ -96,7 +97,8 @@ func rollbackTarget(service *state.Service) (good state.RevisionRecord, isSafe b
 	return good, exists && (!sharesData || service.MayOverlap(&good.Template))
 }
 
-// failUpdate rolls a service back to its last good revision if that is safe, and otherwise halts the update.
+// failUpdate rolls a service back to the last revision whose rollout completed, if that is safe. Otherwise it halts the
+// update, so that no further replica is replaced.
 func failUpdate(cluster *state.State, service *state.Service, step scheduler.Step) {
 	object := "service/" + service.Name()
 	failed := service.Current()

@@ -141,7 +141,8 @@ func (v Volumes) Forget(name, node string) bool {
 }
 
 // Lost reports whether a volume that contained data is missing from its recorded node, although the node is alive. A
-// copy on which no jail may start is treated as missing, except during a split brain.
+// copy on which no jail may start is treated as missing, unless the reason is that another copy competes with it (a
+// split brain).
 func (v Volumes) Lost(name, nodeName string) bool {
 	node := v.state.Nodes[nodeName]
 	hadData := v.state.Volumes.Recorded[name] == nodeName && v.state.Volumes.HasData(name)

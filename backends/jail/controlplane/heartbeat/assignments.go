@@ -12,9 +12,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
-// Stage prepares the assignments and the network that nodes get with their next heartbeats. Nothing is sent until the
-// returned function is called. Call that function after all queued writes are durable, and before the next Stage. It
-// may run concurrently with other access to the state.
+// Stage prepares the workloads, routes and service endpoints that nodes get with their next heartbeats. Nothing is sent
+// until the returned function is called. Call that function after all queued writes are durable, and before the next
+// Stage. It may run concurrently with other access to the state.
 func (m *Monitor) Stage() (publish func()) {
 	shared := &view{position: m.state.Position(), fenced: m.state.FencedSubnets.Subnets()}
 	if !m.Waiting() {
@@ -119,8 +119,9 @@ func (m *Monitor) ingressAssignment(node *state.Node, ingress *state.Ingress) cl
 	return assignment
 }
 
-// assignment returns the assignment of one jail. It withholds the document if the agent is too old, a volume is
-// blocked, a dependency is not met, or the Secrets cannot be decrypted. The node leaves a withheld jail as it is.
+// assignment returns the instructions for a node about one of its jails. It withholds the jail's document if the agent
+// is too old, no jail may start on one of the volumes, a dependency is not met, or the Secrets cannot be decrypted. The
+// node leaves a withheld jail as it is.
 func (m *Monitor) assignment(node *state.Node, jail *state.Jail) clusterapi.Assignment {
 	assignment := clusterapi.Assignment{Generation: jail.Generation, Recreate: jail.Recreate}
 	values, err := m.state.Secrets.Values(jail)

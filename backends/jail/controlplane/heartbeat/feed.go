@@ -9,8 +9,9 @@ import (
 
 const maxNetworkVersions = 128
 
-// A networkFeed serves the latest version of the network. A node that has a recent version only gets a delta. Versions
-// are identified by a hash of their content, so a new leader need not resend an unchanged network.
+// A networkFeed serves the latest version of the network, which is the cluster's routes and service endpoints. A node
+// that has a recent version only gets a delta. Versions are identified by a hash of their content, so a new leader need
+// not resend an unchanged network.
 type networkFeed struct {
 	position clusterapi.Position
 	versions []version // oldest first
@@ -22,8 +23,8 @@ type version struct {
 	routes  digest
 }
 
-// since returns the changes from an older version of the network to this version. If the digests of the routes match,
-// it skips comparing the routes.
+// since returns the changes from an older version of the routes and service endpoints to this version. If the digests
+// of the routes match, it skips comparing the routes.
 func (v version) since(base version) *clusterapi.Network {
 	from := *base.network
 	to := *v.network
@@ -35,7 +36,8 @@ func (v version) since(base version) *clusterapi.Network {
 	return to.Since(&from)
 }
 
-// A section is the network part of a response: either the whole network or a delta. It is encoded on first use.
+// A section is the part of a heartbeat response that holds the routes and service endpoints: either all of them, or
+// only the changes. It is encoded on first use.
 type section struct {
 	network *clusterapi.Network
 	json    func() []byte

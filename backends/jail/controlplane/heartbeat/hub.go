@@ -54,7 +54,8 @@ type Hub struct {
 	mailboxes map[string]*mailbox // by node
 }
 
-// A view is the published state that all nodes share. It is immutable.
+// A view holds the data that is the same in the heartbeat responses to all nodes, such as the routes and service
+// endpoints. It is immutable.
 type view struct {
 	position clusterapi.Position
 	network  *networkFeed // nil while scheduling is suspended
@@ -74,9 +75,10 @@ func (v *view) pendingApproval(node string, seen clusterapi.Position) (*clustera
 	return &clusterapi.PendingApproval{Reason: reason, Fenced: v.fenced}, nil
 }
 
-// Pause returns the minimum time between the extra scheduling passes that requests trigger. Each pass may create a
-// version of the network. With more passes, a node's version could be forgotten before its next heartbeat, and the node
-// would need the whole network instead of a delta.
+// Pause returns the minimum time between the extra scheduling passes that requests trigger. Each pass may create a new
+// version of the routes and service endpoints, and only the recent versions are kept. With more passes, a node's
+// version could be forgotten before its next heartbeat, and the node would need all routes and endpoints instead of
+// only the changes.
 func (h *Hub) Pause() time.Duration {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
@@ -163,7 +165,7 @@ func (h *Hub) checkNewAddress(own *mailbox, address netip.AddrPort) error {
 }
 
 // ApprovalMessage returns a message that tells an operator why a node awaits approval, and what to do. The caller
-// passes the latest store position that the node has seen, and the position of this store.
+// passes the latest write to a store that the node has seen, and the latest write to this store.
 func ApprovalMessage(node string, seen, own clusterapi.Position) string {
 	if state.EraOf(seen) > state.EraOf(own) {
 		return "this is a former control plane, and the node follows the restored one: stop this control plane, " +
@@ -174,8 +176,8 @@ func ApprovalMessage(node string, seen, own clusterapi.Position) string {
 		"then run keel cluster approve " + node
 }
 
-// A Response is the answer to one heartbeat. All nodes get the same network section, so that section is encoded only
-// once.
+// A Response is the answer to one heartbeat. All nodes get the same routes and service endpoints, so that part is
+// encoded only once.
 type Response struct {
 	clusterapi.Update
 

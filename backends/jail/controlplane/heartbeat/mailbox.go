@@ -30,7 +30,8 @@ type mailbox struct {
 	outgoing  delivery
 }
 
-// A delivery is what has been published for one node.
+// A delivery holds the data for the heartbeat responses to one node, chiefly the workloads that are assigned to the
+// node.
 type delivery struct {
 	approved    clusterapi.Position // see state.NodeRecord
 	assignments *clusterapi.Assignments

@@ -33,7 +33,8 @@ type member struct {
 	staged   uint64              // the revision at which its assignments were last staged
 }
 
-// NewMonitor returns a Monitor for all nodes in the state. It starts with a grace period: see [Monitor.Waiting].
+// NewMonitor returns a Monitor for all nodes in the state. Scheduling is suspended at first, so that the nodes have
+// time to report: see [Monitor.Waiting].
 func NewMonitor(timing Timing, cluster *state.State, history state.History) *Monitor {
 	hub := &Hub{
 		timing:    timing,
@@ -166,7 +167,8 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 	m.watchForOutage()
 }
 
-// networkRevision returns the version of the network that the node uses, or 0 if that version is from another term.
+// networkRevision returns the version number of the routes and service endpoints that the node uses. It returns 0 if
+// that version is from another period of leadership (term).
 func (m *member) networkRevision(term string) uint64 {
 	if m.network.Term != term {
 		return 0
@@ -260,7 +262,7 @@ func (m *Monitor) collect(member *member) {
 const failureMemory = 5 * time.Minute
 
 // changeStatus sets a node's status and records an event. There is no event if a new leader merely finds the node in
-// the status that it had in the previous term.
+// the status that it had under the previous leader.
 func (m *Monitor) changeStatus(node *state.Node, status string) {
 	object := "node/" + node.Name
 	wasUnreachable := !node.UnreachableSince.IsZero()

@@ -100,7 +100,8 @@ func (t *routeTable) update(node *state.Node) {
 	}
 }
 
-// A publisher turns routes and endpoints into numbered versions of the network.
+// A publisher collects the cluster's routes and service endpoints for sending to the nodes, and gives each changed set
+// a new version number.
 type publisher struct {
 	routes  routeTable
 	current *clusterapi.Network // nil before the first version
@@ -111,7 +112,7 @@ type publisher struct {
 	routesRevision  uint64
 }
 
-// hasRoutesAt reports whether the version of the network with the given revision contains the current routes.
+// hasRoutesAt reports whether the routes that were sent to the nodes under the given version number are still current.
 func (p *publisher) hasRoutesAt(revision uint64) bool {
 	return p.current != nil && p.publishedRoutes == p.routes.digest && revision >= p.routesRevision
 }
@@ -123,8 +124,8 @@ func newPublisher(encrypted bool) publisher {
 // Network returns the latest version of the routes and endpoints, or nil. It must not be modified.
 func (m *Monitor) Network() *clusterapi.Network { return m.network.current }
 
-// UpdateNetwork makes a new version of the network if routes, endpoints or groups have changed. It skips the replicas
-// of settled services, which have no pending changes.
+// UpdateNetwork makes a new version of the network data for the nodes, if the routes, the service endpoints or the
+// firewall's groups of jails have changed. It skips the replicas of services that have no pending changes.
 func (m *Monitor) UpdateNetwork() { m.network.update(m.state) }
 
 func (p *publisher) update(cluster *state.State) {

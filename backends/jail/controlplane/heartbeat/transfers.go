@@ -5,8 +5,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// addTransfers adds a node's step in each volume move to its assignments, and removes the jails that must stop for a
-// move.
+// addTransfers tells a node what to do for each volume that is being moved to or from it, such as sending or receiving
+// the data. It also removes the jails that must stop for a move from the node's assignments.
 func (m *Monitor) addTransfers(all *clusterapi.Assignments, node *state.Node) {
 	for _, move := range m.state.Moves {
 		if move.From != node.Name && move.To != node.Name {

@@ -37,8 +37,9 @@ type Evidence struct {
 	lost        string // a lost or revoked node that has not listed its volumes; or ""
 }
 
-// Gather collects the Evidence from all nodes. During the first nodeTimeout of a term, lost nodes are expected to
-// report too, because a restored store may not know that they have returned.
+// Gather collects which copies of volumes the nodes have reported, and which nodes have yet to report. During the first
+// nodeTimeout after this control plane became the leader, lost nodes are expected to report too, because a restored
+// store may not know that they have returned.
 func Gather(cluster *state.State, nodeTimeout time.Duration) Evidence {
 	e := Evidence{state: cluster}
 
@@ -57,8 +58,9 @@ func Gather(cluster *state.State, nodeTimeout time.Duration) Evidence {
 	return e
 }
 
-// Elect returns the record that a volume should have, given the reported copies. The primary only moves to another node
-// if the record is Unconfirmed, as after a restore.
+// Elect decides which of a volume's reported copies is the primary, the only copy on which jails may start. It returns
+// the record that the volume should have. The primary only moves to another node if the stored record may be out of
+// date (Unconfirmed), as after a restore.
 func (e Evidence) Elect(volume string) state.VolumeRecord {
 	c := election{Evidence: e, volume: volume, record: e.state.Volumes.Record(volume)}
 
@@ -74,7 +76,7 @@ func (e Evidence) Elect(volume string) state.VolumeRecord {
 	return c.decide()
 }
 
-// An election finds the primary of one volume.
+// An election decides on which copy of one volume jails may start. That copy is called the primary.
 type election struct {
 	Evidence
 
@@ -108,6 +110,7 @@ func (e election) homeCopy() jailapi.NodeCopy {
 }
 
 // candidates returns the copies that may be the newest: those that have the highest epoch known for their volume ID.
+// The epoch is a number that increases whenever another copy takes over.
 func (e election) candidates() []jailapi.NodeCopy {
 	highest := map[string]uint64{}
 
@@ -130,7 +133,8 @@ func (e election) candidate() (jailapi.NodeCopy, *state.Node) {
 	return only, e.state.Nodes[only.Node]
 }
 
-// NextEpoch returns an epoch that is higher than the epoch of any copy of the volumes.
+// NextEpoch returns an epoch that is higher than the epoch of any copy of the volumes. The epoch is a number that
+// increases whenever another copy takes over, so the copy that gets the result counts as the newest.
 //
 // After a restore, a node that has not reported yet may have an epoch that the store does not know. The result is then
 // at least the current Unix time, which puts it above any such epoch. etcd bumps its revision at a restore for the same

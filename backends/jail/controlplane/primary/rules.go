@@ -17,13 +17,13 @@ type rule struct {
 	result      func(election) state.VolumeRecord
 }
 
-// rules returns the decision table. The first row that applies decides, so each row may assume that the rows above it
-// do not apply.
+// rules returns the decision table that chooses the copy of a volume on which jails may start (the primary). The first
+// row that applies decides, so each row may assume that the rows above it do not apply.
 //
 // A record is unconfirmed while it may be older than the copies, for example after a restore of the control plane. Only
-// recordCandidate moves the primary to another node. That is dangerous, because any node can claim a high epoch, and
-// would then get the Secrets of the volume's jails. The rows above recordCandidate therefore leave every doubtful case
-// to an operator.
+// recordCandidate moves the primary to another node. That is dangerous, because any node can claim to have the newest
+// copy, and would then get the Secrets of the volume's jails. The rows above recordCandidate therefore leave every
+// doubtful case to an operator.
 func rules() []rule {
 	const (
 		unconfirmed = true
@@ -118,7 +118,8 @@ func otherwise(election) bool { return true }
 
 func hasNoHome(e election) bool { return e.home() == nil }
 
-// splitBrainAwaitsAReport keeps a new leader from clearing a split brain before all nodes have reported their copies.
+// splitBrainAwaitsAReport reports whether a volume is recorded as having competing copies (a split brain), and a node
+// has yet to report its copies. A new leader must not declare the conflict resolved before then.
 func splitBrainAwaitsAReport(e election) bool { return e.record.SplitBrain && aNodeHasNotReported(e) }
 
 func homeReportsFirstIdentity(e election) bool {

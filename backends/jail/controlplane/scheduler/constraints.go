@@ -27,8 +27,8 @@ func unschedulable(node *state.Node) string {
 	}
 }
 
-// misfit implements [Misfit]. Each element of the homes argument lists the nodes that have one of the jail's volumes,
-// and the target must be in every list.
+// misfit returns why a node cannot run a jail, or "" if it can. Each element of the homes argument lists the nodes that
+// have one of the jail's volumes, and the target must be in every list.
 func misfit(target host, jail *state.Jail, homes [][]string) string {
 	node := target.node
 

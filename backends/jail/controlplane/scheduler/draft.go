@@ -34,7 +34,7 @@ func (d *draft) add(step Step) {
 	d.plan = append(d.plan, step)
 }
 
-// host returns a node as it will be after the plan.
+// host returns a node as it will be once the scheduler's decisions so far have been carried out.
 func (d *draft) host(node *state.Node) host {
 	if changed := d.hosts[node]; changed != nil {
 		return *changed
@@ -43,8 +43,8 @@ func (d *draft) host(node *state.Node) host {
 	return newHost(node)
 }
 
-// editHost applies a change to the planned state of the named node, and updates the ranking. It does nothing if there
-// is no such node, as for the empty node name of a pending jail.
+// editHost applies a change to the planned state of the named node, and updates the order of the nodes by free
+// capacity. It does nothing if there is no such node, as for the empty node name of a pending jail.
 func (d *draft) editHost(name string, edit func(*host)) {
 	node := d.cluster.Nodes[name]
 	if node == nil {
@@ -66,8 +66,8 @@ func (d *draft) editHost(name string, edit func(*host)) {
 	d.ranking.Move(node, freeBefore, changed.free)
 }
 
-// save adds a step that stores a new generation of a jail, and accounts for its resources and volumes. For a new jail,
-// the previous generation is nil.
+// save plans to store a new version of a jail, and accounts for its resources and volumes. For a new jail, the previous
+// version is nil.
 func (d *draft) save(action Action, previous, next *state.Jail) {
 	d.add(Step{
 		Action: action,
@@ -96,7 +96,7 @@ func (d *draft) save(action Action, previous, next *state.Jail) {
 	}
 }
 
-// explain adds a step that records why a jail cannot be placed or moved, unless the same reason is already recorded.
+// explain plans to record why a jail cannot be placed or moved, unless the same reason is already recorded.
 func (d *draft) explain(jail *state.Jail, reason string) {
 	if reason != jail.Reason {
 		d.add(Step{Action: Explain, Name: jail.Name(), Reason: reason})
@@ -104,7 +104,7 @@ func (d *draft) explain(jail *state.Jail, reason string) {
 }
 
 // homes returns the nodes to which a jail's volumes tie the jail. The result has one list of nodes for each volume that
-// already exists, and one for each volume group that already has a node.
+// already exists, and one for each group of volumes that must be stored together and already has a node.
 func (d *draft) homes(jail *state.Jail) (homes [][]string) {
 	for volume := range jail.BoundVolumes {
 		node := d.volumes[volume]

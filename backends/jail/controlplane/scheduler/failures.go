@@ -77,7 +77,7 @@ func (d *draft) relocate(jail *state.Jail, cause string, siblings map[string]int
 }
 
 // losesNothing reports whether a jail can leave its node without losing data. That is true for a replica whose volumes,
-// if any, have not been created yet, and for a movable standalone jail that has never run.
+// if any, have not been created yet, and for a standalone jail that is not tied to its node and has never run.
 func (d *draft) losesNothing(jail *state.Jail) bool {
 	report := d.cluster.Nodes[jail.Node].Report
 

@@ -6,8 +6,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// grow creates a missing replica. If the current template is not yet known to work, the replica gets the last good
-// template where possible. The rolling update then replaces the replica later.
+// grow creates a missing replica. If the current template is not yet known to work, the replica gets the template of
+// the last completed rollout where possible. The rolling update then replaces the replica later.
 func (d *serviceDraft) grow(index int) {
 	good := d.cluster.GoodReplica(&d.service, index)
 	if good != nil && d.mayStartGood(good) {
@@ -23,9 +23,9 @@ func (d *serviceDraft) grow(index int) {
 	d.setReplica(index, good)
 }
 
-// mayStartGood reports whether a new replica may start with the last good template. Another replica with that template
-// must still be ready. The new replica must not find existing volumes, because a later template may have changed their
-// data.
+// mayStartGood reports whether a new replica may start with the template of the last completed rollout. Another replica
+// with that template must still be ready. The new replica must not find existing volumes, because a later template may
+// have changed their data.
 func (d *serviceDraft) mayStartGood(good *state.Jail) bool {
 	isExtra := !d.service.Declares(good.Index)
 	hasData := slices.ContainsFunc(slices.Collect(good.BoundVolumes), func(volume string) bool {

@@ -8,8 +8,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// A host is a node as it will be after the plan. It stores only the differences from the node, because copying all of a
-// node's jails would cost more than placing a jail.
+// A host is a node as it will be once the scheduler's decisions so far have been carried out. It stores only the
+// differences from the node, because copying all of a node's jails would cost more than placing a jail.
 type host struct {
 	node *state.Node
 

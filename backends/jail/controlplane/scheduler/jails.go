@@ -69,7 +69,7 @@ func stranded(cluster *state.State, jail *state.Jail) bool {
 	return node != nil && node.Lost && jail.Movable()
 }
 
-// move adds a step that places a jail on another node, and returns the jail's next generation.
+// move plans to place a jail on another node, and returns the version of the jail that will be stored.
 func (d *draft) move(jail *state.Jail, node string) *state.Jail {
 	next := jail.Next()
 	next.Node = node
@@ -143,8 +143,9 @@ func (d *draft) unapprovedNodeOf(jail *state.Jail) (name string) {
 }
 
 // mayAdopt reports whether a node that awaits approval may be assigned a workload which it claims to run already. This
-// is only allowed for a node that was marked when the store was restored. Otherwise a compromised node could pretend to
-// await approval, claim to run any workload, and receive that workload's Secrets.
+// is only allowed for a node that is in a restored backup of the store, and has not been Alive since the restore.
+// Otherwise a compromised node could pretend to await approval, claim to run any workload, and receive that workload's
+// Secrets.
 func mayAdopt(node *state.Node, needs state.Requirement) bool {
 	return node.Restored && !node.Cordoned && node.Understands(needs)
 }

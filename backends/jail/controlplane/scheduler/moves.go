@@ -153,9 +153,9 @@ func nodeFailure(input Input, move *state.Move, name string) string {
 	}
 }
 
-// nextTakeoverPhase is NextPhase for a move whose target has taken over. Such a move is never reverted automatically,
-// because the jails on the target may have acknowledged writes. It is only reverted after an operator has removed the
-// target or discarded the target's volumes.
+// nextTakeoverPhase is NextPhase for a move whose volumes and jails are already assigned to the target node. Such a
+// move is never reverted automatically, because the jails on the target may have acknowledged writes. It is only
+// reverted after an operator has removed the target or discarded the target's volumes.
 func nextTakeoverPhase(cluster *state.State, move *state.Move) (phase clusterapi.MovePhase, failure string) {
 	target := cluster.Nodes[move.To]
 	if target == nil {

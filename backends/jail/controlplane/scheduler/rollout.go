@@ -111,7 +111,7 @@ func (d *serviceDraft) crash(replica *state.Jail) string {
 }
 
 // deadline returns how long the update may go without progress. That is the declared progress deadline, plus the time
-// that even a working replica needs.
+// that even a working replica needs, such as minReadySeconds and the initial delay of its readiness probe.
 func (d *serviceDraft) deadline() time.Duration {
 	spec := &d.service.Document.Spec
 
@@ -194,7 +194,8 @@ func (d *serviceDraft) conclude() {
 	}
 }
 
-// dropCopies stops the earlier copies of moved replicas, once all nodes send their traffic to the successors.
+// dropCopies stops the old jails that moved replicas have left running on their former nodes, once all nodes send their
+// traffic to the new jails.
 func (d *serviceDraft) dropCopies() {
 	for index := range d.wanted() {
 		replica := d.service.Replicas[index]

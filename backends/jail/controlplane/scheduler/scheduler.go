@@ -87,8 +87,8 @@ type Step struct {
 // earlier step frees. The state is valid after every step, so a plan may be interrupted at any point.
 type Plan []Step
 
-// Decide returns the next steps towards the declared state. It skips settled services, so its cost
-// depends on what has changed rather than on the number of replicas in the cluster.
+// Decide returns the next steps towards the declared state. It skips the services that need no change (see [Settled]),
+// so its cost depends on what has changed rather than on the number of replicas in the cluster.
 func Decide(input Input) Plan {
 	draft := newDraft(input.State)
 

@@ -31,7 +31,8 @@ func Settled(cluster *state.State, service *state.Service) bool {
 	return len(service.Replicas) == declared
 }
 
-// outdated reports whether a replica has to be replaced.
+// outdated reports whether a replica has to be replaced, because an update that is not halted has changed its template,
+// or because its node is being drained.
 func outdated(cluster *state.State, service *state.Service, replica *state.Jail) bool {
 	updated := replica.Template == service.Template || service.Rollout.State == clusterapi.Halted
 
@@ -128,7 +129,8 @@ func (d *serviceDraft) extra() *state.Jail {
 	return d.service.Replicas[d.service.SurgeIndex()]
 }
 
-// wanted yields the indexes of the replicas that the service needs now.
+// wanted yields the indexes of the replicas that the service needs now: the declared replicas, and during an update
+// possibly one extra replica.
 func (d *serviceDraft) wanted() iter.Seq[int] { return d.service.Indexes(d.surging) }
 
 // needsExtra reports whether the service needs an extra replica. It does while there are outdated replicas that may run
@@ -155,8 +157,8 @@ func (d *serviceDraft) needsExtra() bool {
 	return false
 }
 
-// canCover reports whether a surplus replica can serve in place of the declared replicas. It returns false if a
-// declared replica is pending and needs the capacity that the surplus replica occupies.
+// canCover reports whether a replica that is due to be deleted can keep serving in place of the declared replicas. It
+// returns false if a declared replica is pending and needs the capacity that this replica occupies.
 func (d *serviceDraft) canCover(surplus *state.Jail) bool {
 	if !d.service.MayOverlap(&surplus.Document.Spec) || !d.cluster.MayServe(surplus) {
 		return false
@@ -187,8 +189,8 @@ func (d *serviceDraft) fitsInPlaceOf(pending, other *state.Jail) bool {
 	return misfit(vacated, pending, nil) == ""
 }
 
-// removeSurplus withdraws and deletes the replicas that the service no longer needs. A surplus replica that may be
-// serving is kept until one of the wanted replicas is known to work.
+// removeSurplus stops the traffic to the replicas that the service no longer needs, and deletes them. Such a replica is
+// kept while it may be serving, until one of the remaining replicas is known to work.
 func (d *serviceDraft) removeSurplus() {
 	needsCover := d.service.Document.Spec.Replicas > 0 && !d.anyReliable()
 
@@ -207,8 +209,8 @@ func (d *serviceDraft) removeSurplus() {
 	}
 }
 
-// anyReliable reports whether one of the wanted replicas is known to work. If the service has never had a good
-// revision, any ready replica is accepted.
+// anyReliable reports whether one of the replicas that the service still needs is known to work. If the service has
+// never completed a rollout, any ready replica is accepted.
 func (d *serviceDraft) anyReliable() bool {
 	neverGood := d.service.LastGood() == 0
 
@@ -252,9 +254,9 @@ func (d *serviceDraft) placeMissing() {
 }
 
 // placeOutdated places a pending replica that has an old template. Normally the replica is recreated with the current
-// template. But if a copy of the replica may still be serving, or if its volumes contain data from the last good
-// revision, the replica keeps the old template, provided that a node fits. The update then replaces the replica in its
-// turn, as if the replica had never moved.
+// template. It keeps the old template in two cases, provided that a node fits: its old jail may still be serving on its
+// former node, or its volumes contain data from the last revision whose rollout completed. The update then replaces the
+// replica in its turn, as if the replica had never moved.
 func (d *serviceDraft) placeOutdated(replica *state.Jail) {
 	hasData := slices.ContainsFunc(slices.Collect(replica.BoundVolumes), d.cluster.Volumes.HasData)
 	hasGoodData := hasData && d.service.AbandonedRevision(replica) == 0
@@ -348,8 +350,8 @@ func (d *serviceDraft) mustStopFirst(old *state.Jail) bool {
 	return old.Template != d.service.Template && !d.service.MayOverlap(&old.Document.Spec)
 }
 
-// withdraw stops new traffic to a replica, and reports whether the replica can be stopped now. See [Input] for how long
-// that takes.
+// withdraw stops new traffic to a replica, and reports whether the replica can be stopped now. A ready replica can be
+// stopped once MinWithdrawal has passed and all live nodes know of the change, or at the latest after MaxWithdrawal.
 func (d *serviceDraft) withdraw(replica *state.Jail) (canStop bool) {
 	d.add(Step{Action: Withdraw, Name: replica.Name()})
 
@@ -377,7 +379,7 @@ func (d *serviceDraft) restoreExcept(except *state.Jail) {
 	}
 }
 
-// restore undoes withdraw.
+// restore lets a replica receive new traffic again, after withdraw has stopped that traffic.
 func (d *serviceDraft) restore(replica *state.Jail) {
 	if replica.Withdrawn == 0 {
 		return

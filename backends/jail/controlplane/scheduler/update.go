@@ -17,7 +17,7 @@ type progress struct {
 	pending bool        // a replica has no node
 }
 
-// replaceNext updates or evicts at most one replica.
+// replaceNext advances a rolling update or a drain, by replacing at most one replica.
 func (d *serviceDraft) replaceNext() {
 	update := d.progress()
 
@@ -58,9 +58,9 @@ func (d *serviceDraft) replaceNext() {
 	}
 }
 
-// replace replaces a withdrawn replica with its successor. The extra replica of an abandoned update is deleted instead,
-// and a later plan creates a new one. A successor with the same name and image would keep the root file system,
-// including whatever broke the abandoned version.
+// replace replaces a replica that no longer gets traffic with its new version. An extra replica that is left from an
+// abandoned update is deleted instead, and a later plan creates a new one. A successor with the same name and image
+// would keep the root file system, including whatever broke the abandoned version.
 func (d *serviceDraft) replace(old, successor *state.Jail) {
 	if old.Index == d.service.SurgeIndex() && d.service.AbandonedRevision(old) != 0 {
 		d.setReplica(old.Index, d.remove(old))
@@ -71,7 +71,8 @@ func (d *serviceDraft) replace(old, successor *state.Jail) {
 	d.setReplica(old.Index, successor)
 }
 
-// progress examines the wanted replicas, and chooses the least reliable outdated replica as the next one to replace.
+// progress examines the replicas that the service needs, and chooses the next one to replace. Among those that must be
+// replaced, it chooses the one that is most likely to fail.
 func (d *serviceDraft) progress() (update progress) {
 	for index := range d.wanted() {
 		replica := d.service.Replicas[index]
@@ -97,8 +98,8 @@ func (d *serviceDraft) progress() (update progress) {
 	return update
 }
 
-// mayReplaceExtra reports whether an extra replica with the current template may run at the same time as all declared
-// replicas.
+// mayReplaceExtra reports whether the additional replica that an update starts with the current template may run at the
+// same time as all declared replicas.
 func (d *serviceDraft) mayReplaceExtra() bool {
 	for index := range d.service.Indexes(false) {
 		if replica := d.service.Replicas[index]; replica != nil && !d.service.Surges(&replica.Document.Spec) {
@@ -109,9 +110,9 @@ func (d *serviceDraft) mayReplaceExtra() bool {
 	return true
 }
 
-// toRetire returns the outdated replica whose place the extra replica will take, or nil. It chooses the least reliable
-// replica. Among equals it prefers a node with few updated replicas, because the next new replica will start on the
-// retired replica's node.
+// toRetire returns the old replica to delete once the additional replica that an update has started is known to work,
+// or nil. It chooses the replica that is most likely to fail. Among equals it prefers a node with few updated replicas,
+// because the next new replica will start on the retired replica's node.
 func (d *serviceDraft) toRetire() *state.Jail {
 	extra := d.extra()
 	if !d.surging || d.outdated(extra) || extra.Template != d.service.Template {
@@ -180,8 +181,8 @@ func (d *serviceDraft) unreliability(replica *state.Jail) int {
 	}
 }
 
-// successor returns the replacement for update.next, with its node chosen. It returns nil if the old replica cannot be
-// replaced yet.
+// successor returns the new version of the replica that is next in line for replacement, with its node chosen. It
+// returns nil if the old replica cannot be replaced yet.
 func (d *serviceDraft) successor(update progress) *state.Jail {
 	old := update.next
 	next := d.cluster.MonitoredReplica(&d.service, old.Index)
@@ -263,9 +264,9 @@ func (d *serviceDraft) pulled(node *state.Node, old *state.Jail) (done bool, fai
 	return false, pull.Error
 }
 
-// successorElsewhere handles a replica whose node cannot pull the new image. The first call records the failure, and a
-// call in a later pass returns the successor on another node. The update fails if the replica cannot be moved or no
-// other node is suitable.
+// successorElsewhere chooses another node for the new version of a replica, because the replica's own node cannot pull
+// the new image. The first call records the failure, and a call in a later pass returns the successor on another node.
+// The update fails if the replica cannot be moved or no other node is suitable.
 func (d *serviceDraft) successorElsewhere(old, next *state.Jail, failure string) *state.Jail {
 	if !d.cluster.Nodes[old.Node].Failed(next) && old.Movable() {
 		d.add(Step{

@@ -35,7 +35,7 @@ func (s Secrets) WithRepositories(spec *apijail.Spec, values apijail.SecretValue
 }
 
 // UpdateBackups copies a service's backup settings to the replicas that run its current template. The replicas keep
-// their generation, so they remain ready.
+// their version number (generation), so they remain ready.
 func UpdateBackups(s *State, service *Service) {
 	if len(service.Document.Spec.Template.Volumes) == 0 {
 		return

@@ -6,7 +6,8 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A Requirement is the capability version that an agent needs to understand a document.
+// A Requirement says how new an agent must be to understand every field of a document. It is expressed as a capability
+// version, a number that each agent reports.
 type Requirement struct {
 	Version int
 	Field   string // an example of a field that needs this version

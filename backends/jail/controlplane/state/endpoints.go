@@ -124,7 +124,8 @@ func (s *State) NamedJails() map[string]clusterapi.Endpoints {
 	return named
 }
 
-// ReadyEndpoints returns the sorted addresses of the replicas that are in rotation and known to be ready.
+// ReadyEndpoints returns the sorted addresses of the replicas that are known to be ready. It omits the replicas whose
+// traffic has been stopped because they are about to be replaced or deleted.
 func (s *State) ReadyEndpoints(service *Service) (addresses []netip.AddrPort) {
 	for _, replica := range service.Replicas {
 		node := s.Nodes[replica.Node]
@@ -157,7 +158,8 @@ func isReadyEndpoint(node *Node, replica *Jail, reported *clusterapi.JailState) 
 }
 
 // standbyEndpoints returns the addresses of replicas that were ready once and are not known to have failed. These are
-// replicas on unreachable nodes, replicas that are about to be replaced, and old copies that wait for their successor.
+// replicas on unreachable nodes, replicas that are about to be replaced, and the old jails of moved replicas, which run
+// until the new jail is ready.
 func (s *State) standbyEndpoints(service *Service) (addresses []netip.AddrPort) {
 	add := func(node *Node, replica *Jail) {
 		if address := node.Serving[replica.Name()]; address.IsValid() && node.mayServe(replica.Name()) {
@@ -191,7 +193,8 @@ func (s *State) standbyEndpoints(service *Service) (addresses []netip.AddrPort) 
 	return addresses
 }
 
-// MayServe reports whether a replica or one of its copies has been ready, and is not known to have failed.
+// MayServe reports whether a replica, or an old jail that it has left on a former node, has been ready, and is not
+// known to have failed.
 func (s *State) MayServe(replica *Jail) bool {
 	if replica.Deleting {
 		return false

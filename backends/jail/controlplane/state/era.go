@@ -8,8 +8,9 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// BeginEra raises the [Meta.Era] in the records of a backup that is about to be restored. The new era is the given one,
-// or the backup's era plus one if that is higher.
+// BeginEra raises the [Meta.Era] in the records of a backup that is about to be restored. That number lets nodes
+// distinguish the restored control plane from the former one. The new era is the given one, or the backup's era plus
+// one if that is higher.
 func BeginEra(stored map[string][]byte, era int64) error {
 	var meta Meta
 	if err := currentSchema().decode(MetaKey, stored[MetaKey], &meta); err != nil {
@@ -32,7 +33,8 @@ func NameTerm(records *Records, unique string) string {
 	return fmt.Sprintf("%s@%d", unique, records.Meta.Era)
 }
 
-// EraOf returns the [Meta.Era] of the store that a position is from.
+// EraOf returns the [Meta.Era] of the store that a position is from. The position identifies a write to a store, and
+// the era is a number that increases with each restore.
 func EraOf(position clusterapi.Position) int64 {
 	_, suffix, _ := strings.Cut(position.Term, "@")
 	era, _ := strconv.ParseInt(suffix, 10, 64) // the first era has no suffix

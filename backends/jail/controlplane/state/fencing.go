@@ -36,7 +36,8 @@ func (s *FencedSubnets) Add(node *Node) {
 	}
 }
 
-// Subnets returns the subnets that are still fenced, in a new slice.
+// Subnets returns the subnets that nodes must stop routing to, in a new slice. It omits the subnet of a node that is no
+// longer revoked or lost.
 func (s *FencedSubnets) Subnets() []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(s.record.Subnets), func(subnet netip.Prefix) bool {
 		node := s.state.subnets[subnet]

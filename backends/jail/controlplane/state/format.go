@@ -191,8 +191,9 @@ func (s schema) migrate(key string, data []byte) ([]byte, error) {
 	return statefile.Format{Version: s.version()}.Encode(members)
 }
 
-// MarkRestored prepares the records of a backup for being restored. The nodes may be ahead of the backup, so it sets
-// [NodeRecord.Restored] and [VolumeRecord.Unconfirmed], and deletes the records that may no longer be true.
+// MarkRestored prepares the records of a backup for being restored. The nodes may have changed since the backup was
+// made. So it flags the record of each node and volume as possibly out of date, with [NodeRecord.Restored] and
+// [VolumeRecord.Unconfirmed]. It deletes the records that may no longer be true, such as those of volume moves.
 func MarkRestored(stored map[string][]byte) error {
 	records, err := Decode(stored)
 	if err != nil {

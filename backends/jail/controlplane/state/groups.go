@@ -41,14 +41,16 @@ func newGroups(journal *Journal, records map[string]AccessRecord) *Groups {
 	return g
 }
 
-// Publish returns the current groups and their digest. The returned map is never modified afterwards.
+// Publish returns the current groups of jail addresses for the nodes' firewalls, and a hash of them. The jails in a
+// group have the same application and networks. The returned map is never modified afterwards.
 func (g *Groups) Publish() (map[string]clusterapi.Group, [sha256.Size]byte) {
 	clear(g.private)
 
 	return g.groups, g.digest
 }
 
-// observe updates the groups from a node's report. It ignores addresses outside the node's own subnet.
+// observe updates the firewall's groups of jail addresses from a node's report. It ignores addresses outside the node's
+// own subnet.
 func (g *Groups) observe(node *Node) {
 	record := AccessRecord{Jails: map[netip.Addr]apijail.Access{}}
 

@@ -27,7 +27,7 @@ func (s *State) NodesOf(ingress *Ingress) (nodes []*Node) {
 	return nodes
 }
 
-// SaveIngress stores a new generation of an Ingress.
+// SaveIngress stores a new or changed Ingress, with a new version number (generation).
 func (s *State) SaveIngress(record IngressRecord) {
 	name := record.Document.Metadata.Name
 	record.Generation = s.journal.nextGeneration()

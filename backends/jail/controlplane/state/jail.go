@@ -53,7 +53,7 @@ func (s *State) loadJail(record JailRecord) *Jail {
 // Name returns the name of the jail, which is unique in the cluster.
 func (j *Jail) Name() string { return j.Document.Metadata.Name }
 
-// Next returns a copy that can be edited, and saved as the next generation.
+// Next returns a copy that can be edited, and saved as the next version of the jail.
 func (j *Jail) Next() *Jail {
 	next := &Jail{JailRecord: j.JailRecord, Resources: j.Resources, Needs: j.Needs, Reason: j.Reason}
 	next.Generation = 0
@@ -86,7 +86,7 @@ func (j *Jail) isBoundBy(volume apijail.Volume) bool {
 	return volume.IsManaged() || (j.Service != "" && !isOnEveryNode(volume)) || volume.Shared || volume.Group != ""
 }
 
-// Ready reports whether this generation of a jail can take traffic.
+// Ready reports whether the given version of a jail can take traffic.
 func (s *State) Ready(jail *Jail) bool {
 	node := s.Nodes[jail.Node]
 	if node == nil || !node.Alive() || jail.Deleting || jail.Generation == 0 {
@@ -98,8 +98,9 @@ func (s *State) Ready(jail *Jail) bool {
 	return reported.Generation == jail.Generation && reported.Status.Ready
 }
 
-// SaveJail stores a new generation of a jail. It first records on which node the jail's volumes are. The argument must
-// come from [State.NewJail], [Jail.Next] or [Service.Replica], and the state takes ownership of it.
+// SaveJail stores a new or changed jail, with a new version number (generation). It first records on which node the
+// jail's volumes are. The argument must come from [State.NewJail], [Jail.Next] or [Service.Replica], and the state
+// takes ownership of it.
 func (s *State) SaveJail(jail *Jail) {
 	s.locateVolumes(jail)
 

@@ -10,15 +10,15 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/store"
 )
 
-// History lists the store's earlier leadership terms, each with its last position, oldest first. It shows whether a
-// node has seen writes that this store lacks.
+// History lists the last write of each earlier period of leadership (term), oldest first. It shows whether a node has
+// seen writes that this store lacks.
 type History []clusterapi.Position
 
 const maxHistory = 1000
 
-// Includes reports whether the store has ever been at a given position. The first argument is the store's current
-// position, and the second is the position to look for. The result is false if the store was restored from an older
-// backup, or if the position comes from another control plane that has taken over.
+// Includes reports whether this store contains the write that a position identifies. The first argument is the store's
+// current position, and the second is the position to look for. The result is false if the store was restored from an
+// older backup, or if the position comes from another control plane that has taken over.
 func (h History) Includes(current, position clusterapi.Position) bool {
 	if position == (clusterapi.Position{}) {
 		return true
@@ -94,7 +94,8 @@ func (j *Journal) add(write store.Write) {
 	j.queue = append(j.queue, write)
 }
 
-// TakeWrites empties the queue, and returns the queued writes together with a write of the new position.
+// TakeWrites empties the queue, and returns the queued writes together with one more write, which stores the number of
+// the last of them.
 func (j *Journal) TakeWrites() []store.Write {
 	writes := j.queue
 	j.queue = nil
@@ -113,16 +114,18 @@ func (j *Journal) TakeWrites() []store.Write {
 	return slices.Insert(writes, at, store.Write{Key: PositionKey, Value: Encode(j.position)})
 }
 
-// Position returns the position of the last write, even if that write is still queued.
+// Position identifies the last write by its period of leadership and its number, even if that write is still queued.
 func (j *Journal) Position() clusterapi.Position { return j.position }
 
 // Revision returns the number of writes so far, including those that are still queued.
 func (j *Journal) Revision() uint64 { return j.position.Revision }
 
-// History returns the earlier terms. It does not change during a term.
+// History returns the last write of each earlier period of leadership. The result does not change while this control
+// plane is the leader.
 func (j *Journal) History() History { return j.history }
 
-// nextGeneration returns the generation number for the object in the next write. The number is unique and never 0.
+// nextGeneration returns the version number (generation) for the object in the next write. The number is unique and
+// never 0.
 func (j *Journal) nextGeneration() uint64 {
 	return j.firstGeneration + j.Revision() + 1
 }

@@ -73,12 +73,14 @@ func (m *Move) Carries(jail *Jail) bool {
 	return false
 }
 
-// Suspends reports whether the move currently requires the jail to be absent from both the source and the target.
+// Suspends reports whether the move currently requires the jail to run on neither the source nor the target node,
+// because one of its volumes is being handed over.
 func (m *Move) Suspends(jail *Jail) bool {
 	return m.In(clusterapi.MoveStopping, clusterapi.MoveSwitching) && m.Carries(jail)
 }
 
-// StepOf returns the step that the named node must carry out in the current phase, or "" if it has none.
+// StepOf returns what the named node must do in the current phase of a move, such as sending, receiving or discarding
+// the volumes. It returns "" if the node has nothing to do.
 func (m *Move) StepOf(node string) clusterapi.TransferStep {
 	var source, target clusterapi.TransferStep
 
@@ -109,7 +111,8 @@ func (m *Move) StepOf(node string) clusterapi.TransferStep {
 	}
 }
 
-// ProgressOf returns what a node has last reported about its current step, or the zero value.
+// ProgressOf returns what a node has last reported about its current task in the move, such as sending the volumes, or
+// the zero value.
 func (m *Move) ProgressOf(node *Node) clusterapi.TransferState {
 	if reported := node.Report.Transfers[m.ID]; reported.Step == m.StepOf(node.Name) {
 		return reported
@@ -173,7 +176,7 @@ func (s *State) AdvanceMove(move *Move, phase clusterapi.MovePhase, failure stri
 	}
 }
 
-// Reassign assigns the volumes of a move, and the jails that use them, to the target node. If an earlier term was
+// Reassign assigns the volumes of a move, and the jails that use them, to the target node. If an earlier leader was
 // interrupted while doing so, Reassign completes the remaining work.
 func (s *State) Reassign(move *Move) {
 	for _, volume := range move.Volumes {

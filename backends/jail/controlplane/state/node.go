@@ -66,7 +66,7 @@ func (n *Node) Failed(jail *Jail) bool {
 // Alive reports whether the node sends heartbeats and accepts assignments from this store.
 func (n *Node) Alive() bool { return n.Status == clusterapi.Alive }
 
-// HasInventory reports whether the node has listed its volumes in this term.
+// HasInventory reports whether the node has listed its volumes since this control plane became the leader.
 func (n *Node) HasInventory() bool { return n.Report.Capacity.Memory > 0 }
 
 // Lists reports whether the node's last report includes the named volume.
@@ -74,10 +74,11 @@ func (n *Node) Lists(volume string) bool {
 	return slices.ContainsFunc(n.Report.Volumes, func(v jailapi.Volume) bool { return v.Name == volume })
 }
 
-// Committed returns the sum of the resource requests of all jails on the node, including its local jails.
+// Committed returns the sum of the resource requests of all jails on the node, including the jails that the cluster
+// does not manage.
 func (n *Node) Committed() clusterapi.Resources { return n.placed.Plus(n.unmanaged) }
 
-// Free returns the capacity that is not committed. It is negative if the node is overcommitted.
+// Free returns the CPU and memory that the node's jails have not reserved. It is negative if the node is overcommitted.
 func (n *Node) Free() clusterapi.Resources {
 	return n.Report.Capacity.Minus(n.Committed())
 }

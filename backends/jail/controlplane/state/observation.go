@@ -12,9 +12,9 @@ import (
 // update in which the update can still be rolled back.
 const maxUnready = 30 * time.Second
 
-// An Observation records how one generation of a jail has behaved, such as since when it has been ready and whether it
-// has crashed. A rolling update uses it to decide whether to continue. It is not stored, so a new leader starts
-// observing the jail from scratch. Times are on the clock of [State.Now].
+// An Observation records how one version of a jail has behaved, such as since when it has been ready and whether it has
+// crashed. A rolling update uses it to decide whether to continue. It is not stored, so a new leader starts observing
+// the jail from scratch. Times are on the clock of [State.Now].
 type Observation struct {
 	Since      time.Duration // when the generation was saved
 	ReadySince time.Duration // only valid while the jail is ready
@@ -30,7 +30,7 @@ type Observation struct {
 	unreadySince time.Duration // when the readiness probe last began to fail, or 0
 }
 
-// observe updates the Observation from a status that the node has reported for this generation.
+// observe updates the Observation from a status that the node has reported for the observed version of the jail.
 func (o *Observation) observe(status *jailapi.JailStatus, now time.Duration) {
 	if status.Progressing {
 		o.ready = false
@@ -133,7 +133,8 @@ func (s *State) LastingFailure(replica *Jail) string {
 	}
 }
 
-// noteFailedUpdate stores the reason for which a node has rolled back the update trial of a jail, if it has changed.
+// noteFailedUpdate stores the reason for which a node has rolled back a jail's new version after a failed test (an
+// update trial), if that reason has changed.
 func (s *State) noteFailedUpdate(jail *Jail, reported string) {
 	reason := document.Cut(reported, maxMessage)
 	if reason == jail.FailedUpdate {

@@ -28,7 +28,8 @@ func (s *State) defaultProbe(record *ServiceRecord) *apijail.Probe {
 	return nil
 }
 
-// PassedProbeOf returns the [PassedProbe] of the current or an earlier revision with the given template ID, or nil.
+// PassedProbeOf returns the default readiness probe with which the template with the given ID has completed a rollout,
+// or nil. It searches the current and the earlier revisions.
 func (s *Service) PassedProbeOf(template uint64) *PassedProbe {
 	for _, revision := range append(slices.Clip(s.Revisions), s.Current()) {
 		if revision.ID == template && revision.PassedProbe != nil {

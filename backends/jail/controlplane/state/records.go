@@ -68,7 +68,8 @@ type Records struct {
 	Events        map[string]clusterapi.Event
 }
 
-// Meta is the stored record about the cluster itself: its address ranges, its earlier terms, and its last restore.
+// Meta is the stored record about the cluster itself: its address ranges, its earlier periods of leadership, and its
+// last restore.
 type Meta struct {
 	Ranges
 	History History `json:"history"`
@@ -189,7 +190,8 @@ type PassedProbe struct {
 	Request *apijail.HTTPGetAction `json:"request,omitempty"` // nil unless it was an HTTP probe
 }
 
-// A Rollout is the state of a service's current revision.
+// A Rollout says how the update to a service's current revision stands: in progress, complete, or halted after a
+// failure.
 type Rollout struct {
 	Revision int       `json:"revision"`
 	Created  time.Time `json:"created,omitzero"`
@@ -228,7 +230,8 @@ type IngressRecord struct {
 	Certificate secret.Sealed `json:"certificate,omitzero"`
 }
 
-// A VolumeRecord stores which node has the primary copy of a volume. It outlives the jails that use the volume.
+// A VolumeRecord stores which node has the primary copy of a volume, the only copy on which jails may start. The record
+// outlives the jails that use the volume.
 type VolumeRecord struct {
 	Node string `json:"node"`
 
@@ -250,8 +253,8 @@ type VolumeRecord struct {
 	SplitBrain  bool   `json:"splitBrain,omitzero"`
 }
 
-// At returns a record in which the copy on node, with the given identity, is the primary. It keeps the group and the
-// backup settings of r, and clears everything else.
+// At returns a record in which the copy on node, with the given identity, is the one on which jails may start. It keeps
+// the group and the backup settings of r, and clears everything else.
 func (r VolumeRecord) At(node string, identity jailapi.VolumeIdentity) VolumeRecord {
 	return VolumeRecord{Node: node, VolumeIdentity: identity, Group: r.Group, Backup: r.Backup}
 }

@@ -13,8 +13,8 @@ func (n *Node) Fenced() bool { return n.Revoked || n.Lost }
 // RelocationKey holds a [Relocation] while that relocation is being carried out.
 const RelocationKey = "relocation"
 
-// A Relocation makes the copies of some volumes on one node the primary copies, for example after a recovery. It is
-// stored before the changes that it describes, so that a new leader can finish an interrupted relocation.
+// A Relocation says that jails must use one node's copies of some volumes from now on, for example after a recovery. It
+// is stored before the changes that it describes, so that a new leader can finish an interrupted relocation.
 type Relocation struct {
 	Node    string   `json:"node"`
 	Volumes []string `json:"volumes,omitempty"` // volumes of which Node has a copy
@@ -52,9 +52,10 @@ func (s *State) Relocate(relocation Relocation) {
 	s.journal.Delete(RelocationKey)
 }
 
-// unassign removes a jail from its node, and forgets its old copies too. The jail becomes pending, unless the
-// relocation assigns it directly. If an operator had requested a node for the jail, that request now names the
-// relocation's node.
+// unassign removes a jail from its node, because its volumes now belong to another node. It also forgets the old jails
+// that a replica has left running on former nodes. The jail becomes pending, unless the relocation assigns it directly
+// to the volumes' new node. If an operator had requested a node for the jail, that request now names the relocation's
+// node.
 func (s *State) unassign(jail *Jail, to Relocation) {
 	s.forgetServing(jail)
 

@@ -73,7 +73,7 @@ func (s *Service) NextRevision() int {
 	return latest + 1
 }
 
-// LastGood returns the number of the latest revision that was complete, or 0.
+// LastGood returns the number of the latest revision whose rollout completed, or 0.
 func (s *Service) LastGood() int {
 	if s.Rollout.State == clusterapi.Complete {
 		return s.Rollout.Revision
@@ -83,8 +83,8 @@ func (s *Service) LastGood() int {
 }
 
 // AbandonedRevision returns the number of the revision that a replica runs, if the update to that revision was
-// abandoned before it completed. It returns 0 if the replica runs the current or the last good template, and 1 if the
-// replica's revision is no longer known.
+// abandoned before it completed. It returns 0 if the replica runs the current template or that of the last completed
+// rollout, and 1 if the replica's revision is no longer known.
 func (s *Service) AbandonedRevision(replica *Jail) int {
 	good, exists := s.Earlier(s.LastGood())
 
@@ -103,7 +103,7 @@ func (s *Service) AbandonedRevision(replica *Jail) int {
 }
 
 // Archive stores a revision that is about to be replaced. If the service then has too many earlier revisions, Archive
-// deletes the oldest, but never the last good revision, which a rollback needs.
+// deletes the oldest, but never the last revision whose rollout completed, which a rollback needs.
 func (s *State) Archive(service *Service, record RevisionRecord) {
 	s.journal.Put(revisionKey(record), record)
 	service.remember(record)

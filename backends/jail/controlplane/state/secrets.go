@@ -66,7 +66,7 @@ func (s Secrets) Bind(spec *apijail.Spec, lookup secret.Lookup) (secret.Sealed, 
 	return s.key.Seal(bound.Values)
 }
 
-// Values returns the decrypted Secret values that this generation of a jail runs with.
+// Values returns the decrypted Secret values that the given version of a jail runs with.
 func (s Secrets) Values(jail *Jail) (apijail.SecretValues, error) {
 	if jail.values != nil || jail.Secrets.Digest == "" {
 		return jail.values, nil

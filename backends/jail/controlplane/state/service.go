@@ -90,8 +90,8 @@ func (s *State) MonitoredReplica(service *Service, index int) *Jail {
 	return replica
 }
 
-// GoodReplica is like [Service.Replica], but uses the last good revision. It returns nil unless that is an earlier
-// revision with another template than the current one.
+// GoodReplica is like [Service.Replica], but uses the last revision whose rollout completed. It returns nil unless that
+// is an earlier revision with another template than the current one.
 func (s *State) GoodReplica(service *Service, index int) *Jail {
 	good, exists := service.Earlier(service.LastGood())
 	if !exists || good.ID == service.Template {
@@ -190,7 +190,8 @@ func (s *State) indexService(record ServiceRecord) {
 }
 
 // replicaTemplate returns the service's template as its replicas run it: with the default readiness probe if it
-// declares none, and with [RestartVariable] if the service has been restarted.
+// declares none, and with the environment variable that keel rollout restart changes to force new replicas
+// ([RestartVariable]), if the service has been restarted.
 func (s *State) replicaTemplate(record *ServiceRecord) apijail.Template {
 	template := record.Document.Spec.Template
 	if template.ReadinessProbe == nil {

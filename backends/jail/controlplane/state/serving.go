@@ -11,7 +11,8 @@ import (
 // elsewhere. Such a copy keeps running until its successor is ready. The caller must not modify the result.
 func (s *State) Copies(replica *Jail) []*Node { return s.copies[replica.Name()] }
 
-// DropCopy forgets a node's old copy of the named replica. The node deletes the copy when it gets its next assignments.
+// DropCopy forgets the old jail that the named replica left running on a node when it was assigned elsewhere. The node
+// deletes that jail when it gets its next assignments.
 func (s *State) DropCopy(name string, node *Node) {
 	s.removeCopy(name, node)
 	s.stopServing(name, node)
@@ -78,7 +79,8 @@ func (s *State) leaveCopy(old *Jail, destination string) {
 	}
 }
 
-// forgetServing removes a replica from the Serving map of its own node, and of every node that has an old copy.
+// forgetServing forgets the addresses at which a replica has been ready, both on its own node and on the former nodes
+// where it left an old jail running.
 func (s *State) forgetServing(replica *Jail) {
 	for _, node := range s.Copies(replica) {
 		s.DropCopy(replica.Name(), node)

@@ -68,8 +68,9 @@ type NodeSummary struct {
 	OldestNetwork uint64
 }
 
-// New builds a State from the stored records, and finishes an interrupted [Relocation]. The key decrypts the Secrets,
-// and may be nil. If the records are inconsistent, the error wraps [store.ErrCorrupt].
+// New builds a State from the stored records, and finishes an interrupted reassignment of volumes to another node (a
+// [Relocation]). The key decrypts the Secrets, and may be nil. If the records are inconsistent, the error wraps
+// [store.ErrCorrupt].
 func New(
 	journal *Journal,
 	ranges Ranges,
@@ -139,10 +140,11 @@ func New(
 	return s, nil
 }
 
-// Position returns the position of the last write, even if that write is still queued.
+// Position identifies the last write by its period of leadership and its number, even if that write is still queued.
 func (s *State) Position() clusterapi.Position { return s.journal.Position() }
 
-// Reached reports whether a position that a node has reported is in this term, and at or after the given revision.
+// Reached reports whether a node has seen the write with the given number (revision), judging by the position that the
+// node has reported. A position from another period of leadership does not count.
 func (s *State) Reached(position clusterapi.Position, revision uint64) bool {
 	return position.Term == s.Position().Term && position.Revision >= revision
 }

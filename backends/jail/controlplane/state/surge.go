@@ -24,12 +24,14 @@ func (s *Service) SurgeIndex() int {
 	return min(*s.Surge, declared)
 }
 
-// Declares reports whether an index belongs to one of the declared replicas, and not to an extra or surplus replica.
+// Declares reports whether an index belongs to one of the replicas that spec.replicas asks for. That is false for the
+// additional replica of an update, and for a replica that is left over after scaling down.
 func (s *Service) Declares(index int) bool {
 	return index <= s.Document.Spec.Replicas && index != s.SurgeIndex()
 }
 
-// Indexes yields the indexes of the declared replicas in ascending order, and then the SurgeIndex if withExtra is set.
+// Indexes yields the indexes of the declared replicas in ascending order, and then, if withExtra is set, the index of
+// the additional replica that an update starts.
 func (s *Service) Indexes(withExtra bool) iter.Seq[int] {
 	surge := s.SurgeIndex()
 

@@ -64,7 +64,8 @@ func (v Volumes) Copies(volume string) []jailapi.NodeCopy {
 	return slices.SortedFunc(slices.Values(v.reported[volume]), byNode)
 }
 
-// TakeUnsettled returns the sorted names of the recorded volumes that are blocked, or have changed since the last call.
+// TakeUnsettled returns the sorted names of the recorded volumes on which no jail may start, or that have changed since
+// the last call.
 func (v Volumes) TakeUnsettled() []string {
 	maps.DeleteFunc(v.changed, func(name string, _ bool) bool { return v.Recorded[name] == "" })
 
@@ -84,8 +85,8 @@ func (v Volumes) BlockReason(volume string) string {
 	return record.BlockReason
 }
 
-// BlockReasonOf returns why a jail may not start on its volumes, or "". Either a volume is blocked, or it is recorded
-// on another node than the jail's.
+// BlockReasonOf returns why a jail may not start on its volumes, or "". Either no jail at all may start on one of the
+// volumes, as when two copies compete, or a volume is recorded on another node than the jail's.
 func (v Volumes) BlockReasonOf(jail *Jail) string {
 	for volume := range jail.BoundVolumes {
 		if blockReason := v.BlockReason(volume); blockReason != "" {
@@ -102,7 +103,8 @@ func (v Volumes) BlockReasonOf(jail *Jail) string {
 	return ""
 }
 
-// GroupNode returns the node that has the volumes of a group, or "".
+// GroupNode returns the node that has the volumes of the named group, or "". The volumes of a group must all be on one
+// node.
 func (v Volumes) GroupNode(group string) (node string) {
 	for volume, its := range v.groups {
 		if its == group {
@@ -245,8 +247,9 @@ func (v Volumes) notify(name string, nodes map[string]*Node, revision uint64) {
 	}
 }
 
-// noteVolumes clears [VolumeRecord.Empty] for the volumes that a node has created. The node's list of volumes may be
-// older than the states of its jails, so a running jail also proves that its volumes exist.
+// noteVolumes records which volumes a node has created and so may contain data, by clearing [VolumeRecord.Empty]. The
+// node's list of volumes may be older than the states of its jails, so a running jail also proves that its volumes
+// exist.
 func (s *State) noteVolumes(node *Node) {
 	if len(s.Volumes.empty) == 0 {
 		return
@@ -274,8 +277,9 @@ func (s *State) noteVolumes(node *Node) {
 	}
 }
 
-// noteForgottenVolumes records a node's volumes as unconfirmed if the store may be older than the node, as after a
-// restore. Such a store may lack volumes that no jail currently uses, or may be about to create them on another node.
+// noteForgottenVolumes adds records for a node's volumes if the store may be older than the node, as after a restore.
+// The records are Unconfirmed, so the copies on all nodes are compared before one is chosen. An outdated store may lack
+// volumes that no jail currently uses, or may be about to create them on another node.
 func noteForgottenVolumes(s *State, node *Node) {
 	if !node.Restored && node.Status != clusterapi.AwaitingApproval {
 		return

@@ -15,8 +15,9 @@ import (
 
 const netstatPath = "/usr/bin/netstat"
 
-// configureCluster implements driver.Driver.ConfigureCluster. It marks the routes that it adds with the flag PROTO1,
-// and never removes a route without that flag.
+// configureCluster sets up the firewall rules, the tunnel, the virtual IPs and the routes of a cluster node. The
+// addresses argument lists the default bridge's current addresses. Routes that Keel adds get the flag PROTO1, and a
+// route without that flag is never removed.
 func (n network) configureCluster(ctx context.Context, c driver.Cluster, addresses []netip.Prefix) error {
 	// Load the firewall rules first, because a new address or route would be unprotected without them.
 	if err := firewall(n).setCluster(ctx, c); err != nil {

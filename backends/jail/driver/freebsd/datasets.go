@@ -116,9 +116,8 @@ func (d datasets) clone(ctx context.Context, snapshot, target string, quota int6
 	return errors.Join(err, d.releaseOrigin(ctx, snapshot))
 }
 
-// releaseOrigin marks a snapshot for deferred destruction, so that ZFS destroys it once it has no clone. It also
-// renames the snapshot, because the next clone needs the old name. A ZFS hold or a replica could otherwise keep that
-// name in use.
+// releaseOrigin tells ZFS to destroy a snapshot once it has no clone (zfs destroy -d). It also renames the snapshot,
+// because the next clone needs the old name. A ZFS hold or a replica could otherwise keep that name in use.
 func (d datasets) releaseOrigin(ctx context.Context, snapshot string) error {
 	if err := pool(d).change(ctx, "destroy", "-d", snapshot); err != nil {
 		return err
@@ -127,7 +126,8 @@ func (d datasets) releaseOrigin(ctx context.Context, snapshot string) error {
 	return unless(pool(d).change(ctx, "rename", snapshot, snapshot+":"+rand.Text()[:8]), noDataset)
 }
 
-// imageChanged implements driver.Driver.ImageChanged.
+// imageChanged reports whether the files of an image have changed since the given root file system was cloned from it.
+// It returns false if the root does not exist or is not a clone.
 func (d datasets) imageChanged(ctx context.Context, root string) (bool, error) {
 	has, err := pool(d).getOne(ctx, "origin", root)
 
@@ -150,7 +150,8 @@ func (d datasets) imageChanged(ctx context.Context, root string) (bool, error) {
 // with -p or -R.
 const serialProperty = "keel:serial"
 
-// serial implements driver.Driver.Serial.
+// serial mounts a dataset and returns its unique ID, which reveals when another dataset has taken over the name. The ID
+// is a random string that the first call stores in a ZFS property.
 func (d datasets) serial(ctx context.Context, name string) (string, error) {
 	if err := pool(d).mount(ctx, name); err != nil {
 		return "", err
@@ -169,7 +170,8 @@ func (d datasets) serial(ctx context.Context, name string) (string, error) {
 	return serial, pool(d).change(ctx, "set", serialProperty+"="+serial, name)
 }
 
-// seed implements driver.Driver.CopyDirectory. It mounts the root or image first, which would otherwise look empty.
+// seed fills a new volume with a copy of a directory from a jail's root or an image. It mounts the root or image first,
+// which would otherwise look empty.
 func (d datasets) seed(ctx context.Context, root, dir, to, owner string) error {
 	if err := d.mountDataset(ctx, root); err != nil {
 		return err

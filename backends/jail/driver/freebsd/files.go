@@ -19,7 +19,7 @@ import (
 // jailDir returns the private directory for a jail's files and process specs.
 func (s *system) jailDir(name string) string { return s.Dir + "/jails/" + name }
 
-// stateFormat is the format of the driver's own files: processSpec and anchorState.
+// stateFormat returns the version and the size limit of the files in which the driver stores commands and pf settings.
 func stateFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 16 << 20}
 }

@@ -94,7 +94,7 @@ func (f firewall) ruleset(ctx context.Context) (*pf.Ruleset, error) {
 	return &pf.Ruleset{Translation: translation, Filter: filter, Interfaces: interfaces}, nil
 }
 
-// remedy returns what an operator must do to make the anchor effective, or "" if it already is.
+// remedy returns what an operator must do so that pf applies Keel's rules, or "" if it already does.
 func (f firewall) remedy(ctx context.Context) (string, error) {
 	rules, err := f.ruleset(ctx)
 
@@ -163,8 +163,9 @@ func (f firewall) list(ctx context.Context, net *driver.Net) error {
 	return nil
 }
 
-// isolate implements driver.Driver.Isolate. If the change adds a jail and pf would not protect it, isolate fails, so
-// that the jail does not start. Removing a jail does not require a working pf.
+// isolate edits the policy that says which jails may connect to each other, and loads it into pf. If the change adds a
+// jail and pf would not protect it, isolate fails, so that the jail does not start. Removing a jail does not require a
+// working pf.
 func (f firewall) isolate(ctx context.Context, change func(*isolation.Policy)) error {
 	err := f.update(ctx, func(s *anchorState) { change(&s.Filter.Policy) })
 	if err != nil {
@@ -250,8 +251,8 @@ func (f firewall) update(ctx context.Context, change func(*anchorState)) error {
 	return f.load(ctx, before, after)
 }
 
-// load replaces the rules in the anchor, and ends the flows that no longer match them. It stores the fingerprint of the
-// new rules last, so that an interrupted load shows up as drift and is repeated.
+// load replaces Keel's pf rules, and ends the tracked connections that the new rules forbid or redirect elsewhere. It
+// saves a hash of the loaded rules last. An interrupted load leaves no hash, so it shows up as drift and is repeated.
 func (f firewall) load(ctx context.Context, before, after anchorState) error {
 	after.Loaded = ""
 	if err := saveState(ctx, f.file(), after); err != nil {

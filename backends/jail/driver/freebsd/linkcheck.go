@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/freebsd/pf"
 )
 
-// checkLinks sets Fault for each attached link that differs from what Attach set up, and Unknown for each link that it
-// cannot inspect.
+// checkLinks inspects the network link of each jail that is on a bridge. If a link differs from what Attach set up, its
+// field Fault describes the difference. If a link cannot be inspected, its field Unknown holds the error.
 func (n network) checkLinks(ctx context.Context, h *hostNet, links map[string]driver.Link) error {
 	attached := func(l driver.Link) bool { return l.Bridge != "" && l.Address.IsValid() }
 
@@ -201,7 +201,8 @@ type linkCheck struct {
 	expires time.Time
 }
 
-// begin returns the cached results, or an empty linkCheck if they have expired.
+// begin returns the cached set of jails' network links that are known to work. Once the cache has expired, the set is
+// empty, so that the caller inspects every link again.
 func (c *checkedLinks) begin() linkCheck {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -214,7 +215,7 @@ func (c *checkedLinks) begin() linkCheck {
 	return linkCheck{began: now}
 }
 
-// end stores which links work. Pass it the linkCheck that begin returned for this check.
+// end caches which network links the caller has found to work. The first argument must be the result of begin.
 func (c *checkedLinks) end(known linkCheck, working map[driver.Link]bool) {
 	const restFactor = 9
 

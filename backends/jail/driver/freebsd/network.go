@@ -104,8 +104,9 @@ func (n network) interfaces(ctx context.Context) (*hostNet, error) {
 	return h, nil
 }
 
-// marked returns the interface whose mark has the given bridge or link name, or nil. The interface may still have the
-// name that the system assigned, such as epair0a.
+// marked returns the interface that Keel created for the named bridge or link, or nil, together with its parsed
+// description. It searches the descriptions, because the interface may still have the name that the system assigned,
+// such as epair0a.
 func (h *hostNet) marked(name string) (*iface, mark) {
 	for current, m := range h.marks {
 		if m.name == name {
@@ -269,8 +270,9 @@ func (n network) set(ctx context.Context, name string, words ...string) error {
 	return err
 }
 
-// create creates an interface with a mark, and returns the name that the system assigned. If an earlier, interrupted
-// call has already created the interface, create returns the name of that interface.
+// create creates an interface with a description that identifies it as Keel's, and returns the name that the system
+// assigned. If an earlier, interrupted call has already created the interface, create returns the name of that
+// interface.
 func (n network) create(ctx context.Context, h *hostNet, kind string, m mark) (string, error) {
 	if i, _ := h.marked(m.name); i != nil {
 		return i.name, nil
@@ -526,7 +528,7 @@ func (n network) detach(ctx context.Context, link string) error {
 	return unless(n.set(ctx, i.name, "destroy"), noInterface)
 }
 
-// addressReused reports whether another link has the address that the mark records.
+// addressReused reports whether the jail address in one link's interface description also belongs to another link.
 func (h *hostNet) addressReused(m mark) bool {
 	for _, other := range h.marks {
 		if other.name != m.name && other.address.Addr() == m.address.Addr() {

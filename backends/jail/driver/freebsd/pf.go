@@ -16,7 +16,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/freebsd/pf"
 )
 
-// anchorState is the stored data from which the rules of the anchor are generated.
+// anchorState is the stored input for Keel's pf rules, such as the isolation policy and the published ports.
 type anchorState struct {
 	Links  map[string]redirect `json:"links"`
 	Filter pf.Filter           `json:"filter,omitzero"`

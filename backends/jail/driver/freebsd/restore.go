@@ -28,7 +28,8 @@ type restorer struct{ *system }
 // restoreProperty is the ZFS user property that holds the restoreMark of a volume, as JSON.
 const restoreProperty = "keel:restore"
 
-// A restoreMark describes the unfinished restore of a volume. The zero value means that there is none.
+// A restoreMark is the record of an unfinished restore. It is stored in a ZFS property of the volume, so that the
+// restore can continue after a crash. The zero value means that no restore is unfinished.
 type restoreMark struct {
 	Snapshot string `json:"snapshot"`
 	Keep     string `json:"keep"`
@@ -108,7 +109,8 @@ func (s snapshots) Restore(ctx context.Context, request driver.Restoration) erro
 	return errors.Join(err, r.settle(ctx, request.Volumes...))
 }
 
-// overwrite implements driver.Driver.Overwrite.
+// overwrite restores volumes from a snapshot without keeping their current content, so that the restore can reuse that
+// space on a full disk.
 func (r restorer) overwrite(ctx context.Context, snapshot string, volumes []string) error {
 	defer r.lock(volumes...)()
 
@@ -231,9 +233,9 @@ func (r restorer) cost(ctx context.Context, all inventory, snapshot, volume stri
 	return cost + cost/16 + margin, err
 }
 
-// mark stores a restoreMark on each volume. It may replace the mark of an earlier restore that cannot complete, for
-// example because its snapshot was destroyed. The new mark then keeps the fields Begun and Refquota of the earlier
-// mark.
+// mark records in a ZFS property of each volume that a restore is under way. It may replace the record of an earlier
+// restore that cannot complete, for example because its snapshot was destroyed. The new record then keeps the volume's
+// original size limit, and the fact that copying has begun.
 func (r restorer) mark(ctx context.Context, volumes []string, wanted restoreMark) error {
 	all, err := pool(r).getMany(ctx, "refquota,"+restoreProperty, volumes)
 	if err != nil {
@@ -258,8 +260,9 @@ func (r restorer) mark(ctx context.Context, volumes []string, wanted restoreMark
 	return nil
 }
 
-// settle resolves the unfinished restore of each volume. It completes a restore that was committed, and abandons any
-// other. It then removes the volume's restoreMark. The caller must have locked the volumes.
+// settle ends the unfinished restore of each volume, and removes its record. It completes the restore if copying has
+// begun, or if the snapshot that saves the volume's previous content exists. Otherwise it leaves the files unchanged.
+// The caller must have locked the volumes.
 func (r restorer) settle(ctx context.Context, volumes ...string) error {
 	all, err := snapshots(r).inventory(ctx)
 	if err != nil {

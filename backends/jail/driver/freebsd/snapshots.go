@@ -111,8 +111,8 @@ func (s snapshots) readInventory(ctx context.Context) (all inventory, err error)
 	return all, err
 }
 
-// updateIndex lists the snapshots of the volumes that are not in the index yet, and returns the full names of all
-// snapshots in the index. The caller must hold the lock of the index.
+// updateIndex adds the volumes that are missing from the cache of snapshot names, and returns the full names of all of
+// Keel's snapshots. The caller must hold the lock of s.index.
 func (s snapshots) updateIndex(ctx context.Context, all map[string]properties) (candidates []string, err error) {
 	updated := map[string][]string{}
 
@@ -144,7 +144,8 @@ func (s snapshots) updateIndex(ctx context.Context, all map[string]properties) (
 	return candidates, nil
 }
 
-// change runs a zfs command that changes the snapshots of the given volumes, and drops those volumes from the index.
+// change runs a zfs command that changes the snapshots of the given volumes, and clears the cached snapshot names of
+// those volumes.
 func (s snapshots) change(ctx context.Context, all inventory, volumes []string, args ...string) error {
 	s.index.Lock()
 	defer s.index.Unlock()

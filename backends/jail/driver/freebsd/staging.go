@@ -52,7 +52,8 @@ func (s staging) build(ctx context.Context, target string, create, fill func(str
 	return pool(s).rename(ctx, staged, target)
 }
 
-// createCopy implements driver.Driver.CreateCopy.
+// createCopy creates and fills a dataset for a temporary copy of a volume's data. The new dataset is encrypted in the
+// same way as the original volume.
 func (s staging) createCopy(ctx context.Context, name, original string, fill func(string) error) error {
 	has, err := pool(s).getOne(ctx, placement, original)
 	if failed(err, noDataset) || (err == nil && has["encryptionroot"] != original) {
@@ -85,11 +86,12 @@ func (s staging) createCopy(ctx context.Context, name, original string, fill fun
 	})
 }
 
-// discard tries to destroy a staged dataset. That fails while an operator's job holds or sends one of the dataset's
-// snapshots. In that case, a later call of collect tries again.
+// discard tries to destroy a temporary dataset that build created. That fails while an operator's job holds or sends
+// one of the dataset's snapshots. In that case, a later call of collect tries again.
 func (s staging) discard(ctx context.Context, staged string) { _ = datasets(s).destroy(ctx, staged) }
 
-// collect discards each of the given datasets that is staged and is not being filled.
+// collect tries to destroy those of the given datasets that build has left behind under a temporary name. It skips the
+// datasets that are still being filled.
 func (s staging) collect(ctx context.Context, all map[string]properties) {
 	for dataset := range all {
 		if _, inUse := s.filling.Load(dataset); isStaged(dataset) && !inUse {

@@ -81,8 +81,8 @@ func (j jails) killCommand(ctx context.Context, name string) error {
 	return j.signal(ctx, name, "KILL")
 }
 
-// killLeftovers kills the processes of a jail, except those that belong to an Exec. It returns true if there was
-// nothing to kill.
+// killLeftovers kills the processes of a jail, except those that the agent is running there through Jails.Exec. It
+// returns true if there was nothing to kill.
 func (j jails) killLeftovers(ctx context.Context, jail jailInfo) (bool, error) {
 	processes, err := j.processes(ctx)
 	if err != nil {

@@ -59,8 +59,8 @@ func MountState(ctx context.Context, o Options, link string) (string, error) {
 	return dir, replaceWithLink(link, dir)
 }
 
-// checkState returns an error if another mount covers the state dataset, which holds the records of the running
-// commands. This happens when a replica of the dataset is received together with its mountpoint.
+// checkState returns an error if another mount hides the dataset POOL/keel/state, which holds the records of the
+// running commands. This happens when a copy of the dataset is received with zfs receive, together with its mountpoint.
 func (p pool) checkState() error {
 	state := p.stateDataset()
 	if !isWithin(p.Dir, p.dir(state)) {

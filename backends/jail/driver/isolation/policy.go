@@ -82,7 +82,8 @@ func (p *Policy) RemoveJail(name string) {
 	delete(p.Jails, name)
 }
 
-// SetCluster stores this node's subnet, and the groups and services that the control plane has sent.
+// SetCluster stores this node's subnet, and what the control plane has sent about the cluster: the addresses of all
+// jails, grouped by application and networks, and the virtual IPs of the services.
 func (p *Policy) SetCluster(subnet netip.Prefix, network clusterapi.Network) {
 	p.Subnet = subnet
 	p.Groups = network.Groups

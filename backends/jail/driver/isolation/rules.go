@@ -75,8 +75,8 @@ type Rules struct {
 	Known []netip.Addr
 }
 
-// Permissions say in which zones one jail is a client or a server, and whether it may reach the internet and the
-// cloud's metadata service.
+// Permissions say whom one jail may connect to, who may connect to it, and whether it may reach the internet and the
+// cloud's metadata service. Other jails are given as zones, such as one network of a Compose application.
 type Permissions struct {
 	ClientIn []Zone // the jail may connect to the Servers of these zones
 	ServerIn []Zone // the RemoteClients of these zones may connect to the jail

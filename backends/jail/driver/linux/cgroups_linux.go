@@ -347,8 +347,8 @@ func (j jails) removeCgroups(name string) error {
 	return err
 }
 
-// A parentGuard prevents a race on cgroupParent: deleting the last jail must not remove that directory while the cgroup
-// of a new jail is being created in it.
+// A parentGuard protects the cgroup directory that contains the cgroups of all jails. Deleting the last jail must not
+// remove that directory while the cgroup of a new jail is being created in it.
 type parentGuard struct {
 	mu    sync.Mutex
 	users int

@@ -212,7 +212,8 @@ func (d datasets) Mount(ctx context.Context, name string) (err error) {
 	return err
 }
 
-// mountRoot mounts the overlay of a clone, unless it is already mounted. The argument is the clone's Path.
+// mountRoot mounts the overlay that forms a jail's root file system, unless it is already mounted. The argument is the
+// mount point, as Datasets.Path returns it.
 func (s *system) mountRoot(root string) error {
 	dir := filepath.Dir(root)
 	var set datasetProperties

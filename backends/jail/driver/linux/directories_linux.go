@@ -22,7 +22,8 @@ type directories struct{ *system }
 
 const hostLink = "/host"
 
-// of returns the host directory that a dataset has adopted, or "" for an ordinary dataset.
+// of returns the host directory that is registered as the given dataset, such as the ./data directory of a Compose
+// project. It returns "" for a dataset whose files Keel stores itself.
 func (d directories) of(dataset string) (string, error) {
 	dir, err := os.Readlink(datasets(d).dir(dataset) + hostLink)
 	if host.IsMissing(err) {
@@ -78,7 +79,8 @@ func (d directories) Open(dataset string, use func(dir string) error) error {
 	return use(volumefs.PathOf(content))
 }
 
-// open opens the directory that holds a dataset's content, whether or not the dataset is adopted.
+// open opens the directory that holds a dataset's files. That is either Keel's own directory for the dataset, or an
+// existing host directory that is registered as the dataset.
 func (d directories) open(dataset string) (*os.File, error) {
 	dir, err := d.of(dataset)
 	if err != nil {
@@ -102,8 +104,9 @@ func (d directories) open(dataset string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), dir), nil
 }
 
-// keepContent saves the current content of an adopted dataset before a restore, by copying it to the given directory of
-// a snapshot. It returns ErrBusy if a jail has the adopted directory mounted. It does nothing for an ordinary dataset.
+// keepContent saves the current files of a host directory that is registered as a dataset, before a restore replaces
+// them. It copies them to the given directory of a snapshot. It returns ErrBusy if a jail has the host directory
+// mounted, and does nothing for other datasets.
 func (d directories) keepContent(ctx context.Context, dataset, member string) error {
 	dir, err := d.of(dataset)
 	if dir == "" {
@@ -135,8 +138,8 @@ func (d directories) keepContent(ctx context.Context, dataset, member string) er
 	})
 }
 
-// refill restores an adopted dataset. It copies the content to restore from the given directory of a snapshot into the
-// host directory, and then removes that content from the snapshot's directory.
+// refill restores a host directory that is registered as a dataset. It copies the files that are waiting in the
+// subdirectory "incoming" of the given directory into the host directory, and then deletes that subdirectory.
 func (d directories) refill(ctx context.Context, dataset, member string) error {
 	err := d.Open(dataset, func(live string) error {
 		if err := filework.Refill(ctx, live, member+incomingDir); err != nil {
@@ -157,7 +160,8 @@ func (d directories) refill(ctx context.Context, dataset, member string) error {
 	return filework.RemoveAll(ctx, trash)
 }
 
-// checkSettled returns ErrBusy if a host path overlaps an adopted directory whose restore is unfinished.
+// checkSettled returns ErrBusy if a path is at, above or below a host directory whose restore from a snapshot is
+// unfinished.
 func (d directories) checkSettled(path string) error {
 	unfinished, err := listDir(d.DataDir + restoringDir)
 	if err != nil {

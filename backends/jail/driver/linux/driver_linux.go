@@ -143,7 +143,8 @@ func checkAbsent(lookup error) error {
 	}
 }
 
-// stateFormat is the format of the driver's own files: datasetProperties, bundle and volumeTable.
+// stateFormat returns the version and the size limit of the files in which the driver describes datasets, jails and
+// their volumes.
 func stateFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 16 << 20}
 }

@@ -65,8 +65,8 @@ func joinBridge(outer, bridge netlink.Link) error {
 	})
 }
 
-// onBridge fills in the bridge of a link, and checks the tc filters of both. The link's interface and the bridge must
-// be up.
+// onBridge returns the link with the name of its bridge filled in. It also sets the link's Fault if Keel's packet
+// filter (tc) on the link or on the bridge is missing or modified. The link's interface and the bridge must be up.
 func onBridge(l driver.Link, outer, bridge netlink.Link) driver.Link {
 	l.Bridge = bridge.Attrs().Name
 

@@ -44,8 +44,8 @@ func (c cgroups) isFrozen(name string) (bool, error) {
 	return slices.Contains(words, "FROZEN"), err
 }
 
-// thawAll resumes all jails. Jails can be left suspended if both the agent and its thaw watchdog were killed during a
-// pause.
+// thawAll resumes all suspended jails. Jails can be left suspended if the agent was killed during a pause, together
+// with the helper process that resumes them after a time limit.
 func (c cgroups) thawAll() {
 	_, thaw := c.freezerValues()
 	files, _ := filepath.Glob(c.freezerFile("*")) // the pattern is valid

@@ -550,8 +550,8 @@ func (j jails) stopIfJailExits(ctx context.Context, name, dir string, stop conte
 	})
 }
 
-// prepareExec loads the bundle of a jail, and creates a temporary directory for the files that runc needs to run one
-// command in the jail. The caller must remove the directory.
+// prepareExec loads the stored description of a jail, and creates a temporary directory for the files that runc needs
+// to run one command in the jail. The caller must remove the directory.
 func (j jails) prepareExec(name string) (b bundle, dir string, err error) {
 	b, err = j.load(name)
 	if err != nil {

@@ -31,8 +31,8 @@ type mountStaging struct {
 
 const stagingDir = "/staging/"
 
-// newMountStaging returns the staging for one container of a jail. If the container name is empty, the staging's end
-// method removes the staged mounts of all containers of the jail.
+// newMountStaging returns the helper that temporarily mounts the volumes of one container in a private directory for
+// runc. If the container name is empty, the helper's end method removes those mounts for all containers of the jail.
 func newMountStaging(s *system, name, container string) mountStaging {
 	if container != "" {
 		container += "+"
@@ -41,7 +41,8 @@ func newMountStaging(s *system, name, container string) mountStaging {
 	return mountStaging{system: s, prefix: name + "+" + container}
 }
 
-// begin stages the volumes of a root, and returns the mounts to put into the container's configuration.
+// begin bind-mounts the volumes of a jail's root in a private directory, where no jail can plant a symlink. It returns
+// the mounts for the container's configuration, which use those private paths as their sources.
 func (m mountStaging) begin(root string) (list []specs.Mount, err error) {
 	table, err := loadTable(mounts{m.system}.tableFile(root))
 	if err != nil {
@@ -111,8 +112,9 @@ func detachBelow(dir string) error {
 	return err
 }
 
-// end unmounts and removes the staged mounts. Call it only after the container has started or is gone, because a
-// container that is still starting could get an empty mount point instead of its volume.
+// end unmounts and removes the temporary bind mounts through which runc gets the volumes. Call it only after the
+// container has started or is gone, because a container that is still starting could get an empty mount point instead
+// of its volume.
 func (m mountStaging) end() error {
 	names, err := listDir(m.RunDir + stagingDir)
 
@@ -132,8 +134,9 @@ func (m mountStaging) end() error {
 	return err
 }
 
-// endOnceStarted ends the staging in the background once runc has written a PID file to dir. The returned finish
-// function ends the staging if that has not happened yet, and waits for it.
+// endOnceStarted waits in the background until runc has written a PID file to dir, and then removes the temporary bind
+// mounts of the container's volumes. The returned finish function removes them at once if they still exist, and waits
+// until they are gone.
 func (m mountStaging) endOnceStarted(ctx context.Context, dir string) (finish func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 

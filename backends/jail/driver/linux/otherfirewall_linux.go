@@ -65,8 +65,8 @@ func readOtherFirewalls(ctx context.Context, run command.Runner) (o otherFirewal
 	return o
 }
 
-// newFirewall returns Keel's own firewall. Its probes also try the client addresses that appear in the rules of the
-// other firewalls.
+// newFirewall returns Keel's own firewall. When that firewall tests whether published ports are reachable, it also
+// sends test packets from the client addresses that appear in the rules of the host's other firewalls.
 func newFirewall(runDir string, run command.Runner) *firewall.Firewall {
 	own := firewall.New(runDir)
 
@@ -113,8 +113,9 @@ type otherFirewallsCache struct {
 	last   *otherFirewalls
 }
 
-// get returns the other firewalls. It reads them again after each new round of probes. It reads them on every call if
-// no probes have run, or if the rules in dockerExemption must be added or removed.
+// get returns the rules of the host's firewalls other than Keel's, from the cache if possible. The time argument says
+// when test packets were last sent through those firewalls. The rules are read again if that time is new or zero, or if
+// the rules that exempt jails from Docker's DROP policy must be added or removed.
 func (c *otherFirewallsCache) get(ctx context.Context, run command.Runner, probed time.Time) otherFirewalls {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -138,9 +139,10 @@ func (o otherFirewalls) hasFirewalld() bool {
 	return slices.ContainsFunc(o.chains, func(chain *nftables.Chain) bool { return chain.Table.Name == "firewalld" })
 }
 
-// effectOf describes how the blocked paths affect users, or returns "" if there is nothing to report. Two cases are
-// assumed to be intentional and are not reported: a firewall that only blocks connections from jails to the internet,
-// and a firewall that only blocks connections between jails on a host with a single jail.
+// effectOf tells the user which connections the host's other firewalls block, such as "between jails". It returns "" if
+// there is nothing to report. Two cases are assumed to be intentional and are not reported: a firewall that only blocks
+// connections from jails to the internet, and a firewall that only blocks connections between jails on a host with a
+// single jail.
 func effectOf(found firewall.Findings, jails int) string {
 	blocked := found.Blocked
 	isOutboundBlocked, hasUplink := blocked[firewall.Outbound]
@@ -184,9 +186,9 @@ type opening struct {
 	nft      string
 }
 
-// openingsFor returns the rules that would unblock the blocked paths. The second result describes the ports that these
-// rules would open to everyone, or is "". If clients can already reach the published ports, the rules preserve the
-// operator's restrictions on those clients where possible.
+// openingsFor returns the rules that the host's other firewalls need to let the blocked connections through. The second
+// result describes the ports that these rules would open to everyone, or is "". If clients can already reach the
+// published ports, the rules preserve the operator's restrictions on those clients where possible.
 func openingsFor(found firewall.Findings, inCluster bool) (all []opening, exposed string) {
 	input := *nftables.ChainHookInput
 	forward := *nftables.ChainHookForward
@@ -247,8 +249,8 @@ func (o otherFirewalls) ufwCommand(rule string) string {
 	}
 }
 
-// remedy returns instructions for the operator to open the blocked paths, in a way that survives a reboot. Call it only
-// if effectOf is not empty for the findings.
+// remedy returns instructions that tell the operator how to let the blocked connections through the host's other
+// firewalls, in a way that survives a reboot. Call it only if effectOf is not empty for the findings.
 func (o otherFirewalls) remedy(found firewall.Findings, own firewall.Config) string {
 	openings, exposed := openingsFor(found, own.Cluster.IsValid())
 	hook := openings[len(openings)-1].hook // the nftables advice covers only one hook at a time

@@ -122,7 +122,8 @@ func checkInit(context.Context) (string, error) {
 	return "", nil
 }
 
-// checkFirewall sends probes through the host's other firewalls, and returns a remedy if they would block jails.
+// checkFirewall sends test packets through the host's other firewalls, such as ufw. If they would block jails, it
+// returns what the operator must do.
 func checkFirewall(ctx context.Context, subnet netip.Prefix) (remedy string, err error) {
 	if err := os.MkdirAll(RunDir, 0o700); err != nil {
 		return "", err

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// isConnectedTo implements driver.Driver.IsConnectedTo.
+// isConnectedTo reports whether the network namespace of a process has an established or connecting TCP socket to the
+// given IPv4 address.
 func isConnectedTo(pid int, peer netip.Addr) (bool, error) {
 	table, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/tcp", pid))
 	if err != nil {
@@ -40,7 +41,7 @@ func isConnectedTo(pid int, peer netip.Addr) (bool, error) {
 	return false, nil
 }
 
-// availableMemory implements driver.Driver.AvailableMemory.
+// availableMemory returns the bytes that new processes can use without swapping (MemAvailable in /proc/meminfo).
 func availableMemory() (int64, error) {
 	kibibytes, err := readCounter("/proc/meminfo", "MemAvailable:")
 	if err == nil && kibibytes == 0 {

@@ -32,8 +32,9 @@ func newSessions() *sessions {
 	return &sessions{running: map[*session]bool{}, barred: map[string]int{}}
 }
 
-// begin registers a session. The session must stop when the returned context is done, and must call end when it has
-// stopped. begin returns ErrNotFound if the jail is being destroyed.
+// begin registers a session, which is a command that runs in an extra container of a jail. The session must stop when
+// the returned context is done, and must call end when it has stopped. The error is ErrNotFound if the jail is being
+// destroyed.
 func (s *sessions) begin(ctx context.Context, jail string) (_ context.Context, end func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,7 +57,7 @@ func (s *sessions) begin(ctx context.Context, jail string) (_ context.Context, e
 	}, nil
 }
 
-// bar refuses new sessions in a jail until lift is called.
+// bar prevents new commands from starting in extra containers of a jail, until lift is called.
 func (s *sessions) bar(jail string) (lift func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -74,7 +75,7 @@ func (s *sessions) bar(jail string) (lift func()) {
 	}
 }
 
-// stop cancels the sessions of a jail, and waits until they have ended.
+// stop cancels the commands that run in extra containers of a jail, and waits until they have ended.
 func (s *sessions) stop(ctx context.Context, jail string) (err error) {
 	defer wrap(&err, "wait for", "the sessions to end")
 

@@ -169,8 +169,8 @@ func (s snapshots) Take(ctx context.Context, name string, volumes []string, opti
 	})
 }
 
-// capture copies the volumes. If options.Hold is set, it copies as much as it can while the jails run, and the
-// remainder while they are suspended.
+// capture copies the volumes for a snapshot. If jails may be writing to them (options.Hold is set), it copies as much
+// as it can while the jails run, and the remainder while they are suspended.
 func (s snapshots) capture(ctx context.Context, trees []volumefs.Pair, options driver.TakeOptions) error {
 	if options.Hold == nil {
 		return filework.Mirror(ctx, trees, nil)
@@ -331,8 +331,9 @@ func (s snapshots) prepareRestore(ctx context.Context, r driver.Restoration, tmp
 	return syncPath(tmp, unix.Syncfs)
 }
 
-// finishRestore performs the remaining steps of a committed restore. The keep argument names the snapshot that receives
-// the replaced content. The caller must hold the restoring lock for that name.
+// finishRestore swaps the prepared content into each volume of a restore, and publishes the replaced content as the
+// snapshot that the keep argument names. It does nothing if the restore is already finished. The caller must hold the
+// restoring lock for that name.
 func (s snapshots) finishRestore(ctx context.Context, keep string) error {
 	dir := s.DataDir + restoringDir + "/" + keep
 	if errors.Is(checkPresent(dir), driver.ErrNotFound) {

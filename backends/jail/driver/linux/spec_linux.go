@@ -104,8 +104,8 @@ func unprotectedOOMScore() *int {
 }
 
 // runtimeSpec returns the OCI configuration of one container in a jail. The standard mounts and masked paths are
-// containerd's defaults. As a side effect it stages the jail's volumes, so the caller must end the mountStaging once
-// the container has started.
+// containerd's defaults. As a side effect it bind-mounts the jail's volumes in a private directory for runc. The caller
+// must remove those mounts with mountStaging.end once the container has started.
 func (j jails) runtimeSpec(name, container string, b bundle, p *specs.Process) (*specs.Spec, error) {
 	catatonit, err := findProgram("catatonit", "catatonit")
 	if err != nil {

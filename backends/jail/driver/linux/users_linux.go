@@ -112,8 +112,8 @@ func (u users) prepare(ctx context.Context, c driver.Config) (ids userns.Range, 
 	return ids, u.pool().Expose(ids, c.Root)
 }
 
-// mountRootFor mounts the overlay of a clone, with the owners of its files shifted into the given range of IDs. If the
-// overlay is already mounted with a different range, mountRootFor mounts it again. It returns ErrBusy if a jail is
+// mountRootFor mounts a jail's root file system, with the owners of its files shifted into the given range of IDs. If
+// the root is already mounted with a different range, mountRootFor mounts it again. It returns ErrBusy if a jail is
 // still using that earlier mount.
 func (u users) mountRootFor(ctx context.Context, root string, ids userns.Range) error {
 	if err := u.mountRoot(root); err != nil {

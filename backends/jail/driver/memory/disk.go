@@ -117,7 +117,8 @@ func (d *Disk) Image(name string) error {
 	return d.Files.Append(eventsFile, []byte("image "+name+"\n"))
 }
 
-// events applies the events that were appended since the last call, and reports whether there were any.
+// events applies the simulated crashes and new images that other processes have appended to memory.events since the
+// last call. It reports whether there were any.
 func (d *Disk) events(s *state) (happened bool, err error) {
 	if d == nil {
 		return false, nil

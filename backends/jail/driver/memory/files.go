@@ -75,8 +75,9 @@ func (sim *Simulator) stage(fill, use func(dir string) error) error {
 	return use(dir)
 }
 
-// adopt moves a staged directory into contentDir under the next serial number. The caller must hold sim.mu, as must the
-// callers of duplicate and settle.
+// adopt takes a temporary directory as the content of a volume or snapshot. It moves the directory into contentDir, and
+// returns the new serial number under which it is stored. The caller must hold sim.mu, as must the callers of duplicate
+// and settle.
 func (sim *Simulator) adopt(dir string) (serial int, err error) {
 	if err := os.MkdirAll(sim.dir+contentDir, 0o700); err != nil {
 		return 0, err

@@ -197,8 +197,8 @@ func (p *Plan) checkChangedKinds() (err error) {
 }
 
 // checkBystanders checks whether a workload of the plan would begin to write the same data as a workload that the
-// deployment does not touch. That is fine if the Compose file declares both as writers. Otherwise checkSecondWriter
-// decides.
+// deployment does not touch. That is fine if the Compose file declares both as writers. Otherwise the result is an
+// error or a warning; see checkSecondWriter.
 func (p *Plan) checkBystanders(active Objects) (err error) {
 	handled := slices.Concat(p.Store.Where(Object.IsDeclared), p.Remove, p.Orphans)
 	bystanders := p.existing.Where(func(o Object) bool { return !handled.Has(o) && !o.IsOneOff() })
@@ -219,7 +219,7 @@ func (p *Plan) checkBystanders(active Objects) (err error) {
 	return err
 }
 
-// checkSecondWriter handles a new workload that would write to the same volume as an existing workload. It returns an
+// checkSecondWriter decides whether a new workload may write to the same volume as an existing workload. It returns an
 // error if the existing workload may be running, and either belongs to the same application or looks like the same
 // service under an earlier application name. Otherwise it only adds a warning, because applications also share data on
 // purpose.

@@ -10,8 +10,9 @@ import (
 )
 
 // Reported converts the jails and Services that a host or cluster reports to objects. A replica is not an object of its
-// own, but is listed in the Jails of its Service. The Spec of a Service holds only the volumes and dependencies. Surge
-// replicas are left out, because only the agent creates and removes them.
+// own, but is listed in the Jails of its Service. The Spec of a Service holds only the volumes and dependencies. The
+// temporary jails that serve requests during an update (surge replicas) are left out, because only the agent creates
+// and removes them.
 func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Objects) {
 	indexOf := map[string]int{}
 

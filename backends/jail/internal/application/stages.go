@@ -6,7 +6,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// A Stage is the part of a release that has to succeed before the next part begins.
+// A Stage is the part of a deployment that has to succeed before the next part begins.
 type Stage struct {
 	// Remove holds the objects to delete before the stage's documents are stored.
 	Remove Objects
@@ -14,9 +14,9 @@ type Stage struct {
 	Store Objects
 }
 
-// Stages divides the plan of a release that may be rolled back into two stages, so that a bad version of a site changes
-// as little as possible. The first stage has the backends of the Ingresses and everything that they depend on. The
-// second stage has the rest. The second result holds the objects to remove after both stages have succeeded.
+// Stages divides the plan of a deployment that may be rolled back into two stages, so that a bad version of a site
+// changes as little as possible. The first stage has the backends of the Ingresses and everything that they depend on.
+// The second stage has the rest. The second result holds the objects to remove after both stages have succeeded.
 func (p *Plan) Stages() (stages []Stage, last Objects) {
 	sites := p.Store.Where(func(o Object) bool {
 		routesToIt := func(ingress Object) bool { return ingress.RoutesTo(o) }

@@ -6,8 +6,9 @@ import "golang.org/x/sys/unix"
 // copy of the directory is recognised too. A jail can neither see nor remove it.
 const writableMark = "trusted.keel.writable"
 
-// markWritable sets writableMark on a directory. It ignores errors, because only some file systems support the
-// attribute, and WritableDirs records the original directory in any case.
+// markWritable sets an extended attribute which says that a jail could write to the directory, so that symlinks in it
+// and in its copies are distrusted. It ignores errors, because only some file systems support the attribute, and
+// WritableDirs records the original directory in any case.
 func markWritable(dir string) {
 	_ = unix.Lsetxattr(dir, writableMark, []byte("1"), 0)
 }

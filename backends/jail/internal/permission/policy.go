@@ -48,8 +48,9 @@ const (
 	RestrictNone    = "none"
 )
 
-// Binds reports whether the allow-lists apply to a jail. RestrictCluster exempts jails that belong to no cluster,
-// because those were applied through the agent's socket, which only root can open.
+// Binds reports whether the policy's lists of allowed capabilities, devices and paths apply to a jail. RestrictCluster
+// exempts jails that belong to no cluster, because those were applied through the agent's socket, which only root can
+// open.
 func (p Policy) Binds(j *apijail.Jail) bool {
 	switch p.Restrict {
 	case RestrictNone:

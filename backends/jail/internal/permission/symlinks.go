@@ -83,7 +83,7 @@ func plantedError(hostPath, link string) error {
 		"check it with ls -l, and name the real path", hostPath, link)
 }
 
-// partOfProject returns the directory of a project that must be treated as writable when checking a symlink. For
+// partOfProject returns the directory of a Compose project in which a jail may have planted the given symlink. For
 // example, it returns /srv/app/data for the symlink /srv/app/data/a/link in the project /srv/app. It returns the
 // project itself for a symlink directly inside it, and "" for a symlink outside.
 //
@@ -137,8 +137,8 @@ func WritableAbove(file string, jails []*apijail.Jail) (highest string) {
 	return highest
 }
 
-// MarkStateDir marks the agent's state directory as writable by jails, so that [WritableAbove] finds it. That directory
-// holds the roots and volumes of all jails.
+// MarkStateDir sets an extended attribute on the agent's state directory, so that [WritableAbove] reports it as
+// writable by jails. That directory holds the roots and volumes of all jails.
 func MarkStateDir(dir string) { markWritable(dir) }
 
 // isSystemDir reports whether a directory is /, /etc or /usr. A jail that can write there controls the host anyway, so

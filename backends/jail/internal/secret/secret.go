@@ -58,9 +58,9 @@ type lookupError struct {
 
 func (e lookupError) Unwrap() error { return e.error }
 
-// IsAboutAnother reports whether Bind failed because a Secret other than the named one is missing or unreadable. Such a
-// failure must not prevent storing the named Secret. Otherwise, if a jail used two broken Secrets, neither could ever
-// be repaired.
+// IsAboutAnother reports whether collecting a spec's Secret values with Bind failed because a Secret other than the
+// named one is missing or unreadable. Such a failure must not prevent storing the named Secret. Otherwise, if a jail
+// used two broken Secrets, neither could ever be repaired.
 func IsAboutAnother(err error, name string) bool {
 	failure, ok := errors.AsType[lookupError](err)
 

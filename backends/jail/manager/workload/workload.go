@@ -36,8 +36,8 @@ func (w Workload) WithSecretsIn(argv []string) []string {
 	return probe.WithSecrets(w.Secrets).Command
 }
 
-// Command returns the command that the jail is started with. That is the DeclaredCommand, except that a jail on standby
-// runs an idle program instead.
+// Command returns the command that the jail is started with. That is the DeclaredCommand, except that a jail with
+// spec.standby runs an idle program instead.
 func (w Workload) Command() driver.Command {
 	c := w.DeclaredCommand()
 

@@ -170,8 +170,8 @@ func awaitSignal(from io.Reader) error {
 	return err
 }
 
-// signalWhen returns a reader that delivers one signal when the channel is closed. The reader returns EOF once ctx is
-// done.
+// signalWhen returns a reader that delivers one byte when the channel is closed, as a signal to a child process. The
+// reader returns EOF once ctx is done.
 func signalWhen(ctx context.Context, closed <-chan struct{}) io.Reader {
 	from, to := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = to.Close() })
@@ -187,7 +187,8 @@ func signalWhen(ctx context.Context, closed <-chan struct{}) io.Reader {
 	return from
 }
 
-// onSignal is a writer that calls the function once for each signal that is written.
+// onSignal is a writer that calls the function once for each byte that is written. A child process sends such bytes as
+// signals.
 type onSignal func()
 
 func (s onSignal) Write(p []byte) (int, error) {

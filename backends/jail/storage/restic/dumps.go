@@ -52,8 +52,8 @@ type dumpProcess struct {
 	ended  chan error
 }
 
-// feed starts a dump in the background. When the dump ends, feed reports the result to dumpLauncher through the
-// lifeline pipe. It writes a line after a success, and closes the pipe after a failure.
+// feed starts a dump in the background. When the dump ends, feed reports the result through the lifeline pipe to
+// dumpLauncher, the script that runs restic. It writes a line after a success, and closes the pipe after a failure.
 func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*dumpProcess, error) {
 	reading, writing, err := os.Pipe()
 	if err != nil {

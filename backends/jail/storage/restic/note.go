@@ -18,9 +18,9 @@ import (
 // see. An empty volume also gets a note, because restic refuses to make an empty backup.
 const notePrefix = ".keel-note-"
 
-// addNote prepares a directory for a backup. If the backup needs a note, which is an extra file described at
-// notePrefix, addNote creates a temporary one. It then calls the store function with the workDir to back up, and with
-// the note's file name, or "" if there is no note.
+// addNote prepares a directory for a backup. If needed, it creates a temporary extra file, the note. The note holds the
+// directory's own extended attributes, and keeps the backup from being empty, which restic refuses. It then calls the
+// store function with the workDir to back up, and with the note's file name, or "" if there is no note.
 func addNote(ctx context.Context, dir string, store func(work workDir, note string) error) error {
 	empty, emptyErr := isEmpty(dir)
 	xattrs, xattrErr := volumefs.Xattrs(dir)
@@ -62,8 +62,8 @@ func addNote(ctx context.Context, dir string, store func(work workDir, note stri
 	return store(workDir{path: dir, extra: filepath.Join(parent, note, note)}, note)
 }
 
-// applyNote sets the extended attributes of a restored directory from its note, and deletes the note. The note comes
-// from the repository, so it may be forged.
+// applyNote sets the extended attributes of a restored directory from its note, an extra file that addNote has put in
+// the backup. It then deletes the note. The note comes from the repository, so it may be forged.
 func applyNote(dir, note string) error {
 	const maxSize = 64 << 10
 

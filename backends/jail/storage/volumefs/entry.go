@@ -175,7 +175,7 @@ func (r *removal) remove(ctx context.Context, e dirEntry, level int) error {
 }
 
 // takeAttributes copies the owner, extended attributes, permissions, times and flags of the given entry to this entry.
-// The caller must unlock this entry first.
+// The caller must first call unlock, to clear flags such as immutable.
 func (e dirEntry) takeAttributes(from dirEntry) error {
 	// Change the owner first, because chown clears the setuid bit.
 	err := unix.Fchownat(e.parent, e.name, int(from.st.Uid), int(from.st.Gid), unix.AT_SYMLINK_NOFOLLOW)

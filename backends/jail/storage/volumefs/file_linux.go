@@ -50,7 +50,7 @@ func (r *round) copyFile(ctx context.Context, parent int, name, to string, st *u
 }
 
 // copyData copies a file up to the given size, and skips its holes. Seeking for the holes has a useful side effect: it
-// waits for any write that began before the file's stamp was taken.
+// waits for any write that began before the file's size and change time were read.
 func (r *round) copyData(ctx context.Context, from, to *os.File, size int64) error {
 	for offset := int64(0); offset < size; {
 		start, end, err := nextData(from, offset)

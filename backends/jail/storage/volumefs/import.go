@@ -237,7 +237,8 @@ func (i *importer) add(ctx context.Context, header *tar.Header, content io.Reade
 	return setAttributes(file, header)
 }
 
-// keepPortableXattrs removes all PAX records from a header, except for portable extended attributes.
+// keepPortableXattrs removes all PAX records from a header, except for the extended attributes that are meaningful on
+// another host: ACLs, file capabilities and user attributes.
 func keepPortableXattrs(header *tar.Header) {
 	maps.DeleteFunc(header.PAXRecords, func(key, _ string) bool {
 		xattr, isXattr := strings.CutPrefix(key, paxXattr)

@@ -71,9 +71,9 @@ func BeginIndex(ctx context.Context, dir string, previous *Index) *Index {
 	return i.count(ctx, func(_, current uint64) uint64 { return current })
 }
 
-// End completes an index after the snapshot has been taken. It walks the directory again, and marks the files that have
-// changed since BeginIndex, because their state in the snapshot is unknown. It returns nil if the index is nil, or if
-// the walk fails.
+// End completes an index after the snapshot has been taken. It walks the directory again, and records that the
+// snapshot's state is unknown for each file that has changed since BeginIndex. It returns nil if the index is nil, or
+// if the walk fails.
 func (i *Index) End(ctx context.Context) *Index {
 	if i == nil {
 		return nil
@@ -88,8 +88,8 @@ func (i *Index) End(ctx context.Context) *Index {
 	})
 }
 
-// count walks the directory, and sets the entry of each file to the result of the merge function. It returns the index,
-// or nil after an error.
+// count walks the directory, and stores a hash of each file's metadata in the index. The merge function combines that
+// hash with the one from an earlier walk. It returns the index, or nil after an error.
 func (i *Index) count(ctx context.Context, merge func(before, current uint64) uint64) *Index {
 	earliest := i.Began.Add(-settleTime).UnixNano()
 

@@ -33,7 +33,8 @@ func stampOf(st *unix.Stat_t) stamp {
 }
 
 // isSettled reports whether the file's last change was more than settleTime before the given time. Any further change
-// will then produce a different stamp. The caller must read the clock before it takes the stamp.
+// will then give the file a different change time, and so be noticed. The caller must read the clock before it reads
+// the file's metadata.
 func (s stamp) isSettled(now unix.Timespec) bool {
 	return time.Duration(now.Nano()-s.changed.Nano()) > settleTime
 }

@@ -310,7 +310,7 @@ func (r *round) updateEntry(ctx context.Context, parent int, name, to string) er
 	return nil
 }
 
-// remove deletes a copied file or directory tree, and drops the stamps of its files. The copy need not exist.
+// remove deletes a copied file or directory tree, and forgets that its files were copied. The copy need not exist.
 func (r *round) remove(to string) error {
 	// With a stale stamp, a file would look as if it were already copied after its directory is renamed and then
 	// renamed back.

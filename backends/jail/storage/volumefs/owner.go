@@ -33,7 +33,7 @@ func SetOwner(dir string, uid, gid int, mode fs.FileMode) error {
 	return os.Chmod(dir, mode&modeBits)
 }
 
-// Xattrs returns the ACLs and the other portable extended attributes of a volume's top directory, encoded as a URL
+// Xattrs returns the ACLs, file capabilities and user extended attributes of a volume's top directory, encoded as a URL
 // query string.
 func Xattrs(dir string) (string, error) {
 	const maxSize = 8 << 10
@@ -54,8 +54,8 @@ func Xattrs(dir string) (string, error) {
 	return encoded, err
 }
 
-// SetXattrs sets the extended attributes of a directory from a string that [Xattrs] has returned. It ignores attributes
-// that are not portable.
+// SetXattrs sets the extended attributes of a directory from a string that [Xattrs] has returned. It ignores all
+// attributes except ACLs, file capabilities and user attributes.
 func SetXattrs(dir, encoded string) error {
 	values, err := url.ParseQuery(encoded)
 

@@ -136,7 +136,7 @@ func (r *rewinder) reuses(have, want dirEntry) bool {
 }
 
 // prune is the first pass. It removes the files that cannot be reused, truncates the files that are too long, and
-// unlocks the directories.
+// clears flags such as immutable from the directories.
 func (r *rewinder) prune(ctx context.Context, have, want dirEntry) error {
 	switch {
 	case have.kind() == unix.S_IFDIR && want.kind() == unix.S_IFDIR:

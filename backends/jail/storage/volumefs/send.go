@@ -224,7 +224,8 @@ type sendRound struct {
 	read      int64
 }
 
-// A place is the location of one entry, both in the source directory and in the tree of sentEntry values.
+// A place is the location of one entry, both in the source directory and in the sender's record of what the receiver
+// has.
 type place struct {
 	parent   int // the descriptor of the parent directory
 	base     string
@@ -234,7 +235,8 @@ type place struct {
 
 func (p place) sent() *sentEntry { return p.siblings[p.base] }
 
-// count is called for each file, and for each block that is read. It enforces maxItems, and regularly sends opAlive.
+// count is called for each file, and for each block that is read. It fails once there are too many (maxItems), and
+// regularly tells the receiver that the sender is still working.
 func (r *sendRound) count(ctx context.Context) error {
 	r.items++
 
@@ -438,8 +440,8 @@ func (r *sendRound) sendSpecial(p place, st *unix.Stat_t) (err error) {
 	return r.replace(p, &sentEntry{kind: kindOf(st)}, header)
 }
 
-// sendFile sends a regular file if it has changed. If stampsNeedFlush is set, sendFile flushes the file, and then
-// updates the given stat result.
+// sendFile sends a regular file if it has changed. On FreeBSD, the change time is only reliable after a flush, so
+// sendFile first flushes the file and updates the given stat result.
 func (r *sendRound) sendFile(ctx context.Context, p place, st *unix.Stat_t) error {
 	if !stampsNeedFlush && p.sent().isCurrent(st) {
 		r.items += len(p.sent().blocks)

@@ -33,7 +33,8 @@ func setXattr(path, name string, value []byte) error {
 // that.
 const stampsNeedFlush = false
 
-// flush ensures that earlier writes to a file have completed, and that every later write changes the file's stamp.
+// flush ensures that earlier writes to a file have completed, and that every later write changes the file's change
+// time.
 func flush(file *os.File) error {
 	// A write through a memory mapping only updates the change time if its page is clean.
 	if err := unix.SyncFileRange(int(file.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT); err != nil {

@@ -75,8 +75,9 @@ func (h *History) DateAfter(now time.Time) time.Time {
 	return now
 }
 
-// Add records that this copy of the volume is about to be backed up, with the given writer ID and time. Save the
-// history before storing the backup. After a crash, the backup would otherwise seem to come from another copy.
+// Add records that this copy of the volume is about to be backed up, at the given time. The writer ID identifies this
+// run of the agent, and is also stored with the backup. Save the history before storing the backup. After a crash, the
+// backup would otherwise seem to come from another copy.
 func (h *History) Add(writer string, dated time.Time) {
 	if writer == "" || !dated.After(h.Writers[writer]) {
 		return
@@ -86,7 +87,8 @@ func (h *History) Add(writer string, dated time.Time) {
 	h.Writers[writer] = dated
 }
 
-// Own returns the backups of the volume with this ID that were made from this copy or an ancestor, oldest first.
+// Own returns the backups of the volume with this ID that were made from this copy, or from a copy that it was moved or
+// restored from, oldest first.
 func (h *History) Own(id string, listed []restic.Backup) []restic.Backup {
 	own := slices.DeleteFunc(slices.Clone(listed), func(b restic.Backup) bool { return b.Series != id || !h.has(b) })
 	slices.SortStableFunc(own, compare)
@@ -97,7 +99,8 @@ func (h *History) Own(id string, listed []restic.Backup) []restic.Backup {
 func (h *History) has(b restic.Backup) bool { return !b.Created.After(h.Writers[b.Writer]) }
 
 // OtherWriter returns the latest backup that was made from another copy of the volume with the same or a higher epoch.
-// Such a backup shows that the other copy has been in use.
+// The epoch increases whenever one copy takes over from another. Such a backup shows that the other copy has been in
+// use.
 func (h *History) OtherWriter(own jailapi.VolumeIdentity, listed []restic.Backup) (other restic.Backup, found bool) {
 	for _, b := range listed {
 		isClone := b.Epoch == own.Epoch && b.Writer != "" && !h.has(b)
@@ -126,8 +129,9 @@ func (h *History) ReturnedWriter(own jailapi.VolumeIdentity, since time.Time, li
 	return other, other.ID != ""
 }
 
-// Trim limits the size of the history. Once there are more than 500 writers, it forgets the writers that have no backup
-// in the given list. Until then it keeps them, because the volume may return to an earlier repository.
+// Trim limits the size of the history. Once there are more than 500 writers, which are runs of an agent that have made
+// backups, it forgets those that have no backup in the given list. Until then it keeps them, because the volume may
+// return to an earlier repository.
 func (h *History) Trim(listed []restic.Backup) {
 	const limit = 500
 

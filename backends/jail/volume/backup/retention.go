@@ -10,8 +10,8 @@ import (
 )
 
 // Expired returns the backups of this copy that the given retention rules do not keep. Manual backups are neither
-// counted nor returned. The backups in History.Trusted never expire, and neither does the last backup that was made
-// while the jail was ready. Without any rules, nothing expires.
+// counted nor returned. The backups that are known to be restorable (History.Trusted) never expire, and neither does
+// the last backup that was made while the jail was ready. Without any rules, nothing expires.
 func (h *History) Expired(id string, listed []restic.Backup, keep apijail.Retention) []restic.Backup {
 	if keep == (apijail.Retention{}) {
 		return nil

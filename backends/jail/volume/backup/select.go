@@ -90,8 +90,8 @@ func outlivedCopies(backups []jailapi.Backup) map[string]bool {
 	return outlived
 }
 
-// describeLatest describes the last backup from each of the five most recent writers, for an error message. Originals
-// come before restored copies.
+// describeLatest describes the last backup from each of the five most recent writers (runs of an agent), for an error
+// message. Originals come before restored copies.
 func describeLatest(backups []jailapi.Backup) string {
 	const maxWriters = 5
 

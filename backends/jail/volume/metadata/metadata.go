@@ -91,8 +91,9 @@ func (v Volume) OwnerOrHost() jailapi.Owner {
 	return jailapi.HostOwner
 }
 
-// Successor returns the metadata for a copy that takes over from this one. The new epoch is higher than that of this
-// copy, and of any copy that has replaced it. It is also no lower than the given minimum.
+// Successor returns the metadata for a copy that takes over from this one. Copies are ranked by a number, the epoch.
+// The new epoch is higher than that of this copy, and of any copy that has replaced it. It is also no lower than the
+// given minimum.
 func (v Volume) Successor(lowest uint64, now time.Time) Volume {
 	v.Epoch = max(lowest, jailapi.HigherEpoch(v.Epoch, v.ReplacedBy.Epoch)+1)
 	v.Since = now.UTC()
@@ -104,11 +105,12 @@ func (v Volume) Successor(lowest uint64, now time.Time) Volume {
 	return v
 }
 
-// Following returns the metadata after applying a control plane's assignment. The node argument is the name of this
-// host. If the assignment names this copy, the copy is no longer pending. If it names a higher epoch, the copy is
-// marked as replaced. Otherwise the metadata is unchanged, because the assignment may be out of date.
+// Following returns the metadata after applying a control plane's assignment, which says which copy of the volume is
+// current. The node argument is the name of this host. If the assignment names this copy, jails may now use the copy.
+// If it names a later copy (a higher epoch), this copy is recorded as replaced. Otherwise the metadata is unchanged,
+// because the assignment may be out of date.
 //
-// A fenced copy is not marked as replaced, because a failed move can still return to it.
+// A copy that a move has locked (fenced) is not recorded as replaced, because a failed move can still return to it.
 func (v Volume) Following(assigned clusterapi.VolumeAssignment, node string, fenced bool) Volume {
 	current := assigned.Identity
 	isMeant := current.ID == v.ID || v.Cluster

@@ -180,7 +180,7 @@ func (c *Client) Relist() {
 	}
 }
 
-// listed records that the primary Watch has received a new list.
+// listed records that the primary Watch has received a new list, so that calls of Relist are no longer ignored.
 func (c *Client) listed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -220,7 +220,8 @@ func untilDisproved(check func(context.Context) error) func(context.Context) err
 	}
 }
 
-// remote marks a check as depending on a server outside the node.
+// remote marks a check as depending on a server outside the node, such as a registry, whose outage is not the fault of
+// the update.
 func remote(c health.Check) health.Check {
 	c.Remote = true
 	return c

@@ -64,7 +64,7 @@ func (p Path) kind() Path {
 	return p
 }
 
-// name returns the name of the check that a path belongs to.
+// name returns the name of the health check that tests this connection.
 func (p Path) name() string {
 	if p.Check == v1alpha1.CheckNewPod || p.Check == v1alpha1.CheckPodExec {
 		return p.Check
@@ -176,8 +176,8 @@ func (n *PodNetwork) record(paths []Path, r results) {
 	}
 }
 
-// survey probes the possible paths, and returns the baseline of the pod network. The last argument is the reason why
-// the Node is not Ready, or nil. If it is set, no check Pod is requested.
+// survey tests the connections to and from pods before an update, and returns a record of those that work. The last
+// argument is the reason why the Node is not Ready, or nil. If it is set, no check Pod is requested.
 func (n *network) survey(ctx context.Context, notReady error) PodNetwork {
 	pods, _ := n.runtime.Sandboxes(ctx, func(string) bool { return true }) // another check reports the error
 	pods = slices.DeleteFunc(pods, func(pod cri.Sandbox) bool { return pod.IP == "" })
@@ -204,8 +204,8 @@ func (n *network) survey(ctx context.Context, notReady error) PodNetwork {
 	return n.before
 }
 
-// newPodPaths returns the paths that need a check Pod, without those of skipped checks. The first path tests whether
-// the Pod starts at all.
+// newPodPaths returns the connections (paths) that can only be tested with a newly started check Pod. It omits those of
+// checks that the rollout skips. The first path tests whether the Pod starts at all.
 func (n *network) newPodPaths() []Path {
 	paths := []Path{
 		{Check: v1alpha1.CheckNewPod, From: fromNewPod},
@@ -299,7 +299,7 @@ func MergePorts(recent, older []int) (ports []int) {
 	return ports
 }
 
-// samplePods returns the pods from which the paths are probed. It omits pods that no longer run.
+// samplePods returns the pods from which the given connections are tested. It omits pods that no longer run.
 func (n *network) samplePods(ctx context.Context, paths []Path) ([]cri.Sandbox, error) {
 	return n.runtime.Sandboxes(ctx, func(uid string) bool {
 		return slices.ContainsFunc(paths, func(p Path) bool { return p.Pod == uid })
@@ -420,9 +420,9 @@ func (n *network) checks() (checks []health.Check) {
 	return checks
 }
 
-// check probes the paths of one health check. If they fail, but a cause other than the update is likely, it returns
-// health.ErrUnusable instead of the failure. Such causes are a check Pod that the cluster refused or modified, changed
-// NetworkPolicies, and an outage of cluster DNS.
+// check probes the network connections (paths) of one health check. If they fail, but a cause other than the update is
+// likely, it returns health.ErrUnusable instead of the failure. Such causes are a check Pod that the cluster refused or
+// modified, changed NetworkPolicies, and an outage of cluster DNS.
 func (n *network) check(ctx context.Context, paths []Path) error {
 	kind := paths[0]
 

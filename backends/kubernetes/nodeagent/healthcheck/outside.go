@@ -28,7 +28,7 @@ const (
 	statusDelay = 5 * time.Second
 )
 
-// outside implements the checks that need the controller's view of the node.
+// outside implements the health checks in which the controller probes this node and its pods from outside the node.
 type outside struct {
 	controller Controller
 	runtime    podRuntime
@@ -53,8 +53,8 @@ func (checker Checker) outside(before *v1alpha1.Observation, dns v1alpha1.Cluste
 	}
 }
 
-// observe requests a new observation from the controller. Concurrent callers share one request. If no answer arrives,
-// observe returns health.ErrUnconfirmed, which is neither a failure nor a success.
+// observe asks the controller to probe this node and its pods, and returns what it found. Concurrent callers share one
+// request. If no answer arrives, observe returns health.ErrUnconfirmed, which is neither a failure nor a success.
 func (o *outside) observe(ctx context.Context) (*v1alpha1.Observation, error) {
 	return share(&o.request, func() (*v1alpha1.Observation, error) {
 		if pause := o.lastRequest.Add(observationInterval).Sub(o.now()); pause > 0 {

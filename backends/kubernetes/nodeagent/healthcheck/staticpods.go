@@ -251,7 +251,7 @@ func (w *staticWatch) checkManifests(s snapshot) error {
 
 // checkPod checks that a static pod works, and that the kubelet has had time to replace it after an edit of its
 // manifest. The error completes a sentence that begins with the pod's name. If the pod is down for an expected restart,
-// checkPod also updates the restartGrace.
+// checkPod also updates the period in which failing checks are tolerated (the restartGrace).
 func (w *staticWatch) checkPod(ctx context.Context, s snapshot, m manifest) error {
 	pod := s.pods[m.nameOn(w.node)]
 	written := w.writtenAt(s, m.file)
@@ -399,8 +399,8 @@ func (g *restartGrace) noteDown(pod string, now time.Time) {
 	}
 }
 
-// extend gives a pod the full restartTimeout again to come back. It also makes the grace period last long enough for a
-// leader election.
+// extend gives a pod the full restartTimeout again to come back. It also keeps failing checks from counting against the
+// update for long enough that a leader election can finish.
 func (g *restartGrace) extend(pod string, now time.Time) {
 	g.downSince[pod] = now
 	g.until = now.Add(restartTimeout / 2)

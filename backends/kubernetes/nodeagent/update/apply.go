@@ -46,8 +46,9 @@ func (m *Manager) isSensitive(s *state, c *nodeconfig.Config) bool {
 	return sensitive
 }
 
-// begin prepares a batch before anything on the host changes: it records the node's health, stores the record of each
-// update and starts the watchdog. The configs argument holds the NodeConfig of each member.
+// begin prepares a batch (the updates that a node applies together) before anything on the host changes: it records the
+// node's health, stores the record of each update and starts the watchdog. The configs argument holds the NodeConfig of
+// each update.
 func (m *Manager) begin(ctx context.Context, bt *batch, configs []*nodeconfig.Config) (err error) {
 	for i, s := range bt.members {
 		s.Soak = nil
@@ -85,7 +86,8 @@ func (m *Manager) begin(ctx context.Context, bt *batch, configs []*nodeconfig.Co
 	return bt.watchdog.Begin(ctx, u)
 }
 
-// describe returns the watchdog's settings for a batch, such as its timeouts and the units to restart after a rollback.
+// describe returns the settings of the watchdog that rolls back a failed batch of updates, such as its timeouts and the
+// units to restart after a rollback.
 func (m *Manager) describe(bt *batch, configs []*nodeconfig.Config) watchdog.Update {
 	a := bt.first()
 	u := watchdog.Update{
@@ -235,7 +237,7 @@ func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdo
 }
 
 // discardUndoLog clears the undo log of a committed update, because the log holds copies of files with Secret data. It
-// leaves one record, which marks the whole update as irreversible.
+// leaves one record, which tells a later undo that the update cannot be reverted.
 func (m *Manager) discardUndoLog(ctx context.Context, watchdog *watchdog.Watchdog) {
 	err := watchdog.Log().Clear()
 	if err == nil {
@@ -300,7 +302,8 @@ func (s *state) recordRollback(now time.Time, result watchdog.Result, unhealthy 
 	}
 }
 
-// conclude ends the attempts of a batch, saves the states of its members and removes the watchdog.
+// conclude cleans up after a batch of updates has ended. It saves each NodeConfig's state without the record of the
+// running update, and removes the rollback watchdog.
 func (m *Manager) conclude(ctx context.Context, bt *batch) {
 	ctx = context.WithoutCancel(ctx)
 

@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/core/change/watchdog"
 )
 
-// A batch is the set of updates that a node applies in one slot. Its NodeConfigs share one watchdog, one reboot, one
-// run of the checks and one outcome.
+// A batch is the set of updates that a node applies together, in one turn that the controller has granted it (a slot).
+// Its NodeConfigs share one watchdog, one reboot, one run of the checks and one outcome.
 type batch struct {
 	// members are in the order in which the slot lists them. After a crash, a member whose outcome was already stored
 	// has no Attempt.
@@ -21,7 +21,8 @@ type batch struct {
 	watchdog *watchdog.Watchdog
 }
 
-// add inserts a member, and keeps the members in the order of the slot.
+// add adds the update of one NodeConfig to the batch. The updates stay in the order in which the controller listed
+// them.
 func (bt *batch) add(s *state) {
 	place := func(s *state) int {
 		if s.Attempt == nil {
@@ -35,7 +36,7 @@ func (bt *batch) add(s *state) {
 	slices.SortStableFunc(bt.members, func(a, b *state) int { return cmp.Compare(place(a), place(b)) })
 }
 
-// first returns the attempt of the first member. Use it to read what all members share, such as the slot and the
+// first returns the record of the batch's first update. Use it to read what all updates of the batch share, such as the
 // timeouts.
 func (bt *batch) first() *attempt { return bt.members[0].Attempt }
 
@@ -54,12 +55,13 @@ func (bt *batch) open() []*state {
 	return slices.DeleteFunc(slices.Clone(bt.members), func(s *state) bool { return s.Attempt == nil })
 }
 
-// isIntact reports whether the batch still has a stored attempt for every revision that its update slot lists.
+// isIntact reports whether the batch still has a record of an unfinished update for every revision that the controller
+// assigned to it.
 func (bt *batch) isIntact() bool {
 	return bt.first() != nil && len(bt.open()) == len(bt.first().Slot.Revisions())
 }
 
-// disruption returns the strongest disruption that any member allows.
+// disruption returns the strongest disruption, such as a drain or a reboot, that any NodeConfig of the batch allows.
 func (bt *batch) disruption() v1alpha1.Disruption {
 	disruption := bt.first().Rollout.Disruption
 	for _, s := range bt.members {
@@ -79,8 +81,8 @@ func (bt *batch) damage() (before *baseline) {
 	return before
 }
 
-// align gives all attempts the same settings: the longest of each timeout, and the union of the skipped checks. If any
-// attempt is marked as sensitive because it involves Secret data, all are marked.
+// align gives all updates of the batch the same settings: the longest of each timeout, and the union of the skipped
+// checks. If any of them involves Secret data, all are treated as if they did.
 func (bt *batch) align() {
 	longest := func(of func(*v1alpha1.Rollout) time.Duration) *int64 {
 		var d time.Duration
@@ -130,7 +132,7 @@ func (bt *batch) blame(cause error) string {
 	return health.Describe(cause)
 }
 
-// suspects returns the members that may have caused a failure.
+// suspects returns the names of the batch's NodeConfigs that may have caused a failure.
 func (bt *batch) suspects() (names []string) {
 	for _, s := range bt.open() {
 		if !s.Attempt.Bystander {

@@ -22,8 +22,8 @@ type evaluation struct {
 	report   v1alpha1.NodeRollout
 }
 
-// awaits reports whether the node is in the phase that an update slot requires: Waiting for an update, or Updated for a
-// rollback.
+// awaits reports whether the node still needs what the controller has permitted in the given slot. For an update, the
+// node must be in the phase Waiting, and for a rollback in the phase Updated.
 func (e evaluation) awaits(s v1alpha1.SlotSpec) bool {
 	required := v1alpha1.PhaseWaiting
 	if s.Rollback {
@@ -241,8 +241,8 @@ func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, inva
 	return e
 }
 
-// release forgets the committed revision, so that the node needs a slot before it changes the host for this NodeConfig
-// again. The recorded failures are kept.
+// release forgets which revision of a NodeConfig the node has applied, so that the node needs the controller's
+// permission before it changes the host for this NodeConfig again. The recorded failures are kept.
 func (m *Manager) release(ctx context.Context, s *state) {
 	if s.Current != nil {
 		s.Current = nil
@@ -253,7 +253,7 @@ func (m *Manager) release(ctx context.Context, s *state) {
 }
 
 // current returns the NodeConfig with the content of its committed revision. It returns nil if there is no such
-// revision, or if correcting drift requires a drain and therefore a slot.
+// revision, or if correcting drift requires a drain and therefore the controller's permission.
 func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Config) {
 	drains := c.Rollout != nil && c.Rollout.Disruption.Drains()
 	if s.Current != nil && !s.Disruptive && !drains {
@@ -263,7 +263,7 @@ func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Co
 	return stored
 }
 
-// adopt commits a revision that needs no change to the host.
+// adopt records a revision as the node's current one without an update, because the host already matches it.
 func (m *Manager) adopt(ctx context.Context, c *nodeconfig.Config, s *state, r *nodeconfig.Revision) {
 	same := s.Current != nil && s.Current.ID == r.ID && s.Current.Checksum == r.Checksum
 	_, unsaved := m.store.unsaved[c.Name]

@@ -250,8 +250,8 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 	return finished
 }
 
-// slots returns the slots whose updates may begin. Without a Coordinator, it creates one local slot for each of the
-// named NodeConfigs.
+// slots returns the node's permissions (slots) to begin an update now. Normally the controller grants them. Without a
+// Coordinator there is no controller, so each of the named NodeConfigs gets one.
 func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 	if m.Coordinator == nil {
 		for _, name := range candidates {
@@ -341,8 +341,8 @@ func rolloutUnder(s v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
 	return spec
 }
 
-// perform applies a batch whose slot was accepted, and records the outcome. The configs argument holds the NodeConfig
-// of each member, in the same order.
+// perform applies a batch of updates for which the node has accepted the controller's permission, and records the
+// outcome. The configs argument holds the NodeConfig of each member, in the same order.
 func (m *Manager) perform(ctx context.Context, bt *batch, configs []*nodeconfig.Config) {
 	for _, s := range bt.members {
 		m.soakMonitor.forget(s.Name)

@@ -9,9 +9,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// followRename handles a NodeConfig that was renamed, which the node sees as one deleted NodeConfig and another with
-// the same content. It moves the state and the undo log of the last update to the new name, so that the update can
-// still be undone.
+// followRename moves the state and the undo log of a renamed NodeConfig to its new name, so that its last update can
+// still be undone. The node sees a rename as one deleted NodeConfig and another with the same content.
 func (m *Manager) followRename(ctx context.Context, deleted string) {
 	old, err := m.store.load(deleted)
 	if err != nil || old.SlotID == 0 || old.Current == nil || old.Attempt != nil {

@@ -152,7 +152,7 @@ func (r *run) applyAll(ctx context.Context) error {
 	}
 }
 
-// applyRemaining makes one pass over the members that are not applied yet, and returns the first failure.
+// applyRemaining makes one pass over the batch's NodeConfigs that are not applied yet, and returns the first failure.
 func (r *run) applyRemaining(ctx context.Context) (mayRetry bool, failure error) {
 	for _, s := range r.members {
 		if r.applied[s.Name] != nil {
@@ -183,8 +183,8 @@ func (r *run) applyRemaining(ctx context.Context) (mayRetry bool, failure error)
 	return true, failure
 }
 
-// apply changes the host to the new revision of one member. If it succeeds, the Err field of the result is either nil
-// or a request for a reboot.
+// apply changes the host to the new revision of one NodeConfig of the batch. If it succeeds, the Err field of the
+// result is either nil or a request for a reboot.
 func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
 	for r.manager.Catalog.Desired(s.Name) == nil { // a new agent has not synced yet
 		if err := r.pause(ctx); err != nil {
@@ -282,9 +282,10 @@ func (r *run) verify(ctx context.Context) error {
 	return r.recordVerification(ctx, unusable)
 }
 
-// recordVerification stores whether the update counts as verified, and its soak period. It runs before the commit,
-// because the agent may die between the commit and the next write of the state. The last argument lists the checks that
-// stopped giving a result during the update, for example because of an outage elsewhere.
+// recordVerification stores whether the update counts as verified, and for how long the agent keeps checking its units
+// afterwards (the soak period). It runs before the commit, because the agent may die between the commit and the next
+// write of the state. The last argument lists the checks that stopped giving a result during the update, for example
+// because of an outage elsewhere.
 func (r *run) recordVerification(ctx context.Context, unusable []*backgroundCheck) error {
 	drift.Parallel(len(r.members), len(r.members), func(i int) {
 		a := r.members[i].Attempt

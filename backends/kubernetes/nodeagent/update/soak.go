@@ -46,7 +46,8 @@ type soak struct {
 	wasDown bool
 }
 
-// soakRecord is the stored part of a soak period, from which the next agent can continue it.
+// soakRecord is the stored form of a soak period, in which the agent keeps checking the units of a finished update. It
+// lets the next agent continue the checks.
 type soakRecord struct {
 	Checksum  string    `json:"checksum"` // of the revision
 	Units     []string  `json:"units"`
@@ -81,14 +82,15 @@ func (m *soakMonitor) startSoak(name string, record *soakRecord, checks []health
 
 func (m *soakMonitor) endSoak(name string) { delete(m.soaks, name) }
 
-// forget drops the soak period and the error of a NodeConfig.
+// forget stops checking the units of a NodeConfig's last update, and drops any error that occurred after that update.
 func (m *soakMonitor) forget(name string) {
 	m.endSoak(name)
 	delete(m.lateErrors, name)
 }
 
-// resumeSoaks continues the soak periods of an earlier agent, and restores the errors of those that failed. A reboot
-// ends a soak period, because afterwards a healthy unit may start late or only on demand.
+// resumeSoaks continues an earlier agent's checks of the units of finished updates (the soak periods), and restores the
+// errors of those that failed. A reboot ends a soak period, because afterwards a healthy unit may start late or only on
+// demand.
 func (m *soakMonitor) resumeSoaks() {
 	for name, record := range m.store.storedSoaks {
 		switch {
@@ -115,7 +117,8 @@ func (r *soakRecord) lastingError() lateError {
 	return lateError{checksum: r.Checksum, message: r.Failure, lasting: true}
 }
 
-// failSoak ends a soak period with an error. The node reports that error until the content of the NodeConfig changes.
+// failSoak stops checking the units of a NodeConfig's finished update, and records the given error. The node reports
+// that error until the content of the NodeConfig changes.
 func (m *soakMonitor) failSoak(ctx context.Context, name string, cause error) {
 	record := m.soaks[name].soakRecord
 	record.Failure = nodeconfig.Truncate(health.Describe(cause), maxMessage)
@@ -134,8 +137,8 @@ func (m *soakMonitor) failSoak(ctx context.Context, name string, cause error) {
 	}
 }
 
-// checkSoaks runs the unit checks that are due, and ends the soak periods that have expired. It returns the names of
-// the NodeConfigs whose units have just failed.
+// checkSoaks checks the systemd units of recently finished updates if they are due, and stops checking those whose time
+// (the soak period) is over. It returns the names of the NodeConfigs whose units have just failed.
 func (m *soakMonitor) checkSoaks(ctx context.Context) (failed []string) {
 	now := m.env.Now()
 
@@ -171,7 +174,8 @@ func (m *soakMonitor) noteRun(name, checksum, message string) {
 	}
 }
 
-// lateError returns the message for NodeRollout.Error.
+// lateError returns the error that occurred after a NodeConfig's update to the content with the given checksum, or "".
+// The node reports it in NodeRollout.Error.
 func (m *soakMonitor) lateError(name, checksum string) string {
 	if late := m.lateErrors[name]; late.checksum == checksum {
 		return nodeconfig.Truncate(late.message, maxMessage)

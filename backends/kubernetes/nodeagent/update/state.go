@@ -391,7 +391,8 @@ func (st *store) notePodPorts(ctx context.Context, s *state, ports []int) {
 	}
 }
 
-// takeInterrupted returns the batches that an earlier agent has not concluded.
+// takeInterrupted returns the updates that an earlier agent began but did not finish, grouped into the batches that
+// were applied together. It returns them only once.
 func (st *store) takeInterrupted() (batches []*batch) {
 	for _, s := range st.interrupted {
 		leader := s.Name

@@ -102,8 +102,8 @@ func inPhase(groups []*planGroup, phases ...v1alpha1.Phase) *planGroup {
 	return nil
 }
 
-// review returns the current plan. If the plan is incomplete, or the object is invalid on some nodes, it returns both
-// the plan and an error that says so.
+// review returns the changes that the nodes say they would make (the plan), grouped by identical reports. If the plan
+// is incomplete, or the object is invalid on some nodes, it returns both the plan and an error that says so.
 func (s *session) review(ctx context.Context) ([]*planGroup, error) {
 	nc, err := s.withRollout(ctx)
 	if err != nil {

@@ -236,7 +236,8 @@ func (s Setting) set(raw any) error {
 	return nil
 }
 
-// binds reports whether the current value of the setting makes it a Binding.
+// binds reports whether the user has used the setting to say where to act or to add a safeguard, so that every document
+// must honor it (see [Binding]). That is never true for the default value.
 func (s Setting) binds(flag *pflag.Flag) bool {
 	value := fmt.Sprint(s.value.Interface())
 	if value == flag.DefValue || slices.Contains(s.off, value) {

@@ -30,7 +30,7 @@ type Comparison struct {
 	OnError func(error)
 }
 
-// field is the JSON form of one finding.
+// field is the JSON form of the result of comparing one field's declared and observed values.
 type field struct {
 	Field    string        `json:"field"`
 	Section  string        `json:"section"`
@@ -98,7 +98,7 @@ func (c *Comparison) addError(err, cause error) {
 	c.OnError(err)
 }
 
-// Add adds the findings of one target.
+// Add adds the results of comparing the fields of one target, such as a jail.
 func (c *Comparison) Add(r drift.Result) {
 	if r.Before == nil && r.Err != nil {
 		err := r.Err
@@ -130,8 +130,8 @@ func (c *Comparison) Add(r drift.Result) {
 	}
 }
 
-// fieldName returns the full name of a finding, which is its path with the name of the target in front. If the path
-// already begins with that name, the name is not repeated.
+// fieldName returns the full name of a compared field, which is its path with the name of the target in front. If the
+// path already begins with that name, the name is not repeated.
 func fieldName(target string, path drift.Path) string {
 	if len(path) > 0 && (path[0] == target || path.String() == target) {
 		return path.String()

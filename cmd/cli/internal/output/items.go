@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// An itemized target is printed as a list of the resources that differ, as in a dry run, instead of one line for each
-// field.
+// itemized holds the result of comparing one target, for printing as a list of the resources that differ, as in a dry
+// run, instead of one line for each field.
 type itemized struct {
 	name    string
 	verdict drift.Verdict

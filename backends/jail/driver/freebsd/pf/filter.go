@@ -265,8 +265,9 @@ func (c *compiler) closedTo(client isolation.Permissions) table {
 	return c.withoutCluster(closed)
 }
 
-// withoutCluster extends a table of forbidden addresses with the ranges outside this host whose traffic must be
-// encrypted. It is used before the cluster is set up, when there is no tunnel to carry that traffic.
+// withoutCluster adds the cluster's encrypted address ranges to a table of forbidden destinations, and drops the
+// table's exceptions for other hosts in those ranges. It is used until the WireGuard tunnel is set up, so that such
+// traffic cannot leave in plain text.
 func (c *compiler) withoutCluster(closed table) table {
 	isEncrypted := table{}.set(true, c.Encrypted...).set(false, c.subnets()...).contains
 

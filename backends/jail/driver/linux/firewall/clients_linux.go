@@ -41,8 +41,9 @@ func (s *clientSearch) run(ctx context.Context) error {
 	return s.try(ctx, s.fromNamedClients(ctx))
 }
 
-// fromVisitors returns probes from clients that have reached the closed ports before: the saved client of each port,
-// and the recent clients in visitorSet.
+// fromVisitors returns test packets for the published ports that appear to be blocked. Their source addresses are
+// clients that have reached those ports before: the saved client of each port, and recent clients that nftables has
+// recorded.
 func (s *clientSearch) fromVisitors() (probes []probe, _ error) {
 	f := s.firewall
 	recent, err := f.table.Elements(f.conn.Conn, visitorSet)
@@ -62,9 +63,9 @@ func (s *clientSearch) fromVisitors() (probes []probe, _ error) {
 	return probes, err
 }
 
-// fromNamedClients returns probes from the addresses that appear in the other firewalls' rules. It returns none unless
-// the ruleset has changed or a port is newly closed. This keeps such probes rare, because a firewall may log each
-// refused probe as if that address had sent it.
+// fromNamedClients returns test packets whose source addresses appear in the rules of the host's other firewalls. It
+// returns none unless the ruleset has changed or a published port is newly blocked. This keeps such packets rare,
+// because a firewall may log each refused packet as if that address had sent it.
 func (s *clientSearch) fromNamedClients(ctx context.Context) (probes []probe) {
 	f := s.firewall
 
@@ -95,8 +96,8 @@ func (c Config) isOutside(address netip.Addr) bool {
 	return isBehindUplink && !c.Cluster.Contains(address) && (isOnLAN || !address.IsPrivate())
 }
 
-// try sends probes, and removes the ports that they reach from s.closed. It saves the first successful client of each
-// port, because a real visitor may not connect again for days.
+// try sends test packets, and removes the ports that they reach from the list of blocked ports. It saves the first
+// successful client address of each port, because a real visitor may not connect again for days.
 func (s *clientSearch) try(ctx context.Context, probes []probe) error {
 	f := s.firewall
 

@@ -149,7 +149,8 @@ type Status struct {
 	Probed   time.Time // when the probes were sent
 }
 
-// Status compares the rules in the kernel with the Config, and probes the paths of the jails.
+// Status compares the rules in the kernel with the Config. If they match, it also reports whether the host's other
+// firewalls block connections of jails, which it finds out with test packets.
 func (f *Firewall) Status(ctx context.Context) (status Status, err error) {
 	err = f.locked(ctx, func(loaded bool) error {
 		status.Config = f.saved.Config

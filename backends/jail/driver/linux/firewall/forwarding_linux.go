@@ -25,8 +25,8 @@ type uplink struct {
 	IsBridge bool   `json:"isBridge,omitempty"`
 }
 
-// A forwardingPlan lists the uplinks that the firewall's saved state needs, and the interfaces on which forwarding must
-// be enabled or disabled.
+// A forwardingPlan lists the interfaces on which IP forwarding must be enabled or disabled. It also lists the host's
+// interfaces that will then forward only because the jails need it (the uplinks).
 type forwardingPlan struct {
 	uplinks []uplink
 	enable  []string
@@ -81,8 +81,9 @@ func (p *forwardingPlan) require(link uplink, enabled bool) {
 	}
 }
 
-// candidates returns the interfaces whose forwarding setting may need a change: the bridges, the tunnel, the previous
-// uplinks, and the interfaces with an IPv4 address. It avoids listing all interfaces, which gets slower with each jail.
+// candidates returns the interfaces whose forwarding setting may need a change: the bridges, the tunnel, the interfaces
+// on which Keel enabled forwarding earlier, and those with an IPv4 address. It avoids listing all interfaces, which
+// gets slower with each jail.
 func candidates(r record) (links []uplink, err error) {
 	// An interrupted listing may be incomplete. That is acceptable, because Keep checks again a second later.
 	addresses, err := netlink.AddrList(nil, netlink.FAMILY_V4)

@@ -189,7 +189,8 @@ func (b policyBuilder) serverChain(jail isolation.Permissions) string {
 }
 
 // acceptZones adds rules that accept a packet if the address in the given field belongs to a member of one of the
-// zones. The role argument, "clients" or "servers", is used to name the sets.
+// zones. A zone is a group whose clients may connect to its servers, such as one network of a Compose application. The
+// role argument, "clients" or "servers", is used to name the sets.
 func (b policyBuilder) acceptZones(
 	rule nft.AddRule, peer nft.Field, role string, zones []isolation.Zone, members map[isolation.Zone][]netip.Addr,
 ) {

@@ -18,9 +18,9 @@ import (
 // temporaryGroup is the interface group that marks a bridge as created by Preflight, which may delete it again.
 const temporaryGroup = 0x6b656570
 
-// Preflight checks whether other firewalls block the paths that jails need. If the host has no jails, it temporarily
-// sets up just enough of the given subnet to probe those paths. If the process is killed, the next call removes the
-// temporary setup.
+// Preflight sends test packets to check whether other firewalls block the connections that jails need. If the host has
+// no jails, it temporarily sets up just enough of the given subnet for that test. If the process is killed, the next
+// call removes the temporary setup.
 func (f *Firewall) Preflight(ctx context.Context, subnet netip.Prefix) (found Findings, err error) {
 	err = f.locked(ctx, func(loaded bool) (err error) {
 		removeTemporaryPort()

@@ -31,12 +31,12 @@ const (
 	ToRelay           // from a jail to the DNS and the virtual IPs of a cluster
 )
 
-// Blocked maps each probed path to true if the host has dropped its probes, and to false if they have passed. Inbound
-// is only true if all probed ports of a subnet are closed. Paths that were not probed are missing, such as Outbound on
-// a host without a default route.
+// Blocked maps each kind of connection, such as BetweenJails, to true if the host has dropped its test packets, and to
+// false if they have passed. Inbound is only true if all tested ports of a subnet are closed. Kinds that were not
+// tested are missing, such as Outbound on a host without a default route.
 type Blocked map[Path]bool
 
-// Findings are the results of probing the host's other firewalls.
+// Findings say which connections of jails and which published ports the host's other firewalls block.
 type Findings struct {
 	Blocked Blocked
 
@@ -81,8 +81,8 @@ func dropAnswers(rule nft.AddRule) {
 	rule(nft.HasBytes("tcp", tcpSequence, reset), nft.Drop())
 }
 
-// addProbes adds the chains that record each probe twice, before and after all other firewalls, and then drop it. No
-// jail and no other machine ever receives a probe.
+// addProbes adds the chains that record each of Keel's test packets twice, before and after all other firewalls, and
+// then drop it. No jail and no other machine ever receives a test packet.
 func (b builder) addProbes() {
 	const (
 		first = -399 // just after fragments are reassembled
@@ -120,8 +120,8 @@ type probeCache struct {
 	probed     time.Time
 }
 
-// probeAll probes the paths of all subnets that have jails, or returns the cached result if it is still current. The
-// table must be loaded.
+// probeAll sends test packets for each subnet that has jails, to find out which connections the host's other firewalls
+// block. It returns the cached result if that is still current. Keel's nftables table must be loaded.
 func (f *Firewall) probeAll(ctx context.Context, now time.Time) (Findings, error) {
 	last := f.probes
 
@@ -143,8 +143,8 @@ func (f *Firewall) probeAll(ctx context.Context, now time.Time) (Findings, error
 	return found, nil
 }
 
-// probeSubnet probes the paths of the jails behind a gateway, and adds the results to the Findings. It adds nothing if
-// no jail is attached to that subnet's bridge.
+// probeSubnet tests which connections of the jails behind a gateway the host's other firewalls block, and adds the
+// results to the Findings. It adds nothing if no jail is attached to that subnet's bridge.
 func (f *Firewall) probeSubnet(ctx context.Context, table *nft.Table, gateway netip.Prefix, found *Findings) error {
 	link, err := netlink.LinkByIndex(routeTo(gateway.Addr().Next()).LinkIndex)
 	if err != nil || !strings.HasPrefix(link.Attrs().Name, BridgePrefix) || !hasCarrier(link) {
@@ -185,7 +185,8 @@ func (f *Firewall) probeSubnet(ctx context.Context, table *nft.Table, gateway ne
 
 func hasCarrier(link netlink.Link) bool { return link.Attrs().RawFlags&unix.IFF_LOWER_UP != 0 }
 
-// send injects probes through a bridge, and returns those that have entered the host, with their results.
+// send injects test packets through a bridge. It returns the packets that the host has received, each with a flag that
+// says whether it also passed the other firewalls.
 func (f *Firewall) send(ctx context.Context, table *nft.Table, bridge int, probes []probe) (entered []probe, _ error) {
 	// Give each probe a new ID, because the sets still contain the IDs from the last two seconds.
 	for i := range probes {
@@ -242,8 +243,8 @@ func routeTo(address netip.Addr) netlink.Route {
 	return routes[0]
 }
 
-// probesFromJails returns the probes for the paths that start at a jail behind the given gateway. They use the real
-// bridge and subnet, because the rules of other firewalls match on those.
+// probesFromJails returns test packets for the kinds of connection that a jail behind the given gateway opens. They use
+// the real bridge and subnet, because the rules of other firewalls match on those.
 func (c Config) probesFromJails(gateway netip.Prefix, bridge int) (all []probe) {
 	// Probe an unusual port. The jails of an application need all ports, and a firewall may allow only the well-known
 	// ones.

@@ -89,8 +89,8 @@ func (c Config) gateways() []netip.Prefix {
 }
 
 // addForwarding adds the rules for forwarded packets. Other machines and other bridges can reach jails only through
-// published ports, and packets from an uplink are not forwarded to anything but jails. Packets from a jail have already
-// been filtered by the isolation policy.
+// published ports. An interface on which Keel itself has enabled forwarding (an uplink) forwards only to jails. Packets
+// from a jail have already been filtered by the isolation policy.
 func (b builder) addForwarding(uplinks []uplink) {
 	inbound := b.Chain("inbound")
 	inbound(nft.Established(), nft.Accept())

@@ -181,8 +181,8 @@ func (t *Table) Load(conn *nftables.Conn, old *Table) (written []string, err err
 	return written, t.commit(conn, old, written)
 }
 
-// creationOrder returns the names of the chains, with the delayed chains first. When the table is deleted, the kernel
-// removes the hooks in the order in which the chains were created. See Delay.
+// creationOrder returns the names of the chains, beginning with those that must be removed first (see [Table.Delay]).
+// When the table is deleted, the kernel removes the hooks in the order in which the chains were created.
 func (t *Table) creationOrder() (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(t.chains)) {
 		if t.chains[name].isDelayed {
@@ -195,8 +195,9 @@ func (t *Table) creationOrder() (names []string) {
 	return names
 }
 
-// commit adds the rules of the written chains, and sends the transaction. Delayed chains and chains with a port range
-// get their rules afterwards, each in a separate transaction.
+// commit adds the rules of the named chains, and sends the transaction. Two kinds of chains get their rules afterwards,
+// each in a separate transaction: those that must take effect last (see [Table.Delay]), and those that masquerade to a
+// port range.
 func (t *Table) commit(conn *nftables.Conn, old *Table, written []string) error {
 	var late []*chain
 

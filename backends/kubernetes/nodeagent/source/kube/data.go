@@ -163,9 +163,9 @@ func (d *dataStore) store(key string, w *dataWatch, data *v1alpha1.Data, synced 
 	d.markChanged(key)
 }
 
-// onResult handles the result of a watch request. The cached content survives outages and server errors, but is dropped
-// when access is revoked. An API server that is starting briefly denies all requests, so only repeated denials count as
-// a revocation.
+// onResult logs and stores the result of a request to watch a ConfigMap or Secret. The cached content survives outages
+// and server errors, but is dropped when access is revoked. An API server that is starting briefly denies all requests,
+// so only repeated denials count as a revocation.
 func (d *dataStore) onResult(key string, w *dataWatch, err error) {
 	w.mu.Lock()
 	before := w.last

@@ -37,7 +37,8 @@ func (s *state) configs() map[string]v1alpha1.NodeStatus {
 	return s.object.Status.Configs
 }
 
-// onNodeState handles a watch event.
+// onNodeState caches the NodeState that the watch has delivered, which is nil if there is none. It calls Options.OnSlot
+// if the controller offers the node permission to update.
 func (st *Store) onNodeState(s *v1alpha1.NodeState, synced bool) {
 	st.mu.Lock()
 	defer st.mu.Unlock()

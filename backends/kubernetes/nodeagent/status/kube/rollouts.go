@@ -45,7 +45,8 @@ func (st *Store) Rollouts() []string {
 	return slices.AppendSeq(published, maps.Keys(st.rollouts))
 }
 
-// Slot returns the slot that this node can accept, if any.
+// Slot returns the permission to update (the slot) that the controller offers this node, if there is one that the node
+// has not accepted yet.
 func (st *Store) Slot() (v1alpha1.SlotSpec, bool) {
 	st.mu.Lock()
 	defer st.mu.Unlock()

@@ -314,7 +314,7 @@ func (st *Store) recordResult(rest time.Duration, err error) {
 
 func (u *update) withheld() bool { return errors.Is(u.err, errTooLarge) }
 
-// withhold handles a status that is too large to write, by postponing it for tooLargeRetryInterval. It reports the
+// withhold postpones a status that is too large to write, until tooLargeRetryInterval has passed. It reports the
 // problem only the first time.
 func (st *Store) withhold(name string, u *update) {
 	u.due = st.now().Add(tooLargeRetryInterval)
