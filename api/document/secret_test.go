@@ -59,7 +59,7 @@ func TestDecode_suggestsNothingThatIsCloseToASecret(t *testing.T) {
 	}
 
 	for _, secret := range []bool{false, true} {
-		if err := (Decoder{Secret: secret}).Decode(v, &into).Err(); err == nil || strings.Contains(err.Error(), "meant") == secret {
+		if err := (Decoder{Secret: secret}).Decode(v, &into).Err(); err == nil || strings.Contains(err.Error(), "did you mean") == secret {
 			t.Errorf("secret: %t; got %v", secret, err)
 		}
 	}

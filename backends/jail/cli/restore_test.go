@@ -45,7 +45,7 @@ func TestRestore_application(t *testing.T) {
 		"db-old --From=db --Secret=shop-backups": "db-old-0-data 04 shop-backups; <nil>",
 		"db-old --From=db":                       "there are several repositories",
 		"live --From=shop":                       "volume live-log has other data",
-		"test --From=blog":                       `a name in the new application for volume "pinned"`,
+		"test --From=blog":                       `cannot derive a name in the new application for volume "pinned"`,
 	} {
 		err := runOn(t, contextFile, "volume restore --Application "+args)
 
@@ -73,7 +73,7 @@ func TestRestore_takesOverNoDrillUnasked(t *testing.T) {
 	})
 
 	err := runOn(t, contextFile, "volume restore --Application shop --TakeOver --Replace --Yes")
-	if !strings.Contains(fmt.Sprint(err), "give an ID") {
+	if !strings.Contains(fmt.Sprint(err), "give a backup ID") {
 		t.Errorf("got %v", err)
 	}
 }

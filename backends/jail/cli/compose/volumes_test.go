@@ -28,7 +28,7 @@ func TestCheckPinnedVolumes(t *testing.T) {
 	project := loadText(t, fmt.Sprintf(withVolume, "shop", "name: my_app_old"))
 	meant := qualify("my_app", "old")
 
-	if err := CheckPinnedVolumes(project, []string{meant}); !strings.Contains(fmt.Sprint(err), "write "+meant) {
+	if err := CheckPinnedVolumes(project, []string{meant}); !strings.Contains(fmt.Sprint(err), "set the name to "+meant) {
 		t.Errorf("got %v", err)
 	}
 
