@@ -235,7 +235,7 @@ func TestAgent_configMaps(t *testing.T) {
 	f.write(t, "data.yaml", strings.Replace(configMap, "VALUE", "three", 1))
 	f.write(t, "again.yaml", strings.Replace(configMap, "VALUE", "three", 1))
 	f.later(t, pollInterval)
-	f.fails(t, "a", "spec.configMaps[0]: ConfigMap default/app is in ")
+	f.fails(t, "a", "spec.configMaps[0]: ConfigMap default/app is defined in both ")
 	f.remove(t, "again.yaml")
 	f.remove(t, "data.yaml")
 	f.later(t, pollInterval)
