@@ -97,7 +97,7 @@ func TestFolder_refusesBadContentFiles(t *testing.T) {
 
 	for name, want := range map[string]string{
 		"missing":             "is missing",
-		"huge":                "holds more than",
+		"huge":                "is larger than the limit",
 		"binary":              "not UTF-8 text",
 		"latin1":              "not UTF-8 text",
 		"absolute":            "leads out of",

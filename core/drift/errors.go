@@ -133,7 +133,7 @@ func failures(outcomes []Outcome) []error {
 		switch {
 		case o.Refused != "" && o.Step.Internal: // the step's text would only distract from the cause
 			errs = append(errs, fmt.Errorf("refused: %s", o.Refused))
-		case o.Refused != "" && (o.Step.OwnErrors || o.Step.Refuse == ""): // the reason already names the object or field
+		case o.Refused != "" && (o.Step.OwnErrors || o.namesField):
 			errs = append(errs, errors.New(o.Refused))
 		case o.Refused != "":
 			errs = append(errs, fmt.Errorf("%s: refused: %s", o.Step.Text, o.Refused))

@@ -102,6 +102,9 @@ type Outcome struct {
 	Undone  bool // changed, then undone because a later step of its field failed
 	Refused string
 	Err     error
+
+	// namesField is set if Refused names a field, so that an error need not name the step too.
+	namesField bool
 }
 
 // Failed reports whether the step was refused or returned an error.

@@ -213,7 +213,7 @@ func (r *Reconciliation) Preview(ctx context.Context, found Report) error {
 		}
 
 		o := Outcome{Step: step, Skipped: true}
-		o.Refused, o.Err = refusal(found, step)
+		o.check(found)
 		r.res.Steps[i] = o
 	}
 

@@ -48,7 +48,7 @@ func (r *Reconciliation) run(ctx context.Context, steps []Step) {
 
 // step runs one step, or refuses it.
 func (r *Reconciliation) step(runCtx context.Context, o *Outcome) {
-	o.Refused, o.Err = refusal(r.res.Last(), o.Step)
+	o.check(r.res.Last())
 	if o.Failed() || o.Step.Do == nil {
 		return
 	}
@@ -85,6 +85,12 @@ func needsVerify(o Outcome) bool { return o.Step.Verify != nil && !o.Skipped && 
 func (o *Outcome) verify(ctx context.Context) {
 	o.Err = recoverPanic(func() error { return o.Step.Verify(ctx) })
 	o.Changed = o.Changed && o.Err == nil
+}
+
+// check stores in the outcome why its step must not run, if there is a reason.
+func (o *Outcome) check(report Report) {
+	o.Refused, o.Err = refusal(report, o.Step)
+	o.namesField = o.Refused != "" && o.Step.Refuse == ""
 }
 
 // refusal returns the reason why a step must not run, or "". A step is refused if it has Refuse set, or if it writes a

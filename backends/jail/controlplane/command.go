@@ -45,7 +45,7 @@ const (
 )
 
 type storeSettings struct {
-	StateDir      string   `flag:"state-dir" usage:"directory for the control plane's state; holds the embedded store and the operator context"`
+	StateDir      string   `flag:"state-dir" usage:"directory for the state of the daemon; holds the embedded store and the operator context"`
 	Store         string   `flag:"store" enum:"bolt|etcd" usage:"where to keep the cluster's state"`
 	EtcdEndpoints []string `flag:"etcd-endpoints" usage:"client URLs of the etcd members"`
 	EtcdPrefix    string   `flag:"etcd-prefix" usage:"key prefix in etcd"`

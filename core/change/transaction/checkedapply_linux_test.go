@@ -48,7 +48,7 @@ func TestEnsure_makesNoChangeThatHasMissedItsHealthChecks(t *testing.T) {
 	f := newFixture(t, Options{})
 	target := &drifting{fake{doc: withChecks(), done: true, do: func() error { return f.Put(f.tx, "/etc/motd", "new") }}}
 
-	f.ExpectError(f.tx.Ensure(t.Context(), target).Err, "run again")
+	f.ExpectError(f.tx.Ensure(t.Context(), target).Err, "run the command again")
 	f.Expect("/etc/motd", "old")
 }
 
