@@ -120,7 +120,7 @@ func TestAssignments_keepTheNameOfWhatIsWithheld(t *testing.T) {
 		"too old":        func(j *state.Jail) { j.Needs.Version = 2 },
 		"dependencies":   func(j *state.Jail) { j.Waiting = true },
 		"cannot be read": func(j *state.Jail) { j.Secrets = must.Get(newKey().Seal("other")) },
-		"replacement":      func(j *state.Jail) { j.Node = "b" },
+		"replacement":    func(j *state.Jail) { j.Node = "b" },
 	} {
 		f := newFixture()
 		f.state.Nodes["a"].Serving["db"] = netip.MustParseAddr("10.0.0.2")
