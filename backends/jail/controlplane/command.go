@@ -71,7 +71,7 @@ type settings struct {
 	SecretKeyFile     string        `flag:"secret-key-file" usage:"file with the key that encrypts Secrets; default: secret.key in --state-dir, which is created automatically unless the store is etcd"`
 	BackupCredentials string        `flag:"backup-credentials" usage:"file with mode 0600 and the NAME=VALUE settings of the control plane's restic repository"`
 	BackupInterval    time.Duration `flag:"backup-interval" usage:"time between backups while the cluster's state is changing; an unchanged cluster is backed up once a day"`
-	MaxConnections    int           `flag:"max-connections" usage:"maximum number of connections to each TCP address; each node needs one connection"`
+	MaxConnections    int           `flag:"max-connections" usage:"connection limit of each TCP address; each node needs one connection"`
 	MetricsAddr       string        `flag:"metrics-addr" usage:"address for /metrics; 0 disables it"`
 	HealthAddr        string        `flag:"health-addr" usage:"address for /healthz and /readyz; 0 disables it"`
 }
