@@ -109,7 +109,11 @@ func TestReturnedWriter(t *testing.T) {
 		"another volume":      {"copy", "old", 1, later, false},
 	} {
 		var backup restic.Backup
-		backup.ID, backup.Series, backup.Writer, backup.Epoch, backup.Created = "1", tt.series, tt.writer, tt.epoch, tt.created
+		backup.ID = "1"
+		backup.Series = tt.series
+		backup.Writer = tt.writer
+		backup.Epoch = tt.epoch
+		backup.Created = tt.created
 
 		if _, got := h.ReturnedWriter(jailapi.VolumeIdentity{ID: "id", Epoch: 2}, start, []restic.Backup{backup}); got != tt.want {
 			t.Errorf("%s: got %t", name, got)
