@@ -21,6 +21,10 @@ import (
 // ContainerMarker is a file that exists if the appliance runs in a container whose host manages the network.
 const ContainerMarker = "/var/lib/turnkey-info/inithooks.service/lxc"
 
+// systemdContainerFile exists in every container that runs systemd, such as one of Proxmox. See
+// https://systemd.io/CONTAINER_INTERFACE.
+const systemdContainerFile = "/run/systemd/container"
+
 // ReadManagedBy reads network.managed_by. The value is "host" if the appliance runs in a container whose host manages
 // the network (see ContainerMarker), and "file" otherwise. The field is unknown if no interface is configured.
 func ReadManagedBy(_ context.Context, insp observe.Inspector) []observe.Reading {
@@ -30,12 +34,22 @@ func ReadManagedBy(_ context.Context, insp observe.Inspector) []observe.Reading 
 		return []observe.Reading{observe.Unreadable(problem, at...)}
 	}
 
-	inContainer, problem := insp.Exists(ContainerMarker)
-	if problem != nil {
-		return []observe.Reading{observe.Unreadable(problem, at...)}
+	// A container without the vendor's marker may also configure its own network. The files look the same in both
+	// cases, because Proxmox writes them from outside, so a spec that says "file" is believed.
+	markers := []string{ContainerMarker}
+	if insp.Spec.Text(at...) != "file" {
+		markers = append(markers, systemdContainerFile)
 	}
-	if inContainer {
-		return []observe.Reading{observe.Found("host", insp.DisplayPath(ContainerMarker), at...)}
+
+	for _, marker := range markers {
+		inContainer, problem := insp.Exists(marker)
+		if problem != nil {
+			return []observe.Reading{observe.Unreadable(problem, at...)}
+		}
+
+		if inContainer {
+			return []observe.Reading{observe.Found("host", insp.DisplayPath(marker), at...)}
+		}
 	}
 
 	return []observe.Reading{observe.Found("file", uplinks[0].Source, at...)}

@@ -73,3 +73,19 @@ func TestReadInterfaces_live(t *testing.T) {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 }
+
+func TestReadManagedBy_inAContainerWithoutTheVendorsMarker(t *testing.T) {
+	root := appliancetest.Tree{
+		"etc/network/interfaces": "auto eth0\niface eth0 inet dhcp\n",
+		"run/systemd/container":  "lxc\n",
+	}.Write(t)
+
+	for declared, want := range map[string]string{"{}": "host", "{managed_by: host}": "host", "{managed_by: file}": "file"} {
+		insp := appliancetest.HostAt(t, root, nil)
+		insp.Spec = appliancetest.ParseSpec(t, "version: 1\nnetwork: "+declared)
+
+		if got := ReadManagedBy(t.Context(), insp)[0].Value; got != want {
+			t.Errorf("with network: %s, got %v, want %s", declared, got, want)
+		}
+	}
+}

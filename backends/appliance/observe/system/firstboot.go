@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
@@ -40,7 +41,24 @@ func ReadSecrets(_ context.Context, insp observe.Inspector) []observe.Reading {
 
 // ReadApp reads the app section from the APP_ variables in /etc/inithooks.conf, which configure the application at the
 // first boot. Variables that may be secrets are omitted.
-func ReadApp(_ context.Context, insp observe.Inspector) []observe.Reading {
+// If APP_DOMAIN is not set, app.domain is the host's fully qualified name.
+func ReadApp(ctx context.Context, insp observe.Inspector) []observe.Reading {
+	all := readAppVariables(insp)
+
+	domain := drift.Path{"app", "domain"}
+	if slices.ContainsFunc(all, func(r observe.Reading) bool { return r.Path.Covers(domain) }) {
+		return all
+	}
+
+	fqdn := ReadFQDN(ctx, insp)[0]
+	if _, isKnown := fqdn.Value.(string); !isKnown {
+		return all
+	}
+
+	return append(all, observe.Found(fqdn.Value, "instance.fqdn", domain...))
+}
+
+func readAppVariables(insp observe.Inspector) []observe.Reading {
 	file := insp.ReadFile(inithooksConf)
 	switch {
 	case file.Absent(): // the file may have been deleted after the first boot

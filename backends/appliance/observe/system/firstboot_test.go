@@ -28,3 +28,17 @@ func TestFirstBoot_extractsNoSecret(t *testing.T) {
 		}
 	}
 }
+
+func TestReadApp_domain(t *testing.T) {
+	const hosts = "127.0.1.1 blog.example.org blog\n"
+
+	appliancetest.RunReaderCases(t, ReadApp, []appliancetest.ReaderCase{
+		{"no FQDN", appliancetest.Tree{"etc/hostname": "blog"}, ""},
+		{"an FQDN", appliancetest.Tree{"etc/hostname": "blog", "etc/hosts": hosts}, "app.domain blog.example.org\n"},
+		{
+			"a domain of its own",
+			appliancetest.Tree{"etc/hostname": "blog", "etc/hosts": hosts, inithooksConf[1:]: "APP_DOMAIN=example.net\n"},
+			"app.domain example.net\n",
+		},
+	})
+}
