@@ -12,6 +12,7 @@ snapshot:
 before:
   hooks:
     - tools/release/package-files.sh dist/files
+    - cp tools/release/install.sh dist
     - tools/release/kubernetes.sh dist v{{ .Version }} {{ .Env.IMAGE }}
     # GoReleaser's own image builders need a container engine or a registry.
     - "{{ if contains .Env.PLATFORMS `linux` }}{{ .Env.MAKE }} image VERSION=v{{ .Version }}{{ else }}true{{ end }}"
@@ -43,13 +44,14 @@ builds:
     targets: [freebsd_arm64_v8.0]
     skip: "{{ not (contains .Env.PLATFORMS `freebsd-arm64`) }}"
 
+# File names contain no version, so that releases/latest/download/NAME is a stable URL.
 archives:
   - id: binaries
     formats: [binary]
-    name_template: &name keel-v{{ .Version }}-{{ .Os }}-{{ .Arch }}
+    name_template: &name keel-{{ .Os }}-{{ .Arch }}
   - id: deploy
     meta: true
-    name_template: keel-v{{ .Version }}-deploy
+    name_template: keel-deploy
     wrap_in_directory: keel
     files:
       - src: "{LICENSE,*.md,docs/**,deploy/chart/values.yaml,deploy/{freebsd,grafana,inithooks,kubernetes,systemd}/**}"
@@ -94,7 +96,7 @@ nfpms:
 
 sboms:
   - artifacts: binary
-    documents: ["keel-v{{ .Version }}-{{ .Os }}-{{ .Arch }}.spdx.json"]
+    documents: ["keel-{{ .Os }}-{{ .Arch }}.spdx.json"]
     args: [$artifact, --source-name=keel, "--source-version=v{{ .Version }}", --output, spdx-json=$document]
     env: [SYFT_CHECK_FOR_APP_UPDATE=false]
 
@@ -102,6 +104,7 @@ checksum:
   name_template: SHA256SUMS
   extra_files: &extra
     - glob: dist/keel-*.{pkg,tar,tgz,yaml}
+    - glob: dist/install.sh
 
 signs:
   - artifacts: checksum

@@ -21,7 +21,7 @@ PLATFORMS := linux-amd64 linux-arm64 freebsd-amd64 freebsd-arm64
 # The image is dated with the commit time, so that it is reproducible.
 TIME := $(or $(SOURCE_DATE_EPOCH),$(shell $(GIT) log -1 --format=%ct 2>/dev/null),0)
 IMAGE := docker.io/library/keel
-IMAGE_FILE := dist/keel-$(VERSION)-image.tar
+IMAGE_FILE := dist/keel-image.tar
 IMAGE_ARCH := $(patsubst linux-%,%,$(filter linux-%,$(PLATFORMS)))
 
 FETCH := tools/fetch.sh '$(CACHE)'
@@ -31,7 +31,7 @@ GORELEASER = $(FETCH) goreleaser helm syft && rm -rf dist && \
 	PATH='$(CACHE)/bin':"$$PATH" GOWORK=off GORELEASER_CURRENT_TAG='$(TAG)' MAKE='$(MAKE)' COMMIT='$(COMMIT)' \
 	DESCRIBED='$(VERSION)' SOURCE_DATE_EPOCH='$(TIME)' IMAGE='$(IMAGE)' PLATFORMS='$(PLATFORMS)' goreleaser release --timeout 2h
 
-.PHONY: go help build run test test-system test-freebsd test-short soak parts lint generate verify docs bench dist release image push clean
+.PHONY: go help build run test test-system test-freebsd test-short soak parts lint generate verify docs recording bench dist install release image push clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "%-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -40,7 +40,7 @@ help: ## list the targets
 go:
 	@tools/prerequisites.sh '$(GO)'
 
-build run test test-system test-freebsd test-short soak parts lint generate verify bench dist release image push: | go
+build run test test-system test-freebsd test-short soak parts lint generate verify bench dist install release image push: | go
 
 build: ## bin/keel, a static binary stamped with the version
 	@echo 'Compiling bin/keel. The first build has about 1,400 packages and takes minutes; later ones take seconds.' >&2
@@ -118,6 +118,9 @@ docs: ## build the documentation site in bin/site; a warning is an error
 	@$(FETCH) mdbook-mermaid
 	@PATH='$(CACHE)/bin':"$$PATH" tools/site/build.sh '$(abspath $(SITE))'
 
+recording: build ## record make run for the README; needs vhs, ttyd, ffmpeg and Chromium
+	$$([ "$$(id -u)" != 0 ] || echo env VHS_NO_SANDBOX=true) vhs --quiet test/e2e/tour/tour.tape
+
 bench: build ## compare Keel with other programs, measure it with an API server, and print tables
 	$(GO) run ./test/bench
 	$(GO) test -run '^$$' -bench . -benchtime 1x -timeout 0 ./test/bench/hosts
@@ -131,6 +134,10 @@ dist: ## build a snapshot of all release files in dist; for one platform, add PL
 	@mv dist/goreleaser/keel-* dist/goreleaser/SHA256SUMS dist
 	@rm -r dist/goreleaser dist/files
 
+install: ## build the package for this machine, and install it with sudo
+	@$(MAKE) -s dist PLATFORMS=$$($(GO) env GOHOSTOS)-$$($(GO) env GOHOSTARCH)
+	@$$([ "$$(id -u)" = 0 ] || echo sudo) sh dist/install.sh --from dist
+
 release: ## build, sign and upload the current tag; the release workflow runs this
 	@$(GORELEASER)
 
@@ -140,7 +147,7 @@ image = tmp=$$(mktemp -d) && trap 'rm -rf "$$tmp"' EXIT && \
 	$(GO) run ./tools/image $(1) -name '$(IMAGE)' -version '$(VERSION)' -commit '$(COMMIT)' -time '$(TIME)' \
 		$(foreach a,$(IMAGE_ARCH),"$(a)=$$tmp/$(a)")
 
-image: ## dist/keel-VERSION-image.tar, an OCI image for linux on amd64 and arm64
+image: ## dist/keel-image.tar, an OCI image for linux on amd64 and arm64
 	@mkdir -p '$(dir $(IMAGE_FILE))'
 	@$(call image) >'$(IMAGE_FILE).new'
 	@mv '$(IMAGE_FILE).new' '$(IMAGE_FILE)' && echo '$(IMAGE_FILE)'

@@ -41,8 +41,14 @@ jobs:
           GITHUB_TOKEN: ${{ github.token }}
         run: |
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GITHUB_TOKEN"
-          skopeo copy --all --digestfile dist/digest "oci-archive:dist/keel-$TAG-image.tar" "docker://$IMAGE:$TAG"
+          skopeo copy --all --digestfile dist/digest "oci-archive:dist/keel-image.tar" "docker://$IMAGE:$TAG"
           cosign sign --yes "$IMAGE@$(cat dist/digest)"
+      - name: Push and sign the chart
+        env:
+          CHARTS: ghcr.io/${{ github.repository_owner }}/charts
+        run: |
+          .cache/bin/helm push --registry-config ~/.docker/config.json dist/keel-chart.tgz "oci://$CHARTS" 2>&1 | tee dist/pushed
+          cosign sign --yes "$CHARTS/keel@$(sed -n 's/^Digest: //p' dist/pushed)"
       - name: Publish the release
         env:
           GITHUB_TOKEN: ${{ github.token }}

@@ -74,7 +74,7 @@ func bench(ctx context.Context, runs, configs int, only string) error {
 		return err
 	}
 
-	fmt.Printf("| the binary | %.1f MB | | ≤ 90 MB |\n", float64(info.Size())/1e6)
+	fmt.Printf("| the binary | %.1f MB | | |\n", float64(info.Size())/1e6)
 
 	if configs == 0 || only != "" {
 		return nil

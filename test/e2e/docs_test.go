@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 // scratchPages are those whose examples need only a scratch directory.
 var scratchPages = []string{
 	"tutorials/appliance.md",
+	"tutorials/simulated-cluster.md",
 	"guides/appliance-drift-alerts.md",
 	"guides/appliance-troubleshooting.md",
 	"guides/undo-a-change.md",
@@ -46,8 +48,12 @@ func TestDocs(t *testing.T) {
 		t.Run(filepath.Base(name), func(t *testing.T) {
 			page := doctest.Page(t, "docs/"+name)
 			script := strings.ReplaceAll(page.Script(), "/usr/share/keel/examples", `"$EXAMPLES"`)
+			script = strings.ReplaceAll(script, "127.0.0.1:7620", unusedAddress(t))
 
-			cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)
+			// A page that starts daemons lists them in $pids.
+			const stopDaemons = "trap 'kill $pids 2>/dev/null || true' EXIT\n"
+
+			cmd := exec.CommandContext(t.Context(), "timeout", "5m", "sh", "-ec", stopDaemons+script)
 			cmd.Dir = t.TempDir()
 			cmd.Env = env
 
@@ -59,4 +65,17 @@ func TestDocs(t *testing.T) {
 			page.Check(t, strings.ReplaceAll(string(out), cmd.Dir, "/home/me"))
 		})
 	}
+}
+
+// unusedAddress returns a loopback address on which nothing listens.
+func unusedAddress(t *testing.T) string {
+	t.Helper()
+
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = listener.Close() }()
+
+	return listener.Addr().String()
 }

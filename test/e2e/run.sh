@@ -35,6 +35,7 @@ show() {
 	eval "$2" 2>&1 || code=$?
 
 	[ "$code" = "$1" ] || { echo "exit $code, want $1" >&2; exit 1; }
+	sleep "${PAUSE:-0}" # gives a viewer of the recording time to read
 }
 
 echo '# The host is simulated: it is a scratch directory, and runs no service. Keel and its changes are real.'

@@ -11,7 +11,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tlspu/keel/test/support/doctest"
 	"github.com/tlspu/keel/test/support/parts"
 )
 
@@ -46,7 +45,7 @@ func dependOn(t testing.TB, dir string) {
 	}
 }
 
-// The tour shows the output of make run, except for times, and the README an excerpt.
+// The tour shows the output of make run, except for times, and the README shows a recording of it.
 func TestMakeRun_printsWhatTheReadmeShows(t *testing.T) {
 	cmd := exec.Command("./run.sh")
 	cmd.Env = append(os.Environ(), "KEEL_BIN="+keel(t))
@@ -66,16 +65,14 @@ func TestMakeRun_printsWhatTheReadmeShows(t *testing.T) {
 	if diff := cmp.Diff(timeless(string(out)), timeless(block)); diff != "" {
 		t.Errorf("make run prints (-), tour.md shows (+):\n%s", diff)
 	}
-	readme, err := os.ReadFile("../../README.md")
+
+	recorded, err := os.ReadFile("tour/transcript.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, excerpt, _ := strings.Cut(string(readme), "```console\n")
-	excerpt, _, _ = strings.Cut(excerpt, "```")
-	for part := range strings.SplitSeq(excerpt, "…\n") {
-		if part == "" || !strings.Contains(string(out), part) {
-			t.Errorf("README.md shows %q, which make run does not print", part)
-		}
+
+	if diff := cmp.Diff(timeless(string(out)), timeless(string(recorded))); diff != "" {
+		t.Errorf("the README's recording is stale: run make recording (-current +recorded):\n%s", diff)
 	}
 }
 
@@ -105,15 +102,5 @@ func TestReadme_nodeConfigIsValid(t *testing.T) {
 	cmd.Stdin = strings.NewReader(block)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("keel validate: %v\n%s", err, out)
-	}
-}
-
-// TestSystems runs the tutorial.
-func TestReadme_composeExampleIsThatOfTheTutorial(t *testing.T) {
-	readme := doctest.Section(t, "README.md", "A Compose application").Code(t, "sh")
-	tutorial := doctest.Section(t, "docs/tutorials/one-host.md", "Make a mistake").Code(t, "sh")
-
-	if diff := cmp.Diff(tutorial, readme); diff != "" {
-		t.Errorf("(-tutorial +README):\n%s", diff)
 	}
 }

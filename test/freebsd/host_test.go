@@ -60,7 +60,7 @@ func hosts(t *testing.T, n int) []host {
 // After an earlier run, it only upgrades Keel.
 func (h host) prepare() {
 	files := os.Getenv("FREEBSD_FILES")
-	h.upload(files+"/keel.pkg", "keel-VERSION-freebsd-amd64.pkg")
+	h.upload(files+"/keel.pkg", "keel-freebsd-amd64.pkg")
 	h.upload(files+"/workload", "workload")
 	h.upload(files+"/host.test", "host.test")
 	h.upload("testdata/replicate.sh", "replicate.sh")

@@ -81,7 +81,7 @@ func TestDeployGuide(t *testing.T) {
 	t.Parallel()
 
 	server := system{options: debian13, setup: "docker.sh"}.boot(t)
-	server.sudo(server.step("Install Keel"))
+	server.installKeel(server.step("Install Keel"))
 
 	for version, first := range map[int]string{1: "", 2: "", 3: crashes} {
 		pushLayers(server.internet, server.network, fmt.Sprint("acme/shop:", version), releaseConfig, server.release(version, first)...)

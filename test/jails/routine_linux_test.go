@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tlspu/keel/test/support/doctest"
 	"github.com/tlspu/keel/test/support/machine"
 	"github.com/tlspu/keel/test/support/parts"
 )
@@ -56,7 +57,8 @@ func TestRoutine(t *testing.T) {
 	peer.install(parts.Path("weed"))
 	startS3(peer)
 
-	override := strings.NewReplacer("https://s3.example.org", s3Server, "keel compose up --wait", "")
+	override := doctest.Section(t, oneHostTutorial, "Add HTTPS").Code(t, "sh") +
+		doctest.Section(t, oneHostTutorial, "Back up the database").Blocks(t, "sh")[1]
 
 	for _, h := range []host{node, spare} {
 		for _, path := range []string{"/etc/keel/ca.pem", "/root/.docker/config.json"} {
@@ -66,7 +68,8 @@ func TestRoutine(t *testing.T) {
 		h.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, min-ready: 0s}")
 		h.write("/root/notes/compose.yaml", h.read("docs/examples/compose/notes/compose.yaml"))
 		h.write("/root/notes/.env", "DB_PASSWORD=hunter2\n")
-		h.sh("cd notes; " + override.Replace(h.commands(oneHostTutorial, "Deploy")))
+		h.sh("cd notes; " + strings.ReplaceAll(override, "keel compose up --wait", ""))
+		h.storeBackupsInS3("notes")
 		h.installRestic()
 		h.tutorial("Start the agent")
 	}

@@ -105,13 +105,39 @@ func TestSystems(t *testing.T) {
 	}
 }
 
+// TestReadme runs the README's examples for a single host, as an administrator with sudo who is in a checkout.
+func TestReadme(t *testing.T) {
+	t.Parallel()
+
+	server := system{options: debian13}.boot(t)
+
+	install, _, _ := strings.Cut(doctest.Section(t, "README.md", "Installation").Blocks(t, "sh")[1], "\n")
+	server.installKeel(install)
+
+	// A server has a network configuration, whereas the test's switch has set the address from outside.
+	server.write("/etc/network/interfaces", "iface eth0 inet manual\n")
+	server.sh("runuser -u admin -- cp -r /usr/share/keel ~admin/docs")
+
+	for _, heading := range []string{"One server", "A Compose application", "An appliance"} {
+		section := doctest.Section(t, "README.md", heading)
+		printed := server.sh("runuser -l admin -c " + quote("bash -ec "+quote(section.Script())))
+		t.Log(section.Check(t, printed))
+
+		if strings.Contains(strings.ToLower(printed), "warning") {
+			t.Errorf("the example %q prints a warning", heading)
+		}
+	}
+
+	server.internet.prints(request+"192.0.2.11:8080", "Hello from Keel")
+}
+
 // test follows the Compose tutorial and the server tutorial, and then enables a firewall.
 func (s system) test(t *testing.T) {
 	t.Parallel()
 
 	server := s.boot(t)
 
-	server.sudo(server.step("Install Keel"))
+	server.installKeel(server.step("Install Keel"))
 	server.sudo(s.traits)
 	server.sudo("keel jail-agent preflight; systemctl enable --now keel-spec-check.timer; systemctl disable --now keel-spec-check.timer")
 
@@ -129,7 +155,7 @@ func (s system) test(t *testing.T) {
 	server.internet.eventually("! " + visit + "-m 3 https://example.com")
 }
 
-// A stockServer is a booted system. Its user admin has the package and the application in the directory notes.
+// A stockServer is a booted system. Its user admin can use sudo, and the release files are in /opt/release.
 type stockServer struct {
 	host
 
@@ -148,7 +174,7 @@ func (s system) boot(t *testing.T) stockServer {
 		echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test
 		useradd -m -s /bin/bash -G sudo -p '*' admin; echo '%sudo ALL=(ALL:ALL) NOPASSWD: ALL' >/etc/sudoers.d/admins
 		ssh-keygen -q -N '' -t ed25519 -f key; install -D -m 644 key.pub ~admin/.ssh/authorized_keys
-		mkdir /etc/keel .docker; install -d -o admin ~admin/notes`)
+		mkdir /etc/keel .docker /opt/release`)
 
 	if s.setup != "" {
 		script, err := os.ReadFile("testdata/systems/" + s.setup)
@@ -164,12 +190,14 @@ func (s system) boot(t *testing.T) stockServer {
 	internet.startCA()
 
 	// The agent's only settings lead to the stand-ins for the internet.
-	node.write("/etc/keel/keel.yaml", `jail-agent: {registry-ca: /etc/keel/ca.pem, acme-ca: /etc/keel/ca.pem,
-  acme-directory: "https://192.0.2.2:14000/dir", ingress-image: "`+registry+`/library/nginx:1.27"}`)
+	node.write("/etc/systemd/system/keel-jail-agent.service.d/test.conf", `[Service]
+Environment=KEEL_JAIL_AGENT_REGISTRY_CA=/etc/keel/ca.pem KEEL_JAIL_AGENT_ACME_CA=/etc/keel/ca.pem
+Environment=KEEL_JAIL_AGENT_ACME_DIRECTORY=https://192.0.2.2:14000/dir
+Environment=KEEL_JAIL_AGENT_INGRESS_IMAGE=`+registry+"/library/nginx:1.27\n")
 
-	node.write("/home/admin/notes/compose.yaml", node.read("docs/examples/compose/notes/compose.yaml"))
-	node.write("/home/admin/notes/.env", "DB_PASSWORD=hunter2\n")
-	parts.WriteDeb(t, node.Root()+"/home/admin/notes")
+	parts.WriteDeb(t, node.Root()+"/opt/release")
+	node.write("/opt/release/install.sh", node.read("tools/release/install.sh"))
+	node.sh("cd /opt/release; sha256sum *.deb >SHA256SUMS")
 	node.sh("chown -R admin: ~admin")
 
 	t.Cleanup(func() {
@@ -181,9 +209,10 @@ func (s system) boot(t *testing.T) stockServer {
 	return stockServer{host: node, internet: internet, network: network}
 }
 
-// asAdmin returns a command that logs in over SSH, and runs a script with sudo.
+// asAdmin returns a command that logs in over SSH, and runs a script with sudo. Like the tutorial's reader, it
+// works in the application's directory once that exists.
 func (s stockServer) asAdmin(script string) string {
-	return "ssh -q -i key -o StrictHostKeyChecking=no admin@localhost " + quote("cd notes; sudo bash -ec "+quote(script)+" 2>&1")
+	return "ssh -q -i key -o StrictHostKeyChecking=no admin@localhost " + quote("cd /srv/notes 2>/dev/null; sudo bash -ec "+quote(script)+" 2>&1")
 }
 
 func (s stockServer) sudo(script string) string {
@@ -194,20 +223,52 @@ func (s stockServer) sudo(script string) string {
 
 // step returns the commands of a section of the Compose tutorial.
 func (s stockServer) step(heading string) string {
-	return strings.ReplaceAll(s.commands(oneHostTutorial, heading), "https://s3.example.org", s3Server)
+	return s.commands(oneHostTutorial, heading)
+}
+
+// installKeel runs commands that pipe the install script to sh, with /opt/release in place of GitHub. It then points
+// the installed examples to the test's registry.
+func (s stockServer) installKeel(commands string) {
+	download := regexp.MustCompile(`https://\S+(/install.sh .*sh)`)
+
+	s.sudo(download.ReplaceAllString(commands, "file:///opt/release$1 -s -- --from /opt/release"))
+	s.sh("sed -i s/docker.io/" + registry + "/ /usr/share/keel/examples/compose/*/compose.yaml")
+}
+
+// storeBackupsInS3 edits the override file in dir as the last step of the Compose tutorial says.
+func (h host) storeBackupsInS3(dir string) {
+	lines := doctest.Section(h, oneHostTutorial, "Store the backups elsewhere").Code(h, "yaml")
+
+	h.write("/root/s3.yaml", strings.ReplaceAll(lines, "https://s3.example.org", s3Server))
+	h.sh("sed -i -e '/RESTIC_REPOSITORY/r /root/s3.yaml' -e /RESTIC_REPOSITORY/d " + dir + "/compose.override.yaml")
 }
 
 func (s stockServer) deploy() {
-	s.sudo(s.step("Deploy"))
+	siteAnswers := func(pattern string) { s.eventually(s.asAdmin(s.step("Visit the site")) + " | grep " + quote(pattern)) }
+
+	s.sudo(s.step("Run the application"))
+	siteAnswers("note [0-9]")
+
+	s.sudo(s.step("Release a change"))
+	siteAnswers("note number")
+
+	s.fails(s.asAdmin(s.step("Make a mistake")), "nginx:1.72")
+	s.internet.prints(request+"192.0.2.11:8080", "^note")
+	s.prints(s.asAdmin(s.step("Undo the mistake")), "no problems")
+
+	s.sudo(s.step("Add HTTPS"))
 	s.internet.sh(readNote)
 	s.internet.fails(request+"192.0.2.11:8080", "connect")
 
-	s.eventually("keel volume backups notes-data | grep '^[0-9a-f]'")
+	s.sudo(s.step("Back up the database"))
+	s.eventually("ls /var/backups/keel/notes/snapshots/*")
 	s.sudo(s.step("Prove the backup"))
 
-	s.fails(s.asAdmin(s.step("Make a mistake")), "nginx:1.72")
-	s.internet.sh(readNote)
-	s.prints(s.asAdmin(s.step("Undo it")), "(?s)unchanged ingress.*no problems")
+	s.sudo(s.step("Update every night") + "systemctl start keel-update@srv-notes; systemctl disable --now keel-update@srv-notes.timer")
+
+	s.storeBackupsInS3("/srv/notes")
+	s.sudo("keel compose up --wait; rm -r /var/backups/keel/notes")
+	s.eventually("keel volume backups notes-data | grep '^[0-9a-f]'")
 
 	// The surge replica does not listen on the new port, so the release is rolled back before a visitor notices.
 	s.fails(s.asAdmin("sed -i.good 's/port: 80,/port: 8080,/' compose.override.yaml; keel compose up --wait --wait-timeout 10"), "notes-web")

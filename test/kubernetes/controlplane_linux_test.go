@@ -98,7 +98,7 @@ func sample(changes []hostChange, size int) []hostChange {
 // withControlPlanes returns a cluster with one worker besides them.
 func withControlPlanes(t *testing.T, count int) *campaign {
 	f := newFixtureWith(t, count+1, count)
-	f.follow(t, quickStart, "2. Install Keel")
+	f.follow(t, quickStart, "1. Install Keel")
 
 	for _, n := range f.Nodes {
 		n.Exec(t, "systemctl", "enable", "--now", "nftables")

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"log"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	ociregistry "github.com/google/go-containerregistry/pkg/registry"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -26,7 +30,7 @@ import (
 
 const (
 	repoRoot   = "../.."
-	image      = "registry.example.com/keel"
+	image      = "ghcr.io/tlspu/keel"
 	version    = "v1.0.0"
 	quickStart = "tutorials/kubernetes.md"
 	keelAPI    = "/apis/keel.tlspu.io/v1alpha1/"
@@ -38,10 +42,12 @@ type fixture struct {
 	dir, kubeconfig, keel string
 	// hasResidents is set by startResidents.
 	hasResidents bool
+	// internet replaces the public addresses in a script with their stand-ins.
+	internet *strings.Replacer
 }
 
 // install starts a cluster and installs Keel as the quick start describes. Importing the
-// image stands in for pushing it.
+// image stands in for pulling it.
 func install(t testing.TB) *fixture {
 	t.Helper()
 	return installOn(t, 2)
@@ -50,7 +56,7 @@ func install(t testing.TB) *fixture {
 func installOn(t testing.TB, nodes int) *fixture {
 	t.Helper()
 	f := newFixture(t, nodes)
-	f.follow(t, quickStart, "2. Install Keel")
+	f.follow(t, quickStart, "1. Install Keel")
 	return f
 }
 
@@ -67,6 +73,7 @@ func newFixtureWith(t testing.TB, nodes, controlPlanes int) *fixture {
 	trackInputs(t)
 	archive := machine.KeelArchive(t)
 	f := &fixture{Cluster: kubetest.StartCluster(t, nodes, controlPlanes), dir: t.TempDir(), keel: parts.Keel(t)}
+	f.internet = startInternet(t)
 	f.kubeconfig = f.Kubeconfig(t, f.Admin())
 	for _, n := range f.Nodes {
 		n.LoadImage(t, archive, image+":"+version)
@@ -84,9 +91,29 @@ for ns in keel-system 5spot-system; do kubectl -n $ns logs -l app.kubernetes.io/
 		}
 	})
 	f.run(t, fmt.Sprintf(`tar -C %q -c deploy tools/release | tar -x --one-top-level=keel
-tar -czf keel-%[2]s-deploy.tar.gz keel/deploy/kubernetes
-keel/tools/release/kubernetes.sh . %[2]s keel`, checkout, version))
+tar -czf keel-deploy.tar.gz keel/deploy/kubernetes`, checkout))
+	f.publishChart(t, version)
+
 	return f
+}
+
+// startInternet starts a registry that stands in for ghcr.io. The copy of the checkout stands in for GitHub.
+func startInternet(t testing.TB) *strings.Replacer {
+	server := httptest.NewServer(ociregistry.New(ociregistry.Logger(log.New(io.Discard, "", 0))))
+	t.Cleanup(server.Close)
+
+	return strings.NewReplacer(
+		"oci://ghcr.io", "--plain-http oci://"+server.Listener.Addr().String(),
+		"https://raw.githubusercontent.com/tlspu/keel/main", "keel",
+	)
+}
+
+// publishChart packages and pushes the chart as the release workflow does.
+func (f *fixture) publishChart(t testing.TB, version string) {
+	t.Helper()
+
+	f.run(t, "keel/tools/release/kubernetes.sh . "+version+" "+image)
+	f.run(t, "helm push keel-chart.tgz oci://ghcr.io/tlspu/charts")
 }
 
 // trackInputs stats the files that only child processes read, so that changing one
@@ -110,7 +137,7 @@ func codeBlocks(t testing.TB, page, heading, language string) string {
 
 var placeholders = strings.NewReplacer(
 	"NODE", "node-1",
-	"VERSION", version,
+	"VERSION", strings.TrimPrefix(version, "v"),
 	"api.example.com", kubetest.ControlPlaneIP,
 )
 
@@ -148,7 +175,7 @@ func (f *fixture) run(t testing.TB, script string) string {
 
 func (f *fixture) shell(ctx context.Context, script string) (string, error) {
 	// timeout(1) kills the whole process group.
-	cmd := exec.CommandContext(ctx, "timeout", "10m", "sh", "-euc", script)
+	cmd := exec.CommandContext(ctx, "timeout", "10m", "sh", "-euc", f.internet.Replace(script))
 	cmd.Dir = f.dir
 	cmd.Env = []string{"PATH=" + f.keel + ":" + filepath.Dir(parts.Path("kubectl")) + ":" + filepath.Dir(parts.Path("helm")) + ":" + os.Getenv("PATH"), "KUBECONFIG=" + f.kubeconfig, "HOME=" + f.dir}
 	out, err := cmd.CombinedOutput()

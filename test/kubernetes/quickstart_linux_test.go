@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/doctest"
 	"github.com/tlspu/keel/test/support/kubetest"
 	"github.com/tlspu/keel/test/support/machine"
 )
@@ -20,14 +21,43 @@ const (
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, 2)
-	f.followAndCompare(t, quickStart, "2. Install Keel")
+	f.followAndCompare(t, quickStart, "1. Install Keel")
 	_ = t.Run("tutorial", f.testTutorial) && t.Run("kata", f.testKata) && t.Run("upgrade", f.testUpgrade) &&
 		t.Run("uninstall", f.testUninstall) && t.Run("remove", f.testRemove)
 }
 
+// TestOwnRegistry follows the README from a checkout, and then the guide for offline sites. Importing the image stands
+// in for pushing it.
+func TestOwnRegistry(t *testing.T) {
+	t.Parallel()
+
+	const guide = "docs/guides/own-registry.md"
+
+	f := newFixture(t, 2)
+	for _, n := range f.Nodes {
+		n.LoadImage(t, machine.KeelArchive(t), "registry.example.com/keel:dev")
+		n.LoadImage(t, machine.KeelArchive(t), "registry.example.com/keel:"+version)
+	}
+
+	readme := doctest.Section(t, "README.md", "Kubernetes nodes").Blocks(t, "sh")[0]
+	if !strings.HasPrefix(readme, doctest.Section(t, guide, "Install from a checkout").Code(t, "sh")) {
+		t.Error("the README and the guide install Keel differently")
+	}
+
+	_, afterPush, _ := strings.Cut(readme, "\n")
+	f.run(t, "cd keel; "+afterPush)
+	await.Until(t, "the node has the file", func() bool {
+		return strings.HasPrefix(hostFile(t, f.Nodes[0], "/etc/motd"), "node-1 of cluster")
+	})
+
+	f.follow(t, "guides/install.md", "Uninstall")
+	f.run(t, doctest.Section(t, guide, "Install from the release files").Blocks(t, "sh")[1])
+	expectMatch(t, f.run(t, "kubectl -n keel-system get daemonsets -o wide"), "registry.example.com/keel:"+version)
+}
+
 func (f *fixture) testTutorial(t *testing.T) {
 	original := hostFile(t, f.Nodes[0], "/etc/motd")
-	expectMatch(t, f.followAndCompare(t, quickStart, "3. Apply a NodeConfig"), `motd +file +2 +2 +0 +0 `)
+	expectMatch(t, f.followAndCompare(t, quickStart, "2. Apply a NodeConfig"), `motd +file +2 +2 +0 +0 `)
 
 	for _, n := range f.Nodes {
 		expectMatch(t, hostFile(t, n, "/etc/motd"), "^"+n.Name+" of cluster ")
@@ -44,12 +74,12 @@ curl -fsS "$(grep ^http ui.url)"`)
 	n := f.Nodes[0]
 	modTime := func() string { return n.Exec(t, "stat", "-c", "%y", "/etc/motd") }
 	content, written := hostFile(t, n, "/etc/motd"), modTime()
-	f.followAndCompare(t, quickStart, "4. Break the file")
+	f.followAndCompare(t, quickStart, "3. Break the file")
 	await.Until(t, "the file is overwritten and repaired", func() bool { return modTime() != written && hostFile(t, n, "/etc/motd") == content })
-	expectMatch(t, f.followAndCompare(t, quickStart, "5. See it repaired"), `(?s)node-1 of cluster .*Changed`)
+	expectMatch(t, f.followAndCompare(t, quickStart, "4. See it repaired"), `(?s)node-1 of cluster .*Changed`)
 
 	repaired := modTime()
-	f.followAndCompare(t, quickStart, "6. Make a mistake")
+	f.followAndCompare(t, quickStart, "5. Make a mistake")
 	if modTime() != repaired {
 		t.Error("the wrong template has changed the file")
 	}
@@ -57,7 +87,7 @@ curl -fsS "$(grep ^http ui.url)"`)
 	// This saves a minute.
 	f.run(t, `kubectl patch nodeconfig motd --type=merge -p '{"spec": {"rollout": {"minReadySeconds": 0}}}'; keel rollout status motd`)
 
-	f.followAndCompare(t, quickStart, "7. Clean up")
+	f.followAndCompare(t, quickStart, "6. Clean up")
 	expectMatch(t, f.run(t, "keel rollout status motd"), "orphaned on node-1: /etc/motd")
 
 	if got := hostFile(t, f.Nodes[1], "/etc/motd"); got != original {
@@ -118,13 +148,14 @@ func (f *fixture) testUpgrade(t *testing.T) {
 		n.LoadImage(t, machine.KeelArchive(t), image+":v2.0.0")
 	}
 	// The next version's CRDs have another category.
-	f.run(t, `sed -i '/^    categories:/a\    - upgraded' keel/deploy/kubernetes/crd/*; keel/tools/release/kubernetes.sh . v2.0.0 keel`)
-	f.run(t, strings.ReplaceAll(helmUpgrade(t), version, "v2.0.0"))
+	f.run(t, `sed -i '/^    categories:/a\    - upgraded' keel/deploy/kubernetes/crd/*`)
+	f.publishChart(t, "v2.0.0")
+	f.run(t, helmUpgrade(t))
 	expectMatch(t, f.run(t, "kubectl get crd nodeconfigs.keel.tlspu.io -o jsonpath={.spec.names.categories}"), "upgraded")
 	if images := f.run(t, "kubectl -n keel-system get pods -o jsonpath='{.items[*].spec.containers[*].image}'"); strings.Count(images, ":v2") != 4 {
 		t.Errorf("want two new agents and two new controllers, got %s", images)
 	}
-	f.follow(t, quickStart, "3. Apply a NodeConfig")
+	f.follow(t, quickStart, "2. Apply a NodeConfig")
 	expectK0sRestarts(t, f.Nodes[0], 2)
 }
 

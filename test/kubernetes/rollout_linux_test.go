@@ -54,9 +54,9 @@ func (f *fixture) kubeletInvocations(t *testing.T) (ids []string) {
 func (f *fixture) testKubeletTypo(t *testing.T) {
 	const first = "Roll out a change"
 
-	// The README begins with the same example.
+	// The README has the same example.
 	guide := doctest.Section(t, "docs/"+rolloutGuide, first)
-	readme := doctest.Section(t, "README.md", "Kubernetes nodes")
+	readme := doctest.Section(t, "README.md", "A mistake reaches only one node")
 	if readme.Code(t, "yaml") != guide.Code(t, "yaml") || readme.Script() != guide.Script() {
 		t.Fatal("the README and the rollout guide have different examples")
 	}

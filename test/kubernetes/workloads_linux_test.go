@@ -20,7 +20,7 @@ const (
 )
 
 // onlyImportedImages matches the message of a node that could use every check, except for registries that do not exist.
-var onlyImportedImages = regexp.MustCompile(`^(skipped[^:]*:( image pull \((docker.io|registry.example.com)\),?)+)?$`)
+var onlyImportedImages = regexp.MustCompile(`^(skipped[^:]*:( image pull \((docker.io|ghcr.io)\),?)+)?$`)
 
 // A hostChange is something that people change on nodes.
 type hostChange struct {
@@ -118,7 +118,7 @@ func withWorkloads(t *testing.T, nodes int) *fixture {
 	f.Nodes[1].RunCalicoStandIn(t)
 	f.Nodes[nodes-1].RunK3sStandIn(t)
 
-	f.follow(t, quickStart, "2. Install Keel")
+	f.follow(t, quickStart, "1. Install Keel")
 	f.isolateController(t)
 	f.startResidents(t)
 

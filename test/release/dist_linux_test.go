@@ -1,6 +1,8 @@
 package release
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"runtime"
 	"strings"
@@ -13,8 +15,7 @@ import (
 
 const (
 	version      = "v0.0.1-dev.1700000000"
-	prefix       = "keel-" + version
-	binary       = prefix + "-linux-" + runtime.GOARCH
+	binary       = "keel-linux-" + runtime.GOARCH
 	installGuide = "guides/install.md"
 
 	// inUse lists Keel's units that are running or enabled.
@@ -23,7 +24,7 @@ const (
 
 // TestDist builds the release for this machine's platform, and installs it on booted hosts.
 func TestDist(t *testing.T) {
-	parts.Need(t, "root", "jails-root", "packages-root", "goreleaser", "helm", "syft")
+	parts.Need(t, "root", "jails-root", "packages-root", "server-root", "goreleaser", "helm", "syft")
 	// A copy of the sources leaves the developer's dist alone, and shares Go's build cache.
 	sources := strings.Fields(".goreleaser.yaml LICENSE Makefile go.mod go.sum api backends cmd core deploy docs plugins tools")
 	trackInputs(t, sources...)
@@ -31,7 +32,7 @@ func TestDist(t *testing.T) {
 	run(t, repoRoot, "cp", append([]string{"-a", "-t", dir}, sources...)...)
 	run(t, dir, "make", "dist", "PLATFORMS=linux-"+runtime.GOARCH, "CGO_ENABLED=0", "KEEL_CACHE="+parts.Dir(""), "COMMIT=c0ffee", "SOURCE_DATE_EPOCH=1700000000")
 
-	for name, test := range map[string]func(*testing.T, string){"files": testFiles, "deb": testDeb, "rpm": testRPM} {
+	for name, test := range map[string]func(*testing.T, string){"files": testFiles, "deb": testDeb, "rpm": testRPM, "script": testScript} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			test(t, dir+"/dist")
@@ -50,7 +51,7 @@ func testFiles(t *testing.T, dist string) {
 	expectMatch(t, sh("grep ' image: ' *-install.yaml"), `^( +image: docker.io/library/keel:`+version+`\n){2}$`)
 	sh("tar -tf *-deploy.tar.gz keel/deploy/kubernetes/samples/motd.yaml keel/deploy/chart/values.yaml keel/docs/examples/jails/nginx.yaml")
 
-	image, err := os.Open(dist + "/" + prefix + "-image.tar")
+	image, err := os.Open(dist + "/keel-image.tar")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +116,39 @@ until test /proc/$(systemctl show -P MainPID keel-node-agent)/exe -ef /usr/bin/k
 	sh("rpm -e keel; test -d /etc/keel/nodeconfigs")
 	expectMatch(t, sh(inUse), "^$")
 
+	// This root is a Debian with dnf, so the script has to be told that it is no Debian.
+	expectMatch(t, sh("rm /etc/debian_version; sh install.sh --from ."), "To remove it, run: rpm -e keel$")
+	sh("rpm -e keel")
+
 	sh(commands(t, installGuide, "Other systems") + "systemd-analyze verify keel-node-agent.service; keel version")
+}
+
+func testScript(t *testing.T, dist string) {
+	server := httptest.NewServer(http.FileServer(http.Dir(dist)))
+	defer server.Close()
+
+	bin := t.TempDir()
+	run(t, bin, "sh", "-c", `curl -fsSL "$0/install.sh" | sh -s -- --from "$0" --bin-dir .`, server.URL)
+	run(t, dist, "cmp", binary, bin+"/keel")
+
+	t.Log("an appliance has another package of the same name")
+
+	sh := boot(t, "server-root", dist)
+	sh(`echo 'deb [trusted=yes] file:/opt/debs ./' >/etc/apt/sources.list; rm -r /var/lib/apt/lists/*
+mkdir -p other/DEBIAN
+printf 'Package: keel\nVersion: 0\nArchitecture: all\nMaintainer: test\nDescription: test\n' >other/DEBIAN/control
+dpkg-deb -b other; dpkg -i other.deb`)
+	expectMatch(t, sh("! sh install.sh --from . 2>&1"), "another package named keel")
+	expectMatch(t, sh("sh install.sh --from . --bin-dir /opt/keel/bin; dpkg-query -W keel"), "(?s)as /opt/keel/bin/keel.*keel\t0$")
+	sh("dpkg --purge keel")
+
+	t.Log("a fresh host has no package lists, and the second run finds Keel's own package")
+
+	for range 2 {
+		expectMatch(t, sh("sh install.sh --from ."), "Installed keel "+version+" as /usr/bin/keel.\nTo remove it, run: apt-get purge keel$")
+	}
+
+	sh("runc --version")
 }
 
 // boot starts a host with the release files, and returns a function that runs scripts next to them.
@@ -143,5 +176,5 @@ func commands(t *testing.T, page, heading string) string {
 
 	block := doctest.Section(t, "docs/"+page, heading).Blocks(t, "sh")[0]
 
-	return strings.NewReplacer("VERSION", version, "amd64", runtime.GOARCH).Replace(block)
+	return strings.ReplaceAll(block, "amd64", runtime.GOARCH)
 }

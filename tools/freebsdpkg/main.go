@@ -37,7 +37,7 @@ func run(args []string, out io.Writer) error {
 	}
 
 	if flags.NArg() != 1 {
-		return errors.New("name one binary, such as dist/keel-v1.2.3-freebsd-amd64")
+		return errors.New("name one binary, such as dist/keel-freebsd-amd64")
 	}
 
 	keel, err := os.ReadFile(flags.Arg(0))

@@ -3,7 +3,9 @@
 #
 # Usage: kubernetes.sh DIR VERSION IMAGE
 set -eu
-prefix=$1/keel-$2 version=$2 image=$3
+prefix=$1/keel
+version=$2
+image=$3
 chart=$(dirname "$0")/../../deploy/chart
 temp=$(mktemp -d)
 trap 'rm -rf "$temp"' EXIT

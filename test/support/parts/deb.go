@@ -14,7 +14,7 @@ import (
 )
 
 // DebName is the name that the documentation gives Keel's Debian package.
-const DebName = "keel-VERSION-linux-amd64.deb"
+const DebName = "keel-linux-amd64.deb"
 
 // WriteDeb writes Keel's Debian package to the file DebName in dir. The package is a copy of $KEEL_TEST_PACKAGE, or else
 // built once for each process as a release builds it, around the binary that Keel returns.
