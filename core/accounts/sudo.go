@@ -173,15 +173,33 @@ func (s Sudoers) isFor(rule sudoRule, user string, groups []string) bool {
 // lists reports whether a sudoers list includes a certain user or host. The callback says whether a single item names
 // that user or host. Aliases of the given kind are expanded. The last matching item decides, and a negated item
 // excludes.
-func (s Sudoers) lists(items []string, aliasKind string, matches func(item string) bool) (listed bool) {
-	names := func(item string) bool { return item == "ALL" || matches(item) }
+func (s Sudoers) lists(items []string, aliasKind string, matches func(item string) bool) bool {
+	// Each alias is expanded once, which ends a cycle. An alias that contains a match ends the search anyway.
+	expanded := map[string]bool{}
 
-	for _, item := range items {
-		item, negated := strings.CutPrefix(item, "!")
-		if names(item) || slices.ContainsFunc(s.aliases[aliasKind+" "+item], names) {
-			listed = !negated
+	var search func(items []string) (listed, found bool)
+
+	search = func(items []string) (listed, found bool) {
+		for _, item := range slices.Backward(items) {
+			item, negated := strings.CutPrefix(item, "!")
+			if item == "ALL" || matches(item) {
+				return !negated, true
+			}
+
+			if expanded[item] {
+				continue
+			}
+
+			expanded[item] = true
+			if listed, found := search(s.aliases[aliasKind+" "+item]); found {
+				return listed != negated, true
+			}
 		}
+
+		return false, false
 	}
+
+	listed, _ := search(items)
 
 	return listed
 }
