@@ -91,7 +91,7 @@ func (r Ruleset) CheckTunnels(ctx context.Context, insp observe.Inspector, close
 	for _, line := range conf.Lines(ports.Text) {
 		device, port, _ := strings.Cut(line, "\t")
 		isClosed := slices.ContainsFunc(closed, func(l observe.Listener) bool {
-			return fmt.Sprint(l.Port) == port
+			return l.Protocol == "udp" && fmt.Sprint(l.Port) == port
 		})
 
 		if isClosed && !slices.Contains(dialing, port) {

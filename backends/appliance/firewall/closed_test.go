@@ -84,6 +84,15 @@ func TestCheckTunnels(t *testing.T) {
 	}
 }
 
+func TestCheckTunnels_allowsClosingATCPPortOfTheSameNumber(t *testing.T) {
+	h := appliancetest.HostAt(t, tree{}.Write(t), outputs{"wg show all": "wg0\t51820\n"})
+	closed := []observe.Listener{{Protocol: "tcp", Port: 51820, Process: "nginx"}}
+
+	if err := (Ruleset{"udp dport 51820 accept"}).CheckTunnels(t.Context(), h, closed); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestCheckProtocols(t *testing.T) {
 	for want, files := range map[string]tree{
 		"":            {"proc/net/raw": "sl local_address\n 1: 00000000:0001 00000000:0000 07\n"},
@@ -102,6 +111,15 @@ func TestCheckTunnels_knowsEachDaemon(t *testing.T) {
 		closed := []observe.Listener{{Port: 80, Process: "nginx"}, {Port: 4000, Process: name}}
 
 		expectError(t, name, Ruleset{}.CheckTunnels(t.Context(), h, closed), "close the tunnel")
+	}
+}
+
+func TestCheckTunnels_allowsClosingATCPPortOfTheSameNumber(t *testing.T) {
+	h := appliancetest.HostAt(t, tree{}.Write(t), outputs{"wg show all": "wg0\t51820\n"})
+	closed := []observe.Listener{{Protocol: "tcp", Port: 51820, Process: "nginx"}}
+
+	if err := (Ruleset{"udp dport 51820 accept"}).CheckTunnels(t.Context(), h, closed); err != nil {
+		t.Error(err)
 	}
 }
 
