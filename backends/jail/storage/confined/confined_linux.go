@@ -66,7 +66,10 @@ func systemShares() []share {
 		"/bin", "/sbin", "/lib", "/lib64", "/usr", "/nix/store", os.DevNull,
 		"/etc/alternatives", "/etc/ld.so.cache", "/etc/passwd", "/etc/group",
 		"/etc/hosts", "/etc/nsswitch.conf", "/etc/resolv.conf",
-		"/etc/ssl", "/etc/pki", "/etc/ca-certificates", "/var/lib/ca-certificates",
+
+		// The rest of /etc/ssl and /etc/pki is not shared, because hosts keep their private keys there.
+		"/etc/ssl/certs", "/etc/ssl/cert.pem", "/etc/ssl/ca-bundle.pem", "/etc/pki/tls/certs", "/etc/pki/ca-trust",
+		"/etc/ca-certificates", "/var/lib/ca-certificates",
 	)
 }
 

@@ -36,6 +36,7 @@ func TestSandbox(t *testing.T) {
 		{box, "test -w /usr", false},
 		{box, "test -e /../" + outside, false},
 		{box, "test -e /etc/shadow", false},
+		{box, "test -e /etc/ssl/private", false},
 		{box, "test -e /proc/self", false},
 		{box, "mount -t tmpfs none /tmp", false},
 		{privileged, "test $(readlink /proc/self/ns/net) != '" + network + "'", true},
