@@ -75,6 +75,16 @@ func (m *monitor) overdue(elapsed, deadline, minReady time.Duration) string {
 	return fmt.Sprintf("the new version did not become ready within %s: %s", deadline, *failure)
 }
 
+const (
+	// monitorInterval is the usual time between two probes of a new version.
+	monitorInterval = time.Second
+
+	// For startupPeriod after its start, a new version that does not answer yet is probed every startupInterval. A
+	// release waits for two starts, and would otherwise lose up to a second at each.
+	startupPeriod   = 5 * time.Second
+	startupInterval = 200 * time.Millisecond
+)
+
 func (m *monitor) run(ctx context.Context, p *prober, w *watch) {
 	readiness := cmp.Or(w.record.workload().ReadinessProbe(), &apijail.Probe{})
 	threshold := cmp.Or(readiness.FailureThreshold, apijail.DefaultProbeFailureThreshold)
@@ -82,7 +92,9 @@ func (m *monitor) run(ctx context.Context, p *prober, w *watch) {
 	var healthySince time.Time
 	var failures int
 
-	for delay := p.remaining(w, seconds(readiness.InitialDelaySeconds)); wait.Sleep(ctx, delay) == nil; delay = time.Second {
+	for delay := p.remaining(w, seconds(readiness.InitialDelaySeconds)); wait.Sleep(ctx, delay) == nil; {
+		delay = monitorInterval
+
 		unready, _ := w.readiness()
 		if unready != "" && readiness.HasAction() && !m.isUpdate && m.failure.Load() == nil {
 			continue
@@ -115,8 +127,13 @@ func (m *monitor) run(ctx context.Context, p *prober, w *watch) {
 
 		p.workers.wake(w.record.name()) // so that the worker notices an exit at once
 
-		if hasPassed {
+		switch {
+		case hasPassed:
 			return
+		case err == nil:
+			delay = min(delay, m.period-p.options.Now().Sub(healthySince)) // the last probe falls on the period's end
+		case m.isUpdate && p.remaining(w, startupPeriod) > 0:
+			delay = startupInterval
 		}
 	}
 }

@@ -20,6 +20,9 @@ const (
 
 	// minPause is the minimum time between two passes. Jails that become due during the pause share one listing.
 	minPause = 100 * time.Millisecond
+
+	// idlePause replaces minPause after a pass in which no jail was due, because such a pass has not queried the host.
+	idlePause = 10 * time.Millisecond
 )
 
 // A workerPool holds one worker for each jail, and decides when each worker runs. A slow worker never delays the worker
@@ -286,11 +289,15 @@ func (p *workerPool) dispatch(ctx context.Context) {
 			p.options.Begin()
 		}
 
+		pause := idlePause
+
 		for _, w := range p.takeDue(now, regular) {
 			p.startRun(w)
+
+			pause = minPause
 		}
 
-		if wait.Sleep(ctx, minPause) == nil {
+		if wait.Sleep(ctx, pause) == nil {
 			_ = p.rescheduled.Wait(ctx, p.untilDue(lastRegular.Add(interval))) // the loop checks ctx
 		}
 	}
