@@ -82,7 +82,7 @@ func notLabel(r rune) bool {
 	return true
 }
 
-// address accepts an IPv4 or IPv6 address with an optional zone.
+// address returns the validation rule for an IPv4 or IPv6 address with an optional zone.
 func address() kind {
 	ip := schema{
 		"anyOf": []schema{{"format": "ipv4"}, {"format": "ipv6"}, {"pattern": "^[0-9A-Fa-f:.]+%[^\\s/%]+$"}},
@@ -133,8 +133,8 @@ func ParseAddress(s string) (netip.Addr, error) {
 	return a, nil
 }
 
-// literalAddress accepts the same values as the function address, but gives a specific message for localhost. Debian
-// resolves that name to only one address family, so the user must write ::1, 127.0.0.1 or both.
+// literalAddress returns the validation rule for an IP address, with a special error message for
+// "localhost" that tells the user to write ::1, 127.0.0.1 or both.
 func literalAddress() kind {
 	k := address()
 	check := k.check
@@ -220,7 +220,7 @@ func canonical(s string) string {
 	return lower(s)
 }
 
-// endpoint accepts host:port.
+// endpoint returns the validation rule for a value of the form host:port.
 func endpoint() kind {
 	shape := schema{"type": "string", "pattern": "^(?:\\[[0-9A-Fa-f:.]+\\]|[^\\[\\]:/@\\s]+):[0-9]{1,5}$"}
 	k := text(shape, "must be host:port or [address]:port", func(s string) bool {

@@ -150,8 +150,8 @@ func (val *validator) channels() {
 	}
 }
 
-// appliance checks that the other settings allow what the sections "overlays" and "firewall" declare. It makes only the
-// checks that do not need the appliance's manifests.
+// appliance checks that the spec has the settings that its "overlays" and "firewall" sections
+// require. For example, the firewall requires installation.mode to be cloud_advanced.
 func (val *validator) appliance() {
 	advanced := val.spec.Text("installation", "mode") == "cloud_advanced"
 

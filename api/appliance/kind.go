@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// A kind defines how values of a field are validated and normalized.
+// A kind is the type of a field in an appliance's spec. It says how the field's values are
+// validated, and how they are normalized for comparison.
 type kind struct {
 	// schema is the JSON Schema that corresponds to check.
 	schema schema
@@ -43,7 +44,8 @@ type kind struct {
 	secretRef bool
 }
 
-// normalizedBy returns the given kind with a function that normalizes its values before they are compared.
+// normalizedBy returns a copy of the field type k whose values are passed through form before they
+// are compared.
 func normalizedBy(form func(string) string, k kind) kind {
 	k.normalize = form
 	return k
@@ -79,10 +81,11 @@ func named(name, k kind) kind {
 	return k
 }
 
-// listOf accepts an ordered list. In a comparison, duplicates are ignored, and an empty list equals a missing value.
+// listOf returns the field type for an ordered list of items. When two lists are compared,
+// duplicates are ignored, and an empty list equals a missing one.
 func listOf(item kind) kind { return kind{item: &item} }
 
-// setOf accepts an unordered list.
+// setOf returns the field type for a list whose order is ignored in comparisons.
 func setOf(item kind) kind { return kind{item: &item, set: true} }
 
 // nonEmpty makes the list kind k require at least one item.
@@ -91,11 +94,12 @@ func nonEmpty(k kind) kind {
 	return k
 }
 
-// records accepts a list of mappings. The argument names the field that identifies an item. If that name is empty, the
-// whole list is compared as one value.
+// records returns the field type for a list of YAML mappings. by names the key that identifies an
+// item, such as public_key. If by is empty, the whole list is compared as one value.
 func records(by string) kind { return kind{records: true, key: by} }
 
-// section accepts a mapping whose keys have their own rows in the field table.
+// section returns the field type for a YAML mapping that only groups other fields, each of which is
+// defined separately.
 func section() kind { return kind{} }
 
 func anything() kind {
@@ -207,14 +211,16 @@ func text(s schema, msg string, ok func(string) bool) kind {
 	}
 }
 
-// skipOr accepts the keyword "skip", or a value of the given kind.
+// skipOr returns a field type that accepts the keyword "skip" as well as the values of k. msg is
+// the error message for anything else.
 func skipOr(k kind, msg string) kind {
 	k = either(matching("[Ss][Kk][Ii][Pp]", msg), k)
 	k.normalize = lower
 	return k
 }
 
-// either accepts a value of one of the two kinds. If both kinds reject the value, the first kind's message is shown.
+// either returns a field type that accepts any value that k or other accepts. An invalid value gets
+// the error message of k.
 func either(k, other kind) kind {
 	return kind{
 		secretRef: other.secretRef,
@@ -269,7 +275,8 @@ func secret(file kind, generate bool) kind {
 	}
 }
 
-// comparable normalizes a value or each item of a list.
+// comparable converts a field's value to a canonical form, so that equivalent values, such as 3306
+// and "3306", are equal. In a list, it converts each item and removes duplicates.
 func (k kind) comparable(value any) any {
 	form := k.normalize
 	if k.item != nil {

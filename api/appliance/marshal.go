@@ -56,8 +56,8 @@ func escapeBreaks(n *yaml.Node) {
 	}
 }
 
-// put stores a value at a path below the given YAML node, and creates the missing parents. The YAML node must be a
-// mapping or a list of mappings. The argument n is the corresponding node of the schema tree.
+// put stores value at path below the YAML node at, and creates the missing parents. n is the schema
+// for at, which says whether each new parent is a mapping or a list.
 func put(at *yaml.Node, n *node, path []string, value any) error {
 	sub := child(at, n, path[0])
 	if len(path) == 1 {

@@ -7,7 +7,7 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// A row defines one field of the spec.
+// A row defines one field of an appliance's spec: its path, its type, and when keel diff skips it.
 type row struct {
 	path    document.Path
 	kind    kind
@@ -44,8 +44,8 @@ func (r reason) collapse() reason {
 	return r
 }
 
-// ifReference returns a reason not to compare a field with the host. The reason applies if the value at the path is a
-// secret reference, such as {file: PATH}.
+// ifReference returns a rule that makes keel diff skip a field if the value at path refers to a
+// secret, as {file: PATH} does.
 func ifReference(path ...string) reason {
 	return reason{
 		collapsed: true,
@@ -58,8 +58,8 @@ func ifReference(path ...string) reason {
 	}
 }
 
-// whileOff returns a reason not to compare a field with the host. The reason applies unless the section at the given
-// path has "enabled: true".
+// whileOff returns a rule that makes keel diff skip a field unless the section at the path feature
+// has "enabled: true".
 func whileOff(feature ...string) reason {
 	return reason{why: func(s *Spec) string {
 		enabled := s.Get(append(slices.Clip(feature), "enabled")...)
@@ -76,8 +76,8 @@ func whileOff(feature ...string) reason {
 	}}
 }
 
-// unlessRole returns a reason not to compare a field with the host. The reason applies unless database.server.role is
-// the given role.
+// unlessRole returns a rule that makes keel diff skip a field unless database.server.role is the
+// given role.
 func unlessRole(role string) reason {
 	return reason{why: func(s *Spec) string {
 		declared, _ := scalar(s.Get("database", "server", "role")).(string)
@@ -90,8 +90,8 @@ func unlessRole(role string) reason {
 	}}
 }
 
-// onPair returns a reason not to compare a field with the host. The reason applies if appliance.vip is set, which makes
-// the appliance one of a pair of nodes. Use it for fields whose values change when the pair fails over.
+// onPair returns a rule that makes keel diff skip a field if the appliance is one of a failover
+// pair, which means that appliance.vip is set. Use it for fields whose values change at a failover.
 func onPair() reason {
 	return reason{why: func(s *Spec) string {
 		if v := s.Get("appliance", "vip"); v == nil || v.IsNull() {
@@ -183,8 +183,8 @@ func tree() *node {
 	return top
 }
 
-// get returns the child for a key. If the key has no child of its own, get returns the wildcard child "*". It returns
-// nil if neither exists, or if n is nil.
+// get returns the schema of the key name below n, falling back to the wildcard "*". It returns nil
+// if neither exists, or if n is nil.
 func (n *node) get(name string) *node {
 	if n == nil {
 		return nil
@@ -197,8 +197,9 @@ func (n *node) get(name string) *node {
 	return n.children["*"]
 }
 
-// find returns the row that matches the longest prefix of path. It stops early at a collapsed row, because such a row
-// stands for everything below it. For example, secrets.db_password yields the row of secrets.
+// find returns the definition of the spec field at path, or of its closest known parent. For a
+// field in a section that keel diff shows as one line, such as secrets.db_password, it returns the
+// definition of that section.
 func (n *node) find(path []string) row {
 	for _, name := range path {
 		next := n.get(name)

@@ -43,8 +43,8 @@ type Spec struct {
 	fields *node
 }
 
-// An Entry is one scalar or list that an instance spec declares, with its path, such as instance.hostname. A section
-// that is reported as a single line is an Entry without a value. Nulls and empty mappings produce no Entry.
+// An Entry is one setting from an appliance's spec: a path, such as instance.hostname, and a scalar
+// or list value. Value is nil for a section whose content keel diff does not show, such as secrets.
 type Entry struct {
 	// Path has one element for each key. A key may contain dots.
 	Path []string
@@ -184,8 +184,8 @@ func (s *Spec) Entries() []Entry {
 	return list
 }
 
-// entries appends an Entry for each value in v, and takes the path of v as an argument. The receiver is nil if the
-// field table has no row for that path, as inside a value of the section "preseed".
+// entries flattens v, the YAML value at path, into pairs of path and value, and appends them to the
+// list to. n is the schema for v, or nil if v has none.
 func (n *node) entries(to []Entry, path document.Path, v *document.Value) []Entry {
 	switch {
 	case v.IsNull() || (v.Kind == document.Mapping && len(v.Entries) == 0):
@@ -207,9 +207,8 @@ func (n *node) entries(to []Entry, path document.Path, v *document.Value) []Entr
 	return append(to, last...)
 }
 
-// defaults returns an Entry for each field that the mapping omits and that has a default. The caller puts the first
-// list before the declared values, and the second list after them. The first list ends where the field table reaches a
-// field without a default.
+// defaults returns the default values of the fields that the YAML mapping v omits. They are split
+// for display: first goes before the values that v declares, and last goes after them.
 func (n *node) defaults(path document.Path, v *document.Value) (first, last []Entry) {
 	if n == nil {
 		return nil, nil
@@ -229,9 +228,9 @@ func (n *node) defaults(path document.Path, v *document.Value) (first, last []En
 	return first, last
 }
 
-// records appends the entries for a list of mappings. If the items are identified by a key, each other field of an item
-// becomes an Entry whose path contains the key's value, as in peers.PUBLIC_KEY.endpoint. Otherwise the whole list
-// becomes one Entry, with a string such as "host ::1 port 3306" for each item.
+// records flattens v, a YAML list of mappings, into pairs of path and value, and appends them to
+// the list to. Items with an identifying key get paths such as peers.PUBLIC_KEY.endpoint. Any other
+// list becomes a single Entry, with a string such as "host ::1 port 3306" for each item.
 func (n *node) records(to []Entry, path document.Path, v *document.Value) []Entry {
 	var items []any
 	for _, item := range v.Items {

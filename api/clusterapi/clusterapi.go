@@ -181,9 +181,10 @@ type Update struct {
 	PendingApproval *PendingApproval `json:"pendingApproval,omitempty"`
 }
 
-// A PendingApproval replaces the assignments in an [Update] while a node is [AwaitingApproval]. That happens when the
-// control plane was restored from a backup that is older than the node's state. The node leaves its jails alone, and
-// only stops routing to the Fenced subnets.
+// A PendingApproval tells a node that it gets no changes to its workloads until an operator
+// approves it, because the control plane was restored from a backup that is older than the node's
+// state. Meanwhile the node leaves its jails as they are, but stops routing to the subnets in
+// Fenced.
 type PendingApproval struct {
 	Reason string `json:"reason"`
 	// Fenced lists the subnets of the nodes that were revoked, removed or declared lost since the restore.
@@ -287,8 +288,8 @@ type Port struct {
 // and nodes do not serve its VIP.
 func (e Endpoints) Headless() bool { return e.VIP.Port() == 0 && len(e.OtherPorts) == 0 }
 
-// Ports returns all ports of the service, beginning with the port of its virtual address (VIP). That port is left out
-// if it is 0.
+// Ports returns all ports of the service: the port in e.VIP, unless it is 0, followed by
+// e.OtherPorts.
 func (e Endpoints) Ports() []Port {
 	if e.VIP.Port() == 0 {
 		return e.OtherPorts

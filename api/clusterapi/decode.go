@@ -12,7 +12,8 @@ import (
 // that the agent's capability version does not cover. If it fails to do so, strict decoding ensures that the agent does
 // not silently ignore a field.
 
-// UnmarshalJSON fails if the update has an unknown field, unless the field is part of an assignment.
+// UnmarshalJSON decodes an Update, and rejects unknown fields. An unknown field in an assigned jail
+// or Ingress is not an error: the agent only leaves that one object unchanged.
 func (u *Update) UnmarshalJSON(data []byte) error {
 	type plain Update
 

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// A Delta marks a [Report], [Assignments] or [Network] as incremental. The Jails, Routes, Services and Groups of such a
-// message contain only the entries that changed since the receiver's version, and the Delta lists what was removed. All
-// other fields of the message are complete.
+// A Delta marks a [Report], [Assignments] or [Network] message as containing only changes, and
+// lists what was removed. In such a message, the maps Jails, Routes, Services and Groups hold only
+// new and changed items. All other fields are complete.
 type Delta struct {
 	Removed       []string       `json:"removed,omitempty"` // the names of removed jails or services
 	RemovedRoutes []netip.Prefix `json:"removedRoutes,omitempty"`

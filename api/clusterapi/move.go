@@ -58,8 +58,9 @@ type Move struct {
 	Obstacle string `json:"obstacle,omitempty"`
 }
 
-// A TransferStep is the task of one node in the current phase of a [Move], such as sending or receiving the data.
-// Several steps refer to fences: no jail may use a copy of a volume while the copy is fenced.
+// A TransferStep is what one node must do next while volumes are moved between nodes, such as
+// sending or receiving the data. Some steps lock ("fence") a copy of a volume, so that no jail can
+// use it.
 type TransferStep string
 
 // The steps of a transfer.

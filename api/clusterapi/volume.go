@@ -26,8 +26,8 @@ type VolumeAssignment struct {
 	Repository jail.SecretData `json:"repository,omitempty"`
 }
 
-// SubnetsHash returns a hash of the subnets that have a route. Two nodes have different hashes if one of them has
-// missed that a node joined or was declared lost.
+// SubnetsHash returns a hash of the subnets in n.Routes. Each node has one subnet, so comparing two
+// hashes shows whether two nodes agree on who is in the cluster.
 func (n *Network) SubnetsHash() (sum uint64) {
 	for subnet := range n.Routes {
 		sum += uint64(crc32.ChecksumIEEE(subnet.Addr().AsSlice()))

@@ -52,11 +52,13 @@ func (d Decoder) Decode(v *Value, into any) Problems {
 	return r.problems
 }
 
-// usualDepth is the initial capacity of the path that a reader extends.
+// usualDepth is the typical nesting depth of a document. The decoder preallocates field paths of
+// this length.
 const usualDepth = 4
 
-// A reader holds the state of one call of Decode. It appends to the current path in place, so each problem must store
-// its own copy of the path.
+// A reader holds the state of one call of [Decoder.Decode]: the options, and the problems found so
+// far. Its methods reuse the memory of their path argument, so a path must be copied before it is
+// stored.
 type reader struct {
 	Decoder
 	problems Problems
@@ -258,7 +260,8 @@ func fieldsOf(t reflect.Type) []field {
 	return fields
 }
 
-// fields decodes a struct.
+// fields decodes the YAML mapping v into the struct to, and reports unknown keys and missing
+// required keys.
 func (r *reader) fields(v *Value, to reflect.Value, path Path) {
 	fields := fieldsOf(to.Type())
 	given := map[string]bool{}
@@ -305,8 +308,8 @@ func (r *reader) field(k, value *Value, to reflect.Value, f field, path Path) {
 	}
 }
 
-// known returns the end of an error message that lists the valid keys, without the ignored and refused ones. If key
-// looks like a typo, the message also suggests the key that was probably meant.
+// known returns the advice for an "unknown key" error: the list of valid keys and, if key looks
+// like a typo, the key that was probably meant.
 func (r *reader) known(key string, fields []field) string {
 	var names, read []string
 	for _, f := range fields {

@@ -32,7 +32,9 @@ func plainJSON(text []byte) []byte {
 	return plain
 }
 
-// plainDocument applies plainJSON to one document, which may be followed by a "---" marker.
+// plainDocument rewrites the escape sequences in one JSON document so that the YAML parser reads
+// them correctly. It keeps any "---" markers around the document, and returns part unchanged if it
+// is not JSON.
 func plainDocument(part []byte) []byte {
 	body := bytes.TrimPrefix(part, []byte("---"))
 	body = bytes.TrimSuffix(body, []byte("\n---"))
@@ -49,7 +51,8 @@ func plainDocument(part []byte) []byte {
 	return slices.Concat(part[:at], escapeJSON(start), part[at+len(start):])
 }
 
-// escapeJSON does the rewriting for plainJSON. The text must be valid JSON.
+// escapeJSON rewrites valid JSON so that the YAML parser reads the same strings. It decodes \/ and
+// surrogate pairs, and escapes the characters that YAML does not accept literally.
 func escapeJSON(text []byte) []byte {
 	plain := make([]byte, 0, len(text))
 	for len(text) > 0 {

@@ -35,9 +35,9 @@ func (m Metadata) inheritedLabels() map[string]string {
 	return labels
 }
 
-// NeedsNewRoot reports whether a jail needs a new root file system when its spec changes. That is the case if the new
-// spec sets RecreateOnChange, and the specs differ in a field that affects the command. A change to dependsOn, for
-// example, does not affect the command. Both specs must already contain the values of their Secrets; see
+// NeedsNewRoot reports whether changing a jail's spec from old to next must give the jail a fresh
+// root file system. That is the case if next sets RecreateOnChange, and the change affects the
+// running program, which a change to dependsOn, for example, does not. Both specs must come from
 // [Spec.WithSecrets].
 func NeedsNewRoot(old, next *Spec) bool {
 	concernsCommand := func(d difference) bool {

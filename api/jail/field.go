@@ -58,10 +58,12 @@ const (
 	Grow     Change = "applies at once if it is an increase, and otherwise needs --recreate"
 )
 
-// described is implemented by every struct in a document.
+// described is implemented by the structs that make up a document, such as Spec. The method returns
+// the documentation and the rules for each of the struct's fields.
 type described interface{ fields() []field }
 
-// A member is a field of a Go struct with its description.
+// A member combines the reflection data of one struct field, such as Spec.Image, with the field's
+// documentation and rules.
 type member struct {
 	field
 
@@ -70,10 +72,12 @@ type member struct {
 	required bool
 }
 
-// members returns the fields of a struct type in declaration order, except for fields of type document.Refused. A field
-// that declares no Change of its own inherits the parent's Change. The type's fields method must describe every field.
-// Otherwise the member has only a Key, and a test fails.
+// members returns the fields of the struct type t in declaration order, each with its documentation
+// and rules. It skips fields of type document.Refused. parent is the default for a field's Change,
+// which says what editing the field does to a jail.
 func members(t reflect.Type, parent Change) []member {
+	// The type's fields method must describe every field. Otherwise the member has only a Key, and
+	// a test fails.
 	var descriptions []field
 	if value, ok := reflect.Zero(t).Interface().(described); ok {
 		descriptions = value.fields()
@@ -104,8 +108,8 @@ func members(t reflect.Type, parent Change) []member {
 	return all
 }
 
-// nested returns the struct type of a member that is a struct, a pointer to a struct or a list of structs. It returns
-// nil for any other member.
+// nested returns the struct type T if the field m has the type T, *T or []T. Otherwise it returns
+// nil.
 func (m member) nested() reflect.Type {
 	t := m.goType
 	if t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
@@ -119,13 +123,13 @@ func (m member) nested() reflect.Type {
 	return t
 }
 
-// isList reports whether the member is a list of structs.
+// isList reports whether the field m is a slice of structs.
 func (m member) isList() bool {
 	return m.goType.Kind() == reflect.Slice && m.nested() != nil
 }
 
-// structs returns the structs that a value of the member contains: one for a struct or a non-nil pointer, each item for
-// a list, and none otherwise.
+// structs returns the structs in value, a value of the field m: one for a struct or a non-nil
+// pointer, each item for a slice, and none for other types.
 func (m member) structs(value reflect.Value) []reflect.Value {
 	switch {
 	case m.nested() == nil:

@@ -85,8 +85,9 @@ func (s *ServiceSpec) CheckBackendPort(service string, port int) error {
 
 const maxServicePorts = 100
 
-// reservedPorts returns the ports of a Service's virtual IP that are reserved for Ingresses. An Ingress connects to
-// these ports to bypass the relay.
+// reservedPorts returns the port numbers that a Service must not declare. Keel uses these ports of
+// the Service's virtual IP to connect an Ingress directly to the replicas, without the node's
+// proxy.
 func reservedPorts() []int { return []int{7626, 7627} }
 
 func (sv serviceValidator) servicePorts(at document.Path, s *ServiceSpec) {

@@ -64,8 +64,8 @@ func objectSchema(t reflect.Type, inTemplate bool) Schema {
 	return schema
 }
 
-// propertySchema returns the schema of a member, including its description and default. An optional member also accepts
-// null, and an optional string also accepts "".
+// propertySchema returns the JSON Schema of the struct field m, including its description and
+// default. An optional field also accepts null, and an optional string also accepts "".
 func (m member) propertySchema(inTemplate bool) Schema {
 	schema := m.valueSchema(inTemplate)
 

@@ -175,9 +175,9 @@ func (SecretRef) fields() []field {
 // LoginKey is the key of a Secret that holds registry logins, in the format of Docker's config.json.
 const LoginKey = ".dockerconfigjson"
 
-// valueSource checks the valueFrom field of an environment variable or a file. The source is nil if that field is not
-// set. The last two arguments are the name and the content of the literal field, which is "value" or "content". The
-// literal field must be empty if there is a source.
+// valueSource validates source, the valueFrom field of an environment variable or a file, unless it
+// is nil. It also rejects a literal value next to valueFrom. key names that literal's field, which
+// is "value" or "content".
 func (sv specValidator) valueSource(at document.Path, source *ValueSource, key, value string) {
 	if source == nil {
 		return

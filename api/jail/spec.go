@@ -599,8 +599,9 @@ func (sv specValidator) resources(at document.Path, r Resources) {
 	sv.require(inRange, at.Key("pids"), fmt.Sprint(pids), fmt.Sprintf("must be from %d to %d", minPIDs, maxPIDs))
 }
 
-// newWorkload checks the rules that only apply when a user's document is read. The last argument is the spec as the
-// user wrote it. These rules are not part of Validate, so that adding a rule does not make stored records unreadable.
+// newWorkload runs the additional checks for a jail spec that a user submits, such as the minimum
+// memory limit. written is the YAML from which s was decoded. Specs that are already stored skip
+// these checks, so that a new rule cannot make them invalid.
 func (sv specValidator) newWorkload(at document.Path, s *Spec, written *document.Value) {
 	sv.valuesAreGiven(at.Key("env"), written.Get("env"), "value")
 	sv.valuesAreGiven(at.Key("files"), written.Get("files"), "content")

@@ -124,8 +124,8 @@ func room(quota Memory) int64 {
 	return bytes
 }
 
-// effective returns the value of a member that is not a struct. If the value is not set, it returns the member's
-// default, which may be nil.
+// effective returns value, the value of the field m, or the field's default if the value is not
+// set. The default may be nil.
 func (m member) effective(value reflect.Value) any {
 	if isSet(value) {
 		return reflect.Indirect(value).Interface()

@@ -87,9 +87,9 @@ func (sv specValidator) updateTrial(spec document.Path, s *Spec) {
 		"must be longer than the probe's initialDelaySeconds")
 }
 
-// sharedTrial rejects an update trial if several replicas can write to a shared volume at the same time. Restoring the
-// volume after one replica's failed trial would discard the writes of the other replicas. The agent makes the same
-// check for other jails that share a volume.
+// sharedTrial rejects updateTrial for a Service whose replicas can write to a shared volume at the
+// same time. That setting restores a replica's volumes after a failed update, which would discard
+// what the other replicas have written.
 func (sv serviceValidator) sharedTrial(template document.Path, s *ServiceSpec) {
 	isShared := func(v Volume) bool { return v.IsManaged() && v.Shared }
 	sharesVolume := (s.Replicas > 1 || s.UpdateOrder == StartFirst) && slices.ContainsFunc(s.Template.Volumes, isShared)

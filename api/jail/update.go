@@ -14,12 +14,13 @@ import (
 // keeps failing.
 const SoakPeriod = 5 * time.Minute
 
-// SurgeLabel marks a surge replica, and holds the name of the jail that the replica stands in for. Only an agent sets
-// this label.
+// SurgeLabel marks a temporary jail that serves requests while another jail is being updated. The
+// label's value is the name of that other jail. Only an agent sets this label.
 const SurgeLabel = "keel.tlspu.io/surge-of"
 
-// SurgeName returns the name of a jail's surge replica, such as web-surge-4b5e. The hash makes it unlikely that the
-// name collides with a name that a user has chosen.
+// SurgeName returns the name of the temporary jail that serves requests while the given jail is
+// being updated, such as web-surge-4b5e. The name ends in a hash, to avoid the names that users
+// choose.
 func SurgeName(jail string) string {
 	sum := sha256.Sum256([]byte(jail))
 	suffix := fmt.Sprintf("-surge-%x", sum[:2])
@@ -105,8 +106,8 @@ func (u *Update) Request() *HTTPGetAction {
 	return u.HTTPGet
 }
 
-// movesPort reports whether both versions declare an HTTPGet, and the ports differ. Visitors then reach the new version
-// on another port.
+// movesPort reports whether an update changes the port on which a jail serves HTTP: old and next
+// both set HTTPGet, with different ports.
 func movesPort(old, next *Update) bool {
 	return old.Request() != nil && next.Request() != nil && old.HTTPGet.Port != next.HTTPGet.Port
 }

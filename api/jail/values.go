@@ -14,12 +14,14 @@ type Value struct {
 	Sensitive bool     // true if Value must not be shown
 }
 
-// summarized is implemented by list items that keel diff shows as a single value, and identifies by name instead of by
-// index. An example is the environment variable at env.PGDATA.
+// summarized is implemented by the items of a spec's lists that keel diff shows by name, as one
+// value. For example, an environment variable appears as env.PGDATA rather than as env[0].name and
+// env[0].value.
 type summarized interface{ summary() Value }
 
-// StoredValues returns the values that keel diff compares with the stored spec, because the agent cannot observe them
-// on the host. It omits fields that are not set, and fields that need --recreate, which [Transition] compares.
+// StoredValues returns the fields of s that the agent cannot read back from a running jail, so that
+// keel diff must compare them with the last applied spec instead. It omits unset and immutable
+// fields.
 func (s Spec) StoredValues() []Value { return storedValues(nil, reflect.ValueOf(s), "") }
 
 func storedValues(at []string, parent reflect.Value, change Change) []Value {

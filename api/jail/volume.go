@@ -119,10 +119,11 @@ func ImageVolumeName(jail, mountPath string) string {
 	return fmt.Sprintf("%s%.4x", imageVolumePrefix(jail), sha256.Sum256([]byte(mountPath)))
 }
 
-// ImageVolumeName is like the function [ImageVolumeName], but also distinguishes the services of an application. For
-// example, the second replica of the service db and a service named db-2 have the same jail name, but must not get the
-// same volume.
+// ImageVolumeName returns the name of the volume that this jail gets for mountPath, a VOLUME path
+// of its image.
 func (m Metadata) ImageVolumeName(mountPath string) string {
+	// The second replica of the service db and a service named db-2 have the same jail name, but
+	// must not get the same volume. So a numbered name also takes the service into account.
 	if _, _, isNumbered := SplitReplicaName(m.Name); isNumbered {
 		return ImageVolumeName(m.Name, m.Labels[ComponentLabel]+mountPath)
 	}

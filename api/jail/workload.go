@@ -288,8 +288,9 @@ func (DNSConfig) fields() []field {
 	}
 }
 
-// A Probe is a periodic health check. Exactly one of TCPSocket, HTTPGet and Exec must be set. The exception is a probe
-// with the DockerSchedule, which may set none of them, and then only changes the timing of the image's HEALTHCHECK.
+// A Probe is a periodic health check of a jail. It sets exactly one of TCPSocket, HTTPGet and Exec.
+// If Schedule is [DockerSchedule], it may set none, and then only adjusts the timing of the image's
+// own HEALTHCHECK.
 type Probe struct {
 	TCPSocket           *TCPSocketAction `json:"tcpSocket,omitempty" yaml:"tcpSocket,omitempty"`
 	HTTPGet             *HTTPGetAction   `json:"httpGet,omitempty" yaml:"httpGet,omitempty"`

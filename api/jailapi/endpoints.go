@@ -179,8 +179,7 @@ func (e Endpoint) LiftDeadlines(w http.ResponseWriter) error {
 	}
 }
 
-// Callers is the set of roles that may use an [Endpoint], such as operators and nodes. Each role connects through one
-// listener, so the set also decides on which listeners the endpoint is served.
+// Callers is a bit set of the roles that may use an [Endpoint], such as operators and nodes.
 type Callers uint
 
 // The roles.

@@ -9,8 +9,9 @@ const (
 	SetVolumeOwner = "PUT /volumes/{name}/owner"
 )
 
-// An Owner is one of the two parties that create jails and volumes on a node. A jail mounts only the volumes of its own
-// owner, and a control plane reaches only the jails and volumes of the cluster.
+// An Owner says who manages a jail or a volume on a node: the host's root user, or the cluster. A
+// jail can only mount volumes with the same owner, and the control plane can only access what the
+// cluster owns.
 type Owner string
 
 // The owners.
@@ -19,7 +20,7 @@ const (
 	ClusterOwner Owner = "cluster" // the control plane, on behalf of the cluster's operators
 )
 
-// HandedOver is the response to SetVolumeOwner.
+// HandedOver is the response to SetVolumeOwner. It says whether the volume's owner has changed.
 type HandedOver struct {
 	Changed bool `json:"changed" yaml:"changed"` // false if the volume already had that owner
 }

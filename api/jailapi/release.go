@@ -41,7 +41,8 @@ const (
 // IsUndone reports whether the release is being rolled back, or has been rolled back.
 func (s ReleaseState) IsUndone() bool { return s == ReleaseRollingBack || s == ReleaseRolledBack }
 
-// A Release is one change of an application on a single host. Its lists hold the names of jails.
+// A Release is the status of one deployment of a Compose application on a single host, which the
+// agent can roll back as a whole.
 type Release struct {
 	Number int          `json:"number" yaml:"number"`
 	State  ReleaseState `json:"state,omitempty" yaml:"state,omitempty"`
@@ -65,7 +66,8 @@ type Release struct {
 	Volumes []string `json:"volumes,omitempty" yaml:"volumes,omitempty"`
 }
 
-// A Rollback is the body of RollBackRelease.
+// A Rollback is the body of a RollBackRelease request, which undoes a deployment of an application.
+// It says why the deployment is rolled back.
 type Rollback struct {
 	// Failure says why the release has failed. It is empty if an operator asks for the rollback.
 	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`

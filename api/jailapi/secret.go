@@ -17,12 +17,13 @@ const (
 	DeleteSecret = "DELETE /secrets/{name}"
 )
 
-// Replacing is a query parameter that names an object, such as jail/db, which the client is about to replace or delete.
-// The server then ignores conflicts with the current version of that object. The parameter may be repeated.
+// Replacing is a query parameter that names an object, such as jail/db, which the client is about
+// to replace or delete. The server then ignores conflicts with that object. The parameter may be
+// repeated.
 //
-// For PutSecret and DiffSecret, the object is not updated until its new document arrives, and the Secret may drop a key
-// that the object still refers to. For PutJail on a single host, the object releases the ports that the applied jail
-// needs. DiffIngress ignores the host names or ports of the object.
+// With PutSecret and DiffSecret, the Secret may drop a key that the object still uses, and the
+// object does not get the new values yet. With PutJail on a single host, the object gives up the
+// ports that the new jail needs. DiffIngress ignores the object's host names or ports.
 const Replacing = "replacing"
 
 // A SecretStatus describes a Secret without its values.

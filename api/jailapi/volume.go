@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// PromoteVolume makes the host's copy of a volume the primary, which is the copy that jails may start on. With
-// ?empty=true, a new, empty copy becomes the primary instead. No copy is deleted. In its request to the node, a control
-// plane adds ?epoch=, the lowest epoch that the copy may get. The response is a VolumeIdentity.
+// PromoteVolume is the endpoint that makes this host's copy of a volume the authoritative one,
+// which jails use. With ?empty=true, a new, empty copy is used instead. No copy is deleted. The
+// response is a [VolumeIdentity], for whose Epoch a control plane can set a minimum with ?epoch=.
 const PromoteVolume = "POST /volumes/{name}/promote"
 
 // A VolumeIdentity says which volume some data belongs to, and how current the copy is. After a move, for example, the
@@ -23,8 +23,9 @@ type VolumeIdentity struct {
 // Text formats the ID and the epoch for a message.
 func (i VolumeIdentity) Text() string { return fmt.Sprintf("%.8s at epoch %d", i.ID, i.Epoch) }
 
-// HigherEpoch returns the higher of two epochs of a volume: the known one, and one that a node or a backup claims. It
-// ignores a claim that is more than 2^40 ahead, because such claims could make the counter overflow.
+// HigherEpoch returns the higher of two epochs, the counters that show which copy of a volume is
+// the newest. claimed comes from a node or a backup, and is not trusted: it is ignored if it
+// exceeds known by more than 2^40, so that it cannot make the counter overflow.
 func HigherEpoch(known, claimed uint64) uint64 {
 	const maxLead = 1 << 40
 

@@ -59,11 +59,13 @@ const (
 	Secret = "Secret"
 )
 
-// FormatVersion is the version of the JSON format of Restarted and Failure, the two records that only Keel writes.
+// FormatVersion is the version of the JSON format of the Node annotations [Restarted] and
+// [Failure].
 const FormatVersion = 1
 
-// ErrNewerFormat is wrapped by the error for a record whose format version is higher than FormatVersion. A caller may
-// overwrite a malformed record, but must leave a newer record unchanged.
+// ErrNewerFormat means that a Node annotation was written by a newer Keel, in a format above
+// FormatVersion. A caller may overwrite a malformed annotation, but must leave such a newer one
+// unchanged.
 var ErrNewerFormat = errors.New("was written by a newer Keel")
 
 // Hash returns the hex-encoded SHA-256 of content.

@@ -87,9 +87,11 @@ func quote(s string) string {
 // maxText is the maximum length of an annotation in bytes. A valid annotation without unknown fields is much shorter.
 const maxText = 16 << 10
 
-// parseRecord is like the function parse, for an object that also has the key formatVersion. It checks the version
-// first, because a newer record may have other fields and limits, and must not be reported as malformed.
+// parseRecord parses the JSON text of a versioned annotation into fields, and validates them. If
+// its formatVersion is too new for this build, the error wraps ErrNewerFormat.
 func parseRecord(text string, fields []field) error {
+	// Check the version first, because a newer record may have other fields and limits, and must
+	// not be reported as malformed.
 	var header struct {
 		Version int `json:"formatVersion"`
 	}

@@ -55,11 +55,9 @@ func (r *Rollout) Skips(check string) bool {
 	return slices.Contains(r.SkipChecks, name)
 }
 
-// CheckSettings returns two settings as one string: SkipChecks, and whether a reboot is allowed. The result is empty if
-// both have their defaults.
-//
-// An operator edits these settings to get past a failed health check. Like Retry, they are part of the revision, so an
-// edit makes the nodes try the failed update again.
+// CheckSettings encodes SkipChecks, and whether a reboot is allowed, as one string, which is empty
+// for the defaults. The string is part of a NodeConfig's revision, so that editing either setting
+// makes the nodes retry an update that failed its health checks.
 func (r *Rollout) CheckSettings() string {
 	terms := slices.Sorted(slices.Values(r.SkipChecks))
 	if r.Disruption == DisruptionReboot {

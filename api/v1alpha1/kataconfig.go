@@ -124,7 +124,8 @@ type KataConfigList struct {
 	Items           []KataConfig `json:"items"`
 }
 
-// Ref returns the reference that the controller writes to the selected nodes.
+// Ref returns the Node annotation that tells the kata agent which ConfigMap or Secret key to
+// install, and which service to restart.
 func (c *KataConfig) Ref() kata.Ref {
 	s := &c.Spec
 	return kata.Ref{
@@ -140,8 +141,9 @@ func (c *KataConfig) Ref() kata.Ref {
 // with the name of a NodeConfig, which cannot contain a colon.
 const KataRolloutPrefix = "kataconfig:"
 
-// RolloutSubject returns a NodeConfig that represents c in rollouts. The result has no resources, and points to the
-// node selector and the rollout settings of c instead of copying them.
+// RolloutSubject returns a placeholder NodeConfig for c, so that the code that rolls out
+// NodeConfigs can roll out a KataConfig too. The result has no resources, and shares the node
+// selector and the rollout settings with c.
 func (c *KataConfig) RolloutSubject() *NodeConfig {
 	return &NodeConfig{
 		ObjectMeta: metav1.ObjectMeta{Name: KataRolloutPrefix + c.Name, UID: c.UID, Generation: c.Generation},

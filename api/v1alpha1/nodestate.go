@@ -197,13 +197,14 @@ type NodeRollout struct {
 	History []RevisionRecord `json:"history"`
 }
 
-// Concerns reports whether this status of a node is about the given revision. The same content can get a new revision
-// ID, so Concerns also accepts the ID under which the node first saw the content (FirstRevision).
+// Concerns reports whether r, a node's rollout status, is about the given revision. It matches
+// UpdateRevision, and also FirstRevision, an earlier revision with identical content.
 func (r NodeRollout) Concerns(revision string) bool {
 	return r.UpdateRevision == revision || r.FirstRevision == revision
 }
 
-// OriginalRevision returns the ID under which the node first saw the content of UpdateRevision.
+// OriginalRevision returns the ID of the revision that the node is updating to. If the node has
+// seen identical content under an earlier revision ID, it returns that earlier ID.
 func (r NodeRollout) OriginalRevision() string { return cmp.Or(r.FirstRevision, r.UpdateRevision) }
 
 // RevisionRecord is an entry in a node's rollout history: a revision and its outcome, such as RolledBack.
@@ -219,8 +220,8 @@ type RevisionRecord struct {
 	Time metav1.Time `json:"time"`
 }
 
-// OpenSlot returns the slot that waits for the agent to accept it. A slot is the controller's permission for the node
-// to update. OpenSlot returns false if there is no slot, or if the slot is revoked or already accepted.
+// OpenSlot returns the controller's permission for this node to update (a slot), if the agent has
+// yet to accept it. It returns false if there is no such permission, or if it was revoked.
 func (s *NodeState) OpenSlot() (SlotSpec, bool) {
 	g := s.Spec.Slot
 	if g != nil && !g.Revoked && g.ID > s.Status.AcceptedSlotID {
@@ -230,10 +231,10 @@ func (s *NodeState) OpenSlot() (SlotSpec, bool) {
 	return SlotSpec{}, false
 }
 
-// AcceptedSlot returns the last slot (a permission to update) that the agent has accepted for the named NodeConfig. If
-// there is none, the result has the ID 0. The slot comes from the spec, which only the controller writes, so an agent
-// cannot forge it.
+// AcceptedSlot returns the latest permission to update the named NodeConfig that the controller has
+// granted and the node's agent has accepted. If there is none, the result has the ID 0.
 func (s *NodeState) AcceptedSlot(name string) SlotSpec {
+	// The slot comes from the spec, which only the controller writes, so an agent cannot forge it.
 	g := s.Spec.Slot
 	accepted := g != nil && !g.Revoked && g.ID <= s.Status.AcceptedSlotID
 

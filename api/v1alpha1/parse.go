@@ -69,8 +69,8 @@ func Read(v *document.Value) Document {
 	return Document{NodeConfig: nc, Err: problems.Err(), Value: v}
 }
 
-// A file is the form that an object with the given Spec has in a file. It accepts the output of `kubectl get -o yaml`,
-// and ignores the status.
+// A file is the top-level structure of a Kubernetes object in a YAML file, with a spec of type
+// Spec. A status is accepted and ignored, so that the output of `kubectl get -o yaml` can be read.
 type file[Spec any] struct {
 	APIVersion string           `json:"apiVersion"`
 	Kind       string           `json:"kind"`

@@ -59,12 +59,12 @@ type SlotRevision struct {
 	Revision string `json:"revision"`
 }
 
-// Revisions returns all revisions that the slot allows the node to apply, in order.
+// Revisions returns all NodeConfig revisions that s permits a node to apply, in order.
 func (s SlotSpec) Revisions() []SlotRevision {
 	return append([]SlotRevision{{NodeConfig: s.NodeConfig, Revision: s.Revision}}, s.With...)
 }
 
-// RevisionOf returns the revision of the named NodeConfig that the slot allows the node to apply, or "".
+// RevisionOf returns the revision of the named NodeConfig that s permits a node to apply, or "".
 func (s SlotSpec) RevisionOf(name string) string {
 	if s.NodeConfig == name {
 		return s.Revision
@@ -79,10 +79,10 @@ func (s SlotSpec) RevisionOf(name string) string {
 	return ""
 }
 
-// Covers reports whether the slot includes a revision of the named NodeConfig.
+// Covers reports whether s, a node's permission to update, applies to the named NodeConfig.
 func (s SlotSpec) Covers(name string) bool { return s.NodeConfig == name || s.RevisionOf(name) != "" }
 
-// For returns a copy of the slot that includes only the revision of the named NodeConfig.
+// For returns a copy of s, a node's permission to update, that is narrowed to the named NodeConfig.
 func (s SlotSpec) For(name string) SlotSpec {
 	s.Revision = s.RevisionOf(name)
 	s.NodeConfig = name

@@ -53,15 +53,16 @@ func sorted(names []string) []string { return slices.Sorted(slices.Values(names)
 
 func (c *certificate) current() bool { return c.fits(c.pair) }
 
-// fits reports whether a certificate is for the requested hosts, comes from the configured CA, and was ordered with the
-// current Request.KeyVersion. It returns false for nil. If another machine orders the certificate and chooses the CA
-// (Request.Passive), only the hosts matter.
+// fits reports whether pair is the certificate that c asks for: it has the requested hosts, and was
+// ordered from the configured CA with the current Request.KeyVersion. If another machine does the
+// ordering (Request.Passive), only the hosts matter. pair may be nil.
 func (c *certificate) fits(pair *Pair) bool {
 	return pair != nil && pair.HasHosts(c.Hosts) && (c.Passive || bytes.HasPrefix(pair.PEM, c.header()))
 }
 
-// status returns the current Status. Its LastError is the first of these errors that exists: the given error, the error
-// of the last order, and the error of the last attempt to remove TXT records.
+// status returns the certificate's current Status. LastError shows err if that is not nil.
+// Otherwise it shows why the last order failed, or else why the challenge's TXT records could not
+// be removed.
 func (c *certificate) status(err error) Status {
 	status := Status{Pair: c.pair, Current: c.current()}
 
@@ -229,8 +230,9 @@ func (c *certificate) refreshAdvice(ctx context.Context) {
 	}
 }
 
-// attempt places one order and stores the result. It saves the back-off before it contacts the CA, so that neither a
-// crash loop nor a full disk can use up the CA's rate limits.
+// attempt orders the certificate once, and stores the result. It saves the time of the next allowed
+// attempt before it contacts the CA, so that neither a crash loop nor a full disk can use up the
+// CA's rate limits.
 func (c *certificate) attempt(ctx context.Context) error {
 	select {
 	case c.orders <- struct{}{}:

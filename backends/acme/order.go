@@ -81,8 +81,8 @@ func (c *certificate) account(ctx context.Context, client *acme.Client) (acme.Ac
 	})
 }
 
-// order generates a new key and obtains a certificate for it. It leaves the TXT records that it added in the state, for
-// the caller to remove.
+// order generates a new key and obtains a certificate for it. The TXT records of DNS-01 challenges
+// stay in DNS. They are listed in c.state.Records, and the caller must remove them.
 func (c *certificate) order(ctx context.Context) (*Pair, error) {
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout+c.PropagationTimeout)
 	defer cancel()

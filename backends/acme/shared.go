@@ -12,9 +12,10 @@ func (p *Pair) HasHosts(hosts []string) bool {
 	return slices.Equal(sorted(p.Leaf.DNSNames), sorted(hosts))
 }
 
-// adoptShared stores the certificate that another host has shared, so that this host need not order one. It ignores an
-// unusable certificate. It never replaces a usable certificate that browsers trust with one that they do not. It
-// replaces a usable certificate with an older one only if browsers trust just the older one.
+// adoptShared stores c.Shared, a certificate that another host has obtained, so that this host need
+// not order one. It ignores a certificate that is unusable, or worse than a usable current one. A
+// certificate that browsers trust is better than one that they do not, and otherwise the newer one
+// is better.
 func (c *certificate) adoptShared(ctx context.Context) error {
 	if c.Shared == nil || (c.pair != nil && bytes.Equal(c.pair.PEM, c.Shared)) {
 		return nil

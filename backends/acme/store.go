@@ -36,7 +36,9 @@ func ParsePair(data []byte) (*Pair, error) {
 	return &Pair{data, parsed.Leaf}, nil
 }
 
-// state is the content of NAME.json.
+// state is what must survive a restart for one certificate: the retry delays, the CA's renewal
+// advice and the TXT records to clean up. It is stored in NAME.json, where NAME is the
+// certificate's name.
 type state struct {
 	// Inputs is a digest of the request and the settings. Backoff is reset when Inputs changes. LastError is the error
 	// of the last order.
@@ -118,8 +120,9 @@ func (c *certificate) save(ctx context.Context) error {
 	return stateFormat().Save(context.WithoutCancel(ctx), c.Files, c.name+".json", c.state, host.Attr{})
 }
 
-// header returns the first line of NAME.pem, which names the CA and the key version. If either changes, the stored file
-// no longer has this header, and a new certificate is ordered.
+// header returns the comment line with which the certificate's PEM file must begin. It names the CA
+// and Request.KeyVersion, so that after a change to either, the stored file no longer matches and a
+// new certificate is ordered.
 func (c *certificate) header() []byte {
 	line := "# Issued by " + c.Directory
 	if c.KeyVersion != 0 {

@@ -36,8 +36,8 @@ type convergeSettings struct {
 	RunRootTools     bool          `flag:"run-root-tools" for:"apply|spec-apply" usage:"with --root, allow running the programs of that tree as root; for an appliance, these are useradd, usermod and systemctl"`
 }
 
-// targets returns the targets that correct the host, in the order in which they must run. The source argument is the
-// name under which the history records the spec.
+// targets returns one drift.Planner for each part of spec that keel spec apply corrects or checks,
+// in the order in which they must run. source names the spec in the host's change history.
 func (s *convergeSettings) targets(env plugin.Env, spec *apispec.Spec, source string) ([]drift.Planner, error) {
 	h := observe.NewInspector(env)
 	h.Spec = spec

@@ -275,8 +275,8 @@ func checkDerived(ctx context.Context, insp observe.Inspector) error {
 	return nil
 }
 
-// omit leaves the given sections out of the generated spec, by discarding the values that were read for them. The first
-// section is reported as "not inferred", with the given error as the reason.
+// omit leaves the given top-level sections out of the spec that keel inspect generates. The user is
+// told that sections[0] was "not inferred", with cause as the reason.
 func (i *inspection) omit(cause error, sections ...string) {
 	i.readings = slices.DeleteFunc(i.readings, func(r observe.Reading) bool {
 		return slices.Contains(sections, r.Path[0])
@@ -286,11 +286,12 @@ func (i *inspection) omit(cause error, sections ...string) {
 	i.readings = append(i.readings, observe.Unreadable(problem, sections[0]))
 }
 
-// drop discards the values from the host that made the generated spec invalid, and reports whether it found any. An
-// example is a host name that the kernel accepts but the schema does not. The field is then reported as "not inferred".
-// If a list item is invalid, the whole list is dropped. If no value was read for the invalid field, the values of its
-// nearest parent are dropped.
+// drop removes the value that caused the validation problem p from the spec that keel inspect
+// generates, and reports whether it found one. An example is a host name that the kernel accepts
+// but the schema does not. The user is told that the field was "not inferred".
 func (i *inspection) drop(p document.Problem) bool {
+	// If a list item is invalid, drop the whole list. If no value was read for the invalid field,
+	// drop the values of its nearest parent.
 	at := drift.Path(p.Path)
 	item := slices.IndexFunc(at, func(name string) bool { return strings.HasPrefix(name, "[") })
 	if item >= 0 {

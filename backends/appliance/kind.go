@@ -105,8 +105,9 @@ func parse(env plugin.Env, doc plugin.Doc) (*apispec.Spec, error) {
 	return spec, report.Invalid(spec.Validate().Err())
 }
 
-// instanceTargets returns the targets that the callback builds for the first usable spec among the documents. A host
-// has only one instance spec, so every other document becomes a target that fails and says why.
+// instanceTargets calls build for the first usable instance spec in docs, and returns the result. A
+// host can have only one spec, so for every other document it adds a drift.Target that just fails
+// with an explanation.
 func instanceTargets(env plugin.Env, docs []plugin.Doc, build func(*apispec.Spec) ([]drift.Target, error)) []drift.Target {
 	var all []drift.Target
 	first := ""

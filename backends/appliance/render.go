@@ -209,8 +209,9 @@ func (b *bootSettings) network() {
 	}
 }
 
-// lastBlock returns the method and the path of the last interface block that configures an address family, which is
-// "ipv4" or "ipv6". Blocks with the method "none" are ignored. The method is "" if no block configures the family.
+// lastBlock finds the last interface in the spec that configures family, "ipv4" or "ipv6", with a
+// method other than "none". It returns the method, such as "dhcp", and the path of those settings
+// in the spec. The method is "" if there is no such interface.
 func (b *bootSettings) lastBlock(family string) (method string, block document.Path) {
 	for _, name := range slices.Backward(b.spec.Keys("network", "interfaces")) {
 		block = document.Path{"network", "interfaces", name, family}
@@ -224,13 +225,12 @@ func (b *bootSettings) lastBlock(family string) (method string, block document.P
 	return "", nil
 }
 
-// servers distributes the declared name servers over IP_DNS1, IP_DNS2, IP6_DNS1 and IP6_DNS2, and adds a warning for
-// each server that does not fit. The last two arguments are the configuration methods for IPv4 and IPv6, such as
-// "static".
-//
-// If only one family is static, inithooks reads only the two variables of that family. These variables then get the
-// first IPv4 server and the first IPv6 server, if the spec declares both kinds.
+// servers puts the spec's name servers into values, as the first-boot variables IP_DNS1, IP_DNS2,
+// IP6_DNS1 and IP6_DNS2. It warns about each server that does not fit. method4 and method6 say how
+// IPv4 and IPv6 are configured, such as "static".
 func (b *bootSettings) servers(values map[string]string, method4, method6 string) {
+	// If only one family is static, inithooks reads only the two variables of that family. These
+	// then get the first IPv4 server and the first IPv6 server, if the spec declares both kinds.
 	all := b.nameservers()
 
 	var of4, of6 []string

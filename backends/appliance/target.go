@@ -205,9 +205,9 @@ func (t *target) matches(r observe.Reading) bool {
 	return finding.Verdict == drift.Same
 }
 
-// expects reports whether a field that the spec only implies must be compared. That is the case if the reading supplies
-// the implied value in r.Expected, and the spec declares a sibling field. For example, database.server.read_only is
-// compared if the spec declares database.server.role.
+// expects reports whether the host value r must be compared with r.Expected, although the spec has
+// no such field. That is so if r.Expected is set and the spec declares a sibling field. For
+// example, database.server.read_only is checked if the spec declares database.server.role.
 func (t *target) expects(r observe.Reading) bool {
 	return r.Expected != nil && t.declares(r.Path[:len(r.Path)-1])
 }
@@ -232,9 +232,10 @@ func (t *target) observe(r observe.Reader, found []observe.Reading) (observed dr
 	return observed
 }
 
-// observedField returns the field to compare for a reading. A reading can have both a configured and a running value,
-// such as the host name in /etc/hostname and in the kernel. The configured value is compared first. If that matches the
-// spec, the running value is compared instead, so the field is in sync only if both match.
+// observedField picks the host value to compare with the spec. A setting can have both a configured
+// and a running value, such as the host name in /etc/hostname and in the kernel. If the configured
+// value matches the spec, observedField picks the running one, so that a difference in either shows
+// up as drift.
 func (t *target) observedField(reading observe.Reading) drift.Field {
 	if reading.Running != nil && t.matches(reading) {
 		reading = *reading.Running
@@ -258,8 +259,8 @@ func (t *target) observedField(reading observe.Reading) drift.Field {
 	return field
 }
 
-// mentions reports whether the readings say anything about a field. They do if one of them is for that field, or marks
-// a parent of the field as unknown.
+// mentions reports whether the values read from the host cover the spec field at path: one of them
+// is for that field, or marks a parent of the field as unknown.
 func mentions(readings []observe.Reading, path drift.Path) bool {
 	return slices.ContainsFunc(readings, func(r observe.Reading) bool {
 		if _, unknown := r.Value.(drift.Unknown); unknown {

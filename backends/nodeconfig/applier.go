@@ -86,7 +86,8 @@ func (a *Applier) Recording(recorder host.Recorder) *Applier {
 // Suffix is the extension of all files that Keel writes for a NodeConfig.
 const Suffix = ".json"
 
-// JournalDir is the directory of the restart journals, below the host's root.
+// JournalDir is the directory on the host in which each NodeConfig lists the service restarts that
+// it has yet to do, so that a crash cannot lose them.
 const JournalDir = "/var/lib/keel/restart"
 
 // FileName returns the state file name for a NodeConfig. Long names are truncated and
@@ -101,7 +102,8 @@ func FileName(name string) string {
 	return name + Suffix
 }
 
-// Journal returns the restart journal with the given file name in JournalDir.
+// Journal gives access to the list of pending service restarts that is stored in the named file in
+// JournalDir.
 func (a *Applier) Journal(file string) restart.Journal {
 	return restart.NewFile(a.Tree, path.Join(JournalDir, file))
 }
@@ -110,8 +112,9 @@ func (a *Applier) Journal(file string) restart.Journal {
 // name.
 const OrphanPrefix = "restart/"
 
-// OrphanTarget returns a target that completes the pending restarts of a deleted or unreadable NodeConfig. Pass the
-// file name of its restart journal, without Suffix.
+// OrphanTarget returns a drift.Planner that performs the service restarts that a deleted or
+// unreadable NodeConfig has left undone. name is the file in JournalDir that lists them, without
+// Suffix.
 func (a *Applier) OrphanTarget(name string) drift.Planner {
 	id := OrphanPrefix + name
 	return a.pending(id, name+Suffix, true).Leftover(id) // its NodeConfig may have been sensitive
@@ -154,8 +157,9 @@ func (a *Applier) verifier(sensitive bool) systemd.Verifier {
 // AgentState is the default directory for status files.
 const AgentState = "/var/lib/keel/node-agent"
 
-// unclaimed returns those of the given files that a purge may remove. A file qualifies if no current document claims
-// it, and no NodeConfig's inventory lists it.
+// unclaimed returns those of the files that no NodeConfig manages, and that Keel may therefore
+// purge. It considers both the current documents and the NodeConfigs that were applied to the host
+// earlier. An error means that the answer is uncertain.
 func (a *Applier) unclaimed(files []string) (free []string, unknown error) {
 	free, unknown = a.unclaimedByDocuments(files)
 	if len(free) == 0 || unknown != nil {
@@ -170,9 +174,9 @@ func (a *Applier) unclaimed(files []string) (free []string, unknown error) {
 	return all.Unclaimed(free)
 }
 
-// unclaimedByDocuments returns those of the given files that no current document claims; see claims.Registry.Unclaimed.
-// If an agent manages the host, the CLI must not purge, and gets an error too. The result then also omits the files
-// that the agent claims, so that the user is told only about files that could be removed.
+// unclaimedByDocuments returns those of the files that none of the loaded NodeConfigs manages. It
+// also returns an error if the host may have other NodeConfigs, as when keel apply runs on a host
+// with an agent. The caller may then show the files, but must not delete them.
 func (a *Applier) unclaimedByDocuments(files []string) (free []string, unknown error) {
 	if !a.cli {
 		return a.Claims.Unclaimed(files)

@@ -26,8 +26,9 @@ func (c *Config) ReadOnly(reason string) *Config {
 // IsReadOnly reports whether runs only report drift, because of Audit mode or ReadOnly.
 func (c *Config) IsReadOnly() bool { return c.readOnly != "" }
 
-// planAudit is the plan of a read-only run. It returns a DriftError instead of correcting drift. Unless the NodeConfig
-// is in Audit mode, the plan still completes the restarts of an earlier change.
+// planAudit plans a run that may not correct drift: if found shows any, it returns a DriftError.
+// The only steps that it plans are service restarts left over from an earlier change, and in Audit
+// mode not even those.
 func (r *Run) planAudit(ctx context.Context, found drift.Report) (p plan, _ error) {
 	if r.restarts != nil {
 		journal := r.restarts.Plan(ctx, found)

@@ -89,8 +89,9 @@ func New(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler
 // typo is the error for an unknown parameter that resembles a known one.
 const typo = "unknown parameter; write %s"
 
-// newConfig is like New, but also takes the format string for the error about a misspelled parameter. If that string is
-// empty, handlers that ignore unknown parameters accept misspelled ones too.
+// newConfig validates a document like New. Some handlers ignore unknown parameters. If typo is not
+// empty, newConfig still rejects those that look misspelled, and uses typo as the format of the
+// error.
 func newConfig(source string, doc v1alpha1.Document, handlers *plugin.Registry[handler.Handler], typo string) *Config {
 	nc := doc.NodeConfig
 	c := &Config{
@@ -279,7 +280,8 @@ func checkParams(problems *document.Problems, at document.Path, err error) {
 	problems.Check(path, err)
 }
 
-// names returns a template.Object for each reference, with its name but no content. That is enough to check templates.
+// names returns an empty stand-in for each ConfigMap or Secret in refs, with only the name that
+// templates use for it. That is enough to validate templates without rendering them.
 func names(refs []v1alpha1.DataRef) []template.Object {
 	objects := make([]template.Object, len(refs))
 	for i, ref := range refs {

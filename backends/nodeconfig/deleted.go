@@ -19,11 +19,13 @@ import (
 
 func (c *Config) isKataConfig() bool { return strings.HasPrefix(c.Name, v1alpha1.KataRolloutPrefix) }
 
-// prunesOnDeletion reports whether deleting the NodeConfig now would prune it.
+// prunesOnDeletion reports whether deleting the NodeConfig now would also revert its changes to the
+// host.
 func (c *Config) prunesOnDeletion() bool { return c.prune && !c.Suspend && !c.Audit }
 
-// leave changes the Config so that it declares nothing. Its run then prunes every object in the given inventory list.
-// This is used when the NodeConfig was deleted, or no longer selects the node.
+// leave empties c's spec and turns pruning on, so that applying c reverts what the NodeConfig has
+// done to the host, which list records. It is used when the NodeConfig was deleted, or no longer
+// selects the node.
 func (c *Config) leave(list *inventory.List) {
 	c.Leaving = true
 	c.Excluded = false
@@ -79,8 +81,9 @@ func (a *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
 	return a.inventory().Save(ctx, FileName(c.Name), list)
 }
 
-// Tombstone returns a Config that stands in for a deleted NodeConfig and prunes its objects. If needsSlot is true, the
-// Config has a rollout even if the NodeConfig had none, so the node must wait for its turn.
+// Tombstone returns an empty Config that stands in for a deleted NodeConfig. Applying it reverts
+// that NodeConfig's changes to the host, which list records. If needsSlot is true, the node must
+// wait for its turn in a rollout, even if the NodeConfig had no spec.rollout.
 func Tombstone(list *inventory.List, needsSlot bool) *Config {
 	nc := v1alpha1.Tombstone(list.Name, list.Owner.UID, list.Owner.Rollout)
 
@@ -106,9 +109,10 @@ func Tombstone(list *inventory.List, needsSlot bool) *Config {
 	return c
 }
 
-// deletedFromFolders returns a Tombstone for each NodeConfig that was deleted from a folder that is being applied. Such
-// a NodeConfig was in the folder at an earlier keel apply, but is not among the given ones. The tombstone prunes only
-// if the NodeConfig asked for pruning, as with an agent. Otherwise it reports the objects as orphaned.
+// deletedFromFolders finds the NodeConfigs that were deleted from a folder since keel apply last
+// ran on it; given holds those that still exist. It returns an empty stand-in for each. Applying
+// the stand-in reverts the NodeConfig's changes if it had spec.prune set, and otherwise reports
+// them as orphaned.
 func (a *Applier) deletedFromFolders(ctx context.Context, given []*Config) (tombstones []*Config) {
 	folders := map[string]bool{}
 	isGiven := make(map[string]bool, len(given))
@@ -174,8 +178,8 @@ func (a *Applier) Release(ctx context.Context, list *inventory.List) (labels []s
 	return nil, a.RemoveInventory(ctx, list.Name)
 }
 
-// PartlyPruned returns the names of the deleted NodeConfigs that were pruned, except for some objects that had to stay
-// on the host. Their inventory lists contain only those objects, and have no Owner.Source; see RemoveInventory.
+// PartlyPruned returns the names of the deleted NodeConfigs whose cleanup has finished, but had to
+// leave something on the host, such as a file that someone else had edited.
 func (a *Applier) PartlyPruned() (names []string, _ error) {
 	lists, err := a.inventory().Lists()
 
@@ -197,14 +201,15 @@ func (a *Applier) OrphanedByDeletion(ctx context.Context, name string) (labels [
 	return labels
 }
 
-// storedInventorySync returns an inventorySync for a NodeConfig whose document is not available. Its spec is empty, so
-// it treats every entry as no longer declared.
+// storedInventorySync loads what the named NodeConfig has applied to the host, for use when its
+// document is not available. The result treats all of that as no longer declared.
 func (a *Applier) storedInventorySync(name string) *inventorySync {
 	return a.inventorySync(name, &Config{Name: name}, v1alpha1.NodeConfigSpec{})
 }
 
-// RemoveInventory removes the inventory list of a NodeConfig. If pruning had to leave some objects on the host, the
-// list is kept instead. It then contains only those objects, and has no owner.
+// RemoveInventory deletes the stored list of what the named NodeConfig has applied to the host. If
+// pruning had to leave some things on the host, it cuts the list down to those instead, so that
+// they can still be reported.
 func (a *Applier) RemoveInventory(ctx context.Context, name string) error {
 	list, err := a.inventoryOf(name)
 	if list == nil {

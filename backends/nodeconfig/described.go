@@ -64,10 +64,11 @@ func (s describedSpec) claims() (lists [][]handler.Claim, partial bool) {
 	return lists, partial
 }
 
-// declarations returns a digest of the state that a spec declares for each object that it manages. Two NodeConfigs may
-// manage the same object if their digests are equal. The result is nil if the secret argument is true, and omits
-// resources whose parameters contain templates. The caller must leave the values from Secrets unrendered, so that those
-// resources are omitted too.
+// declarations returns a digest of the desired state of each file, package and so on in the spec.
+// Two NodeConfigs may manage the same thing if their digests are equal.
+//
+// No Secret data may enter a digest. The result is therefore nil if secret is true, and omits
+// resources that still contain templates. The caller must leave values from Secrets unrendered.
 func (s describedSpec) declarations(secret bool) claims.Declarations {
 	if secret {
 		return nil

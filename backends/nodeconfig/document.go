@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// HasRollout reports whether the NodeConfig has spec.rollout. A transaction uses it to learn whether Document may
-// return health checks.
+// HasRollout reports whether the NodeConfig has spec.rollout, which means that its changes must
+// pass health checks.
 func (r *Run) HasRollout() bool { return r.config.Rollout != nil }
 
 // Document returns what a transaction needs to know about the NodeConfig in order to record, check and roll back its

@@ -112,7 +112,8 @@ func (s *inventorySync) declares(id string) bool {
 	return slices.ContainsFunc(s.declared(), func(o object) bool { return o.ID == id })
 }
 
-// left returns the entries that the spec no longer declares.
+// left returns the files, packages and so on that the NodeConfig declared earlier, but no longer
+// does.
 func (s *inventorySync) left() (entries []inventory.Entry) {
 	for _, e := range s.list.Entries {
 		if !s.declares(e.ID) {
@@ -147,9 +148,9 @@ func (s *inventorySync) spec(e inventory.Entry) (handler.Spec, error) {
 	}, err
 }
 
-// next returns the inventory list to store. The list starts with the entries that are no longer declared, with Left
-// set, and continues with the declared objects. Pass true after a successful run. Otherwise the declared objects keep
-// their stored Digest and Secret fields, because those describe the parameters that were last applied successfully.
+// next returns the updated list of what the NodeConfig has on the host: first what it no longer
+// declares, with Left set, and then what it declares. applied says whether the current parameters
+// were applied successfully. If not, the entries keep their stored Digest and Secret fields.
 func (s *inventorySync) next(applied bool) *inventory.List {
 	next := &inventory.List{Name: s.config.Name, Owner: s.owner()}
 
@@ -174,8 +175,9 @@ func (s *inventorySync) next(applied bool) *inventory.List {
 	return next
 }
 
-// known returns the stored entry for a declared object. The entry is zero if the object is new, or is declared again
-// after it had left the spec.
+// known returns what the inventory has stored about the file, package or other object with the
+// given id. It returns the zero Entry if the NodeConfig did not declare that object in its last
+// run.
 func (s *inventorySync) known(id string) inventory.Entry {
 	if e := s.list.Find(id); e != nil && !e.Left {
 		return *e
@@ -202,10 +204,10 @@ func (s *inventorySync) owner() inventory.Owner {
 	return owner
 }
 
-// cliOwner returns the settings that Keel needs to prune a NodeConfig after its deletion, for an inventory list that
-// only the CLI has written. If the user applies only one file or subfolder of the folder that the list records, the
-// recorded folder is kept.
+// cliOwner returns what keel apply must remember in order to clean up if the NodeConfig is later
+// deleted, such as its folder and whether it asks for pruning.
 func (s *inventorySync) cliOwner() inventory.Owner {
+	// Keep the recorded folder if the user applies only one of its files or subfolders.
 	owner := inventory.Owner{Folder: s.config.folder, Rollout: s.config.Rollout, AllowLockout: s.config.AllowLockout}
 
 	if localfile.IsWithin(s.config.dir, s.list.Owner.Folder) {
@@ -259,9 +261,9 @@ func (s *inventorySync) isStored(next *inventory.List) bool {
 	return neverStored || equality.Semantic.DeepEqual(next, s.list)
 }
 
-// dropStaleHistory is called for an object that the NodeConfig newly declares. It forgets the object's old history if
-// no other NodeConfig declares the object, and the object is no longer as Keel left it. The current state then becomes
-// the original that pruning restores.
+// dropStaleHistory discards outdated backups when a NodeConfig starts to declare a file or package
+// that Keel has managed before. They are outdated if it has been changed since, and no other
+// NodeConfig declares it. Pruning will then restore the current state instead.
 func (s *inventorySync) dropStaleHistory(ctx context.Context, e inventory.Entry) error {
 	o, err := s.open(e)
 	if err != nil || !o.Changed() {

@@ -145,10 +145,10 @@ func (d documents) id(i int) string {
 	return c.Name
 }
 
-// conflicts returns an error for each document that conflicts with another one, and nil for the others. Pass true if
-// the NodeConfigs have been resolved for one host. Otherwise it is unknown which of them apply to the same host. Each
-// selector is then checked in turn, together with the NodeConfigs that certainly select the same hosts. So NodeConfigs
-// for "role: web" and "role: db" may manage the same file.
+// conflicts returns an error for each NodeConfig that manages the same thing as another one, and
+// nil for the rest. areResolved says that all were rendered for one host. Otherwise, only
+// NodeConfigs that certainly select the same hosts are compared, so those for "role: web" and
+// "role: db" may manage the same file.
 func (d documents) conflicts(areResolved bool) []error {
 	errs := make([]error, len(d.configs))
 	checked := map[string]bool{}
@@ -183,7 +183,8 @@ func covers(wide, narrow *metav1.LabelSelector) bool {
 	return hasSameExpressions && labels.SelectorFromValidatedSet(wide.MatchLabels).Matches(labels.Set(narrow.MatchLabels))
 }
 
-// claim adds to the registry the claims of the NodeConfigs that the callback accepts.
+// claim tells registry which files and packages each NodeConfig manages, so that conflicts can be
+// detected. It skips the NodeConfigs for which includes returns false.
 func (d documents) claim(registry *claims.Registry, includes func(*Config) bool) {
 	entries := make([]claims.Entry, 0, len(d.configs))
 

@@ -57,8 +57,9 @@ func digestOf(handlerName string, params map[string]string) string {
 	return hex.EncodeToString(handler.Digest(texts...)[:16])
 }
 
-// identify sets the object's inventory ID, its label for messages and, for a script, the Traits by which it is
-// recognized. It returns false if no ID can be derived.
+// identify sets the ID under which Keel stores its changes to o, and the label that names o in
+// messages. For a script, it also sets the fingerprints that recognize the script after an edit. It
+// returns false if no ID can be derived.
 func (o *object) identify(c *Config) bool {
 	o.ID = inventory.IDOf(o.Claim)
 	o.Label = redactor{values: c.Hidden}.text(o.Claim.String())
@@ -86,9 +87,10 @@ func (o *object) identify(c *Config) bool {
 
 func hasDefaultName(name, handlerName string) bool { return strings.HasPrefix(name, handlerName+"[") }
 
-// is reports whether an inventory entry refers to this object. Archives are compared by claim, because identifyArchives
-// may have changed their IDs.
+// is reports whether the stored inventory entry e refers to the same file, package or other thing
+// as o.
 func (o *object) is(e inventory.Entry) bool {
+	// The ID of an archive is no guide, because identifyArchives may have changed it.
 	if o.IsArchive() {
 		return o.Claim == e.Claim
 	}
@@ -96,9 +98,9 @@ func (o *object) is(e inventory.Entry) bool {
 	return o.ID == e.ID
 }
 
-// identifyArchives gives each declared archive the ID of the archive that it replaces in its directory, so that it
-// inherits that history. Otherwise the old archive would be pruned, which would restore the original files over those
-// of the new archive.
+// identifyArchives makes a new version of an archive count as an update of the old one in the same
+// directory, by giving it the old one's ID from list. Otherwise Keel would prune the old archive,
+// and so damage the files of the new one.
 func identifyArchives(declared []object, list *inventory.List) {
 	var changed []*object
 

@@ -27,7 +27,8 @@ func (r *Run) Observe(ctx context.Context) (declared, observed drift.State, err 
 	return r.restarts.WithUnits(ctx, declared, observed)
 }
 
-// observeObjects is Observe without the services.
+// observeObjects returns the desired and the actual state of the NodeConfig's resources, including
+// those that it no longer declares. Unlike Observe, it does not check the services to restart.
 func (r *Run) observeObjects(ctx context.Context) (declared, observed drift.State, err error) {
 	if reason := r.config.Idle(); reason != "" {
 		declared = notCompared(reason)
@@ -44,11 +45,11 @@ func (r *Run) observeObjects(ctx context.Context) (declared, observed drift.Stat
 	return append(slices.Clip(declared), want...), append(slices.Clip(observed), got...), err
 }
 
-// observeResources checks the claims and observes each resource.
+// observeResources returns the desired and the actual state of each resource. It fails if the
+// NodeConfig conflicts with another one.
 //
-// The observation of a resource is only provisional if some change will happen before the resource's step. That may be
-// the change of an earlier resource, pruning, a restart or, in a dry run, the change of an earlier NodeConfig. For
-// example, the owner of a file may not exist until an earlier resource has installed a package.
+// A problem with a resource is tolerated if an earlier change in the run may fix it. For example,
+// the owner of a file may not exist until an earlier resource has installed a package.
 func (r *Run) observeResources(ctx context.Context) (declared, observed drift.State, err error) {
 	if err := r.applier.Claims.Recheck(r.id); err != nil {
 		return nil, nil, report.Invalid(err)
@@ -95,9 +96,9 @@ func (r *Run) observeResources(ctx context.Context) (declared, observed drift.St
 	return declared, observed, nil
 }
 
-// observe compares one resource with the host. Pass true for followsChange if another change will be made before this
-// resource is applied. That change may fix what is wrong now, so errors, notes and unknown values then do not block the
-// plan. If the cause remains, the resource's own step fails later.
+// observe returns the desired and the actual state of one resource. followsChange says that another
+// change will be made before this resource is applied. That change may fix what is wrong now, such
+// as a missing user, so observe then tolerates errors.
 func (r *resource) observe(
 	ctx context.Context,
 	earlier *forecast.Forecast,
@@ -136,9 +137,9 @@ func (r *resource) observe(
 	}
 }
 
-// foresee adjusts an observation in a read-only command, as if the earlier steps had really run. It removes the notes
-// and unknown values that those steps would resolve. If the resource is in sync now, it adds the drift that the steps
-// would cause. It returns an error if the steps would block such a resource.
+// foresee adjusts a resource's observed state in a dry run, as if the steps in earlier had really
+// run. It removes the problems that they would solve, and adds the drift that they would cause. It
+// returns an error if they would make the resource fail.
 func (r *resource) foresee(ctx context.Context, earlier *forecast.Forecast, declared, observed drift.State) error {
 	switch found := drift.Compare(declared, observed); {
 	case found.InSync():
@@ -150,9 +151,9 @@ func (r *resource) foresee(ctx context.Context, earlier *forecast.Forecast, decl
 	return nil
 }
 
-// provisional returns a copy of a resource's observed state in which a problem does not keep a step from being planned.
-// Use it if an earlier step may still fix the problem. Notes become hints, and unknown values get the kind drift.Unset,
-// unless they indicate a bug.
+// provisional returns a copy of observed in which problems no longer make Keel refuse to apply the
+// resource. Use it if an earlier step may still fix them, for example by creating a missing user.
+// Problems of kind drift.Bug are kept.
 func provisional(observed drift.State) drift.State {
 	observed = slices.Clone(observed)
 

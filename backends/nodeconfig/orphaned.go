@@ -31,8 +31,9 @@ func Orphaned(r drift.Report) (labels []string) {
 	return labels
 }
 
-// observeOrphaned returns a field below OrphanedField for each orphaned object. The field shows drift if the object is
-// to be pruned. Otherwise it is not compared, and only gives the reason why the object remains.
+// observeOrphaned returns a report field for each file, package and so on that is still on the host
+// although the NodeConfig no longer declares it. The field shows drift if Keel is going to prune
+// the item, and otherwise says why the item stays.
 func (s *inventorySync) observeOrphaned(ctx context.Context) (declared, observed drift.State, err error) {
 	// Only root can read the inventory. For other users, that is ignored unless the NodeConfig asks for pruning.
 	if s.loadErr != nil && (s.prune || !errors.Is(s.loadErr, fs.ErrPermission)) {
@@ -104,10 +105,11 @@ func (s *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
 	return entries
 }
 
-// wasNeverChanged reports whether Keel has never had to change an object, because the object already was as declared.
-// There is then nothing to report or to prune. A true answer is cached, because the object may have moved to another
-// NodeConfig that changes it later in this pass.
+// wasNeverChanged reports whether the file, package or other object of e already was as declared,
+// so that Keel never changed it and has nothing to revert.
 func (s *inventorySync) wasNeverChanged(e inventory.Entry) bool {
+	// Cache a true answer, because the object may have moved to another NodeConfig that changes it
+	// later in this pass.
 	if o, err := s.open(e); err == nil && !o.Changed() {
 		s.neverChanged.Store(e.ID, true)
 	}
@@ -117,10 +119,11 @@ func (s *inventorySync) wasNeverChanged(e inventory.Entry) bool {
 	return found
 }
 
-// successorLists returns the inventory lists of the NodeConfigs that may have taken over an object from this one. It
-// does not read the other lists. Every NodeConfig may call it in every pass, so reading all lists would take quadratic
-// time.
+// successorLists returns the stored inventories of the NodeConfigs that may now declare something
+// that this one has dropped.
 func (s *inventorySync) successorLists() []*inventory.List {
+	// Skip the other lists. Every NodeConfig may get here in every pass, so reading all lists would
+	// take quadratic time.
 	var ids []handler.Claim
 	for _, e := range s.left() {
 		ids = append(ids, e.Claim)
@@ -136,8 +139,8 @@ func (s *inventorySync) successorLists() []*inventory.List {
 	return readable
 }
 
-// isStillKept reports whether an object that pruning has kept must still be reported: it still exists, and no
-// NodeConfig is known to declare it.
+// isStillKept reports whether a file, package or other object that pruning could not remove must
+// still be shown to the user: it still exists, and no NodeConfig is known to declare it.
 func (s *inventorySync) isStillKept(ctx context.Context, e inventory.Entry) bool {
 	if s.isMissing(ctx, e) {
 		return false
@@ -219,9 +222,9 @@ func (o keptObjects) Observe(context.Context) (declared, observed drift.State, e
 // Plan returns no steps. It is never called, because objects that pruning has left on the host are not drift.
 func (o keptObjects) Plan(context.Context, drift.Report) ([]drift.Step, error) { return nil, nil }
 
-// keptObjects returns targets that report the objects that pruning has left on the host. There is one target for each
-// NodeConfig that is not among the given ones and has only such objects left. The user has no document to pass to keel
-// diff for such a NodeConfig, so every diff of the host includes it.
+// keptObjects lets keel diff show what pruning could not remove after a NodeConfig was deleted. It
+// returns one drift.Target for each NodeConfig that is not in given, and has nothing but such
+// leftovers on the host.
 func (a *Applier) keptObjects(ctx context.Context, given []*Config) (targets []drift.Target) {
 	isGiven := make(map[string]bool, len(given))
 

@@ -21,8 +21,8 @@ type owners struct {
 	lists    []*inventory.List
 }
 
-// owners returns a copy of a.Claims, extended by the NodeConfigs that were applied separately and are known only from
-// the inventory.
+// owners returns which NodeConfig manages each file, package and so on. It covers the loaded
+// NodeConfigs, and those that were applied to the host separately, as by an earlier keel apply.
 func (a *Applier) owners() (owners, error) {
 	all := owners{Registry: a.Claims.Clone()}
 
@@ -46,7 +46,8 @@ func (a *Applier) owners() (owners, error) {
 	return all, nil
 }
 
-// claimantOf returns the claims that a NodeConfig had in its last run, according to its list.
+// claimantOf returns the files, packages and scripts that a NodeConfig managed in its last run,
+// according to its stored inventory.
 func claimantOf(list *inventory.List) *claims.Claimant {
 	claimant := &claims.Claimant{Name: list.Name, Commands: map[string]string{}}
 
@@ -125,7 +126,8 @@ func (s *inventorySync) successorOf(e inventory.Entry) (successor, error) {
 	return d.successorOf(e), nil
 }
 
-// A decision says what pruning does with one entry.
+// A decision says what happens to one file, package or other object that a NodeConfig no longer
+// declares: it is reverted, kept, or handed over to a NodeConfig that still declares it.
 type decision struct {
 	entry     inventory.Entry
 	successor successor
@@ -176,12 +178,12 @@ func (d decider) decide(ctx context.Context, e inventory.Entry) (result decision
 	return result, err
 }
 
-// leave returns the Restoration that passes an object to its successor. Usually that changes nothing on the host.
-//
-// The exception is a command that watches a file, if pruning has restored that file. The command's effect then still
-// reflects the file's old content. If a NodeConfig declares the same script, the script runs once more. Otherwise the
-// effect is reported as kept.
+// leave returns the plan for an object that this NodeConfig has dropped, but that a NodeConfig (to)
+// still declares. The plan hands the object over, and usually changes nothing on the host.
 func (d decider) leave(e inventory.Entry, o *inventory.Object, to successor) *inventory.Restoration {
+	// The exception is a command that watches a file, if pruning has restored that file. The
+	// command's effect then still reflects the file's old content. If a NodeConfig declares the
+	// same script, the script runs once more. Otherwise the effect is reported as kept.
 	restoration := o.LeaveTo(e.Label, to.id)
 
 	hasLostInput := slices.ContainsFunc(d.inv.list.Entries, func(other inventory.Entry) bool {
@@ -200,9 +202,9 @@ func (d decider) leave(e inventory.Entry, o *inventory.Object, to successor) *in
 	return restoration
 }
 
-// unclaimedOrOwn returns those of the given files that may be changed to prune the entry. Normally these are the files
-// that no NodeConfig claims. If the entry is a part of a file, that file may be changed even though other NodeConfigs
-// share it.
+// unclaimedOrOwn returns those of the files that Keel may change in order to prune e. Normally
+// these are the files that no NodeConfig manages. But if e is one line or key, its file may be
+// changed even if NodeConfigs manage other parts of it.
 func (d decider) unclaimedOrOwn(e inventory.Entry, files []string) ([]string, error) {
 	free, err := d.owners.Unclaimed(files)
 	if e.Claim.IsPart() && !e.IsArchive() && len(files) == 1 {
@@ -212,9 +214,9 @@ func (d decider) unclaimedOrOwn(e inventory.Entry, files []string) ([]string, er
 	return free, err
 }
 
-// successorOfPart looks for a successor for an entry that is a part of a file, such as a line or a key. The successor
-// is a declared part that covers the same content under another claim; see handler.Editor.Overlaps. A part that Keel
-// has already changed is not a successor, because the two parts then have separate edits.
+// successorOfPart checks whether a line or key that a NodeConfig has dropped is still declared in
+// another form, and so must not be pruned. It returns that other declaration, or the zero value. It
+// ignores a declaration for which Keel has already made a separate edit.
 func (d decider) successorOfPart(ctx context.Context, e inventory.Entry, o *inventory.Object) (successor, error) {
 	spec, err := d.inv.spec(e)
 
@@ -248,8 +250,8 @@ func (d decider) successorOfPart(ctx context.Context, e inventory.Entry, o *inve
 	return successor{}, nil
 }
 
-// hasDrift reports whether this NodeConfig itself declares the object, and still has to change it. Such an object
-// cannot be a successor, because the old part may be in its way and must be pruned.
+// hasDrift reports whether this NodeConfig declares the object with the given inventory ID, and the
+// host does not match it yet or cannot be checked.
 func (d decider) hasDrift(ctx context.Context, id string) bool {
 	i := slices.IndexFunc(d.inv.declared(), func(o object) bool { return o.ID == id })
 	if i < 0 {

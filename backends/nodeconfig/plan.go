@@ -23,9 +23,8 @@ type plan struct {
 	afterRestart stage // empty unless the list has a resource of type restart
 }
 
-// A stage holds the resources that are applied before the services restart, or those that are applied afterwards. The
-// first stage skips the leading resources that have no drift. The second stage includes them, because the restart may
-// affect them.
+// A stage is a sequence of resources to apply. A run has two: the resources before the services
+// restart, and those after.
 type stage struct {
 	resources []plannedResource
 	verify    *drift.Step // nil for the short form, and if the stage was not planned
@@ -154,9 +153,9 @@ func (r *Run) planStage(ctx context.Context, found drift.Report, first, end int)
 	return s, nil
 }
 
-// resourceStep turns the step that a handler has planned into the step that applies the resource. With spec.resources,
-// the new step is named after the resource, and calls Run.ensure. With a single resource in spec.type, the step keeps
-// its text and calls the handler directly.
+// resourceStep wraps the step that a handler has planned for res, so that it can run as part of a
+// NodeConfig. If the NodeConfig has a list of resources, the result is named after res, and checks
+// the host again before it acts, because an earlier resource may have changed the host.
 func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
 	ensure := step.Do
 
@@ -190,8 +189,9 @@ func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
 	return r.asChange(step)
 }
 
-// planPruning adds the pruning steps to a plan. They normally run after all resources, so that the old object remains
-// if its replacement fails. An object is pruned before a resource only if pruner.mustPrecede says so.
+// planPruning adds to p the steps that remove what the NodeConfig no longer declares. They run
+// after the resources are applied, so that an old file remains if its replacement fails. Something
+// that is in a resource's way is removed before that resource; see pruner.mustPrecede.
 func (r *Run) planPruning(ctx context.Context, p *plan, journal *restart.Plan) error {
 	pruner := pruner{inv: r.inventory, triggers: r.triggers}
 	resources := p.beforeRestart.resources
@@ -216,8 +216,8 @@ func (r *Run) planPruning(ctx context.Context, p *plan, journal *restart.Plan) e
 	return nil
 }
 
-// asChange wraps a step that changes the host. It gives all such steps the same Field, and a failed step skips the
-// later steps with its Field. After a change, the step also makes the conflict detection look up paths again, because a
+// asChange wraps a step that changes the host, so that its failure skips the run's later changes.
+// After a change, the step also has the paths of NodeConfigs checked for conflicts again, because a
 // new symlink can make two paths lead to the same file.
 func (r *Run) asChange(step drift.Step) drift.Step {
 	do := step.Do

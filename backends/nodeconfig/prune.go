@@ -20,21 +20,21 @@ import (
 	"github.com/tlspu/keel/core/service/restart"
 )
 
-// prunes reports whether an entry that is no longer declared is to be pruned.
-//
-// An entry is not pruned if it may belong to a resource whose "when" condition is false. A condition that asks about
-// the host may be false only because the resource was applied. Pruning would make it true again, and the runs would
-// alternate between applying and pruning.
+// prunes reports whether Keel should revert e, something that the NodeConfig applied earlier but no
+// longer declares. That requires spec.prune, and does not apply to a resource that is only skipped
+// because its "when" condition is false.
 func (s *inventorySync) prunes(e inventory.Entry) bool {
+	// A condition that asks about the host may be false only because the resource was applied.
+	// Pruning would make it true again, and the runs would alternate between applying and pruning.
 	mayDeclare := func(r v1alpha1.Resource) bool { return s.mayDeclare(r, e) }
 	isOpen := e.Kept == "" || e.Pruned
 
 	return s.prune && isOpen && !slices.ContainsFunc(s.skipped, mayDeclare)
 }
 
-// mayDeclare reports whether an entry could belong to a resource that is skipped because its "when" condition is false.
-// The answer is not exact, for two reasons. The templates of a skipped resource are not rendered, and a default name
-// such as file[2] changes when a resource moves.
+// mayDeclare reports whether the file, package or other object of e may have come from r, a
+// resource whose "when" condition is now false. The answer is a guess, because r's templates are
+// not rendered, and a default name such as file[2] changes when a resource moves.
 func (s *inventorySync) mayDeclare(r v1alpha1.Resource, e inventory.Entry) bool {
 	if !hasDefaultName(r.Name, r.Type) && baseName(r.Name) == baseName(e.Resource) {
 		return true
@@ -91,9 +91,10 @@ type pruner struct {
 	triggers triggers
 }
 
-// mustPrecede reports whether an entry has to be pruned before the named resource is applied. That is so if the entry
-// may be in the way of the resource (see handler.Object.PruneEarly). It is also so if the resource is a command that
-// watches the entry, because the command would otherwise run twice.
+// mustPrecede reports whether e, which the NodeConfig no longer declares, must be removed before
+// the named resource is applied. That is so if e may be in the way, like an old line in the same
+// file. It is also so if the resource is a command that runs when e changes, and would otherwise
+// run twice.
 func (p pruner) mustPrecede(resource string, e inventory.Entry) bool {
 	return slices.ContainsFunc(p.inv.declared(), func(o object) bool {
 		isAlike := o.Claim.In == e.Claim.In && (e.Claim.IsPart() || o.Claim.Kind == e.Claim.Kind)
@@ -104,10 +105,10 @@ func (p pruner) mustPrecede(resource string, e inventory.Entry) bool {
 	})
 }
 
-// groups returns the entries to prune, in groups that each become one step. Entries are pruned in the reverse order of
-// their declaration, but in three ranks: files first, then objects that their handler undoes with its own code, such as
-// scripts, and then packages and accounts. An undo script thus sees the restored files, and still has the packages and
-// users that it needs.
+// groups returns what must be pruned, in order, with one group for each step. Files come first,
+// then things with their own undo code, such as scripts, and last packages and accounts. An undo
+// script thus sees the restored files, and still has the packages and users that it needs. Within
+// each class, what was declared last is pruned first.
 func (p pruner) groups(ctx context.Context) (groups [][]inventory.Entry) {
 	stays := func(e inventory.Entry) bool { return e.Pruned || !p.inv.prunes(e) }
 
@@ -217,9 +218,9 @@ func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPrunin
 	}, nil
 }
 
-// titleOf returns the title for a pruning step that leaves some of its objects on the host, or "" if it leaves none.
-// The decisions are made before any step runs, so an earlier pruning step may still free an account that is now in use.
-// The title then says "unless it is still in use".
+// titleOf returns the text to show for a pruning step that leaves something on the host, such as
+// "stop managing user ops". It returns "" if the step leaves nothing. followsPruning says that
+// another pruning step runs first, which may free an account that is in use now.
 func titleOf(decisions []decision, followsPruning bool) string {
 	var pruned, kept []string
 
@@ -291,7 +292,9 @@ func (e *LossError) Error() string {
 		"or pass --allow-loss", e.Label, e.Loss, handler.Listed(e.NotGiven))
 }
 
-// preview returns what pruneGroup would do now.
+// preview returns what pruning the objects in group would change on the host, without changing it.
+// It returns a *LossError if that would destroy data that another NodeConfig may still need, and
+// the user has not agreed.
 func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decision, inventory.Preview, error) {
 	inv := p.inv
 
@@ -314,8 +317,9 @@ func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decisio
 	return decisions, preview, err
 }
 
-// decide returns what pruning would do with each entry. It also returns the NodeConfigs that are known only from the
-// inventory, because their documents were not given. It fails unless the claims of all NodeConfigs are known.
+// decide returns whether pruning would revert, keep or hand over each object in group. notGiven
+// names the NodeConfigs that were applied to the host earlier, but whose documents are not loaded
+// now. decide fails if it cannot tell what all NodeConfigs manage.
 func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []decision, notGiven []string, err error) {
 	d, err := p.inv.decider()
 	if err != nil {
@@ -341,10 +345,9 @@ func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []deci
 	return all, d.owners.notGiven, nil
 }
 
-// configuresKeptPackage reports whether an entry may configure a service that pruning cannot remove. Pruning the entry
-// could leave that service running unprotected, for example without its password. It returns true if the entry is a
-// file that a service reads, and the packages declared before the entry must stay because other packages need them. A
-// file that grants access is always pruned.
+// configuresKeptPackage reports whether e may be the configuration file of a service whose package
+// Keel cannot uninstall. Such a file must stay, or the service could run unprotected, for example
+// without its password. It returns false for files that grant access to the host.
 func (p pruner) configuresKeptPackage(ctx context.Context, d decider, e inventory.Entry) bool {
 	if file := e.Claim.Location(); file == "" || len(e.Units.All()) == 0 || accounts.IsAccessFile(file) {
 		return false
@@ -421,8 +424,9 @@ func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (change
 	return slices.ContainsFunc(restorations, (*inventory.Restoration).HadEffect), p.record(ctx, decisions)
 }
 
-// record marks the entries as pruned in the list, and then removes their histories. If Keel crashes between the two,
-// the next successful run removes the histories.
+// record saves in the NodeConfig's inventory that the objects in decisions have been pruned, and
+// then deletes their backups. If Keel crashes in between, the next successful run deletes the
+// backups.
 func (p pruner) record(ctx context.Context, decisions []decision) error {
 	next := p.inv.next(false)
 

@@ -57,9 +57,9 @@ func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) 
 	return &resolved
 }
 
-// exclude is for a Config whose selector does not match the node. It clears the list of objects that the Config
-// manages, so that the Config cannot conflict with others. If the NodeConfig asks for pruning and was applied to this
-// host before, the Config then prunes its objects. The Applier may be nil.
+// exclude adjusts c for a node that its selector does not match: c then manages nothing, and so
+// cannot conflict with other NodeConfigs. If c has spec.prune and was applied to this host before,
+// its next run reverts its changes. a may be nil, which skips that.
 func (c *Config) exclude(a *Applier) error {
 	c.claims = nil
 	c.partial = false
@@ -168,7 +168,8 @@ func (c *Config) render(spec *v1alpha1.NodeConfigSpec, in Inputs, handlers *plug
 	return errors.Join(errs...)
 }
 
-// renderResource renders and validates a resource whose "items" list has at most one element.
+// renderResource renders the templates of r and validates the result, unless r's "when" condition
+// is false. r.Items may have at most one element, which templates see as .Item.
 func renderResource(run *template.Run, h handler.Handler, at document.Path, r v1alpha1.Resource) *renderer {
 	run.SetItem(nil)
 
@@ -278,7 +279,8 @@ func renderUnits(spec *v1alpha1.NodeConfigSpec, run *template.Run) error {
 	return errors.Join(errs...)
 }
 
-// public returns the resource with templates in place of the values derived from Secrets.
+// public returns a copy of the rendered resource that is safe to show. Parameters that use Secret
+// data have their unrendered template text instead.
 func (rd *renderer) public() v1alpha1.Resource {
 	r := rd.Resource
 	r.Params = maps.Clone(r.Params)
@@ -291,7 +293,8 @@ func (rd *renderer) public() v1alpha1.Resource {
 	return r
 }
 
-// hidden returns the parameters that are derived from Secrets.
+// hidden returns the rendered values of the parameters that use Secret data, so that they can be
+// redacted from messages.
 func (rd *renderer) hidden() (list []string) {
 	for key, secret := range rd.secret {
 		if secret {
@@ -351,8 +354,9 @@ func (rd *renderer) validate(h handler.Handler) {
 	}
 }
 
-// checkExposure rejects Secret data in the parameters that appear in plans and messages. Pass the parameters with the
-// unrendered templates in place of the secret values.
+// checkExposure records an error if Secret data is used where Keel would print it, such as in a
+// file's path. shown holds the resource's parameters, with unrendered templates in place of the
+// secret values.
 func (rd *renderer) checkExposure(d handler.Describer, shown map[string]string) {
 	for _, p := range d.Params() {
 		if rd.secret[p.Name] && p.Kind != "text" {

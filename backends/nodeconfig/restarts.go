@@ -117,8 +117,9 @@ func listRestarts(ctx context.Context, env plugin.Env, output string) error {
 	return nil
 }
 
-// A pendingRestart is one journal record as keel node restarts prints it. Phase is the record's phase. If the record
-// cannot be read, Phase is "broken" or "newer", and Error is the reason.
+// A pendingRestart is one item in the output of keel node restarts: the services that one
+// NodeConfig has yet to restart. If the file that lists them cannot be read, Phase is "broken" or
+// "newer", and Error is the reason.
 type pendingRestart struct {
 	Name   string   `json:"name"`
 	Phase  string   `json:"phase"`
@@ -235,7 +236,8 @@ func dropRestarts(ctx context.Context, env plugin.Env) (err error) {
 	return nil
 }
 
-// named returns the records with the given names, without duplicates. A name that has no record is an error.
+// named returns the pending restarts in list that have the given names, without duplicates. A name
+// that is not in list is an error.
 func named(list []restart.Entry, names []string) (chosen []restart.Entry, err error) {
 	var all []string
 	for _, one := range list {

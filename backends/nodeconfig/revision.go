@@ -183,8 +183,9 @@ func revisionID(uid types.UID, r *v1alpha1.Rollout, inputs string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// At returns a copy of the Config that applies a stored revision instead of its own spec. The copy keeps the identity
-// and the claims of the original, and is valid even if the original is not.
+// At returns a copy of c that applies the stored revision r instead of its own spec. The copy is
+// valid even if c is not. For conflicts with other NodeConfigs, it still counts as managing what c
+// manages. At fails if r is corrupt.
 func (c *Config) At(r *Revision) (*Config, error) {
 	content := r.Content
 
@@ -213,8 +214,9 @@ func (c *Config) At(r *Revision) (*Config, error) {
 	return &at, nil
 }
 
-// Retaining returns a copy of the Config that also holds the claims of an older revision, which is still enforced on
-// the host. The revision may be nil.
+// Retaining returns a copy of c that also counts as managing the files and packages of r, an older
+// revision that is still in effect on the host. That keeps other NodeConfigs from taking them over.
+// r may be nil.
 func (c *Config) Retaining(r *Revision, handlers *plugin.Registry[handler.Handler]) *Config {
 	if r == nil || len(r.Claims) == 0 || slices.Equal(r.Claims, c.claims) {
 		return c

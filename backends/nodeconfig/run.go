@@ -120,8 +120,9 @@ func (r *Run) Reconcile(ctx context.Context, rec *drift.Reconciliation) error {
 	return r.record(ctx, rec)
 }
 
-// apply carries out a plan. Once a step has failed, rec.Do only lists the remaining steps as skipped, and
-// rec.RunDeferred does the same with the restart.
+// apply carries out the plan: it applies the resources, prunes what is no longer declared, and
+// schedules or performs the service restarts. The outcome of each step goes to rec. After a
+// failure, the remaining steps are listed as skipped.
 func (p plan) apply(ctx context.Context, rec *drift.Reconciliation) error {
 	// The transaction refuses the whole plan if it foresees a lockout.
 	if err := rec.Admit(ctx, p.expected()); err != nil {
@@ -165,8 +166,9 @@ func (s stage) apply(ctx context.Context, rec *drift.Reconciliation) {
 	}
 }
 
-// ensure reconciles one resource of a list in a nested drift.Ensure. That observes the resource again before it acts,
-// because an earlier resource may have changed the host: a package may create a user, a directory or a unit.
+// ensure applies one item of spec.resources. It first compares the resource with the host again,
+// because an earlier resource may have changed the host: a package may create a user, a directory
+// or a unit.
 func (r *Run) ensure(ctx context.Context, res *resource) (changed bool, err error) {
 	pending, err := r.triggers.pending()
 	if err != nil {
@@ -219,9 +221,9 @@ func verifyResources(ctx context.Context, resources []*resource) error {
 	return nil
 }
 
-// record completes the inventory after a successful run: it marks the declared parameters as applied, and drops the
-// entries that are pruned or gone. The changes themselves were already recorded by the trackers. Updating the inventory
-// is not a change to the host, so an outdated inventory is not drift either.
+// record updates the stored list of what the NodeConfig has on the host (its inventory) after a
+// successful run. It marks the declared parameters as applied, and drops what was pruned or is
+// gone. That bookkeeping counts as neither a change nor drift.
 func (r *Run) record(ctx context.Context, rec *drift.Reconciliation) error {
 	if rec.IsDryRun() || ctx.Err() != nil || !r.HasOutdatedRecords(ctx) {
 		return nil

@@ -49,8 +49,8 @@ func (s sensitive) Texts(ctx context.Context) drift.Texts {
 	return drift.Texts{Withheld: drift.TextsOf(ctx, s.Planner).Withheld}
 }
 
-// state returns a redacted copy of a state. The map holds the paths of the secret fields. Those fields get values that
-// can be compared but not printed.
+// state returns a copy of state with secrets redacted. The fields whose paths are in secret get
+// values that can be compared but not printed.
 func (s sensitive) state(state drift.State, secret map[string]bool) drift.State {
 	shown := make(drift.State, len(state))
 	for i, field := range state {

@@ -67,7 +67,9 @@ func (r *Run) resolve() error {
 	return nil
 }
 
-// resolveResources sets r.resources and r.restartAt. It returns the files that are written before the restart.
+// resolveResources finds the handler for each resource in spec, and fills r.resources. It sets
+// r.restartAt to the number of resources that are applied before the services restart, and returns
+// the files that those write.
 func (r *Run) resolveResources(spec v1alpha1.NodeConfigSpec) (files []string, _ error) {
 	isUnitFile := func(name string) bool { return restart.IsUnitFile(&r.applier.Tree.View, name) }
 	afterRestart := false
@@ -99,8 +101,9 @@ func (r *Run) resolveResources(spec v1alpha1.NodeConfigSpec) (files []string, _ 
 	return files, nil
 }
 
-// resolveRestarts works out which services the run may restart, and sets r.restarts. Pass the files that the resources
-// write before the restart. It adds the units and the files of the objects that are to be pruned.
+// resolveRestarts works out which services the run may have to restart, including those that
+// pruning affects, and stores that in r.restarts. files lists what the run's resources write before
+// the restart.
 func (r *Run) resolveRestarts(spec v1alpha1.NodeConfigSpec, files []string) {
 	pending := r.applier.pending(r.id, FileName(r.config.Name), r.config.sensitive)
 	pending.DeclaresReload = len(spec.Reload) > 0 && slices.ContainsFunc(r.resources, (*resource).setsExecReload)
@@ -192,8 +195,9 @@ func (r *Run) newResource(entry describedResource) *resource {
 	return res
 }
 
-// targetIf returns the resource's target. Pass true if a resource that it watches has changed; see
-// handler.Request.Triggered. If the NodeConfig may hold secrets, the target redacts them.
+// targetIf returns the drift.Planner that checks and applies this resource. triggered says that
+// another resource that this one watches has changed, which makes an onChange command run. If the
+// NodeConfig may hold secrets, the Planner redacts them from its output.
 func (r *resource) targetIf(triggered bool) drift.Planner {
 	if !triggered && r.target != nil {
 		return r.target

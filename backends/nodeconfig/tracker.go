@@ -42,8 +42,8 @@ func (t tracker) Track(ctx context.Context, req handler.Request) (handler.Tracki
 	return tracking, tracking.failure()
 }
 
-// A tracking records the changes of one call of a handler in the histories of the objects. After its first error, it
-// records nothing more.
+// A tracking records what one call of a handler changes on the host, so that pruning can revert it
+// later. After its first error, it records nothing more.
 type tracking struct {
 	inv     *inventorySync
 	changes []*inventory.Change
@@ -90,8 +90,9 @@ func (s *inventorySync) change(ctx context.Context, req handler.Request, o objec
 	})
 }
 
-// failure returns the error from updating the inventory, but only if the NodeConfig asks for pruning. That error then
-// stops the change. Without pruning, the change continues and Done reports the error as a note.
+// failure returns an error if a change could not be recorded, and must therefore not be made. That
+// applies only with spec.prune, which depends on the records. Otherwise failure returns nil, and
+// Done warns the user.
 func (t *tracking) failure() error {
 	if t.inv.prune {
 		return t.inv.tolerate(t.err)
@@ -126,9 +127,9 @@ func (t *tracking) Done(ctx context.Context, changed bool, failure error) error 
 	return t.inv.tolerate(t.err)
 }
 
-// HasOutdatedRecords implements drift.Reconciler. It reports whether a successful run would change the stored inventory
-// list. If not, it also tells the user about orphaned objects. Run.record normally does that, but only when it writes
-// the list.
+// HasOutdatedRecords reports whether the stored list of what the NodeConfig has on the host needs
+// to be rewritten after a successful run. If not, it also tells the user about orphaned resources,
+// which otherwise happens during the rewrite. It implements drift.Reconciler.
 func (r *Run) HasOutdatedRecords(ctx context.Context) bool {
 	s := r.inventory
 	if r.unresolved != nil || s.loadErr != nil {
@@ -162,8 +163,9 @@ func (s *inventorySync) noteOrphaned(list *inventory.List) {
 	}
 }
 
-// afterRun returns the inventory list to store after a successful run. For a NodeConfig that is suspended or in Audit
-// mode, the entries stay the same, and only the settings for pruning after a deletion (List.Owner) are updated.
+// afterRun returns the list of what the NodeConfig has on the host after a successful run: the
+// orphaned objects, and then the declared ones. A NodeConfig that is suspended or in Audit mode
+// keeps its stored entries, and only List.Owner is updated.
 func (s *inventorySync) afterRun(ctx context.Context) *inventory.List {
 	if s.config.Suspend || s.config.Audit {
 		next := *s.list
@@ -233,8 +235,8 @@ func (s *inventorySync) seal(ctx context.Context, o object) error {
 	return change.Seal(ctx, false, true)
 }
 
-// forget removes the history of an entry. If another NodeConfig has taken over the object, that NodeConfig keeps the
-// history or gets a copy.
+// forget deletes the record of how Keel has changed the file, package or other object of e. If
+// another NodeConfig now declares that object, the record passes to that NodeConfig instead.
 func (s *inventorySync) forget(ctx context.Context, e inventory.Entry) error {
 	successor, err := s.successorOf(e)
 	if err != nil || successor.sharesHistory() {

@@ -27,9 +27,9 @@ func newTriggers(tree *host.Tree, nodeConfig string, resources []*resource) trig
 	return triggers{tree, path.Join(triggerDir, FileName(nodeConfig)), resources}
 }
 
-// pending returns the names of the resources that must run because of a change. If a stored name no longer belongs to a
-// resource that watches others, that resource may have been renamed after it failed. pending then returns all resources
-// that watch others.
+// pending returns the names of the resources, such as onChange commands, that have yet to run
+// because a resource that they watch has changed. If a stored name is no longer valid, perhaps
+// after a rename, pending plays safe and returns all resources that watch others.
 func (t triggers) pending() ([]string, error) {
 	var record triggerRecord
 
@@ -83,9 +83,9 @@ func (t triggers) fire(ctx context.Context, watched string) error {
 	return t.save(ctx, union(pending, followers))
 }
 
-// settle updates the list after the named resource was reconciled. Pass the names that were pending before that. The
-// resource's watchers stay pending only if the resource has changed, or if they were pending already. If the resource
-// has succeeded, it is no longer pending itself.
+// settle updates the stored list of onChange commands that have yet to run, after the named
+// resource was applied with the given result. Starting from pending, it adds the commands that
+// watch the resource if it changed, and removes the resource itself if it succeeded.
 func (t triggers) settle(ctx context.Context, name string, pending []string, result drift.Result) error {
 	followers := t.followers(name)
 

@@ -153,9 +153,8 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 	return run.finish(ctx)
 }
 
-// recordPass stores the outcome for keel status, if the documents came from a folder and may concern this host. Only a
-// folder is taken to declare the state of the host. A single file may be just an experiment, so its outcome is not
-// stored.
+// recordPass saves the outcome of keel apply on the host, so that keel status can show it. It only
+// does so if the user has applied a whole folder, because a single file may be just an experiment.
 func (run *applyRun) recordPass(ctx context.Context, docs []document) {
 	at := slices.IndexFunc(docs, func(d document) bool { return d.doc.Folder != "" })
 	if at < 0 || run.tree == nil || run.DryRun {
@@ -193,8 +192,8 @@ type applyRun struct {
 	currentTarget string // labels warnings printed while waiting for the lock
 }
 
-// changesHost reports whether the documents of the batch change the host at --root. Otherwise they are sent to an agent
-// or server.
+// changesHost reports whether keel apply carries out these documents itself, on the local host,
+// instead of sending them to an agent or server.
 func (b batch) changesHost() bool { return b.kind.Apply == nil }
 
 // open prepares keel apply for changing the host. It requires root, except in a dry run, and begins the transaction
@@ -328,8 +327,9 @@ func (run *applyRun) submit(ctx context.Context, batches []batch) {
 	}
 }
 
-// finish completes the transaction, and prints the results as JSON if that was requested. It returns an error that
-// carries the exit code, or nil on success.
+// finish ends a run of keel apply: it completes the entry in the host's change history, and prints
+// the results as JSON if that was requested. It returns an error that carries the exit code, or nil
+// on success.
 func (run *applyRun) finish(ctx context.Context) error {
 	run.finishTransaction(ctx)
 

@@ -227,8 +227,8 @@ func capitalize(summary string) string {
 	return string(unicode.ToUpper(r)) + summary[size:]
 }
 
-// defaultBackend returns the default of --backend. It returns "" if the command needs no such flag, because only one
-// backend implements the command and that backend names no default.
+// defaultBackend returns the default value of --backend for a command, given the backends that
+// implement the command. It returns "" if the command needs no such flag.
 func defaultBackend(candidates []candidate) string {
 	for _, c := range candidates {
 		if c.command.DefaultBackend != "" {
@@ -282,9 +282,9 @@ func (a *app) selectBackend(candidates []candidate) (candidate, error) {
 	return candidates[0], plugin.Unknown("backend", name, names)
 }
 
-// impliedBackend infers the backend if the user has not given --backend. It first looks for a flag or an environment
-// variable that only one backend has, and then for a backend whose plugin.Command.IsInUse returns true. It returns ""
-// if it finds none, or if no candidate sets IsInUse.
+// impliedBackend guesses which backend should run a command if the user has not given --backend, or
+// returns "". It chooses a backend if the user has set a flag or an environment variable that only
+// this backend has, or else if the backend reports that it is in use here.
 func impliedBackend(candidates []candidate, args []string) string {
 	detects := func(c candidate) bool { return c.command.IsInUse != nil }
 	if !slices.ContainsFunc(candidates, detects) || !slices.Contains(args, candidates[0].command.Name) {

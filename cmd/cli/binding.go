@@ -6,9 +6,9 @@ import (
 	"github.com/tlspu/keel/cmd/cli/internal/config"
 )
 
-// checkBindings refuses a command if one of its documents would ignore a flag that says where to act, such as --node,
-// or that adds a safeguard, such as --confirm-within. Without this check, keel apply --node web-2 would apply a
-// NodeConfig to the local machine, and report a success.
+// checkBindings returns an error if the user has given a flag that must not be ignored, such as
+// --node or --confirm-within, and one of docs does not support it. Without this check, keel apply
+// --node web-2 would apply a NodeConfig to the local machine, and report a success.
 func (a *app) checkBindings(docs []document) error {
 	for _, b := range a.catalog().batches(docs) {
 		isIgnored := func(binding config.Binding) bool { return !slices.Contains(b.kind.BindingFlags, binding.Flag) }

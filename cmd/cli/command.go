@@ -238,8 +238,9 @@ func (a *app) withSettings(
 // section returns the name of a subcommand's section in the settings file, such as "spec-apply" for "spec apply".
 func section(name string) string { return strings.ReplaceAll(name, " ", "-") }
 
-// load resolves the settings of cmd, and records the requested output format and the settings that every document must
-// honor (see config.Binding).
+// load fills in the settings of cmd from its flags, the environment and the given section of the
+// settings file. It also remembers the output format, and which flags were set that must not be
+// ignored, such as --node.
 func (a *app) load(ctx context.Context, cmd *cobra.Command, section string, settings []config.Setting) error {
 	loader := config.Loader{Log: a.log()}
 	err := loader.Load(ctx, cmd, section, settings)

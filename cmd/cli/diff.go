@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// minParallelism is the lowest limit for the number of targets that are observed concurrently. It may exceed the number
-// of CPUs, because targets mostly wait for subprocesses.
+// minParallelism is how many objects keel diff may check at once even on a machine with fewer CPUs.
+// The checks mostly wait for subprocesses.
 const minParallelism = 16
 
 // checkAll compares the declared and the observed state of each target, concurrently.
@@ -172,9 +172,8 @@ func (a *app) diff(ctx context.Context, s *diffSettings) error {
 	return comparison.Print(a.out, s.Output)
 }
 
-// targets converts a batch, the documents of one kind, to targets that can be compared with the observed state. It also
-// returns the errors that prevent the comparison. An error that applies to the whole batch is returned only once. If
-// the batch has a single document, the error names that document.
+// targets converts the documents in b to drift.Targets, which keel diff compares with the actual
+// state. If that is not possible, it returns the errors to show.
 func (b batch) targets(ctx context.Context, env plugin.Env) (targets []drift.Target, errs []error) {
 	if b.kind.Targets == nil {
 		for _, doc := range b.docs {

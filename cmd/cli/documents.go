@@ -145,8 +145,8 @@ func (r documentReader) open(ctx context.Context, name string) ([]document, erro
 	return docs, err
 }
 
-// locate records where the documents of a file came from: the file's own directory, and the folder of documents that
-// the file belongs to.
+// locate records in each of docs where it was read from: the directory that contains file, and the
+// folder that the user named, if any.
 func locate(docs []document, file, folder string) {
 	for i := range docs {
 		docs[i].doc.Dir = filepath.Dir(file)
@@ -264,8 +264,8 @@ func (b batch) validate(ctx context.Context, env plugin.Env) ([]error, error) {
 	return errs, err
 }
 
-// buildTargets converts the documents of one kind to targets, which can be compared with the observed state. It
-// releases the parsed documents, which use several times the memory of their source. It returns early if ctx is
+// buildTargets converts the documents in b to drift.Targets, which can be compared with the actual
+// state. To save memory, it then drops the documents' parsed YAML. It returns early if ctx is
 // cancelled.
 func (b batch) buildTargets(ctx context.Context, env plugin.Env) ([]drift.Target, error) {
 	return localfile.Await(ctx, func() ([]drift.Target, error) {

@@ -132,7 +132,8 @@ func (a *app) printListing(found plugin.Listing, form string) error {
 	return report.WriteTable(a.out, rows)
 }
 
-// An object identifies something to delete, or holds the error from its document.
+// An object is the kind and name of something that keel delete should delete. If the document that
+// declares it is invalid, err is set instead.
 type object struct {
 	kind plugin.Kind
 	name string

@@ -15,11 +15,12 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// never is an interval that is longer than any run of apply. It keeps the loop from running a target again
-// periodically.
+// never is a repeat interval so long that it does not elapse during keel apply. It turns off the
+// periodic runs of the reconciliation loop.
 const never = 1000 * time.Hour
 
-// A batchRun reconciles the targets of one kind of document.
+// A batchRun holds the state of keel apply while it applies all documents of one kind, such as
+// NodeConfig, to the host.
 type batchRun struct {
 	*applyRun
 	kind      plugin.Kind
@@ -36,8 +37,9 @@ type batchRun struct {
 	changed   bool
 }
 
-// targets reconciles the targets of one kind, and records their results. A target that returns drift.Wait is retried
-// until its deadline, and the host lock is released between the attempts.
+// targets brings each of the given objects, which all have the same kind, to its declared state,
+// and records the results. An object that has to wait for something (drift.Wait) is retried until
+// its deadline. The host's lock is released between the attempts.
 func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind plugin.Kind) {
 	if run.allInSync(ctx, targets) {
 		return
@@ -71,8 +73,8 @@ func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind p
 	}
 }
 
-// runAll runs the targets in order. A target with health checks runs alone: the earlier targets finish before it
-// starts, and the later targets wait for it.
+// runAll applies the targets to the host in order. A target with health checks is applied alone:
+// the earlier targets finish before it starts, and the later targets wait for it.
 func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
 	for _, t := range targets {
 		planner, isPlanner := t.(drift.Planner)
@@ -111,10 +113,12 @@ func (b *batchRun) runScheduled(ctx context.Context) {
 	}
 }
 
-// allInSync is the fast path for an apply that has nothing to do. It checks all targets concurrently. If none has
-// drifted, it records the results and returns true. Otherwise it drops the cached observations, because correcting one
-// target may affect the others.
+// allInSync is the fast path for a keel apply that has nothing to do. It checks all targets
+// concurrently. If all are already in their declared state, it records them as unchanged and
+// returns true.
 func (run *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool {
+	// If any target has drifted, the cached observations are dropped, because correcting one target
+	// may affect the others.
 	onlyCompared := func(t drift.Target) bool {
 		_, ok := t.(drift.Planner)
 		return !ok
@@ -147,8 +151,8 @@ func (run *applyRun) allInSync(ctx context.Context, targets []drift.Target) bool
 	return true
 }
 
-// put queues a target for being reconciled. Two targets can only have the same ID if their documents are invalid. The
-// second target is then not scheduled, and its error is reported at once.
+// put queues t to be applied to the host. If a target with the same ID is already queued, which
+// only happens with invalid documents, put reports t's error instead.
 func (b *batchRun) put(ctx context.Context, t drift.Target) {
 	id := t.ID()
 	if b.pending[id] {
@@ -189,8 +193,9 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 	b.report(ctx, r)
 }
 
-// report records the final result of a target. If the target was refused because it could lock the user out of the
-// host, it is first postponed for one more try.
+// report records r, the final result of applying one document. If the change was refused because it
+// would lock all administrators out, report schedules one more try at the end instead, since a
+// later document may add another administrator.
 func (b *batchRun) report(ctx context.Context, r drift.Result) {
 	t := b.all[r.Target]
 
@@ -224,7 +229,8 @@ func (b *batchRun) report(ctx context.Context, r drift.Result) {
 	}
 }
 
-// recheck observes the successful targets again, and turns a success into a failure if a later target has undone it.
+// recheck detects documents that overwrite each other's changes. It checks the successfully applied
+// documents again, and marks one as failed if a later document has undone it.
 func (b *batchRun) recheck(ctx context.Context) {
 	if !b.changed || len(b.ids) == 1 || ctx.Err() != nil {
 		return
@@ -248,8 +254,9 @@ func (b *batchRun) announceWait(id string, blocked *drift.Wait) {
 	b.eprintf("Waiting: %s", apidoc.Printable(text))
 }
 
-// rejectReadOnly adds an error to the result of a target that can only be compared, and not applied. If the target
-// could not even be observed, for example because its document is invalid, the result keeps that error.
+// rejectReadOnly returns r with an error which says that this kind of document supports only keel
+// diff, and not keel apply. If the document could not even be compared, for example because it is
+// invalid, r keeps its own error.
 func (b *batchRun) rejectReadOnly(r drift.Result) drift.Result {
 	if r.Before != nil || r.Err == nil {
 		r.Err = fmt.Errorf("kind %s does not support apply: use keel diff", b.kind.Name)
@@ -257,8 +264,9 @@ func (b *batchRun) rejectReadOnly(r drift.Result) drift.Result {
 	return r
 }
 
-// notStarted records a target that was skipped because of a shutdown signal. If the target was waiting for something,
-// the caller passes the reason, and the target is recorded as failed.
+// notStarted records that the object with the given ID was not applied, because keel apply was
+// interrupted. If the object was waiting for something, reason says for what, and the object is
+// recorded as failed.
 func (run *applyRun) notStarted(id, reason string) {
 	if reason != "" {
 		run.results.Add(drift.Result{Target: id, Err: fmt.Errorf("interrupted while waiting: %s", reason)})

@@ -91,9 +91,9 @@ func (s Source) Load(files Files) (List, error) {
 	return List{source: s, files: strings.Join(names, ", "), text: strings.Join(texts, "\n")}, nil
 }
 
-// ID returns the ID of an account that is given by name or by number. It looks names up only in the List, because the
-// machine that runs Keel may have different accounts. The error is worded to follow the name, as in "is not a user in
-// /etc/passwd".
+// ID returns the numeric ID of who, which is a name or a number. Names are looked up in l, never on
+// the machine that runs Keel. The caller must put the name in front of the error text, which reads
+// like "is not a user in /etc/passwd".
 func (l List) ID(who string) (int, error) {
 	if digits.MatchString(who) {
 		return Number(who)
@@ -212,9 +212,9 @@ var (
 	groupLine = regexp.MustCompile(`^[\w.$][\w.$@-]*:[^:]*:[0-9]+:[\t -9;-~]*$`)
 )
 
-// Irregular returns the user names that occur in malformed lines. Versions of libc differ in how they read those lines,
-// so Entries may be wrong about these users. A group line that is commented out is treated as malformed, because
-// initgroups(3) in glibc 2.36 still grants that group.
+// Irregular returns the user names that occur in malformed lines of the passwd or group files.
+// Versions of libc read such lines differently, so Keel cannot be sure of these users' IDs and
+// groups.
 func (l List) Irregular() map[string]bool {
 	names := map[string]bool{}
 	for line := range strings.SplitSeq(l.text, "\n") {
@@ -225,6 +225,8 @@ func (l List) Irregular() map[string]bool {
 				names[strings.TrimSpace(fields[0])] = true
 			}
 		case l.source == Groups() && len(fields) > 3:
+			// A group line that is commented out counts as malformed, because initgroups(3) in
+			// glibc 2.36 still grants that group.
 			if groupLine.MatchString(line) && validIDs(fields[2:3]) {
 				continue
 			}
@@ -245,8 +247,9 @@ func validIDs(ids []string) bool {
 	})
 }
 
-// ID loads the machine's accounts, and returns the ID for a name. A number is returned without a lookup, so no account
-// needs to have it. The error is worded to follow the name, as for List.ID.
+// ID looks up name in the machine's passwd or group files, and returns its numeric ID. If name is
+// already a number, ID returns it without a lookup. The caller must put the name in front of the
+// error text, which reads like "is not a user in /etc/passwd".
 func (s Source) ID(files Files, name string) (int, error) {
 	list := List{}
 

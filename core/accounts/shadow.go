@@ -80,7 +80,8 @@ func shadowPassword(fields []string) Password {
 	return p
 }
 
-// lapse returns the time from which the password's age prevents a login (Password.Lapses), given an entry of shadow(5).
+// lapse returns when a user's password becomes so old that the user can no longer log in, or the
+// zero time if that never happens. fields is the user's line of shadow(5).
 func lapse(fields []string, usable bool) time.Time {
 	changed, ages := seconds(fields[2])
 	maximum, hasMaximum := seconds(fields[4])

@@ -193,8 +193,9 @@ func (c SSHDConfig) Values(keyword string) (values []string) {
 	return values
 }
 
-// applies reports whether the setting's Match criteria possibly hold for a user, and whether they certainly do. It
-// decides only the criteria "all" and "user". Any other criterion, such as an address, makes the result uncertain.
+// applies reports whether this sshd setting applies to user, given the Match block that contains
+// it. If the block tests more than the user name, such as the client's address, the setting applies
+// at most possibly, and never certainly.
 func (s sshdSetting) applies(user string) (possibly, certainly bool) {
 	certainly = true
 

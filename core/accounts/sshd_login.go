@@ -60,9 +60,12 @@ func (c SSHDConfig) CheckLogin(user string, uid int, groups []string) error {
 	return nil
 }
 
-// candidates returns every value that a keyword can have for a user, depending on the connection. Values in Match
-// blocks replace the global ones. If the cumulative argument is true, repeated settings are combined, as for
-// AllowUsers; otherwise the first wins. A value that cannot be parsed is nil.
+// candidates returns every value that an sshd_config keyword can have for user. There may be
+// several, because a Match block can depend on the client's address. A value that cannot be parsed
+// is nil.
+//
+// Set cumulative for a keyword whose repeated lines add up, such as AllowUsers. Otherwise the first
+// line wins.
 func (c SSHDConfig) candidates(user, keyword string, cumulative bool) (values [][]string) {
 	var global, matched []string
 
@@ -214,9 +217,9 @@ func (s sshdSetting) forGroups(groups []string) (sshdSetting, bool) {
 	return s, true
 }
 
-// Confines reports whether ForceCommand or ChrootDirectory denies a user a shell on the host. The first result is true
-// if that is possible, and the second if it is certain. A forced command can leave a doubt, because it may be a wrapper
-// that starts the shell.
+// Confines reports whether sshd's ForceCommand or ChrootDirectory possibly, or certainly, keeps
+// user from getting a shell on the host. For example, "ForceCommand internal-sftp" certainly does.
+// An unknown script only possibly does, because the script may start a shell.
 func (c SSHDConfig) Confines(user string) (possibly, certainly bool) {
 	command, commandErr := c.effective(user, "ForceCommand", "none")
 	root, rootErr := c.effective(user, "ChrootDirectory", "none")

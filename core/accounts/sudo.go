@@ -170,9 +170,8 @@ func (s Sudoers) isFor(rule sudoRule, user string, groups []string) bool {
 	})
 }
 
-// lists reports whether a sudoers list includes a certain user or host. The callback says whether a single item names
-// that user or host. Aliases of the given kind are expanded. The last matching item decides, and a negated item
-// excludes.
+// lists reports whether a sudoers list, such as "ALL, !bob", includes the user or host that matches
+// recognizes. Aliases of type aliasKind are expanded. As in sudo, the last matching item decides.
 func (s Sudoers) lists(items []string, aliasKind string, matches func(item string) bool) (listed bool) {
 	names := func(item string) bool { return item == "ALL" || matches(item) }
 

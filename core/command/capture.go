@@ -12,13 +12,12 @@ import (
 // maxPipeSize is the largest capacity of a pipe, in bytes: the default of fs.pipe-max-size on Linux.
 const maxPipeSize = 1 << 20
 
-// capture connects pipes to a child that has not started yet, and copies the child's output to stdout and stderr. Call
-// the returned function once the child has exited, or has failed to start. That function waits for the remaining
+// capture arranges for the output of child, which must not have started yet, to be copied to stdout
+// and stderr. Call finish once child has exited or failed to start. finish waits for the remaining
 // output, and reports whether a background process still holds a pipe open.
-//
-// The copying of os/exec is not used, because it drops the output that it has not read within WaitDelay. A caller could
-// then mistake a truncated list for a complete one.
 func capture(child *exec.Cmd, stdout, stderr io.Writer) (finish func() (isHeld bool), err error) {
+	// Do not let os/exec do the copying: it drops output that it has not read within WaitDelay, so
+	// a caller could mistake a truncated list for a complete one.
 	var files stdio
 
 	if err := files.outputPipes(child); err != nil {
@@ -71,9 +70,9 @@ func (std *stdio) stopCopying() {
 	}
 }
 
-// copyOutput copies output until EOF. After stopCopying, it still copies everything that is left in the pipe, and then
-// waits at most outputDelay in total for output from background processes. It reports whether such a process still
-// holds the pipe open.
+// copyOutput copies a command's output from a pipe until EOF. Once the command has exited (see
+// stopCopying), it drains the pipe and waits at most outputDelay for more. It returns true if it
+// gave up because a background process still holds the pipe open.
 func copyOutput(to io.Writer, from *os.File) (isHeld bool) {
 	_, err := io.Copy(to, from)
 	if errors.Is(err, os.ErrDeadlineExceeded) {

@@ -93,8 +93,9 @@ func (e Exec) run(ctx context.Context, c Cmd) ([]byte, error) {
 	return e.runUntil(ctx, deadline, c)
 }
 
-// runUntil runs c as a child process, and kills the child when the deadline context is done. That context must be
-// derived from ctx. The error reports a cancellation if ctx is done too, and otherwise a timeout.
+// runUntil runs c as a child process, and returns its standard output. deadline must be ctx with
+// the command's timeout added. When deadline is done, the child is killed, and the error says
+// whether it was cancelled or timed out.
 func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	// The error is not wrapped, so that callers do not mistake a missing /dev/null for a missing command.
 	null, err := os.Open(os.DevNull)
@@ -159,8 +160,9 @@ func (e Exec) runUntil(ctx, deadline context.Context, c Cmd) ([]byte, error) {
 	return result(c, err, stdout, stderr)
 }
 
-// connectOutput connects the child's output to stdout and stderr, as the function capture does. For a command that
-// starts daemons, it uses a helper process instead (see relay), which sends all output to stderr.
+// connectOutput sends the output of child to stdout and stderr. Call finish after child has exited.
+// If c starts daemons, all output goes to stderr through a helper process, which keeps the pipe
+// open for the daemons (see relay).
 func connectOutput(c Cmd, child *exec.Cmd, stdout, stderr io.Writer) (finish func() (isHeld bool), err error) {
 	if !c.Daemons {
 		return capture(child, stdout, stderr)
@@ -238,14 +240,15 @@ func startHere(child *exec.Cmd) error {
 	return child.Start()
 }
 
-// startInRoot starts the child in a chroot at e.root. It first checks that the root and the program exist, because
-// ENOENT would not say which of them is missing. It does not wrap later errors, so that callers do not mistake them for
-// a missing program.
+// startInRoot starts child in a chroot at e.root. The error wraps fs.ErrNotExist only if the
+// program is missing.
 func (e Exec) startInRoot(child *exec.Cmd) error {
 	refused := func(why string) error {
 		return &EntryError{Into: "root " + e.root, Reason: why}
 	}
 
+	// Check the root and the program first, because ENOENT from Start would not say which is
+	// missing.
 	info, err := os.Stat(e.root)
 	switch {
 	case err != nil:

@@ -25,9 +25,9 @@ func searchPath(env []string) string {
 	return path
 }
 
-// lookPath searches for a program in the directories of a PATH value, and skips relative directories. It searches below
-// the given root, or below this thread's root if none is given. A name with a slash is used as a path, and is checked
-// for existence only if a root is given. The error wraps fs.ErrNotExist only if the command is certainly missing.
+// lookPath finds the program name in the absolute directories of path, a PATH value, as seen from a
+// chroot at root. An empty root means the current one. A name with a slash is used without a
+// search. The error wraps fs.ErrNotExist only if the program is certainly missing.
 func lookPath(root, name, path string) (string, error) {
 	if strings.Contains(name, "/") {
 		if root == "" {

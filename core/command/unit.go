@@ -49,8 +49,8 @@ func (e Exec) hasSystemd() bool {
 	return err == nil
 }
 
-// transient runs commands as transient systemd units. It is the function that runs systemd-run, systemctl and
-// journalctl for that purpose.
+// transient runs commands as transient systemd units. Its methods call the underlying function to
+// execute systemd-run, systemctl and journalctl.
 type transient func(context.Context, Cmd) ([]byte, error)
 
 // run runs c as a transient unit. The unit is outside this process's cgroup and has no pipe to this process, so c
@@ -110,17 +110,16 @@ func unitName(name string) string {
 	return name + ".service"
 }
 
-// unitArgv returns the systemd-run command line for c. The timeout is enforced by systemd, so it applies even if Keel
-// dies.
-//
-// The mark argument is a unique syslog identifier, by which Keel finds the journal entries of this run. The unit's own
-// fields would not do: journald looks them up by unit name, so it would also attach them to late output of the unit's
-// previous command.
+// unitArgv returns the systemd-run command line that runs c as the named unit. systemd enforces the
+// timeout, even if Keel dies. mark is a unique syslog identifier, by which Keel later finds this
+// run's output in the journal.
 func unitArgv(c Cmd, unit, mark string) []string {
 	argv := []string{
 		"systemd-run", "--wait", "--collect", "--unit=" + unit,
 		fmt.Sprintf("--property=RuntimeMaxSec=%d", seconds(timeout(c))),
 		fmt.Sprintf("--property=TimeoutStopSec=%d", seconds(finishGrace)),
+		// The unit's own journal fields cannot replace mark. journald looks them up by unit name,
+		// so it would also attach them to late output of the unit's previous command.
 		"--property=SyslogIdentifier=" + mark,
 	}
 	for _, e := range environment(c.Env) {

@@ -81,8 +81,8 @@ func (h *Health) Alive(now time.Time) error {
 	return nil
 }
 
-// SetReady records whether the agent can manage the node, and the current problem, if any. If a problem is given, the
-// readiness probe fails even if the first argument is true.
+// SetReady sets the result of the readiness probe. The probe passes only if ready is true and
+// reason is nil.
 func (h *Health) SetReady(ready bool, reason error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -24,8 +24,8 @@ func (b Backoff) Started(s BackoffState, now time.Time) BackoffState {
 	return BackoffState{Delay: min(2*delay, b.Max), Until: now.Add(delay)}
 }
 
-// Seen returns the new state after the target was observed at the given time, running or not. It resets the delay once
-// the target has run for the duration b.Reset. If the clock went back, that period starts again.
+// Seen returns s updated with whether the target is running at time now. Once the target has run
+// continuously for b.Reset, the restart delay is reset.
 func (b Backoff) Seen(s BackoffState, running bool, now time.Time) BackoffState {
 	switch {
 	case !running:

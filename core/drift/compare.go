@@ -170,9 +170,9 @@ func (f Finding) unknown(u Unknown) Finding {
 	return f
 }
 
-// inheritedUnknown explains why a field is missing from an observation. It returns the reason why the nearest
-// unreadable parent field could not be read. If there is no such parent, the target has forgotten to report the field,
-// and the result is of kind Bug.
+// inheritedUnknown returns why the field p is missing from the observed fields in seen. Normally a
+// parent field was unreadable, and the result is that parent's Unknown. Otherwise the omission is a
+// bug, and the result says so.
 func inheritedUnknown(p Path, seen map[string]Field) Unknown {
 	for n := len(p) - 1; n >= 0; n-- {
 		if u, ok := seen[p[:n].key()].Value.(Unknown); ok {
@@ -213,9 +213,8 @@ func covered(prefixes []Path, p Path) bool {
 	return false
 }
 
-// index adds each observed field to the map, in canonical form and keyed by its path. If a path was observed twice, a
-// value takes precedence over an Unknown, and the reasons of two Unknowns are joined. Two different values become an
-// Unknown, because the observation contradicts itself.
+// index adds the observed fields to seen, keyed by path and with their values normalized by Canon.
+// Fields with the same path are combined by mergeObservations.
 func index(seen map[string]Field, observed State) {
 	for _, field := range observed {
 		field.Value = Canon(field.Value)
@@ -229,7 +228,9 @@ func index(seen map[string]Field, observed State) {
 	}
 }
 
-// mergeObservations returns the field for a path that was observed twice.
+// mergeObservations combines two observations of the same field. A value wins over an Unknown, and
+// the reasons of two Unknowns are joined. Two different values contradict each other, and become an
+// Unknown.
 func mergeObservations(first, second Field) Field {
 	contradiction := Unknown{Bug, "observed twice, with different values"}
 	was, wasUnknown := first.Value.(Unknown)

@@ -63,9 +63,9 @@ func CheckAll(ctx context.Context, ts []Target, parallel int) []Result {
 	return results
 }
 
-// Undone detects targets whose state a later target of the same pass has changed. It checks the given successful
-// targets again, and returns a failure for each that has drifted. For example, installing a package may upgrade another
-// package that an earlier target has pinned.
+// Undone checks targets that were just applied successfully, and returns a failure for each that
+// has already drifted again. This catches targets that work against each other, as when installing
+// one package upgrades another that was pinned.
 func Undone(ctx context.Context, succeeded []Target) (failed []Result) {
 	for _, t := range succeeded {
 		Forget(t)
@@ -116,7 +116,8 @@ func start(ctx context.Context, t Planner, o Options) *Reconciliation {
 	return &Reconciliation{target: t, options: o, res: Result{Target: t.ID(), Before: before, Err: err}}
 }
 
-// complete performs the rest of a run after the first observation, and returns the Result.
+// complete reconciles a target that has already been observed, and returns the Result. A panic
+// becomes the Result's error.
 func (r *Reconciliation) complete(ctx context.Context) Result {
 	r.res.Err = recoverPanic(func() error {
 		if reconciler, ok := r.target.(Reconciler); ok {
@@ -133,8 +134,8 @@ func (r *Reconciliation) complete(ctx context.Context) Result {
 	return r.res
 }
 
-// followPlan reconciles a target in the default order: it plans, runs the steps and verifies the result. It is for
-// targets that do not control the order of their own run (see Reconciler), such as a single resource.
+// followPlan plans the steps that correct a target's drift, runs them and verifies the result. It
+// is the default for targets that do not implement Reconciler.
 func (r *Reconciliation) followPlan(ctx context.Context) error {
 	found, err := r.Observed()
 	if err != nil || found.InSync() {

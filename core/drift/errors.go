@@ -60,8 +60,8 @@ func checkError(r Report) error {
 	return join(errs)
 }
 
-// Refusal returns an error that lists the declared fields that must not be changed, or nil if there are none. A field
-// must not be changed if it could not be read, or if it has drifted and has a Note.
+// Refusal returns an error that lists the fields that Keel refuses to correct, or nil if there are
+// none. These are the unreadable fields, and the drifted fields whose Note names an obstacle.
 func (r Report) Refusal() error {
 	var errs []error
 	for _, f := range r {
@@ -76,8 +76,8 @@ func (r Report) Refusal() error {
 	return join(errs)
 }
 
-// runError returns the error of a run. It lists the failed steps, and the fields that still differ although no failed
-// step explains that.
+// runError returns the overall error of a reconciliation, or nil. It lists the failed steps in
+// outcomes, and any drift in r that those failures do not account for.
 func runError(r Report, outcomes []Outcome) error {
 	errs := failures(outcomes)
 	for _, f := range r {
@@ -89,8 +89,9 @@ func runError(r Report, outcomes []Outcome) error {
 	return join(errs)
 }
 
-// remainingDrift returns the error for a field that still differs after the steps. It returns nil if one of the steps
-// already explains the difference: a step that failed, was skipped, was undone, or has only a Note.
+// remainingDrift returns an error saying that field f is still wrong after the plan has run. To
+// avoid reporting a problem twice, it returns nil if the step for that field failed, was skipped or
+// undone, or only explains the difference.
 func remainingDrift(f Finding, outcomes []Outcome) error {
 	var lastWrite *Outcome
 	for i, o := range outcomes {

@@ -139,8 +139,8 @@ func (l *Loop) Pass(ctx context.Context) {
 	l.pass(ctx)
 }
 
-// stale reports whether the schedule may be out of date, because the loop was woken or Poll has elapsed. It consumes
-// the wakeup.
+// stale reports whether the loop should reload its list of targets, because a wakeup has arrived or
+// the Poll interval has elapsed. It consumes the wakeup.
 func (l *Loop) stale() bool {
 	select {
 	case <-l.woken:

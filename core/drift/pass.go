@@ -5,11 +5,12 @@ import (
 	"iter"
 )
 
-// A PassRun is the run of one target in a pass, which is a batch of targets that run together. A pass calls Begin for
-// all its targets, then RunDeferred for all, and then Finish for all. That way one restart serves the changes of
-// several targets, and the waits in which they verify their restarts overlap.
+// A PassRun reconciles one target of a batch (a pass) in stages, so that one service restart can
+// serve the changes of several targets. Call Begin for all targets to make their changes, then
+// RunDeferred for all to restart services, and then Finish for all to verify them.
 //
-// The run itself is a coroutine: it pauses in Reconciliation.AwaitPass, and never runs at the same time as its caller.
+// The run is a coroutine: it pauses in Reconciliation.AwaitPass, and never runs concurrently with
+// its caller.
 type PassRun struct {
 	resume func(context.Context)
 	pauses int
@@ -48,11 +49,12 @@ func Begin(ctx context.Context, t Planner, o Options) *PassRun {
 	return p
 }
 
-// HasDeferred reports whether the run is paused before its deferred steps, and waits for RunDeferred.
+// HasDeferred reports whether the target is waiting for RunDeferred to run its postponed steps,
+// such as service restarts.
 func (p *PassRun) HasDeferred() bool { return p.result == nil && p.pauses == 1 }
 
-// RunDeferred runs the deferred steps. It skips a step if an earlier step with the same Step.Field has failed. Further
-// calls do nothing.
+// RunDeferred runs the steps that Begin postponed, such as service restarts. A step is skipped if
+// an earlier step of its group (Step.Field) has failed. Further calls do nothing.
 func (p *PassRun) RunDeferred(ctx context.Context) {
 	if p.HasDeferred() {
 		p.resume(ctx)

@@ -30,12 +30,12 @@ func Forget(t Target) {
 	}
 }
 
-// A Planner is a Target that can plan the steps that correct its drift. Ensure calls Plan if a declared field has
-// drifted or is unknown. Plan itself changes nothing.
+// A Planner is a Target that can list the steps that correct its drift. Ensure calls Plan if a
+// declared field has drifted or is unreadable. Plan itself must change nothing.
 //
-// Each such field must be covered by the Writes list of some step. If that step has a Do function, the field must match
-// its declaration afterwards. If the step has a Note, the field is reported without an error. If the step has Refuse
-// set, or if no step covers the field, the run fails.
+// Every such field must be covered by the Writes of some step, or the run fails. That step either
+// corrects the field (Do), explains why the difference is acceptable (Note), or fails the run
+// (Refuse).
 type Planner interface {
 	Target
 	Plan(ctx context.Context, r Report) ([]Step, error)

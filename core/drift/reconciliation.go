@@ -14,9 +14,9 @@ import (
 // through the first, and the third is a spare.
 const maxRounds = 3
 
-// A Reconciler is a Planner with several resources that controls the order of its own run, as a NodeConfig does. Ensure
-// and a Loop call Reconcile instead of running the steps from Plan. Those steps then only serve to show what a run
-// would do, as in keel diff.
+// A Reconciler is a target that runs its own steps in an order that it chooses, as a NodeConfig
+// does for its resources. Ensure and Loop call its Reconcile method. Its Plan method only provides
+// a preview, as for keel diff.
 type Reconciler interface {
 	Planner
 	// Reconcile performs the whole run and returns its error.
@@ -26,10 +26,11 @@ type Reconciler interface {
 	HasOutdatedRecords(ctx context.Context) bool
 }
 
-// A Reconciliation is one run of a target in progress. Its methods take the lock, inform the Supervisor and collect the
-// Result. Ensure calls them in the usual order, and a Reconciler calls them in an order of its own.
+// A Reconciliation is an ongoing attempt to bring one target to its declared state. Its methods are
+// the stages of that attempt, usually Change, RunDeferred and Verify. They handle locking, consult
+// the Supervisor and collect the Result.
 //
-// A failed step does not make a method return an error, because the remaining steps still have to be listed as skipped.
+// The methods do not stop at a failed step, so that the remaining steps can be listed as skipped.
 // Verify reports all failures at the end.
 type Reconciliation struct {
 	target  Planner
@@ -54,11 +55,11 @@ func (r *Reconciliation) IsDryRun() bool { return r.options.DryRun }
 // Observed returns the result of the observation with which every run begins.
 func (r *Reconciliation) Observed() (found Report, err error) { return r.res.Before, r.res.Err }
 
-// Change takes the lock, observes the target again, and calls the apply callback if there is still drift. The callback
-// makes a plan, and passes its steps to Admit and then to Do. If the steps succeed but uncover more drift, Change calls
-// the callback again, at most three times in all.
+// Change corrects the target's drift under the lock. It observes the target again, and calls apply
+// if there is still drift. apply must plan the steps, and pass them to Admit and then to Do. If the
+// steps uncover more drift, apply is called again, up to three times in all.
 //
-// Change returns an error only if the run must end at once, for example because the Supervisor has rolled it back.
+// Change returns an error only if the run must stop at once, for example after a rollback.
 func (r *Reconciliation) Change(ctx context.Context, apply func(found Report) error) error {
 	return r.Locked(ctx, func() {
 		if r.options.Lock != nil {
@@ -109,8 +110,8 @@ func (r *Reconciliation) plan(ctx context.Context, found Report) ([]Step, error)
 	return steps, r.Admit(ctx, steps)
 }
 
-// Admit asks the Supervisor to accept a plan, and returns the Supervisor's error if it refuses. If the plan is
-// accepted, Admit stores its deferred steps for RunDeferred.
+// Admit asks the Supervisor for permission to run steps, and returns its error if it refuses.
+// Otherwise Admit saves the steps marked Deferred, such as restarts, for RunDeferred.
 func (r *Reconciliation) Admit(ctx context.Context, steps []Step) error {
 	if r.options.Supervisor != nil && Acts(steps) {
 		if err := r.options.Supervisor.Admit(ctx, r.target, steps); err != nil {
@@ -129,23 +130,25 @@ func (r *Reconciliation) Admit(ctx context.Context, steps []Step) error {
 	return nil
 }
 
-// Do runs the steps in order, except for the deferred ones. After a step has failed, Do skips all steps with the same
-// Field, also in later calls.
+// Do runs steps in order, except those marked Deferred. Steps with the same Step.Field form a
+// group: once one fails, the rest of its group is skipped, even in later calls.
 func (r *Reconciliation) Do(ctx context.Context, steps ...Step) { r.run(ctx, filter(steps, false)) }
 
-// Watch makes Verify observe the target once more at the end of the pass, because another target may still change the
-// given fields. Until then, drift in these fields does not make Change plan again.
+// Watch postpones the check of the given fields until all targets of the batch have run, because
+// another target may still change them. Change does not retry because of drift in these fields, and
+// Verify reads them again at the end.
 func (r *Reconciliation) Watch(fields ...Path) {
 	r.watched = append(r.watched, fields...)
 	r.waits = true
 }
 
-// Excuse keeps Verify from reporting the remaining drift of a field. The caller reports the cause instead.
+// Excuse leaves drift in field out of the run's error. Use it when the caller reports a more
+// specific error for that field.
 func (r *Reconciliation) Excuse(field Path) { r.excused = append(r.excused, field) }
 
-// AwaitPass pauses the run until the other targets that run in the same batch (pass) have reached the same point, and
-// returns the context in which to continue. It returns at once outside a pass, or if the run has no deferred steps and
-// has not called Watch. The caller must not hold the lock.
+// AwaitPass waits until the other targets in the same batch have reached this stage, and returns
+// the context in which to continue. It returns at once if the target runs alone, or has no work
+// left for the end of the batch. The caller must not hold the lock.
 func (r *Reconciliation) AwaitPass(ctx context.Context) context.Context {
 	if !r.waits || r.yield == nil {
 		return ctx
@@ -170,8 +173,9 @@ func (r *Reconciliation) RunDeferred(ctx context.Context) error {
 	})
 }
 
-// Verify confirms the effects of the deferred steps under the lock, and returns the error of the whole run: the
-// failed steps, and the drift that remains.
+// Verify is the last stage of a run. Under the lock, it checks that postponed steps such as service
+// restarts have worked. It returns the error of the whole run: the failed steps, and any remaining
+// drift.
 func (r *Reconciliation) Verify(ctx context.Context) error {
 	isWatching := len(r.watched) > 0 && len(failures(r.outcomes)) == 0 && ctx.Err() == nil
 	if r.recorded == len(r.outcomes) && !isWatching {
@@ -196,9 +200,8 @@ func (r *Reconciliation) Verify(ctx context.Context) error {
 	return cmp.Or(err, r.res.Err)
 }
 
-// Preview performs a dry run for the drift that was found. It lists the steps of the target's plan in the Result, and
-// calls Step.DryRun to find out whether each would fail. As in a real run, the deferred steps are tried at the end of
-// the pass, because another target may provide what they need.
+// Preview performs a dry run. It plans the steps that would correct the drift in found, lists them
+// in the Result, and calls each Step.DryRun to predict failures.
 func (r *Reconciliation) Preview(ctx context.Context, found Report) error {
 	steps, err := r.plan(ctx, found)
 	if err != nil {
@@ -231,6 +234,8 @@ func (r *Reconciliation) Preview(ctx context.Context, found Report) error {
 
 	r.waits = slices.ContainsFunc(r.deferred, func(s Step) bool { return s.DryRun != nil })
 
+	// As in a real run, the deferred steps are tried at the end of the pass, because another target
+	// may provide what they need.
 	try(ctx, false)
 	try(r.AwaitPass(ctx), true)
 
@@ -269,8 +274,9 @@ func (r *Reconciliation) Locked(ctx context.Context, part func()) error {
 	return err
 }
 
-// record adds the new outcomes to the Result, and reports whether any of them changed something. If a step ran or
-// mustObserve is set, record observes the target again, even if the run was cancelled.
+// record adds the outcomes of the latest steps to the Result, and reports whether any step changed
+// something. If a step ran or mustObserve is set, it also reads the target's state again, even if
+// ctx is cancelled.
 func (r *Reconciliation) record(ctx context.Context, mustObserve bool) (changed bool) {
 	for _, o := range r.outcomes[r.recorded:] {
 		ran := o.Step.Do != nil && o.Refused == "" && !o.Skipped
@@ -299,7 +305,7 @@ func (r *Reconciliation) record(ctx context.Context, mustObserve bool) (changed 
 	return changed
 }
 
-// filter returns either the deferred steps or the other steps, as the flag says.
+// filter returns the steps whose Deferred field equals deferred.
 func filter(steps []Step, deferred bool) []Step {
 	return slices.DeleteFunc(slices.Clone(steps), func(s Step) bool { return s.Deferred != deferred })
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// run runs steps in order, and appends their outcomes to r.outcomes. If a step fails, the later steps with the same
-// Step.Field are skipped. The earlier steps with that Field are undone, if they belong to this call. Steps with another
-// Field still run.
+// run runs steps in order, and appends their outcomes to r.outcomes. Steps with the same Step.Field
+// form a group. If one fails, the group's earlier steps in this call are undone and its later ones
+// are skipped, while other groups continue.
 //
-// A panic becomes the error of its step, and nothing is undone. Once ctx is done, run starts no further step and undoes
-// nothing, because the next run will observe what was already done.
+// A panic becomes the error of its step. Once ctx is done, no further step starts. Neither case
+// undoes anything.
 func (r *Reconciliation) run(ctx context.Context, steps []Step) {
 	first := len(r.outcomes)
 
@@ -93,9 +93,9 @@ func (o *Outcome) check(report Report) {
 	o.namesField = o.Refused != "" && o.Step.Refuse == ""
 }
 
-// refusal returns the reason why a step must not run, or "". A step is refused if it has Refuse set, or if it writes a
-// field that is unknown or has a note. An error means that the step is invalid: it must have exactly one of Do, Note
-// and Refuse.
+// refusal returns why step s must not run, or "" if it may. A step is refused if s.Refuse is set,
+// or if it writes a field that report shows as unreadable or unchangeable. err is set only for a
+// malformed step.
 func refusal(report Report, s Step) (refused string, err error) {
 	kinds := 0
 	for _, set := range []bool{s.Do != nil, s.Note != "", s.Refuse != ""} {
@@ -134,8 +134,8 @@ func refusal(report Report, s Step) (refused string, err error) {
 // touches reports whether step s writes the field p or a part of it.
 func touches(s Step, p Path) bool { return slices.ContainsFunc(s.Writes, p.overlaps) }
 
-// undo is called after a step has failed, with that step's outcome last in the list. It reverts the steps that have the
-// same Step.Field, newest first. If the step failed with a panic, undo reverts nothing.
+// undo cleans up after a failed step, which must be the last in outcomes. It reverts the steps of
+// the same group (Step.Field), newest first. After a panic it reverts nothing.
 func undo(ctx context.Context, outcomes []Outcome) {
 	failed := outcomes[len(outcomes)-1]
 	if _, panicked := errors.AsType[*Panic](failed.Err); panicked {

@@ -122,7 +122,8 @@ func (s *Schedule) Request(id string, now time.Time) bool {
 	return true
 }
 
-// All makes every target due at once, as if new. Use it after the machine was replaced.
+// All schedules every target to run now, and clears their retry delays. Use it when earlier results
+// no longer apply, because the managed machine was replaced.
 func (s *Schedule) All(now time.Time) {
 	s.tick(now)
 	for _, e := range s.entries {
@@ -158,7 +159,7 @@ func (s *Schedule) String() string {
 	return b.String()
 }
 
-// set queues an entry, or moves it in the queue.
+// set schedules the target e to run at time due, and records trigger as the reason.
 func (s *Schedule) set(e *entry, trigger Trigger, due time.Time) {
 	e.trigger = trigger
 	e.due = due
@@ -186,8 +187,8 @@ func (s *Schedule) tick(now time.Time) {
 	s.last = now
 }
 
-// take dequeues the targets that are due, ordered by rank and ID. The caller must pass each of them to
-// Schedule.complete or Schedule.requeue.
+// take removes the targets that are due from the queue, and returns them in the order in which they
+// must run. The caller must hand each back with Schedule.complete or Schedule.requeue.
 func (s *Schedule) take(now time.Time) (due []*entry) {
 	s.tick(now)
 
@@ -199,8 +200,8 @@ func (s *Schedule) take(now time.Time) (due []*entry) {
 	return due
 }
 
-// holds reports whether a dequeued entry must still run. That is not the case if the target has since been removed,
-// replaced or requested again.
+// holds reports whether a target that was taken from the queue should still run now. It returns
+// false if the target has since been removed, replaced or queued again.
 func (s *Schedule) holds(e *entry) bool {
 	return s.entries[e.item.ID] == e && e.index < 0
 }
@@ -212,15 +213,15 @@ func (s *Schedule) requeue(e *entry) {
 	}
 }
 
-// complete schedules an entry's next run, given the error and the end time of its last run. If the target was removed,
-// replaced or requested during the run, that takes precedence. The callback is Loop.Final: errors that it accepts are
-// not retried before the normal interval.
+// complete schedules the next run of e, after a run that ended with err. The next run is due at the
+// time that a *Wait asks for, after a backoff for another error, and otherwise after the normal
+// interval. Errors for which final returns true also get the normal interval.
 //
-// The result is the error to report, which is normally the run's own error. But a Wait becomes a plain error once the
-// target has waited for Wait.GiveUp.
+// complete returns err, or a "gave up" error once the target has waited for Wait.GiveUp.
 func (s *Schedule) complete(e *entry, err error, final func(error) bool, now time.Time) error {
 	s.tick(now)
 
+	// If the target was removed, replaced or requested during the run, that takes precedence.
 	if s.entries[e.item.ID] != e {
 		return err
 	}
@@ -263,8 +264,8 @@ func (s *Schedule) complete(e *entry, err error, final func(error) bool, now tim
 	return err
 }
 
-// align makes entries with equal intervals due together, at the time of the first of them. They then run in one pass,
-// and share the cached observations of that pass.
+// align gives targets with the same interval the same due time, so that they run in one batch and
+// share cached reads of the host.
 func (s *Schedule) align(entries []*entry) {
 	first := map[time.Duration]time.Time{}
 	for _, e := range entries {

@@ -94,9 +94,9 @@ type Unknown struct {
 	Reason string
 }
 
-// Skip is the placeholder, in a declared State, for a field or a group of fields that is not compared. Value is the
-// declared value, for output only. Withhold hides both the declared and the observed value. In an observed State, Skip
-// is valid only for fields that are not declared.
+// Skip is a field value that means "do not compare this field, or the fields below it". Value is
+// the declared value, for display only. Withhold hides both the declared and the observed value.
+// Skip belongs in a declared State; an observed State may use it only for undeclared fields.
 type Skip struct {
 	Value    any
 	Reason   string

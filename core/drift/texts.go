@@ -14,9 +14,9 @@ type Texts struct {
 	Parts map[string]Texts
 }
 
-// A Texter is a Target whose first field represents a text, such as a file's content, that can be shown as a diff. Only
-// the command line calls Texts, after it has found that this field has drifted. The target must withhold text that may
-// be secret.
+// A Texter is a Target that can supply its current and declared text, such as a file's content, for
+// a diff. The command line calls Texts when the target's first field has drifted. Texts must not
+// return text that may be secret.
 type Texter interface {
 	Texts(ctx context.Context) Texts
 }

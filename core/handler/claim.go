@@ -10,8 +10,8 @@ import (
 // as "port". A kind is one lower-case word. It appears in messages, and must not change after a release.
 type Kind string
 
-// The kinds that code outside the handlers interprets. A path in a claim is either absolute, or relative to a user's
-// home directory on the machine, such as "~deploy/.ssh".
+// The Kinds that have a special meaning outside their own handler. A path in a Claim is either
+// absolute, or starts at a user's home directory, as in "~deploy/.ssh".
 const (
 	// KindPath claims a path itself. If the path is a symlink, the claim is for the symlink.
 	KindPath Kind = "path"
@@ -61,8 +61,8 @@ func File(name string) Claim { return Claim{Kind: KindFile, Name: name} }
 // with a resource that manages the whole path or file.
 func Shared(name string) Claim { return Claim{Kind: KindShared, Name: name} }
 
-// Part returns a claim on a part of a file. If the file's path is empty, the claim gets no name either. Such a claim
-// stands for an object that is not known yet.
+// Part returns a Claim which says that a resource manages one piece of file, such as a key or a
+// line. If file is empty because it is not known yet, the result has only its Kind set.
 func Part(file string, kind Kind, name string) Claim {
 	if file == "" {
 		return Claim{Kind: kind}
@@ -112,9 +112,8 @@ func (c Claim) String() string {
 	}
 }
 
-// ManifestFormat returns the format of an archive's manifest, the file that lists what was unpacked. A claim of
-// KindArchive names such a manifest. Under the key "files", the manifest has an object whose keys are the relative
-// paths of the unpacked files.
+// ManifestFormat returns the format of the state file that lists the files unpacked from an
+// archive. The state file is JSON, with a "files" object that is keyed by relative path.
 func ManifestFormat() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: 64 << 20}
 }

@@ -24,8 +24,8 @@ type Param struct {
 	Policy bool
 }
 
-// A Resource is a handler's description of one entry of a NodeConfig: which objects its parameters manage, and which
-// other entries it reacts to.
+// A Resource describes one item of a NodeConfig's spec.resources: the files, packages or other
+// things that it manages, and the other resources whose changes trigger it.
 type Resource struct {
 	// Objects are the things that the resource manages. The list is empty for a resource that leaves nothing on a
 	// machine.
@@ -89,9 +89,9 @@ type Object struct {
 	PruneTogether bool
 }
 
-// A Script describes a shell script that a resource runs, whose effect Keel cannot observe. Keel identifies a script by
-// the name of its resource, so a script with Undo needs a named resource. When a script is no longer declared, Keel
-// does not prune it if a declared script looks like an edited or moved version of it (see Traits).
+// A Script describes a shell script that a resource runs, and how to undo it. Keel tracks a script
+// by the name of its resource, so a script with Undo needs a named resource. Editing or moving a
+// script does not cause it to be pruned, as long as Keel still recognizes it (see Traits).
 type Script struct {
 	Text string
 	// Undo is the script that reverts the effect. It may be empty.
@@ -100,8 +100,8 @@ type Script struct {
 	Guard string
 }
 
-// Traits returns the texts by which Keel recognizes a script after it was edited or moved. The first trait is always
-// derived from Text.
+// Traits returns the script's Text, followed by its Undo and Guard if they are set, each with a
+// label. Keel compares these strings to recognize a script that was edited or moved.
 func (s Script) Traits() []string {
 	traits := []string{"text " + s.Text}
 
@@ -144,8 +144,9 @@ func Describe(h Handler, params map[string]string) Resource {
 	return r
 }
 
-// Claims lists everything that the resource manages, for detecting conflicts with other resources. A part of a file,
-// such as a key, is preceded by a non-exclusive claim on the file itself (see Shared).
+// Claims lists everything that the resource manages, for detecting conflicts with other resources.
+// If the resource manages only a piece of a file, such as a key, the list also names the file as
+// Shared.
 func (r Resource) Claims() (claims []Claim) {
 	shared := ""
 
@@ -168,5 +169,6 @@ func (r Resource) Claims() (claims []Claim) {
 	return claims
 }
 
-// Claims returns the claims of one object, in the same form as Resource.Claims.
+// Claims lists the files, packages and other things that o manages, for detecting conflicts between
+// resources.
 func (o Object) Claims() []Claim { return Manages(o).Claims() }

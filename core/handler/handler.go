@@ -82,8 +82,8 @@ func (r Request) CheckIdle(ctx context.Context, unit string) error {
 	return &command.RunningError{Unit: unit}
 }
 
-// A Call extends a Request with write access for the duration of one Ensure. The caller
-// holds the host lock.
+// A Call is what a handler receives when it may change the host: a Request, plus the means to write
+// files and run commands. It is valid for one call of Ensure, during which the host lock is held.
 type Call struct {
 	Request
 	Tree *host.Tree

@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// Below returns a copy of the state in which each field is nested below the given name. Use it in a handler that
-// manages a list of items. If the name is empty, the state is returned unchanged.
+// Below returns a copy of state with name prepended to each field's path, so that "version" becomes
+// "curl.version", for example. If name is empty, it returns state unchanged.
 func Below(name string, state drift.State) drift.State {
 	if name == "" {
 		return state
@@ -25,9 +25,8 @@ func Below(name string, state drift.State) drift.State {
 	return below
 }
 
-// Replace returns a copy of the parameters without the given keys, and adds the entries of the second map. It skips
-// added entries that are empty. An added entry never overwrites a parameter that remains. The second map must not be
-// nil.
+// Replace returns a copy of params from which keys are removed, and to which the non-empty entries
+// of with are added. If a key is in both maps and not in keys, params wins. with must not be nil.
 func Replace(params, with map[string]string, keys ...string) map[string]string {
 	replaced := maps.Clone(with)
 	maps.DeleteFunc(replaced, func(_, value string) bool { return value == "" })

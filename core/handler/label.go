@@ -59,7 +59,7 @@ func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode)
 	}
 }
 
-// labelField is the field for the SELinux labels of a resource's own files.
+// labelField is the field name under which drift reports show wrong SELinux labels.
 const labelField = "selinuxLabel"
 
 // ownFiles returns the existing files that the resource manages as a whole, whose labels are to be compared. It returns

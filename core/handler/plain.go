@@ -14,9 +14,9 @@ type Plain interface {
 	Ensure(ctx context.Context, root string, params map[string]string) (changed bool, err error)
 }
 
-// Adapt turns a Plain handler into a Handler. If the Plain handler is a Describer, so is the result. The Handler has a
-// single field, "applied", which is unknown until Ensure has succeeded in the same run. As a result, every run that may
-// change the host calls Ensure.
+// Adapt turns a Plain handler into a Handler, which is also a Describer if p is. A Plain handler
+// cannot detect drift, so every run that may change the host calls its Ensure. Reports show a
+// single field, "applied", which is unknown until that call has succeeded.
 func Adapt(p Plain) Handler {
 	if d, ok := p.(Describer); ok {
 		return struct {
@@ -28,7 +28,8 @@ func Adapt(p Plain) Handler {
 	return adapted{p}
 }
 
-// applied is the only field of an adapted handler.
+// applied is the name of the only field that reports show for a Plain handler. It says whether
+// Ensure has succeeded in this run.
 const applied = "applied"
 
 type adapted struct{ Plain }

@@ -13,7 +13,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// PruneVariable is the environment variable that Keel sets for a Command.Undo when it runs the command for pruning.
+// PruneVariable is the environment variable that tells an undo command (Command.Undo) that it runs
+// to prune a resource, and not for a rollback or keel undo.
 const PruneVariable = "KEEL_PRUNE"
 
 // An ObjectState is the state of an object, in a form that only the object's handler understands. If the object does
@@ -29,8 +30,8 @@ func (s ObjectState) Digest() string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// HasStates reports whether h describes its objects with an ObjectState, that is, whether it is a Restorer or an
-// Editor.
+// HasStates reports whether h can save the state of what it manages and restore it later, that is,
+// whether h is a Restorer or an Editor.
 func HasStates(h Handler) bool {
 	_, restores := h.(Restorer)
 	_, edits := h.(Editor)
@@ -38,9 +39,9 @@ func HasStates(h Handler) bool {
 	return restores || edits
 }
 
-// A Restorer is a Describer that prunes an object by returning it to a state that it captured earlier. Packages and
-// users need that, because restoring files would not undo them. For a handler that is neither a Restorer nor an
-// Undoer, pruning reverts what Call.Tree and Call.RecordCommand have recorded.
+// A Restorer is a handler that can save the state of something, such as a package or a user, and
+// restore that state when the resource is pruned. It must also be a Describer. A handler does not
+// need this interface if reverting its recorded file changes and commands is enough.
 type Restorer interface {
 	// Capture returns the current state of one object. It returns nil if the recorded changes are enough to prune the
 	// object. req.Params is either the object's Object.Params or an earlier result of Capture.
@@ -56,8 +57,9 @@ type Restorer interface {
 	PreviewPrune(ctx context.Context, req Request, states []ObjectState) (Preview, error)
 }
 
-// An Undoer is a Describer that prunes an object with code of its own, and needs only the object's parameters for
-// that. Ensure should still call Call.RecordCommand, or else the pruning cannot be undone.
+// An Undoer is a handler that can prune a resource from its parameters alone, for example by
+// running the user's undo script. It must also be a Describer. Its Ensure should still call
+// Call.RecordCommand, which keel undo needs to revert the pruning.
 type Undoer interface {
 	// Undo reverts what Ensure has changed. Pruning calls it instead of running Command.Undo, with the latest
 	// Object.Params, once the files of the NodeConfig are pruned. It must be safe to repeat. For a Script, Undo must
@@ -101,9 +103,12 @@ func (c Call) Validate(ctx context.Context, h Handler, validator, file string, c
 	})
 }
 
-// An Editor is a Describer whose objects are parts of a file, such as keys. The methods of this interface only edit
-// text in memory, and package revert decides which parts are restored. The handler's parameters and states must name
-// the file under the key "path", and its Ensure must set host.Attr.Reversal when it writes the file.
+// An Editor is a handler that manages parts of a file, such as keys or blocks. Undo and pruning use
+// its methods to restore one part without touching the rest of the file. The methods edit text only
+// in memory.
+//
+// An Editor must also be a Describer, must name its file under the key "path" in parameters and
+// states, and must set host.Attr.Reversal when it writes the file.
 type Editor interface {
 	Checker
 
@@ -120,8 +125,9 @@ type Editor interface {
 	Overlaps(req Request, own, other Claim, lines []string) (bool, error)
 }
 
-// A Superseder is a Describer for a setting that other files can also provide, such as a sysctl that another file in
-// sysctl.d sets too.
+// A Superseder is a handler that can tell whether another file on the host still asks for a setting
+// that is being pruned. For example, a second file in sysctl.d may set the same sysctl. It must
+// also be a Describer.
 type Superseder interface {
 	// IsSuperseded reports whether such a file now asks for the same setting as the parameters did. If so, pruning does
 	// not change the running system. By the time of the call, the object's own files are already restored.
@@ -147,7 +153,8 @@ type Tracker interface {
 	Track(ctx context.Context, req Request) (Tracking, error)
 }
 
-// A Tracking records the changes that one call of Handler.Ensure makes. It belongs to a Tracker.
+// A Tracking records the changes that one call of Handler.Ensure makes, so that pruning can revert
+// them later. Tracker.Track creates it.
 type Tracking interface {
 	host.Recorder
 
@@ -155,14 +162,15 @@ type Tracking interface {
 	Done(ctx context.Context, changed bool, failure error) error
 }
 
-// ensureTracked calls the handler's Ensure, and reports its changes to the Tracker. Each recorded change must be
-// attributed to one object. So if the resource has several objects, and the handler cannot capture their states,
-// ensureTracked calls Ensure once for each object.
+// ensureTracked calls the handler's Ensure, and records its changes so that pruning can revert them
+// later.
 func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 	if t.spec.Tracker == nil {
 		return t.spec.Handler.Ensure(ctx, t.call(ctx, nil))
 	}
 
+	// Each recorded change must be attributed to one object. So if the resource has several
+	// objects, and the handler cannot capture their states, call Ensure once for each object.
 	objects := Describe(t.spec.Handler, t.spec.Params).Objects
 	if HasStates(t.spec.Handler) || len(objects) < 2 {
 		objects = []Object{{Params: t.spec.Params}}
@@ -193,11 +201,12 @@ func (t *target) ensureTracked(ctx context.Context) (bool, error) {
 	})
 }
 
-// Request returns the read-only access with which a resource's handler observes the machine.
+// Request returns the handler's input for observing resource s: its parameters, and read-only
+// access to the machine.
 func (e *Executor) Request(s Spec) Request { return e.target(s).request() }
 
-// Call returns the write access with which a resource's handler prunes an object. After a change, the caller must call
-// ForgetQueries.
+// Call returns the handler's input for pruning resource s: its parameters, and write access to the
+// machine. After a change, the caller must call ForgetQueries.
 func (e *Executor) Call(ctx context.Context, s Spec) Call {
 	c := e.target(s).call(ctx, nil)
 	c.prunes = true

@@ -27,8 +27,9 @@ func (e *Executor) Preserve(ctx context.Context, paths ...string) error {
 	return e.tree.Preserve(ctx, e.undo, host.Replace, paths...)
 }
 
-// PreserveTracking is like Preserve, for a file that lists installed packages. If a rollback cannot remove a new
-// package, it does not restore this file, so that pruning can still find the package.
+// PreserveTracking backs up the state file at path, in which Keel lists packages that it installed,
+// so that a rollback can restore the file. A rollback that fails to remove a new package leaves the
+// file alone, so that Keel can still prune the package later.
 func (e *Executor) PreserveTracking(ctx context.Context, path string) error {
 	if e.undo == nil {
 		return nil
@@ -113,7 +114,8 @@ func (c Call) RecordCommand(ctx context.Context, cmd Command) error {
 	return c.Record(ctx, change)
 }
 
-// Record implements host.Recorder, for a change that goes through neither Tree nor RecordCommand.
+// Record saves the information needed to undo change. A handler needs it only for changes that
+// c.Tree and RecordCommand do not record. It implements host.Recorder.
 func (c Call) Record(ctx context.Context, change host.Change) error {
 	return c.undo.Record(ctx, change)
 }
@@ -143,7 +145,8 @@ func (t *target) effects(ctx context.Context) (effects []drift.Effect) {
 	return effects
 }
 
-// AllEffects returns an effect for each of the Commands, followed by Effects.
+// AllEffects returns all planned changes in one list: p.Commands converted to effects, followed by
+// p.Effects.
 func (p Preview) AllEffects() (all []drift.Effect) {
 	for _, argv := range p.Commands {
 		all = append(all, drift.Effect{Command: argv})

@@ -51,9 +51,8 @@ func (e *Executor) Forget() {
 	e.tree.Forget()
 }
 
-// ForgetQueries drops the cached results of commands, but keeps the cache of files. That is enough while the machine's
-// lock is held. If another process has held the lock in between, taking the lock has already dropped the cache of
-// files.
+// ForgetQueries drops the cached output of commands. Unlike Forget, it keeps what is cached about
+// files. Use it after a change that was made under the host lock.
 func (e *Executor) ForgetQueries() { e.cache.Forget() }
 
 // Query returns a Runner for queries. It caches results until something changes.
@@ -247,7 +246,8 @@ func (t *target) call(ctx context.Context, tracking Tracking) Call {
 	return c
 }
 
-// subject returns a name for the resource: its first claim, or the name of the handler if it has no claim.
+// subject returns the name of a resource for messages, such as "/etc/motd" or "package curl". It
+// falls back to the name of the handler.
 func subject(s Spec) string {
 	if claims := Describe(s.Handler, s.Params).Claims(); len(claims) > 0 {
 		return claims[0].Short()
@@ -256,8 +256,9 @@ func subject(s Spec) string {
 	return s.Handler.Name()
 }
 
-// text returns the text of a resource's step, such as "ensure /etc/motd (content, mode)": a verb, the first claim and
-// the fields that differ. The verb is "remove" if nothing is declared to exist.
+// text returns the line that describes a resource's change in a plan, such as "ensure /etc/motd
+// (content, mode)". The parentheses list the fields that differ. For a resource that is declared
+// absent, the verb is "remove".
 func text(s Spec, r drift.Report) string {
 	described := Describe(s.Handler, s.Params)
 	if described.Step != "" && !s.Sensitive {
@@ -292,9 +293,8 @@ func text(s Spec, r drift.Report) string {
 	return verb + " " + differingSubject(s, described, r) + " (" + strings.Join(fields, ", ") + ")"
 }
 
-// differingSubject returns the name to show for a resource that has drifted. If the resource has several objects, such
-// as a list of packages, it names the first object that differs. Otherwise it returns the same name as the function
-// subject.
+// differingSubject returns the name to show for a resource that has drifted. For a resource with
+// several items, such as a list of packages, it names the first item that differs.
 func differingSubject(s Spec, described Resource, r drift.Report) string {
 	for _, o := range described.Objects {
 		differs := func(f drift.Finding) bool {

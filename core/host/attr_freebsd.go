@@ -136,7 +136,7 @@ func writeXattrs(fd int, values map[string][]byte) error {
 // hasCapabilities returns false: FreeBSD has no file capabilities.
 func hasCapabilities(int) bool { return false }
 
-// mountPoint reports whether something is mounted on the entry.
+// mountPoint reports whether the file or directory e is a mount point.
 func mountPoint(e *dirEntry) (bool, error) {
 	return e.info.id.dev != e.dir.id.dev, nil
 }

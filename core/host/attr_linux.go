@@ -172,8 +172,8 @@ func hasCapabilities(fd int) bool {
 	return err == nil && n > 0
 }
 
-// mountPoint reports whether something is mounted on the entry. Before Linux 5.8, it can detect this only for
-// directories. For a mounted file, the later rename fails instead.
+// mountPoint reports whether the file or directory e is a mount point. Before Linux 5.8, it detects
+// only directories.
 func mountPoint(e *dirEntry) (bool, error) {
 	var st unix.Statx_t
 	err := retryEINTR(func() error { return unix.Statx(e.dir.fd, e.name, statxFlags, unix.STATX_TYPE, &st) })
@@ -185,6 +185,8 @@ func mountPoint(e *dirEntry) (bool, error) {
 		return st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0, nil
 	}
 
+	// If an old kernel hides that a file is mounted, the rename that would replace the file fails
+	// instead.
 	return e.info.IsDir() && e.info.id.dev != e.dir.id.dev, nil
 }
 

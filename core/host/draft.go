@@ -33,7 +33,8 @@ func NewDraft(v *View) *Draft {
 	return &Draft{view: v.Inspecting(), staged: map[string]stagedFile{}, links: map[string]string{}, listed: map[string]bool{}}
 }
 
-// Clone returns a draft with the same staged changes, but with no record of visited paths.
+// Clone returns a copy of d with the same simulated changes. The copy does not remember which paths
+// were read through d.
 func (d *Draft) Clone() *Draft {
 	clone := NewDraft(d.view)
 	maps.Copy(clone.staged, d.staged)
@@ -61,8 +62,8 @@ func (d *Draft) Stage(name string, state Fingerprint, content []byte) {
 	}
 }
 
-// Mkdir stages a directory and its missing parents, with mode 0755 and the owner that Tree.Mkdir would give them. It
-// stages nothing if the directory exists. In both cases it returns the directory's state.
+// Mkdir simulates creating dir and its missing parents with mode 0755, unless dir exists. It
+// returns the mode and owner of dir.
 func (d *Draft) Mkdir(dir string) Fingerprint {
 	info, err := d.Stat(dir)
 	if !IsMissing(err) || dir == "/" {
@@ -110,7 +111,8 @@ func (d *Draft) Resolve(name string, last Link) string {
 	return resolved
 }
 
-// link records a path as visited. It returns the target if the path is a symlink, and otherwise "".
+// link returns the target of the symlink name, taking simulated changes into account, or "" if name
+// is not a symlink. It also adds name to the paths that Visited returns.
 func (d *Draft) link(name string) string {
 	if _, visited := d.links[name]; !visited {
 		d.links[name] = ""
@@ -128,7 +130,8 @@ func (d *Draft) link(name string) string {
 	return d.links[name]
 }
 
-// find returns the staged state of a resolved path. A path below a directory that the draft removes is staged as
+// find returns the simulated state of the path name, which must contain no symlinks. staged is
+// false if no simulated change affects the path. A path in a removed directory is reported as
 // absent.
 func (d *Draft) find(name string) (file stagedFile, staged bool) {
 	for dir := path.Dir(name); dir != "/"; dir = path.Dir(dir) {

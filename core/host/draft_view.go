@@ -24,8 +24,8 @@ func (d *Draft) View() *View {
 	return &view
 }
 
-// IsDrafted reports whether this is the View of a Draft that has staged a change to the given path. A staged change to
-// a directory or a symlink on the way to the path counts too.
+// IsDrafted reports whether v shows a simulated change (see Draft) to the path name, or to a
+// directory or symlink that leads to it. It is always false for a View of the real host.
 func (v *View) IsDrafted(name string) bool {
 	if v.draft == nil {
 		return false
@@ -59,10 +59,10 @@ func (d *Draft) IsUncertain() bool {
 	return d.hasGuessed || slices.ContainsFunc(d.unknown, d.DependsOn)
 }
 
-// doubt takes an error from reading the real host, and returns it unchanged. It notes that the draft's answers may be
-// wrong (see IsUncertain), because a planned change of owner or mode might remove the cause of the error. It does not
-// do so for nil or for a missing file.
+// doubt marks the simulation as unreliable (see IsUncertain) if reading the real host failed with
+// err, and returns err. A missing file does not count as a failure.
 func (d *Draft) doubt(err error) error {
+	// A planned change of owner or mode might remove the cause of the error.
 	d.hasGuessed = d.hasGuessed || (err != nil && !IsMissing(err))
 	return err
 }
@@ -120,8 +120,9 @@ func (d *Draft) readlink(name string) (string, error) {
 	return "", err
 }
 
-// canChange returns an error if a path could not be changed once the staged changes are made. The callback runs the
-// same test on the real host, and receives the resolved path.
+// canChange predicts whether the path name can be changed once the simulated changes are made. It
+// runs check against the real host, but returns only errors that those changes cannot fix, such as
+// a read-only file system.
 func (d *Draft) canChange(name string, last Link, check func(host *View, resolved string) error) error {
 	resolved := d.Resolve(name, last)
 

@@ -8,23 +8,23 @@ import (
 	"strings"
 )
 
-// CheckFixed returns an error unless the path is fixed, which means that only trusted users can change what it leads
-// to.
+// CheckFixed returns an error if an untrusted user could make the path lead somewhere else, for
+// example by replacing a directory with a symlink. Call it before passing a path to a program such
+// as mount or useradd, or writing it to /etc/fstab, because other programs follow the path without
+// Keel's checks.
 //
-// Call it before a path is passed to another program, such as mount or useradd, or is written to /etc/fstab. That
-// program resolves the path again, without Keel's checks of who owns each directory and symlink, and a user could swap
-// a name at any moment before then. The file at the end of the path may belong to anybody: /home/alice is fixed, but
-// /home/alice/data is not.
+// For example, /home/alice passes, because alice cannot replace it, but /home/alice/data does not.
+// A missing path passes if only trusted users can create it.
 //
-// A missing path is fixed if only trusted users can create it. In a sticky directory such as /tmp, the error for a
-// missing path satisfies IsMissing, and the path is fixed once root has created it.
-//
-// A mount on an entry of a sticky directory hides who owns that entry, so no path through such a mount is fixed.
+// In a sticky directory such as /tmp, a missing path fails with an error that satisfies IsMissing,
+// and passes once root has created it. A path through a mount point in such a directory always
+// fails, because the mount hides who owns the mount point.
 func (v *View) CheckFixed(name string) error { return v.checkFixed(name, false) }
 
-// CheckFixedWhileMounted returns an error if an untrusted user can change what a path leads to, like CheckFixed. It is
-// for a path that is used only while its current mounts exist, such as the argument of umount. Nobody can rename a
-// mount point, so this check accepts a mount in a sticky directory, unless an untrusted user can unmount it.
+// CheckFixedWhileMounted returns an error if an untrusted user could make the path lead somewhere
+// else while the current mounts exist. Use it for the argument of umount, for example. Unlike
+// CheckFixed, it accepts a mount point in a directory such as /tmp if only trusted users can
+// unmount it, because a mount point cannot be renamed.
 func (v *View) CheckFixedWhileMounted(name string) error { return v.checkFixed(name, true) }
 
 func (v *View) checkFixed(name string, whileMounted bool) error {
@@ -59,9 +59,9 @@ func (v *View) checkFixed(name string, whileMounted bool) error {
 	return nil
 }
 
-// lookUp walks a path only to find out who can replace its components. The returned walk holds the first component that
-// an untrusted user could replace (loose), and those in sticky directories such as /tmp (stickyEntries). A missing path
-// is not an error.
+// lookUp resolves the path name to find out whether an untrusted user could replace one of its
+// components. The answer is in the fields loose and stickyEntries of the result. A missing path is
+// not an error.
 func (v *View) lookUp(name string, mounts map[string]int) (*walk, error) {
 	name = strings.TrimRight(name, "/")
 	base := path.Base(name)
@@ -135,8 +135,9 @@ func (e *looseError) Error() string {
 
 func (e *looseError) Is(target error) bool { return e.isMissing && target == fs.ErrNotExist }
 
-// noteLookup records in w.loose the first component of the path that an untrusted user could replace. Pass the name
-// that the walk has looked up in its current directory, and the file found there, or nil if there is none.
+// noteLookup checks whether an untrusted user could replace the file name in the current directory,
+// and stores the first such finding in w.loose. entry describes the file, and is nil if it does not
+// exist.
 func (w *walk) noteLookup(name string, entry *Info) {
 	switch dir := w.here(); {
 	case w.loose != nil:

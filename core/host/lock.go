@@ -170,9 +170,9 @@ func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holde
 	}
 }
 
-// recoverLock removes the temporary files that a killed holder of the lock may have left. It cleans Keel's own
-// directory at once. If the last holder was not this process, it also calls Forget, so that other directories are
-// cleaned when this run uses them. The text argument is what this process is about to write to the lock file.
+// recoverLock cleans up after the previous holder of the host lock, which may have been killed. It
+// removes abandoned temporary files from dir. It also clears the Tree's caches, unless the lock
+// file still contains text, this process's description of itself.
 func (t *Tree) recoverLock(ctx context.Context, dir directory, fd int, text string) {
 	if last := holderIn(fd); last != text {
 		t.Forget()

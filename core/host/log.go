@@ -47,7 +47,9 @@ func (t *Tree) openLog(path string, flags int) (fd int, err error) {
 	return fd, nil
 }
 
-// checkLog returns an error if the file that was opened for the entry must not be written in place.
+// checkLog returns an error if it is unsafe to write to the open log file fd: it is not a regular
+// file, has several hard links, or was reached through an untrusted user's symlink to someone
+// else's file.
 func (e *dirEntry) checkLog(fd int) error {
 	info, err := fstat(fd, e.name)
 	switch {

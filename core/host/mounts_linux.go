@@ -21,8 +21,9 @@ type mountedNames struct {
 
 func (m *mountedNames) forget() { m.names.Store(nil) }
 
-// stale is like staleBindMounts, but returns "" at once if no mount has this base name. It reads the mounted names only
-// once after the cache was cleared, and so misses names that were mounted later.
+// stale describes the bind mounts that still show the old content after the file name in d was
+// replaced, or returns "" if there are none. For speed, it first consults a cached list of mounted
+// names, so it can miss recent mounts.
 func (m *mountedNames) stale(ctx context.Context, d directory, name string) string {
 	names := m.names.Load()
 	if names == nil {

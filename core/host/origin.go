@@ -7,12 +7,11 @@ import (
 	"slices"
 )
 
-// An Origin identifies the file that a change affected, and the directory that held the file. A path alone cannot do
-// that, because a user who can write to a directory on the way may rename another file to that path before the change
-// is reverted.
+// An Origin identifies a changed file and its directory by inode, so that an undo can detect that a
+// user has since swapped another file into that path.
 //
-// Keel compares identities only if such a user exists, or existed at the time of the change. Elsewhere a revert still
-// works after an editor or a restore from backup has changed inode numbers.
+// Keel checks it only where an untrusted user can rename files, or could at the time of the change.
+// Elsewhere, an undo still works after an editor has given the file a new inode.
 type Origin struct {
 	Directory Mark `json:"directory"`
 	// File is zero if the path did not exist.
@@ -24,7 +23,8 @@ type Origin struct {
 	Removed bool `json:"removed,omitempty"`
 }
 
-// A Mark identifies one file or directory over time. It has no device number, because a reboot may change that.
+// A Mark identifies a file or directory by its inode number and creation time, so that an undo can
+// recognize it later. It omits the device number, which can change at a reboot.
 type Mark struct {
 	Inode uint64 `json:"inode"`
 	// Born is the time of creation in Unix nanoseconds, or 0 if it is unknown. It distinguishes two files when the file
@@ -40,14 +40,15 @@ type Mark struct {
 	Renamers []int `json:"renamers,omitempty"`
 }
 
-// manyUsers is the value in Mark.Renamers for a group, or for everyone.
+// manyUsers takes the place of a UID in Mark.Renamers when a whole group, or everyone, can rename
+// the file.
 const manyUsers = -1
 
 // ErrSwapped is wrapped by the error of a revert that finds a different file or directory at the path than the one that
 // was changed.
 var ErrSwapped = errors.New("another user may have swapped it; check it, and revert it by hand")
 
-// An inode is the part of a Mark that identifies the file.
+// An inode identifies a file by its inode number and creation time.
 type inode struct {
 	number uint64
 	born   int64
@@ -83,8 +84,8 @@ func (e *dirEntry) markDirectory() (Mark, error) { return e.w.mark(e.dir.fd, len
 
 func (e *dirEntry) markFile(f *file) (Mark, error) { return e.w.mark(f.fd, len(e.w.names)+1) }
 
-// origin identifies the entry's file and directory before a change, so that a revert can detect if either was swapped.
-// Pass the open file or directory, or nil if none is open.
+// origin captures the identity of the file at e and of its directory before a change, so that an
+// undo can detect if either was swapped. f is the open file, or nil.
 func (e *dirEntry) origin(f *file, c change) (o *Origin, err error) {
 	o = &Origin{Removed: c.removal}
 
@@ -104,18 +105,18 @@ func (e *dirEntry) origin(f *file, c change) (o *Origin, err error) {
 	return o, err
 }
 
-// needsProof reports whether a revert must verify that the file now at a path is the file that Keel changed. No proof
-// is needed if no untrusted user could rename either file. Nor is it needed if the only such user owns both files,
-// because a swap then harms nobody else.
+// needsProof reports whether an undo must verify that a path still holds the file that Keel
+// changed. That is necessary if an untrusted user could have swapped the files, unless that user
+// owns both the earlier and the current file.
 func needsProof(earlier, now Mark) bool {
 	return slices.ContainsFunc(slices.Concat(earlier.Renamers, now.Renamers), func(uid int) bool {
 		return uid != earlier.UID || uid != now.UID
 	})
 }
 
-// standsFor reports whether a revert may treat the file now at a path as the file that Keel changed. It may if both
-// have the same inode, if the revert itself has recreated the file (see noteSuccessor), or if a swap would be harmless
-// (see needsProof).
+// standsFor reports whether an undo may treat the file now as the file earlier, which Keel changed.
+// It may if they are the same inode, if the undo itself recreated the file, or if no untrusted user
+// could gain from swapping them.
 func (v *View) standsFor(now, earlier Mark) bool {
 	if !needsProof(earlier, now) || now.inode() == earlier.inode() {
 		return true
@@ -135,7 +136,8 @@ func (t *Tree) Reverting(o *Origin) *Tree {
 	return &with
 }
 
-// checkDirectory returns an error unless the entry is in the directory where the change was made.
+// checkDirectory returns ErrSwapped, wrapped, if the directory that contains e has been swapped for
+// another since Keel made the change that o describes.
 func (e *dirEntry) checkDirectory(o *Origin) error {
 	if o == nil {
 		return nil
@@ -149,13 +151,12 @@ func (e *dirEntry) checkDirectory(o *Origin) error {
 	return fmt.Errorf("%s is not the directory in which Keel made the change: %w", path.Dir(e.path), ErrSwapped)
 }
 
-// checkFile returns an error unless the open file or directory is the recorded one. A regular file with the recorded
-// content is accepted too.
-//
-// Only changing an owner or a mode in place needs this check, because a user could swap in another file to have Keel
-// change its permissions. Replacing or removing a name is harmless: whoever can write to the directory could do that
-// anyway.
+// checkFile returns ErrSwapped, wrapped, unless f is the file that s describes or has the same
+// content. Call it before an undo restores an owner or mode, so that a user cannot swap in another
+// file to have its permissions changed.
 func (e *dirEntry) checkFile(f *file, s *FileState) error {
+	// Replacing or removing a name needs no such check: whoever can write to the directory could do
+	// that anyway.
 	if s.Origin == nil {
 		return nil
 	}
@@ -221,9 +222,9 @@ func (d *Draft) CheckEdit(name string, o *Origin) error {
 	return d.checkOrigin(name, Follow, o, func(e *dirEntry, f *file) error { return e.checkReaders(f, o) })
 }
 
-// checkOrigin verifies that a path is still in the directory that the Origin describes. If the path is a file or a
-// directory, it then opens it and passes it to the callback. It returns only errors that wrap ErrSwapped, because the
-// revert itself reports all others.
+// checkOrigin predicts whether an undo would find that the path name has been swapped since the
+// change that o describes. It checks the parent directory, and calls checkFile for the file itself.
+// Errors other than ErrSwapped are ignored.
 func (d *Draft) checkOrigin(name string, last Link, o *Origin, checkFile func(*dirEntry, *file) error) error {
 	if o == nil {
 		return nil
@@ -252,15 +253,15 @@ func (d *Draft) checkOrigin(name string, last Link, o *Origin, checkFile func(*d
 	return err
 }
 
-// isRecreated reports whether the file is an empty directory at a path where the change had removed a directory. The
-// revert accepts such a directory, because an interrupted revert may have created it.
+// isRecreated reports whether f looks like a directory that an interrupted undo has already
+// recreated: the original change removed the path, and f is an empty directory.
 func (o *Origin) isRecreated(f *file) bool {
 	return o != nil && o.Removed && f.info.IsDir() && isEmptyDir(f.fd)
 }
 
-// noteSuccessor records that the revert has created the given file or directory to replace the one that the Origin
-// describes. From then on, the revert does not mistake the new inode for a swapped file. Older records of that path,
-// and of the files below it, can then be reverted too.
+// noteSuccessor remembers that the undo itself created f in place of the file that o describes.
+// Later steps of the undo then accept the new inode, instead of suspecting that a user swapped the
+// file.
 func (e *dirEntry) noteSuccessor(f *file, o *Origin) error {
 	if o == nil {
 		return nil

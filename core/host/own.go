@@ -39,13 +39,12 @@ func (t *Tree) Foreign() *Tree {
 	return &with
 }
 
-// notOwn returns errOwn if the named entry of the walk's current directory is one of Keel's own directories, or lies
-// within one. It compares inodes, so symlinks and mounts cannot bypass it. The second argument identifies the entry's
-// existing file, and is zero if there is none.
-//
-// Hard links to Keel's files need no check, because Put replaces a file with several hard links instead of writing to
-// it.
+// notOwn protects Keel's state directories, such as /var/lib/keel. It returns errOwn if name, in
+// the current directory, is one of them or lies within one, even by way of a symlink or mount.
+// there identifies the existing file at name, and is zero if there is none.
 func (w *walk) notOwn(name string, there fileID) error {
+	// Hard links to Keel's files need no check, because Put replaces a file with several hard links
+	// instead of writing to it.
 	if OwnPath(w.join(name)) {
 		return errOwn
 	}

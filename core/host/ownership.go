@@ -13,9 +13,9 @@ import (
 // path through that directory may lead to a different file than the administrator meant. Each check here blocks one way
 // to exploit that.
 
-// Inspecting returns a View that shows what another program would find. Unlike a normal View, it reads files in a
-// root-owned directory below a user's directory, such as a ~/.ssh that root owns. Writing there is still refused.
-// Closing the original View also closes the result.
+// Inspecting returns a less strict View, for predicting what a program such as sshd will read. It
+// can read a root-owned directory inside a user's directory, such as a root-owned ~/.ssh, which a
+// normal View refuses. Writing there is still refused. Closing v also closes the result.
 func (v *View) Inspecting() *View {
 	with := *v
 	with.inspects = true
@@ -41,13 +41,13 @@ func (t *Tree) Purging() *Tree {
 	return &with
 }
 
-// mayUse returns an error if the walk is in a directory owned by root that an untrusted user could have renamed to this
-// path.
-//
-// Below a user's own directory, every root-owned directory is refused. But root-owned subdirectories are normal in a
-// directory that root shares with other users, such as a web root with mode 2775. There, mayUse refuses only the
-// subdirectories that those users cannot list or enter.
+// mayUse keeps a user from tricking Keel into using one of root's directories by renaming it. It
+// returns an error if the current directory belongs to root, and an untrusted user could have
+// renamed it to this path.
 func (w *walk) mayUse() error {
+	// Below a user's own directory, every root-owned directory is refused. But root-owned
+	// subdirectories are normal in a shared directory, such as a web root with mode 2775. There,
+	// refuse only those that the other users cannot list or enter.
 	for _, wr := range w.writers() {
 		if w.at.uid == 0 && wr.kind == owningUser && !w.isInstaller(wr) {
 			return fmt.Errorf("%s belongs to root, but %s may have renamed it: refused; "+
@@ -61,20 +61,21 @@ func (w *walk) mayUse() error {
 	})
 }
 
-// mayUseTree is the check before a change to a whole directory tree, whose top directory is given. It returns an error
-// if a user could have renamed one of root's private directories to the path of the tree. Unlike mayUse, it ignores
-// renames within the tree: they gain a user nothing, because all files there are changed anyway.
+// mayUseTree checks that a recursive change to the directory top is safe. It returns an error if an
+// untrusted user could have renamed one of root's private directories to that path.
 func (w *walk) mayUseTree(top string) error {
+	// Unlike mayUse, ignore renames within the tree. They gain a user nothing, because all files
+	// there are changed anyway.
 	return w.checkRootsDirectories(strings.Count(top, "/"), level.isClosedTo)
 }
 
-// suspects returns the untrusted users and groups that could exploit a change of attributes in the walk's current
-// directory, by renaming another file into place. The argument is Attr.WholeTree, and may be empty.
-//
-// If the change covers a whole tree, renaming within that tree gains nothing. But someone who can write to a directory
-// above the tree could have moved a private file from there into the tree. They could also have renamed a root-owned
-// directory to the path of the tree.
+// suspects returns the untrusted users and groups that could abuse a chmod or chown in the current
+// directory, by renaming another file into place first. top is the top directory of a recursive
+// change, or "" for a single file.
 func (w *walk) suspects(top string) (suspects []writer) {
+	// In a recursive change, renaming within the tree gains nothing. But someone who can write to a
+	// directory above the tree could have moved a private file into the tree, or renamed a
+	// root-owned directory to the path of the tree.
 	depth := strings.Count(top, "/")
 
 	if top == "" || w.checkRootsDirectories(depth, func(level, writer) bool { return true }) != nil {
@@ -90,16 +91,18 @@ func (w *walk) suspects(top string) (suspects []writer) {
 	return slices.DeleteFunc(suspects, w.isInstaller)
 }
 
-// isInstaller reports whether a user who can write to a directory on the path is a system account that owns a directory
-// on a path below /etc. Root-owned directories are allowed below such an account's directory. Installers such as
-// Kubespray need that: they give /etc/kubernetes to a system account, and keep the subdirectory ssl for root.
+// isInstaller reports whether wr is a system account that owns a directory on the current path, and
+// that path is below /etc. Keel accepts root-owned directories inside such a directory, because
+// installers create them. For example, Kubespray gives /etc/kubernetes to a system account, but its
+// subdirectory ssl to root.
 func (w *walk) isInstaller(wr writer) bool {
 	return wr.kind == owningUser && wr.id < firstLoginID && strings.HasPrefix(w.path(), "/etc/")
 }
 
-// checkRootsDirectories looks for root-owned directories on the walk's path that an untrusted user could have renamed,
-// but cannot write to. It asks the callback about each, and returns an error for the first one that the callback
-// refuses. It ignores directories deeper than maxDepth.
+// checkRootsDirectories returns an error if an untrusted user could have renamed a root-owned
+// directory into the first maxDepth components of the path. isRefused decides, for each such
+// directory and user, whether that is a danger. Directories that the user can write to anyway are
+// skipped.
 func (w *walk) checkRootsDirectories(maxDepth int, isRefused func(level, writer) bool) error {
 	var above []writer
 
@@ -126,8 +129,9 @@ func (l level) isClosedTo(wr writer) bool {
 	return !wr.has(0o5, l.info) && !mayBeInGroup
 }
 
-// openContent opens the entry for a caller that will see its content. Unlike open, it refuses a file in a root-owned
-// directory that an untrusted user could have renamed to this path. A View from Inspecting skips that check.
+// openContent opens the file for reading. To avoid leaking root's files, it refuses a file in a
+// root-owned directory that an untrusted user could have renamed to this path. View.Inspecting
+// turns that check off.
 func (e *dirEntry) openContent() (*file, error) {
 	if err := e.w.mayUse(); err != nil && e.there && !e.w.view.inspects {
 		return nil, err
@@ -195,8 +199,8 @@ func (d *Draft) walkTo(dir string) (*walk, error) {
 	return w, nil
 }
 
-// pass checks that the walk may enter the named subdirectory of its current directory, and then adds the subdirectory
-// to the walk's path. The ACL argument belongs to the subdirectory, and may be nil.
+// pass checks that the subdirectory name is safe to enter, and appends it to the path resolved so
+// far. child and access are the subdirectory's metadata and ACL. access may be nil.
 func (w *walk) pass(child Info, access acl, name string) error {
 	if err := w.mayEnter(w.at, child, name); err != nil {
 		return err
@@ -214,11 +218,11 @@ func (w *walk) pass(child Info, access acl, name string) error {
 	return nil
 }
 
-// mayEnter returns an error if a parent directory belongs to an untrusted user who could have moved the subdirectory
-// there from elsewhere. Moving a directory to another parent requires write permission on the moved directory; see
-// rename(2). So a user can move another owner's directory only if everyone may write to it, or if the owner shares it
-// through a group. Only the first case is refused.
+// mayEnter returns an error if the untrusted owner of parent could have moved someone else's
+// directory there, because that directory, child, is world-writable.
 func (w *walk) mayEnter(parent directory, child Info, name string) error {
+	// Moving a directory to another parent requires write permission on it; see rename(2). A
+	// directory that its owner shares through a group could be moved too, but is accepted.
 	everyoneWrites := child.mode&0o002 != 0
 	if w.view.trusts(parent.uid) || parent.uid == child.UID || !everyoneWrites {
 		return nil
@@ -234,12 +238,12 @@ type followedLink struct {
 	writers []writer
 }
 
-// check returns an error if an untrusted user could be using the symlink to lead Keel to someone else's files. The
-// arguments describe the destination that the walk has reached through the symlink.
-//
-// If that user owns the symlink or a directory above it, the user must own the destination too. Anyone else who could
-// have renamed the symlink, such as a group, must be able to write to the destination or to a directory above it.
+// check returns an error if an untrusted user could be using the symlink to lead Keel to someone
+// else's file. path and destination describe the file that the symlink leads to.
 func (l followedLink) check(w *walk, path string, destination Info) error {
+	// A user who owns the symlink, or a directory above it, must own the destination too. Anyone
+	// else who could have renamed the symlink, such as a group, must be able to write to the
+	// destination or to a directory above it.
 	for _, wr := range l.writers {
 		isShared := wr.kind != owningUser && (wr.has(0o2, destination) || slices.Contains(w.writers(), wr))
 
@@ -258,9 +262,9 @@ func (l followedLink) check(w *walk, path string, destination Info) error {
 // directory. The symlink's destination must be the walk's current directory.
 func (l followedLink) checkHere(w *walk) error { return l.check(w, w.path(), Info{UID: w.at.uid}) }
 
-// mayOpenUp keeps a user from gaining access to another owner's private file by renaming it to a path that Keel
-// manages. It returns an error if the new owner, group or mode would open the file to more users, and one of the given
-// users or groups, who could have renamed the file, cannot read the file now. An empty directory is accepted.
+// mayOpenUp keeps a user from reading someone else's private file by renaming it to a path whose
+// permissions Keel manages. It returns an error if wanted would widen access to f, and one of
+// writers, who could have renamed f, cannot read it now. An empty directory is always accepted.
 func (e *dirEntry) mayOpenUp(f *file, wanted resolvedAttr, writers []writer) error {
 	mode := f.info.mode
 	if wanted.mode != nil {

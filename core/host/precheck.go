@@ -138,8 +138,8 @@ func (v *View) fixable(path string, a Attr) (*correction, error) {
 	return fix, nil
 }
 
-// resolve stores the requested owner and mode in c.wanted, and reports whether the file's attributes differ from them.
-// It returns an error if they differ but must not be changed.
+// resolve works out the owner and mode that a requests, stores them in c.wanted, and reports
+// whether the file needs a change. It returns an error if that change is not allowed.
 func (c *correction) resolve(a Attr) (isNeeded bool, err error) {
 	if err := c.file.readACL(); err != nil {
 		return false, err
@@ -189,8 +189,8 @@ func (v *View) CanRemove(path string) error {
 	return pathError("remove", path, err)
 }
 
-// removable returns the entry to remove, or nil if the path does not exist. It returns an error if the entry must not
-// be removed.
+// removable resolves path, and returns an error if the file there must not be removed, such as a
+// device. It returns nil, nil if the path does not exist.
 func (v *View) removable(path string, own bool) (p *dirEntry, err error) {
 	p, err = v.locate(path, Attr{own: own}, nil)
 	if IsMissing(err) {
@@ -218,8 +218,9 @@ func (v *View) removable(path string, own bool) (p *dirEntry, err error) {
 	return p, nil
 }
 
-// locate resolves path to the entry that is about to change. It returns an error for a protected entry, such as a mount
-// point or one of Keel's own files. If a.Parents is set, it calls mkdir for each missing parent.
+// locate resolves path in preparation for a change. It returns an error if the file is protected,
+// such as a mount point or one of Keel's own files. If a.Parents is set, it calls mkdir for each
+// missing parent directory.
 func (v *View) locate(path string, a Attr, mkdir func(w *walk, name string) error) (*dirEntry, error) {
 	options := walkOptions{follow: a.Last == Follow, noLinks: a.NoLinks}
 	if a.Parents != 0 {
@@ -261,7 +262,8 @@ func (v *View) locate(path string, a Attr, mkdir func(w *walk, name string) erro
 	return p, nil
 }
 
-// changeable returns an error if the entry must not be written or removed.
+// changeable returns an error if Keel must not write or remove the file at e, for example because
+// it is a mount point or is on a kernel file system such as /proc.
 func (e *dirEntry) changeable(a Attr) error {
 	if e.name == "." {
 		return errors.New("path must not end in a slash or a dot")

@@ -164,7 +164,8 @@ func (w *write) run(ctx context.Context, t *Tree, r io.Reader) (changed bool, er
 	return w.replace(ctx, t, tmp)
 }
 
-// A need is the remaining work for a file whose content already matches.
+// A need says what Put must still do to get the owner and mode right, for a file that already has
+// the right content.
 type need int
 
 const (

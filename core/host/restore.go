@@ -13,13 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Restore returns the path of a file record to its recorded state. It is safe to repeat. If the change created a
-// directory, and other programs have put files there, Restore keeps the directory.
+// Restore returns the file that r describes to its state before the change, and reports its own
+// writes to recorders. It is safe to repeat.
 //
-// Restore never writes a backup that fails its checksum. It fails with ErrSwapped if the path leads to a different file
-// or directory than the one that was changed; see Origin.
-//
-// The changes that Restore makes are passed to the recorders.
+// Restore fails if the backup is corrupt, or with ErrSwapped if a user has swapped the file for
+// another (see Origin). It does not delete a new directory in which other programs have put files.
 func (l *UndoLog) Restore(ctx context.Context, r *UndoRecord, recorders ...Recorder) error {
 	tree := l.tree.WithUndo(ctx, Recorders(recorders)).Reverting(r.File.Origin)
 	tree.own = r.IsOwn()

@@ -9,29 +9,28 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A route is the cached result of a walk from the root to a directory, which lets later walks skip the checks. Only a
-// path without symlinks is cached, and only if no untrusted user can write to a directory on it.
+// A route is a cache entry for a directory whose path has passed the ownership checks, so that
+// later accesses can skip them. A path is cached only if it has no symlinks, and no directory that
+// an untrusted user can write to.
 type route struct {
 	id    fileID
 	above []fileID // as in walk
 	names []string
 }
 
-// RememberRoutes makes v check the owners of the directories above a file once, instead of for each file. Later walks
-// still open the file's directory by its path, without following a symlink. If that is not the directory that was
-// checked, they start again from the root.
+// RememberRoutes speeds up reads by checking the owners of each directory path only once, instead
+// of for every file. v still notices a replaced directory, but not a changed owner further up the
+// path. So use it only for a short-lived command that changes nothing, and call it before v is in
+// use.
 //
-// Use it for a short-lived command that reads many files and changes nothing, because v no longer notices when a
-// directory on the way gets another owner. Call it before v is in use. The routes to Keel's own files are always
-// remembered, until Forget.
+// The paths to Keel's own files are always cached in this way, until Forget.
 func (v *View) RememberRoutes() { v.routesEverywhere = true }
 
-// routeTo returns the key for a file in the cache of directories whose path has already been checked. The key is the
-// file's directory, relative to the root. The second result is false if the view does not use the cache for this file.
-// It is also false unless the path is clean and absolute, because only then is the directory certain to be the walk's
-// last step before the file.
+// routeTo returns the key for file in the cache of directories whose owners were already checked:
+// the file's directory, relative to the root. ok is false if the cache must not be used for file.
 func (v *View) routeTo(file string) (dir string, ok bool) {
 	remembers := v.routesEverywhere || OwnPath(file)
+	// Only in a clean, absolute path is the directory certain to be the last step before the file.
 	if !remembers || !path.IsAbs(file) || path.Clean(file) != file {
 		return "", false
 	}
@@ -42,9 +41,9 @@ func (v *View) routeTo(file string) (dir string, ok bool) {
 	return dir, dir != ""
 }
 
-// followRoute skips the checks of a file's parent directories, if an earlier walk has checked them and the path still
-// leads to the same directory. It moves the new walk directly there, and returns the part of the path that is left to
-// resolve.
+// followRoute jumps straight to the directory of file if that directory is cached as already
+// checked. It returns what is left to resolve: the base name after a jump, and otherwise all of
+// file.
 func (w *walk) followRoute(file string) (rest string) {
 	dir, ok := w.view.routeTo(file)
 	if !ok {
@@ -89,24 +88,25 @@ func (w *walk) rememberRoute(file string) {
 	}
 }
 
-// lacks reports whether a file is certainly missing, using only one system call. This is a shortcut for Keel's own
-// record files, most of which do not exist. The result is false if only a full walk can decide, for example behind a
-// symlink.
+// lacks is a fast test, with one system call, for whether file is missing. True is certain, whereas
+// false means that the caller must resolve the path in the normal way.
 //
-// It does not check who owns the directories, because a user who could move a directory on the way could also remove
-// the file.
+// It needs no ownership checks, because a user who could redirect the path could also delete the
+// file.
 func (v *View) lacks(file string) bool { return errors.Is(v.probe(file), unix.ENOENT) }
 
-// IsDirect reports whether a path is certainly free of symlinks, including its last component. It uses only one system
-// call. It returns false if only a full walk can decide, for example without RememberRoutes.
+// IsDirect is a fast test, with one system call, for whether the path file contains no symlinks.
+// True is certain, whereas false may only mean that the fast test is unavailable (see
+// RememberRoutes).
 func (v *View) IsDirect(file string) bool { return meansNoSymlink(v.probe(file)) }
 
 func meansNoSymlink(err error) bool {
 	return err == nil || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ENOENT)
 }
 
-// probe tries to open a path as a directory in one system call, without following symlinks, and returns the error. It
-// returns errors.ErrUnsupported unless the view may take shortcuts for this path (see RememberRoutes).
+// probe tries to open file as a directory without following any symlink. The returned error tells
+// the caller cheaply whether the path is missing or contains a symlink. It is errors.ErrUnsupported
+// if this shortcut is not enabled for the path (see RememberRoutes).
 func (v *View) probe(file string) error {
 	if _, ok := v.routeTo(file); !ok {
 		return errors.ErrUnsupported

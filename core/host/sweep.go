@@ -29,11 +29,9 @@ func (v *View) Forget() {
 	v.sweeper.swept = nil
 }
 
-// Leftovers counts the temporary files that killed runs have left behind. It looks in the directory where Put would
-// create its temporary file for the given path, and changes nothing. It ignores the files of a running Put, and files
-// that cannot be removed or listed. A missing directory has none.
-//
-// To save a walk, pass the path's Info from Stat, Lstat or Load. If you have none, pass the zero value.
+// Leftovers counts the temporary files that killed Keel processes have left in the directory of
+// path. Files that are in use, or cannot be listed or removed, are not counted. info is an optional
+// speed-up: pass the result of Stat, Lstat or Load for path, or the zero value.
 func (v *View) Leftovers(path string, last Link, info Info) (n int, err error) {
 	if v.draft != nil || v.sweeper.isClean(info.dir) {
 		return 0, nil
@@ -90,7 +88,7 @@ func (s *sweeper) sweep(d directory, deep bool) error {
 	return err
 }
 
-// isClean reports whether the directory is cached as free of leftovers.
+// isClean reports whether dir is already known to contain no abandoned temporary files.
 func (s *sweeper) isClean(dir fileID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -172,7 +172,8 @@ func (t *Tree) Rename(from, to string) error {
 	return pathError("rename", from, syncFD(dir))
 }
 
-// reopen opens a walked directory so that it can be listed and synced.
+// reopen returns a new descriptor for the directory that, unlike d.fd, can be used to list and sync
+// it.
 func (d directory) reopen() (int, error) {
 	fd, err := openat(d.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {

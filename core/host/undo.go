@@ -68,7 +68,8 @@ type UndoRecord struct {
 	log *UndoLog
 }
 
-// A Reversal holds what the handler that made a change needs to revert it.
+// A Reversal is the handler-specific data in an undo record, such as which keys of a file were
+// edited, or the earlier states of packages.
 type Reversal struct {
 	// Handler is the handler's name, such as "keys".
 	Handler string `json:"handler"`
@@ -250,7 +251,8 @@ type change struct {
 	link         string // the text of the new symlink
 }
 
-// record passes the current state of an entry to the Tree's recorders, before the entry is changed.
+// record reports the current state of the file at e to the Tree's recorders, so that the upcoming
+// change c can be undone.
 func (t *Tree) record(e *dirEntry, c change) error {
 	if t.undo == nil || t.own {
 		return nil
@@ -275,8 +277,8 @@ func (t *Tree) record(e *dirEntry, c change) error {
 	return t.undo(recorded)
 }
 
-// describe returns the record of a change to an entry. Pass the open file or directory, or nil for a symlink or a
-// missing entry.
+// describe builds the undo record for changing the file at e. f is the open file or directory, or
+// nil if e is a symlink or does not exist.
 func (c change) describe(e *dirEntry, f *file) (recorded Change, err error) {
 	// The name may lead to another file by now, so take every attribute from the open file.
 	info := e.info
@@ -320,7 +322,8 @@ func (c change) describe(e *dirEntry, f *file) (recorded Change, err error) {
 	return recorded, err
 }
 
-// attach adds the attributes and the content of an open file or directory to its record.
+// attach adds the extended attributes of f to c, and also its content if an undo will need that. If
+// f is too large to copy, c is marked as irreversible instead.
 func (c *Change) attach(f *file, metadataOnly bool) (err error) {
 	state := c.File
 
@@ -353,8 +356,8 @@ func (s *FileState) isPrivileged() bool {
 	return s.Mode&(fs.ModeSetuid|fs.ModeSetgid) != 0 || s.Xattrs["security.capability"] != nil
 }
 
-// predict stores the state that the path will have after the change in recorded.After, if that state is already
-// certain. Otherwise UndoLog.Seal reads it from the host once the change is made.
+// predict sets recorded.After to the state that the file will have after the change, if that is
+// known in advance. Otherwise it leaves the field nil, for UndoLog.Seal to fill in afterwards.
 func (c change) predict(e *dirEntry, recorded *Change) error {
 	switch {
 	case c.removal && !e.info.IsDir():

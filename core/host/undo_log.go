@@ -213,7 +213,8 @@ func (l *UndoLog) withdraw(ctx context.Context) error {
 	return l.append(ctx, unsynced, r)
 }
 
-// storeAttachments saves the input or the file content of c, within the log's Limits, and records their locations in r.
+// storeAttachments writes the bulk data of c to the undo log: a file's old and new content, within
+// l.Limits, or the input for an undo command. It notes in r where the data is stored.
 func (l *UndoLog) storeAttachments(ctx context.Context, r *UndoRecord, c Change) (err error) {
 	if c.Input != nil {
 		input, err := readFromStart(c.Input)
@@ -262,7 +263,8 @@ func (l *UndoLog) Sync() error {
 	return errors.Join(l.syncContent(), l.update(recordsFile, syncFD))
 }
 
-// resultLimit returns the maximum size in bytes up to which the new content of the record's file is stored.
+// resultLimit returns the size limit, in bytes, for keeping a copy of the new content of the file
+// that r describes. 0 means that no copy is kept.
 func (l *UndoLog) resultLimit(r *UndoRecord) int64 {
 	switch {
 	case r.File.Shared:
@@ -394,7 +396,8 @@ func (l *UndoLog) Records() (records []*UndoRecord, err error) {
 	return records, err
 }
 
-// readLines returns the latest version of each record, and the first error.
+// readLines parses an undo log with one record on each line, and returns the records by number,
+// together with the first error. A later line replaces an earlier line with the same number.
 func (l *UndoLog) readLines(file io.Reader) (byNumber map[int]*UndoRecord, firstErr error) {
 	lines := bufio.NewScanner(file)
 	lines.Buffer(nil, maxUndoText)
@@ -448,7 +451,8 @@ func (l *UndoLog) decode(name string, line []byte) (*UndoRecord, error) {
 	return r, nil
 }
 
-// Len returns the number of records in the log, as of the last record that l wrote or the last call of Records.
+// Len returns the number of records in the log. It does not read the log: the count is from the
+// last write through l, or the last call of Records.
 func (l *UndoLog) Len() int { return l.last }
 
 // SetDone marks the changes of the given records as reverted, or as not reverted, and syncs the log.

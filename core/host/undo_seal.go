@@ -38,7 +38,8 @@ func (f Fingerprint) SameMetadata(other Fingerprint) bool {
 	return f.Mode == other.Mode && f.UID == other.UID && f.GID == other.GID
 }
 
-// Fingerprint returns the recorded state. It has no checksum if the content did not change.
+// Fingerprint converts the saved state of a file to a Fingerprint. The checksum is empty if only
+// the file's metadata was saved.
 func (s *FileState) Fingerprint() Fingerprint {
 	return Fingerprint{Absent: s.Absent, Mode: s.Mode, UID: s.UID, GID: s.GID, Link: s.Link, SHA256: s.SHA256}
 }
@@ -46,7 +47,7 @@ func (s *FileState) Fingerprint() Fingerprint {
 // OnlyMetadata reports whether the change affected only the attributes of a regular file, and not its content.
 func (s *FileState) OnlyMetadata() bool { return !s.Absent && s.Mode.IsRegular() && s.SHA256 == "" }
 
-// Is reports whether the fingerprint matches a recorded state. It compares the content only if that state has a
+// Is reports whether f describes the same file state as s. The content is compared only if s has a
 // checksum.
 func (f Fingerprint) Is(s *FileState) bool {
 	return f.SameMetadata(s.Fingerprint()) && (s.SHA256 == "" || s.SHA256 == f.SHA256)
@@ -117,9 +118,9 @@ func (t *Tree) Preserve(ctx context.Context, to Recorder, last Link, paths ...st
 	return nil
 }
 
-// Seal completes the new records with the state in which each change left its path, unless a record already has that
-// state. If the path has not changed, Seal marks the record as a change that was never made (Void). Call Seal as soon
-// as the changes are made.
+// Seal adds to the log the current state of each file that was just changed, so that an undo can
+// detect later edits by others. If a file turns out to be unchanged, its record is marked Void.
+// Call Seal as soon as the changes are made.
 func (l *UndoLog) Seal(ctx context.Context) error {
 	records := slices.SortedFunc(maps.Values(l.unsealed), func(a, b *UndoRecord) int { return a.Number - b.Number })
 	clear(l.unsealed)

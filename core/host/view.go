@@ -219,8 +219,8 @@ func (v *View) stat(name string, follow bool) (Info, error) {
 	return p.info, nil
 }
 
-// ownGroup corrects e.info for a file with an ACL. The group bits from stat show the ACL's mask, and ownGroup replaces
-// them with the permissions of the owning group.
+// ownGroup sets the group bits of the mode in e.info to the real permissions of the file's group.
+// That is needed for a file with an ACL, where stat(2) reports the ACL's mask in those bits.
 func (e *dirEntry) ownGroup() error {
 	canHaveACL := e.info.mode.IsRegular() || e.info.mode.Type() == fs.ModeDir
 	if !canHaveACL || e.info.mode&0o070 == 0 {
@@ -380,8 +380,9 @@ func (e *dirEntry) openDirectory() (*file, error) {
 	return e.openAs(unix.O_DIRECTORY)
 }
 
-// openAs opens the entry with the given extra flags. It fails if the file's type has changed since the path was
-// resolved, or if an untrusted user's symlink has led to someone else's file.
+// openAs opens the file at e for reading, with additional open(2) flags. It fails if the file's
+// type has changed since the path was resolved, or if an untrusted user's symlink has led to
+// someone else's file.
 func (e *dirEntry) openAs(flags int) (*file, error) {
 	// The name may have been replaced with a pipe or a terminal since the walk. The flags keep such a file from
 	// blocking this process, or becoming its controlling terminal.

@@ -47,8 +47,9 @@ type dirEntry struct {
 
 func (e *dirEntry) close() { e.dir.close() }
 
-// checkOwner returns an error if an untrusted user controls a symlink that led to this entry, and the described file
-// belongs to someone else (see followedLink.check). After opening the file, check again with the Info of the open file.
+// checkOwner returns an error if e was reached through an untrusted user's symlink, and info shows
+// that the file belongs to someone else. Call it again after opening the file, in case the file was
+// swapped in between.
 func (e *dirEntry) checkOwner(info Info) error {
 	for _, l := range e.followed {
 		if err := l.check(e.w, e.path, info); err != nil {
@@ -66,8 +67,8 @@ type walkOptions struct {
 	mkdir   func(w *walk, name string) error // creates a missing directory, except in a symlink's target
 }
 
-// A step is one path component that a walk has yet to resolve. If its "end" field is set, the step is only a marker.
-// The marker comes after the last component of a symlink's target, and tells the walk to check the destination.
+// A step is one item of work in resolving a path. Usually it is a path component to look up. If end
+// is set, it instead means "this symlink is now fully resolved, so check who owns its destination".
 type step struct {
 	name   string
 	linked bool // from a symlink's text
@@ -109,8 +110,8 @@ func (v *View) walk(path string, o walkOptions) (*dirEntry, error) {
 	return p, err
 }
 
-// start does the work of View.walk for a path that is known to be valid. It also returns the state of the walk, even
-// after an error.
+// start resolves path, which the caller has already validated. It returns the resolver's final
+// state, even after an error, and the directory entry that the path leads to.
 func (v *View) start(path string, o walkOptions) (*walk, *dirEntry, error) {
 	w := &walk{view: v, opts: o, at: v.top()}
 	w.push(w.followRoute(path), false)
@@ -136,8 +137,8 @@ func (v *View) Symlinks(path string) []string {
 	return w.links
 }
 
-// push queues the components of a path before the remaining ones. A trailing slash means a directory, so "." is then
-// the last component.
+// push splits the path text into components, and queues them to be resolved next. linked says that
+// text is the target of a symlink. A trailing slash is treated as "/.".
 func (w *walk) push(text string, linked bool) {
 	parts := strings.Split(text, "/")
 	if last := parts[len(parts)-1]; last == "" || last == "." {
@@ -192,9 +193,10 @@ func (w *walk) run() (*dirEntry, error) {
 	}, nil
 }
 
-// last reports whether no path component is left to resolve. It ignores queued steps that only ask for a symlink's
-// destination to be checked.
+// last reports whether no path component is left to resolve.
 func (w *walk) last() bool {
+	// Steps with an end are not components. They only ask for a symlink's destination to be
+	// checked.
 	for _, s := range w.todo {
 		if s.end == nil {
 			return false
@@ -265,7 +267,8 @@ func (w *walk) enter(s step) error {
 	}
 }
 
-// count counts one symlink or retry, and returns ELOOP after maxLinks of them, so that every walk terminates.
+// count guards path resolution against endless loops. Call it for each followed symlink and each
+// retry. After maxLinks calls, it returns ELOOP.
 func (w *walk) count(name string) error {
 	w.steps++
 	if w.steps > maxLinks {
@@ -383,8 +386,8 @@ func (w *walk) up() error {
 	return nil
 }
 
-// locked extends an error about a read-only file system with the symlink that led the walk there. It returns any other
-// error unchanged.
+// locked explains a "read-only file system" error by naming the symlink that led to that file
+// system, if there was one. It returns other errors unchanged.
 func (w *walk) locked(name string, err error) error {
 	if len(w.links) == 0 || !IsReadOnly(err) {
 		return err
@@ -392,8 +395,9 @@ func (w *walk) locked(name string, err error) error {
 	return fmt.Errorf("the symlink %s leads to %s: %w", w.links[0], w.join(name), err)
 }
 
-// finish resolves the last component, and returns its entry. If that component is a symlink to follow, finish queues
-// the symlink's target and returns nil, so that the walk continues.
+// finish looks up s, the last component of a path, and returns its directory entry. If s is a
+// symlink to follow, finish queues the symlink's target and returns nil, and the caller must
+// continue resolving.
 func (w *walk) finish(s step) (*dirEntry, error) {
 	e := &dirEntry{
 		dir:    w.at,

@@ -145,8 +145,9 @@ func (w *walk) writers() (writers []writer) {
 	return writers
 }
 
-// here describes the walk's current directory, with the untrusted users and groups that can write to it. The result is
-// zero if only trusted users can write to the directories on the way.
+// here returns the directory that path resolution has reached, with the untrusted users and groups
+// that can write to it. It returns the zero value if only trusted users can write anywhere on the
+// path.
 func (w *walk) here() level {
 	if len(w.levels) == 0 {
 		return level{}

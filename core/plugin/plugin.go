@@ -81,7 +81,8 @@ type Kind struct {
 	Delete func(ctx context.Context, env Env, name string) error
 }
 
-// A Schema documents a kind for keel explain. The kind need not be one that keel reads itself.
+// A Schema provides the field documentation that keel explain shows for one kind of document, such
+// as NodeConfig. It may also describe a kind that keel does not accept as input.
 type Schema struct {
 	Kind    string   // "NodeConfig"
 	Aliases []string // other names, in lower case: "nodeconfigs", "nc"
@@ -151,8 +152,9 @@ type Command struct {
 	Run func(ctx context.Context, env Env, settings any) error
 }
 
-// HostSettings is implemented by the settings of a Command that works on a machine. Env.Root, Env.Run and Env.Handlers
-// are set up according to what Host returns. An empty execMode means "auto".
+// HostSettings is implemented by a Command's settings to say which machine the command works on.
+// Host returns that machine's root directory and the way to run programs there, where "" means
+// "auto". Keel builds the command's Env from them.
 type HostSettings interface {
 	Host() (root, execMode string)
 }

@@ -47,16 +47,16 @@ func (i Item) withoutHeader() string {
 	return strings.Replace(i.Details, headers[0][0], "", 1)
 }
 
-// Differences turns the fields that are not as declared into items for printing. Call Take for each step of the plan,
-// and then Rest for the fields that no step corrects.
+// Differences groups the drifted fields of a target for printing, by the plan step that corrects
+// them. Call Take for each step, and then Rest for the fields that no step corrects.
 type Differences struct {
 	Findings drift.Report
 	// Diffs maps the path of a field to the unified diff that is shown for that field. Not every field has a diff.
 	Diffs map[string]string
 }
 
-// Take returns the item for a step of the plan. It removes the findings that the step corrects, so that Rest does not
-// repeat them. The second result is false if the step corrects none.
+// Take returns a printable Item that shows step s with the drifted fields that it corrects, and
+// removes those fields from d. found is false if s corrects none.
 func (d *Differences) Take(s drift.Step) (item Item, found bool) {
 	var fields, diffs string
 
@@ -88,7 +88,8 @@ func (d *Differences) Take(s drift.Step) (item Item, found bool) {
 	return Item{Title: cmp.Or(s.Title, s.Text), Details: fields + diffs + StepTexts(s)}, found
 }
 
-// Rest returns an item for each finding that Take has not removed, except for fields that are the same or not declared.
+// Rest returns a printable Item for each drifted, unreadable or skipped field that Take has not
+// already listed under a step.
 func (d *Differences) Rest() (items []Item) {
 	for _, f := range d.Findings {
 		if f.Verdict != drift.Same && f.Verdict != drift.NotDeclared {
@@ -115,8 +116,8 @@ func difference(f drift.Finding) string {
 	return f.Path.String() + ": " + JoinMessages(text, f.Note, f.Hint)
 }
 
-// ItemsOf returns the items for what a run has changed, or in a dry run for what it would change. For diffs, see
-// Differences.Diffs.
+// ItemsOf returns a printable list of what the run r changed, or would change if dryRun is set.
+// diffs maps field paths to the unified diffs to show for them.
 func ItemsOf(r drift.Result, dryRun bool, diffs map[string]string) (items []Item) {
 	differences := Differences{Findings: r.Before, Diffs: diffs}
 

@@ -77,8 +77,8 @@ func (r *Results) AddText(res drift.Result, text string) {
 	r.add(result)
 }
 
-// AddItems is like AddText, but prints the items instead of the steps and the text. It also prints each problem in the
-// result's error on a line of its own.
+// AddItems records the result of one target, and prints its status line, its errors and items. text
+// is stored with the result, but not printed here.
 func (r *Results) AddItems(res drift.Result, text string, items []Item) {
 	result := r.result(res)
 	result.Text = text

@@ -71,8 +71,8 @@ type Format struct {
 	Indent bool
 }
 
-// Encode returns a record as JSON, together with its format version. The record must be a struct. Use it for a record
-// that is not stored in a file of its own. Encode does not apply MaxSize.
+// Encode returns the struct record as JSON, with the format version added. Use it instead of Save
+// for data that does not get a file of its own. It does not enforce MaxSize.
 func (f Format) Encode(record any) ([]byte, error) {
 	data, err := codec.Encode(f.Version, record)
 	if err != nil || !f.Indent {
@@ -158,10 +158,11 @@ func (f Format) maxSize() int64 {
 	return cmp.Or(f.MaxSize, DefaultMaxSize)
 }
 
-// read returns the content of a file, truncated to one byte more than the size limit. A file that is too large is not
-// an error here. A later release with a higher limit may have written it, and the caller can tell that from the version
-// at its beginning.
+// read returns the content of the file at path, up to one byte more than the size limit, so that
+// the caller can detect an oversized file.
 func (f Format) read(files Files, path string) ([]byte, error) {
+	// An oversized file is not an error here. A later release with a higher limit may have written
+	// it, and the caller can tell that from the version at its beginning.
 	file, err := files.Open(path)
 	if err != nil {
 		return nil, err

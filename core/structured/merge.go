@@ -5,12 +5,12 @@ import (
 	"fmt"
 )
 
-// CheckMerge returns an error if a line-based revert has damaged a structured file. The merged argument is the result
-// of merging lines of the file's earlier text into its current text.
+// CheckMerge returns an error if undoing an edit line by line has damaged a TOML, YAML or JSON
+// file. earlier is the text before the edit, current is the text now, and merged is the result of
+// the undo.
 //
-// The result is damaged if it does not parse, or has a key that neither text had. The latter happens when a table's
-// header is removed, and the keys below it become part of another table. CheckMerge accepts any result if the file's
-// name implies no Format, or if the current text is not valid in that format.
+// merged is damaged if it does not parse, or if a key has moved, as happens when the table header
+// above it is removed. Files of other types, and files that were already invalid, are not checked.
 func CheckMerge(file string, earlier, current, merged []byte) error {
 	format := FormatOf(file)
 	if format == "" {

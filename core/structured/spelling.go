@@ -96,8 +96,8 @@ func (f Format) Source(text []byte, key Key) (source string, ok bool) {
 	return f.Spell(value), ok
 }
 
-// Comparable prepares a value from ParseValue for a comparison with Literal. It keeps all digits of a decimal fraction,
-// so that version 1.30 differs from 1.3.
+// Comparable wraps a decimal number from ParseValue so that Literal prints it exactly as it was
+// written. Version 1.30 then differs from 1.3. Other values are returned unchanged.
 func Comparable(value any) any {
 	if s, ok := value.(spelled); ok && isFraction(s.value) {
 		return verbatim(s.text)
@@ -106,8 +106,8 @@ func Comparable(value any) any {
 	return value
 }
 
-// Comparable prepares a value that Parse found in a file, as the function Comparable does for a declared value. It
-// reads the original digits from the file's text, at the given key.
+// Comparable restores the original digits of a decimal number that was parsed from key in text, so
+// that version 1.30 does not compare equal to 1.3. Other values are returned unchanged.
 func (f Format) Comparable(text []byte, key Key, value any) any {
 	if !isFraction(value) {
 		return value
@@ -128,9 +128,9 @@ func isFraction(value any) bool {
 	return is
 }
 
-// SetSource sets a key to the exact text that Source returned earlier, and returns the file's new text. It then checks
-// the result: the key's value, as formatted by Literal, must equal the last argument, and all other keys must be
-// unchanged.
+// SetSource restores a value with its original spelling. It returns text with key set to source, an
+// earlier result of Source. It fails if any other key would change, or if the new value, formatted
+// by Literal, differs from literal.
 func (f Format) SetSource(text []byte, key Key, source, literal string) ([]byte, error) {
 	text, err := f.Set(text, key, "placeholder")
 	if err != nil {

@@ -115,8 +115,8 @@ func holder(list []statement, key Key) int {
 	return slices.IndexFunc(list, func(s statement) bool { return !s.isHeader && key.hasPrefix(s.key) })
 }
 
-// rewrite parses the text, edits the content with the given function, and replaces the statement's whole value with the
-// result.
+// rewrite returns the TOML text with the value of statement s replaced. It gets the new value by
+// applying change to the parsed document.
 func (s statement) rewrite(text []byte, change func(Table)) ([]byte, error) {
 	content, err := TOML.Parse(text)
 	if err != nil {

@@ -178,8 +178,8 @@ func yamlScalar(value any) string {
 	return YAML.Spell(value)
 }
 
-// blockValue returns the text that follows the colon of an entry with the given indentation. If a key is given, the
-// value is nested in one block mapping for each component of that key.
+// blockValue formats value as the YAML text that follows "key:" on a line with the given indent. If
+// below is not empty, value is nested under those further keys, one on each line.
 func blockValue(indent string, below Key, value any) string {
 	if len(below) == 0 {
 		return " " + yamlScalar(value)
@@ -192,8 +192,8 @@ func blockEntry(indent string, key Key, value any) string {
 	return indent + yamlScalar(key[0]) + ":" + blockValue(indent, key[1:], value)
 }
 
-// rewriteFlow parses the text, and edits the content with the given function. It then replaces the entry's whole flow
-// mapping, such as {a: 1}, with the result. The key argument is the path of the entry.
+// rewriteFlow edits an inline YAML mapping such as {a: 1}, which is the value of e at key. It
+// applies change to the parsed document, and returns text with that whole mapping written anew.
 func (e yamlEntry) rewriteFlow(text []byte, key Key, change func(Table)) ([]byte, error) {
 	content, err := YAML.Parse(text)
 	if err != nil {

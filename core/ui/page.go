@@ -80,9 +80,9 @@ type problemKey struct {
 // Add appends p to the list, without merging it with other problems.
 func (ps *Problems) Add(p Problem) { ps.List = append(ps.List, p) }
 
-// Merge records that an object has a problem, and groups objects that have the same problem. Two problems are the same
-// if they have the same title, cause and first object. The group gets the worst State of its problems, and keeps the
-// remedies of the problem that was added first.
+// Merge records that object has problem p. If the list already has a problem with the same Title,
+// Cause and first element of Objects, object is added to that problem instead. The merged problem
+// keeps its remedies, and takes the worse State.
 func (ps *Problems) Merge(p Problem, object Ref) {
 	key := problemKey{title: p.Title, cause: p.Cause}
 	if len(p.Objects) > 0 {

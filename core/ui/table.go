@@ -45,8 +45,8 @@ type Table struct {
 // Add appends a row.
 func (t *Table) Add(cells ...Cell) { t.Rows = append(t.Rows, Row{Cells: cells}) }
 
-// IsGrid reports whether the column with this index is one of the extra columns in t.Grid, which follow the ordinary
-// columns.
+// IsGrid reports whether the column index refers to a column of t.Grid. Those columns are shown
+// after t.Columns.
 func (t Table) IsGrid(column int) bool { return column >= len(t.Columns) }
 
 // A Row has one cell for each column.
@@ -131,8 +131,7 @@ func NewSpan(start, end, first, last time.Time) *Span {
 	return &Span{Start: from, Width: max(percent(end)-from, minWidth)}
 }
 
-// matches reports whether the row contains all words, which must be in lower case. A grid cell that shows a symbol also
-// matches the name of its column.
+// matches reports whether row r contains all the search words, which must be in lower case.
 func (t Table) matches(r Row, words []string) bool {
 	if len(words) == 0 {
 		return true
@@ -148,6 +147,7 @@ func (t Table) matches(r Row, words []string) bool {
 			texts = append(texts, link.Name)
 		}
 
+		// A grid cell that shows a symbol also matches the name of its column.
 		if t.IsGrid(i) && c.State != 0 {
 			texts = append(texts, t.Grid[i-len(t.Columns)].Name)
 		}

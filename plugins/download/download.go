@@ -33,8 +33,8 @@ func (Handler) Name() string { return "download" }
 // Reversible implements handler.Reverter. Every download can be undone.
 func (Handler) Reversible(map[string]string, drift.Report) bool { return true }
 
-// Describe returns the one object that the resource manages. For a single file, that is the path. For an archive, it is
-// the set of unpacked files and not their directory, so that several archives can share a directory.
+// Describe reports what the resource manages: the downloaded file, or the files unpacked from an
+// archive. The destination directory is not included, so several archives can share it.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	id := handler.Path(params["path"])
 

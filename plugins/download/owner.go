@@ -85,9 +85,9 @@ func (d desired) misowned(files *host.View, members manifest) []string {
 	return dirs
 }
 
-// misownedIn returns the unpacked directories at or below dir that do not have the declared owner yet. The second
-// result reports whether dir contains only files from the archive. That result is always false for the destination
-// directory itself.
+// misownedIn returns the unpacked directories at or below dir that do not have the declared owner
+// yet. isOwn reports whether dir is a subdirectory of the destination that contains only files from
+// the archive.
 func (d desired) misownedIn(files *host.View, isDirectory map[string]bool, dir string) (dirs []string, isOwn bool) {
 	info, statErr := files.Lstat(d.path + "/" + dir)
 

@@ -35,9 +35,9 @@ func (a account) id(files *host.View) (*int, error) {
 	return &id, nil
 }
 
-// observed returns the observed value of the field "owner" or "group", given the file's numeric ID. If that ID belongs
-// to the declared account, the result is the parameter's own text, so that "0" and "root" do not show as drift.
-// Otherwise the result is the name of the actual account, or its ID.
+// observed returns the name to report for a file's actual owner or group, given its id. If id is
+// the declared account, the result is spelled as in the declaration, so that "0" and "root" do not
+// show as drift.
 func (a account) observed(files *host.View, id int) any {
 	want, err := a.id(files)
 	switch {

@@ -20,7 +20,8 @@ func attributesOnly(params map[string]string) bool {
 	return params["ensure"] != "absent" && !has("content", "contentBase64") && has("mode", "owner", "group")
 }
 
-// attributes adds the fields "type", "mode", "owner" and "group" for a file whose content is not managed.
+// attributes records the declared and the actual type, mode, owner and group of a file whose
+// content Keel does not manage.
 func (o *observation) attributes() {
 	want := o.want
 	info, err := o.stat(want.link == host.Follow)

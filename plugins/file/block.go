@@ -50,7 +50,8 @@ func (Block) Params() []handler.Param {
 	}, partParams()...)
 }
 
-// Describe returns one object: the block of the file that has this marker.
+// Describe reports what the resource manages: one block of lines, identified by the parameters
+// "path" and "marker".
 func (Block) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{
 		ID:         handler.Part(params["path"], "block", cmp.Or(params["marker"], defaultMarker)),

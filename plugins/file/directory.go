@@ -69,8 +69,8 @@ func (Directory) Params() []handler.Param {
 	}
 }
 
-// Describe returns the directory as the one managed object. If the path is a symlink, conflicts with other resources
-// are detected both for the symlink and for the directory that it leads to.
+// Describe reports that the resource manages the directory in the parameter "path". If that path is
+// a symlink, the resource manages both the symlink and its destination.
 func (Directory) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(handler.Object{
 		ID:        handler.Path(params["path"]),
@@ -195,8 +195,8 @@ func (d Directory) Observe(ctx context.Context, req handler.Request) (declared, 
 	return seen.declared, seen.observed, nil
 }
 
-// unmanaged adds the field that lists the files that a purge would remove. If an error is given, the field's value is
-// unknown.
+// unmanaged reports strays, the files that a purge would remove, as drift in the field "unmanaged".
+// If listing them failed with err, the field is reported as unknown.
 func (o *observation) unmanaged(strays []unmanagedFile, err error) {
 	if err != nil {
 		o.field("unmanaged", []string{}, drift.UnknownFrom(err))

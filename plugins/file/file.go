@@ -99,9 +99,9 @@ func fileParams() []handler.Param {
 	}
 }
 
-// Describe returns the path as the one managed object. If symlinks are followed, the object includes the file that the
-// path leads to. A resource without content manages only the file's mode and owner, so line and block resources can
-// edit the same file without a conflict.
+// Describe reports that the resource manages the file in the parameter "path", and also a symlink's
+// destination if symlinks are followed. A resource without content manages only the mode and owner,
+// so line and block resources can edit the same file without a conflict.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	name := params["path"]
 	o := handler.Object{ID: handler.Path(name), Absent: params["ensure"] == "absent"}

@@ -59,7 +59,7 @@ func keyLines(text string) (lines []string) {
 	return lines
 }
 
-// Describe returns one object for each key in the parameters "set" and "remove".
+// Describe reports that the resource manages each key listed in the parameters "set" and "remove".
 func (Keys) Describe(params map[string]string) handler.Resource {
 	var objects []handler.Object
 
@@ -76,7 +76,9 @@ func (Keys) Describe(params map[string]string) handler.Resource {
 	return handler.Manages(objects...)
 }
 
-// describeKey returns the object for one line of the parameter "set" or "remove".
+// describeKey describes one managed key of a TOML, YAML or JSON file, for conflict detection and
+// pruning. line declares the key, and param names the parameter that line comes from: "set" or
+// "remove".
 func describeKey(params map[string]string, param, line string) handler.Object {
 	name := "" // a key with a template is unknown until it is rendered
 	if key, _, ok := structured.CutKey(line); ok {
@@ -217,8 +219,8 @@ func (Keys) Observe(ctx context.Context, req handler.Request) (declared, observe
 	return seen.declared, seen.observed, nil
 }
 
-// literal converts the value of a key to the form in which it is compared. If the parameters are sensitive, that form
-// is a drift.Secret.
+// literal formats a TOML, YAML or JSON value as a string for comparison. For a sensitive resource
+// it returns a drift.Secret, which can be compared but not printed.
 func (o *observation) literal(value any) any {
 	if o.sensitive {
 		return drift.NewSecret([]byte(structured.Literal(value)))
@@ -227,7 +229,9 @@ func (o *observation) literal(value any) any {
 	return structured.Literal(value)
 }
 
-// setting adds the field for one key. It hides an observed value that differs, unless every user can read the file.
+// setting records the declared value of the key s, and the value found in the file. If they differ
+// and the file is not world-readable, reports show only "another value", because the value may be
+// secret.
 func (o *observation) setting(s setting, found any) {
 	var declared any
 	if s.value != nil {

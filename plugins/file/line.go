@@ -70,8 +70,8 @@ const (
 	kindWord handler.Kind = "word"
 )
 
-// Describe returns one object for the matching lines of the file. If the parameter "word" is set, the object is that
-// one word in those lines.
+// Describe reports what the resource manages: the matching lines of a file or, if the parameter
+// "word" is set, one word in those lines.
 func (Line) Describe(params map[string]string) handler.Resource {
 	id := handler.Part(params["path"], kindLine, cmp.Or(params["match"], params["line"]))
 	if text, ok := params["word"]; ok {

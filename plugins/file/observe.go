@@ -80,8 +80,8 @@ func (o *observation) field(name string, declared, observed any) {
 	o.observed = append(o.observed, drift.Field{Path: p, Value: observed})
 }
 
-// leftovers adds the field "leftovers" if a killed run has left temporary files behind. Those files may contain a
-// secret, so they must be removed even if the managed file is unchanged.
+// leftovers reports drift if a killed Keel process has left temporary files next to the managed
+// file. They may contain a secret, so they must be removed even if the managed file is correct.
 func (o *observation) leftovers() {
 	if _, unknown := o.observed[0].Value.(drift.Unknown); unknown {
 		return // the first field already reports the cause, and nothing will be written
@@ -95,8 +95,8 @@ func (o *observation) leftovers() {
 	}
 }
 
-// predictRefusal checks whether Ensure would refuse to correct the drift. If a field differs, it calls the given
-// function, and stores that function's error as the Note of the first such field.
+// predictRefusal lets a drift report say in advance that a correction will fail. If a field has
+// drifted, it calls refusal, and attaches any error to the first drifted field as its Note.
 func (o *observation) predictRefusal(refusal func() error) {
 	for i, field := range o.observed {
 		_, unknown := field.Value.(drift.Unknown)
@@ -137,8 +137,9 @@ func (o *observation) refusal() error {
 	return o.want.advise(o.files, o.files.CanPut(o.want.path, []byte(o.want.content), attr))
 }
 
-// other adds the field "content" for a path that is not a regular file. The field's Note explains why Keel will not
-// replace or remove what is there. A symlink that may be replaced or removed gets no Note.
+// other reports as drift that the path holds something other than a regular file, such as a
+// directory. It also records why Keel will not touch it, unless it is a symlink that Keel may
+// replace or remove.
 func (o *observation) other(declared any, info host.Info) {
 	what := info.Kind()
 	note := fmt.Sprintf("%s is %s, not a regular file: name another path, or remove it by hand", o.want.path, what)
@@ -172,7 +173,8 @@ func (o *observation) other(declared any, info host.Info) {
 	o.observed[len(o.observed)-1].Conflict = note != ""
 }
 
-// absent adds the field "content" for ensure: absent. It does not read the file.
+// absent checks a file that is declared with "ensure: absent", and reports drift in the field
+// "content" if anything exists at the path.
 func (o *observation) absent() {
 	info, err := o.files.Lstat(o.want.path)
 	o.info = info
@@ -223,8 +225,9 @@ func (o *observation) present() {
 	o.permissions(info, err, replaced)
 }
 
-// permissions adds the fields for the mode, owner, group and ACL of a file with declared content. The err argument is
-// the error from reading the file's metadata, if any. The last argument says whether Ensure will replace the content.
+// permissions records the declared and the actual mode, owner, group and ACL of a file. info and
+// err are the result of reading the file's metadata. replaced says whether Ensure will rewrite the
+// content.
 func (o *observation) permissions(info host.Info, err error, replaced bool) {
 	want := o.want
 
@@ -260,8 +263,9 @@ func (o *observation) permissions(info host.Info, err error, replaced bool) {
 	}
 }
 
-// explain adds a hint to the most recently added field, such as "mode", if that field has drifted and the file system
-// may be unable to store modes and owners. The hint says to declare the current value or change the mount options.
+// explain adds advice to the mode or owner that was just recorded, if it has drifted on a file
+// system such as vfat, which may be unable to store it. The advice is to declare the current value
+// or change the mount options.
 func (o *observation) explain(info host.Info) {
 	last := len(o.observed) - 1
 	if o.observed[last].Value == o.declared[last].Value {
@@ -283,8 +287,8 @@ func (o *observation) stat(follow bool) (host.Info, error) {
 	return o.files.Lstat(o.want.path)
 }
 
-// shared returns the observed value of the field "acl", which is nil if the file has no ACL. A secret file must not
-// have an ACL.
+// shared returns "others have access" if the file has an ACL, and otherwise nil. Drift reports show
+// this value for secret files, which must not have an ACL.
 func shared(info host.Info) any {
 	if info.ACL {
 		return "others have access"

@@ -179,8 +179,8 @@ func (p *params) content(want *desired) {
 	}
 }
 
-// mode reads the octal parameter "mode" into want. The allowed argument holds those of the setuid, setgid and sticky
-// bits that the mode may contain.
+// mode parses the octal parameter "mode" into want.mode. It rejects the setuid, setgid and sticky
+// bits unless they are in allowed.
 func (p *params) mode(want *desired, allowed fs.FileMode) {
 	v, ok := p.Get("mode")
 	if !ok {

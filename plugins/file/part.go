@@ -22,8 +22,8 @@ type part interface {
 	declared() (name, value string)
 }
 
-// A partHandler implements the methods that the handlers line, block and keys have in common. It is the function that
-// reads the parameters of one of these handlers.
+// A partHandler provides the methods that the handlers line, block and keys share. The underlying
+// function parses the parameters of the specific handler.
 type partHandler func(*params) (filePart, error)
 
 // Validate reports every missing or invalid parameter.
@@ -98,8 +98,8 @@ type editResult struct {
 	at      []int
 }
 
-// load reads the file and edits it in memory. If the result is nil, the error says why the file cannot be read. If
-// there is both a result and an error, the error says why the part cannot be changed as declared.
+// load reads the file, and applies the declared edit in memory. If the file cannot be read, it
+// returns nil and an error. If only the edit is impossible, it returns both a result and an error.
 func (p filePart) load(files *host.View) (*editResult, error) {
 	info, content, err := files.Load(p.path, true, maxText)
 	switch {

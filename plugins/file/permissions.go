@@ -57,8 +57,8 @@ func (Permissions) Params() []handler.Param {
 	}
 }
 
-// Describe returns the pattern as the one managed object. It lists no individual files, because the matching files are
-// only known on the host.
+// Describe identifies what the resource manages by its path pattern. It cannot list the matching
+// files, because it has no access to the host.
 func (Permissions) Describe(params map[string]string) handler.Resource {
 	pattern := cmp.Or(params["type"], "file") + " " + params["path"]
 	id := handler.Claim{Kind: "permissions", Name: pattern}
@@ -279,8 +279,8 @@ func (g *globWalker) walk(ctx context.Context, dir string, pattern []string) err
 	return ctx.Err()
 }
 
-// visit continues the search at a file that matches the first component of the pattern. If that component is the last,
-// the file is a match. If the pattern continues and the file is a directory, visit descends into it.
+// visit handles the file name, which matches pattern[0], during a glob search. It reports the file
+// as found if the pattern ends there, and searches inside a directory if the pattern continues.
 func (g *globWalker) visit(ctx context.Context, name string, pattern []string) error {
 	info, err := g.files.Lstat(name)
 	if host.IsMissing(err) || host.OwnPath(name) {

@@ -49,12 +49,12 @@ func identify(part map[string]string) map[string]string {
 	return identity
 }
 
-// Identify implements handler.Editor. From the saved state of a block or word, it returns the entries that say where
-// the text is, such as "path" and "marker", and omits the content.
+// Identify returns the entries of state that locate a block or word in a file, such as "path" and
+// "marker", without its content. It implements handler.Editor.
 func (partHandler) Identify(state handler.ObjectState) map[string]string { return identify(state) }
 
-// Identify implements handler.Editor. From the saved state of a key, it returns the entries that say where the key is,
-// such as "path" and "key", and omits the value.
+// Identify returns the entries of state that locate a key in a file, such as "path" and "key",
+// without its value. It implements handler.Editor.
 func (Keys) Identify(state handler.ObjectState) map[string]string { return identify(state) }
 
 // readState parses the saved state of a block or word, which has the same form as the handler's parameters. The state
@@ -74,8 +74,8 @@ func (read partHandler) withPart(state handler.ObjectState, content []byte) ([]b
 	return edited.join(), err
 }
 
-// WithPart implements handler.Editor. It returns a file's content with one key set back to the value that PartIn saved.
-// If the key was absent then, WithPart removes the key.
+// WithPart returns content with one key restored to the value saved in state, or removed if state
+// says that the key did not exist. It implements handler.Editor.
 func (Keys) WithPart(state handler.ObjectState, content []byte) (_ []byte, err error) {
 	key, format := keyOf(state)
 
@@ -98,7 +98,8 @@ func keyOf(part map[string]string) (structured.Key, structured.Format) {
 	return key, cmp.Or(structured.Format(part["format"]), structured.FormatOf(part["path"]))
 }
 
-// PartIn implements handler.Editor. It returns the state of one key in text: its value, and how the value is written.
+// PartIn reads the value and exact spelling of one key from a file's text, so that WithPart can
+// restore them later. params names the key. It implements handler.Editor.
 func (Keys) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
 	key, format := keyOf(params)
 
@@ -126,14 +127,14 @@ func (Keys) PartIn(params map[string]string, text []byte) (handler.ObjectState, 
 	return state, nil
 }
 
-// WithPart implements handler.Editor. It returns a file's content with the block set back to the lines that PartIn
-// saved.
+// WithPart returns content with the lines between the block's markers restored to those saved in
+// state. It implements handler.Editor.
 func (h Block) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
 	return h.withPart(state, content)
 }
 
-// PartIn implements handler.Editor. It captures the state of the block in a file's text. That state holds the lines
-// between the markers.
+// PartIn reads the lines between the block's markers from a file's text, so that WithPart can
+// restore them later. It implements handler.Editor.
 func (h Block) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
 	state := pick(params, "path", "marker", "before", "after")
 	state["ensure"] = "absent"
@@ -163,19 +164,15 @@ func (h Block) PartIn(params map[string]string, text []byte) (handler.ObjectStat
 	return state, nil
 }
 
-// WithPart implements handler.Editor. It returns a file's content with one word of a line, such as a kernel argument,
-// set back to what PartIn saved. It does not apply to whole lines, for which PartIn saves nothing.
+// WithPart returns content with one word of a line, such as a kernel argument, restored to the form
+// saved in state. It implements handler.Editor.
 func (Line) WithPart(state handler.ObjectState, content []byte) ([]byte, error) {
 	return partHandler(readEarlierWords).withPart(state, content)
 }
 
-// PartIn implements handler.Editor. If the resource manages one word of a line, such as a kernel argument, PartIn
-// returns how that word appears in the file's text, so that WithPart can restore it later. If the resource manages a
-// whole line, PartIn returns nil, because restoring the changed lines is enough.
-//
-// The entry "words" of the state has one line for each matching line of the text. That line lists the words that have
-// the same name as the declared word, separated by NUL bytes. If all those lists are equal, only one is stored, and it
-// applies to any number of matching lines.
+// PartIn reads the current form of a managed word, such as a kernel argument, from a file's text,
+// so that WithPart can restore it later. It returns nil if the resource manages a whole line. It
+// implements handler.Editor.
 func (h Line) PartIn(params map[string]string, text []byte) (handler.ObjectState, error) {
 	if params["word"] == "" {
 		return nil, nil
@@ -189,6 +186,9 @@ func (h Line) PartIn(params map[string]string, text []byte) (handler.ObjectState
 	t := split(text)
 	w := p.part.(word)
 
+	// state["words"] has one line for each matching line of the text, which lists the words with
+	// the declared word's name, separated by NUL bytes. If all those lists are equal, only one is
+	// stored, and it applies to any number of matching lines.
 	var lists []string
 	for _, i := range t.find(w.match.MatchString) {
 		lists = append(lists, strings.Join(w.withSameName(t[i].text), "\x00"))
@@ -208,8 +208,8 @@ func (h Line) PartIn(params map[string]string, text []byte) (handler.ObjectState
 	return state, nil
 }
 
-// earlierWords is an edit that restores words to the state that Line.PartIn captured. It affects all words with the
-// same name, such as quiet=0 and quiet=1.
+// earlierWords is a file edit that restores an option within a line, such as a kernel argument, to
+// its saved form. It covers every occurrence of the option, such as both quiet=0 and quiet=1.
 type earlierWords struct {
 	word
 	lists []string
@@ -290,24 +290,21 @@ func (w word) withSameName(line string) (found []string) {
 	return found
 }
 
-// Overlaps implements handler.Editor. It reports whether two differently named objects are the same key of a file. That
-// is never so, because Describe always spells a key in the same way.
+// Overlaps always returns false: key names are normalized, so two different names never refer to
+// the same key of a file. It implements handler.Editor.
 func (Keys) Overlaps(handler.Request, handler.Claim, handler.Claim, []string) (bool, error) {
 	return false, nil
 }
 
-// Overlaps implements handler.Editor. It reports whether two differently named objects are the same block of a file.
-// That is never so, because the marker alone identifies a block.
+// Overlaps always returns false: two different markers never refer to the same block of a file. It
+// implements handler.Editor.
 func (Block) Overlaps(handler.Request, handler.Claim, handler.Claim, []string) (bool, error) {
 	return false, nil
 }
 
-// Overlaps implements handler.Editor. It reports whether two resources manage the same text in a file. A claim names
-// what a resource manages. The result is true if the second claim refers to one of the given lines, or if both claims
-// refer to the same word in the same line.
-//
-// A claim does not say whether its name is a literal line or a regular expression. Overlaps treats the name as a
-// literal if the file contains that line, and otherwise tries both meanings.
+// Overlaps reports whether two resources, own and other, manage the same line or word of a file.
+// For example, one may give a line literally, and the other match it with a regular expression.
+// lines are the lines that Keel added or removed for own. It implements handler.Editor.
 func (Line) Overlaps(req handler.Request, own, other handler.Claim, lines []string) (bool, error) {
 	t, err := readText(req, own.In)
 	if err != nil {
@@ -316,6 +313,8 @@ func (Line) Overlaps(req handler.Request, own, other handler.Claim, lines []stri
 
 	if other.Kind == kindLine {
 		pattern := other.Name
+		// A claim does not say whether its name is a literal line or a regular expression. Treat it
+		// as a literal if the file contains that line, and otherwise try both meanings.
 		isLiteral := slices.ContainsFunc(t, func(l textLine) bool { return l.text == pattern })
 		matches := !isLiteral && slices.ContainsFunc(lines, matcher(pattern))
 

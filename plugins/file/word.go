@@ -43,16 +43,16 @@ var repeatable = regexp.MustCompile(
 	`^(console|hugepagesz|memmap|acpi_osi|nameserver|modprobe\.blacklist|systemd\.(mask|wants)` +
 		`|rd\.(lvm\.[lv][vg]|(luks|md)\.uuid|driver\.blacklist))=[^,]*`)
 
-// wordName returns the name of a word. A declared word replaces another word of the same name. The name is usually the
-// text before "=", but includes the value for a repeatable argument, so that console=tty0 does not replace
-// console=ttyS0.
+// wordName returns the option that a word sets, such as "quiet" for "quiet=1". For kernel arguments
+// that may be repeated, the result includes the value, so that console=tty0 and console=ttyS0 count
+// as different options.
 func wordName(text string) string {
 	name, _, _ := strings.Cut(text, "=")
 	return cmp.Or(repeatable.FindString(text), name)
 }
 
-// hasNameOf reports whether another word sets the same option as w, as quiet=0 does for quiet=1. That includes a word
-// that consists of w, "=" and a value. See wordName for options that may be repeated.
+// hasNameOf reports whether other sets the same option as w, as quiet=0 does for both quiet=1 and
+// quiet.
 func (w word) hasNameOf(other string) bool {
 	return wordName(other) == wordName(w.text) || strings.HasPrefix(other, w.text+"=")
 }
@@ -160,8 +160,9 @@ func (w word) inList(list string) string {
 	}
 }
 
-// onlyRepeatsWords reports whether the only difference between two lines is that the second has extra copies of words
-// from the first. A repeated number is not treated as a copy, because it may have a different meaning in each position.
+// onlyRepeatsWords reports whether the line after differs from before only by repeating words, as
+// "quiet quiet" does from "quiet". Repeated numbers count as a real difference, because their
+// meaning may depend on their position.
 func onlyRepeatsWords(before, after string) bool {
 	count := func(line string) map[string]int {
 		counts := map[string]int{}

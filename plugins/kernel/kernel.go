@@ -21,7 +21,8 @@ import (
 // maxText is the size limit, in bytes, of a configuration file or a list of modules.
 const maxText = 4 << 20
 
-// stopped explains why the running kernel is not compared on a Linux root that is not booted.
+// stopped is the message shown when Keel skips checking the running kernel, because the managed
+// Linux system is not booted.
 const stopped = "this root has no /proc/sys, so it is not booted: the value applies at the next boot"
 
 // running reports whether the managed root belongs to a running Linux system, judging by its /proc/sys.
@@ -65,8 +66,8 @@ func displayValue(text string, sensitive bool) any {
 	return text
 }
 
-// observe compares the file with its declared content, and returns the declared and the observed field. The last
-// argument is the text to show as the declared value.
+// observe compares the configuration file with the content that it should have, and returns both
+// sides for the drift report. value is the text that the report shows for the correct content.
 func (c config) observe(files *host.View, value string) (declared, observed drift.Field) {
 	path := drift.Path{c.field}
 	declared = drift.Field{Path: path, Value: displayValue(value, c.sensitive)}
@@ -118,7 +119,8 @@ func (c config) write(
 	return tree.Put(ctx, c.path, strings.NewReader(c.content()), attr)
 }
 
-// lastSysctl is read at boot after all files in sysctl.d, on the hosts that read it at all.
+// lastSysctl is the file that some hosts read at boot after all files in sysctl.d, so its settings
+// override theirs.
 const lastSysctl = "/etc/sysctl.conf"
 
 // readsLastSysctl reports whether a host may read /etc/sysctl.conf directly at boot, after all files in sysctl.d. A

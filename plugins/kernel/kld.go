@@ -10,7 +10,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// notEntered explains why the running kernel is not compared on a FreeBSD root that is not booted.
+// notEntered is the message shown when Keel skips checking the running kernel, because the managed
+// FreeBSD system is not booted.
 const notEntered = "this root is not booted: the value applies at the next boot"
 
 // A freebsdModule is a kernel module on FreeBSD. Keel loads it now with kldload(8), and adds it to kld_list of
@@ -27,7 +28,8 @@ func (m freebsdModule) boot(sensitive bool) config {
 	}
 }
 
-// observe returns the fields "boot" and "loaded".
+// observe returns the declared and the actual state of the module: whether it is set to load at
+// boot ("boot"), and whether it is loaded now ("loaded").
 func (m freebsdModule) observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	switch {
 	case m.absent:
@@ -87,7 +89,8 @@ func (m freebsdModule) loaded(ctx context.Context, run command.Runner) (bool, er
 	return false, nil
 }
 
-// kldunload is FreeBSD's equivalent of the script unload.
+// kldunload is the shell script that unloads the FreeBSD kernel module $0 if it is loaded. During
+// pruning it does nothing.
 const kldunload = `test -n "$` + handler.PruneVariable + `" || ! kldstat -q -n "$0.ko" || kldunload -n "$0.ko"`
 
 // ensure loads the module, and then writes its boot file. In this order, a module that cannot be loaded leaves no file

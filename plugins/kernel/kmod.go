@@ -235,15 +235,16 @@ func (m module) blacklist(files *host.View) (file string, err error) {
 	return file, err
 }
 
-// override returns the modprobe.d file that overrides the declared configuration, or "". For options, it searches the
-// files after Keel's own, because modprobe uses an option's last value. For a module that is declared absent, it
-// searches the files before Keel's own, because modprobe uses the first install command.
+// override returns the modprobe.d file that overrides Keel's configuration of the module, or "" if
+// there is none.
 func (m module) override(files *host.View) (file string, err error) {
 	if m.parameters == "" && !m.absent {
 		return "", nil
 	}
 
 	own := path.Base(m.options(false).path)
+	// modprobe uses an option's last value, but the first install command. So search the files
+	// after Keel's own for options, and those before it for a module that is declared absent.
 	takesPrecedence := func(name string) bool {
 		if m.absent {
 			return name < own
@@ -503,8 +504,8 @@ func isInUse(err error) bool {
 	return strings.Contains(exit.Stderr, "is in use") || strings.Contains(exit.Stderr, "resource busy")
 }
 
-// unload is the script that unloads the module $0. During pruning it does nothing, and the module remains loaded until
-// the next boot. Other programs may have come to rely on the module without holding a reference to it.
+// unload is the shell script that unloads the kernel module $0. During pruning it leaves the module
+// loaded until the next boot, because other programs may have started to rely on it.
 const unload = `test -n "$` + handler.PruneVariable + `" || ! grep -q "^$0 " /proc/modules || rmmod -- "$0"`
 
 // probe loads or unloads the module with the given program, modprobe or rmmod. It then checks that the module's state

@@ -98,9 +98,9 @@ func parseFstab(content []byte) (*fstab, error) {
 	return f, nil
 }
 
-// set makes the wanted entry the only one that matches. It replaces the first matching entry, and comments out the
-// other matches. The replaced entry keeps its position and its dump and pass fields. If no entry matches, the wanted
-// entry is appended.
+// set replaces the first fstab entry that match accepts with want, and comments out any further
+// matches. The replaced line keeps its last two columns (dump and pass). If nothing matches, want
+// is appended.
 func (f *fstab) set(match func(entry) bool, want entry) {
 	i := slices.IndexFunc(f.lines, func(l line) bool { return match(l.entry) })
 	if i < 0 {
@@ -164,8 +164,8 @@ type observation struct {
 	observed drift.State
 }
 
-// observeFstab applies the declaration to f in memory, and starts an observation with the field "fstab". If the wanted
-// entry is nil, the matching entries must be absent. The field shows only the line number of an entry that differs,
+// observeFstab compares the fstab entries that match accepts with want, which is nil if there must
+// be none. It also corrects f in memory. A differing entry is reported only by its line number,
 // because mount options can contain passwords.
 func observeFstab(files *host.View, f *fstab, match func(entry) bool, want *entry) observation {
 	declared := drift.Field{Path: drift.Path{"fstab"}}
@@ -192,8 +192,8 @@ func observeFstab(files *host.View, f *fstab, match func(entry) bool, want *entr
 	return observation{fstab: f, isListed: i >= 0, declared: drift.State{declared}, observed: drift.State{observed}}
 }
 
-// addLive adds the field "live", which describes the running system. The field is not compared if the root is not
-// booted.
+// addLive records the declared and the actual state of the running system's mount or swap area,
+// under the field name "live". If booted is false, the two are not compared.
 func (o *observation) addLive(booted bool, declared any, observed drift.Field) {
 	if !booted {
 		declared = drift.Skip{Value: declared, Reason: "this root is not booted"}

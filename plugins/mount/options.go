@@ -81,9 +81,8 @@ func (e entry) tmpfsPages() float64 {
 	return math.Ceil(float64(n) * math.Pow(1024, float64(exponent)) / float64(os.Getpagesize()))
 }
 
-// isCompared reports whether a mount option can be left out of the list of options that Keel could not verify. That is
-// so if missingOptions compares the option with the kernel's, as it does for ro. It is also so for an option such as
-// nofail, which the kernel never sees.
+// isCompared reports whether a mount option needs no "not verified" notice. Either Keel checks it
+// against the active mount top, like ro, or the kernel never sees it, like nofail.
 func (m mount) isCompared(option string, top entry) bool {
 	name, _, _ := strings.Cut(option, "=")
 	forPrograms := []string{"defaults", "auto", "nofail", "_netdev", "bind", "rbind", "loop", "comment"}
@@ -98,9 +97,9 @@ func (m mount) isCompared(option string, top entry) bool {
 	}
 }
 
-// addUncompared adds the field "options", which lists the declared options that the kernel does not show. The field is
-// only informational. Each file system prints its options in its own way and omits defaults, so such an option may
-// still be in effect.
+// addUncompared lists in o the declared mount options that Keel cannot verify, because the kernel
+// does not show them. They do not count as drift: file systems omit or respell options that are in
+// effect.
 func (m mount) addUncompared(ctx context.Context, run command.Runner, o *observation) error {
 	if m.options == "defaults" {
 		return nil

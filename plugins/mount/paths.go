@@ -41,10 +41,10 @@ func (m mount) checkPaths(files *host.View, isListed bool) error {
 	return nil
 }
 
-// needsPaths reports whether Keel must check that no untrusted user can redirect the mount's paths with a symlink. That
-// is the case if correcting the drift passes a path to a program, now or at the next boot. Removing an entry from fstab
-// passes no path, so an unsafe entry can always be declared absent.
+// needsPaths reports whether correcting the drift makes mount or umount use the declared paths, now
+// or at the next boot. If so, the caller must check that no untrusted user can redirect them.
 func (o observation) needsPaths(absent bool) bool {
+	// Removing an entry from fstab uses no path, so an unsafe entry can always be declared absent.
 	if absent {
 		return o.live().Verdict == drift.Drift
 	}
@@ -52,8 +52,8 @@ func (o observation) needsPaths(absent bool) bool {
 	return !o.report().InSync()
 }
 
-// refuse stores err as the Note of the first drifted field, which prevents Keel from correcting the drift. It does
-// nothing if err is nil.
+// refuse marks the observed drift as impossible to correct, with err as the reason. It does nothing
+// if err is nil or there is no drift.
 func (o *observation) refuse(err error) {
 	hasDrifted := func(f drift.Finding) bool { return f.Verdict == drift.Drift }
 

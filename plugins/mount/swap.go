@@ -43,10 +43,11 @@ func (Swap) Params() []handler.Param {
 	}
 }
 
-// Describe returns the swap area as the one managed object. It also declares that the resource edits /etc/fstab, which
-// other resources may edit too. A resource that turns off all swap reserves /proc/swaps for itself, so that it
-// conflicts with any resource for a single area.
+// Describe reports that the resource manages a swap area, and shares /etc/fstab with other
+// resources. A resource that turns off all swap conflicts with any resource for a single swap area.
 func (Swap) Describe(params map[string]string) handler.Resource {
+	// The conflict arises because "all" claims /proc/swaps exclusively, whereas single areas share
+	// it.
 	areas := handler.Shared("/proc/swaps")
 
 	name, isSingle := params["path"]

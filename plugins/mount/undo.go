@@ -46,8 +46,8 @@ func (Handler) Reversible(params map[string]string, r drift.Report) bool {
 	return boot.Observed != nil && !isTmpfs
 }
 
-// recordUndo records how to revert the mount, remount or unmount that Keel is about to run. The last argument compares
-// what is mounted now with the declaration.
+// recordUndo records how to revert the mount, remount or unmount that Keel is about to run. live
+// says what is mounted now.
 func (m mount) recordUndo(ctx context.Context, c handler.Call, live drift.Finding) error {
 	mount := []string{"sh", "-ec", undoUnmount, m.path}
 	unmount := []string{"sh", "-ec", undoMount, m.path}

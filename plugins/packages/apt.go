@@ -70,8 +70,9 @@ func (apt) Installed(ctx context.Context, req handler.Request, name string) (Sta
 	return s, err
 }
 
-// dpkgInterrupted describes the work that an interrupted dpkg left unfinished, or returns "" if there is none. The list
-// argument is the output of the query in Installed.
+// dpkgInterrupted describes the work that an interrupted dpkg left unfinished, or returns "" if
+// there is none. list is dpkg-query output with the name, architecture, status and version of each
+// package.
 func dpkgInterrupted(files *host.View, list string) (string, error) {
 	var broken []string
 	for line := range strings.Lines(list) {
@@ -192,10 +193,12 @@ func aptProviders(ctx context.Context, req handler.Request, name string) (names 
 // aptFetch matches the result of an attempt to fetch an item, the item's number, and its name.
 var aptFetch = regexp.MustCompile(`(?m)^(Err|Ign|Get|Hit):(\d+) (.*)`)
 
-// failedFetch returns an item that apt-get update could not fetch, or "". The exit code is not enough, because it can
-// be 0 if old lists exist. Only the last attempt for each item is checked, because apt 3 prints an error for each
-// compression format that it tries.
+// failedFetch searches the output of apt-get update for a download that failed, and returns its
+// name or "". The exit code is not enough, because apt-get can exit with 0 and keep using old
+// lists.
 func failedFetch(out string) string {
+	// Check only the last attempt for each item, because apt 3 prints an error for each compression
+	// format that it tries.
 	seen := map[string]bool{}
 
 	for _, attempt := range slices.Backward(aptFetch.FindAllStringSubmatch(out, -1)) {
@@ -326,9 +329,11 @@ func removalIn(change Change, out string) error {
 // scriptFailure matches dpkg's report of a failed maintainer script and the line before it.
 var scriptFailure = regexp.MustCompile(`(?m)^(?:(?:Setting up|Preparing to unpack|Removing) .*\n|(.*)\n)?dpkg: error processing .*\n (.* script subprocess [^\r\n]*)`)
 
-// diagnoseScript shortens the error of a failed maintainer script to the script's last line of output and dpkg's
-// summary. The first attempt fails in apt-get and later attempts fail in dpkg, but both result in the same message.
+// diagnoseScript shortens the error of a package's failed maintainer script, such as postinst, to
+// the script's last line of output and dpkg's summary. It returns other errors unchanged.
 func diagnoseScript(stdout string, err error) error {
+	// The first attempt fails in apt-get and later attempts fail in dpkg. Both get the same
+	// message.
 	if exit, ok := errors.AsType[*command.ExitError](err); ok {
 		if m := scriptFailure.FindStringSubmatch(stdout + exit.Stderr); m != nil {
 			return command.Diagnosed(err, m[1], m[2])

@@ -102,8 +102,8 @@ func (j *job) run(ctx context.Context) error {
 	return err
 }
 
-// selection returns a Change that applies an action, such as Remove, to those declared packages that the callback
-// accepts.
+// selection returns a Change that applies action a, such as Remove, to each declared package for
+// which match returns true.
 func (j *job) selection(a Action, match func(packageState) bool) Change {
 	change := Change{Action: a}
 	for _, f := range j.found {
@@ -131,7 +131,8 @@ func (c client) checkHolds(found []packageState) error {
 	return nil
 }
 
-// transaction returns the Change that brings all packages to their declared state, apart from holds.
+// transaction returns the installation or removal that brings all packages to their declared state.
+// It does not set or release holds (version locks).
 func (j *job) transaction(ctx context.Context) (Change, error) {
 	if j.want.absent {
 		return j.selection(Remove, unmet), nil
@@ -159,8 +160,9 @@ func (j *job) transaction(ctx context.Context) (Change, error) {
 	return change, nil
 }
 
-// change brings the packages to their declared state, except that it does not set holds. It repairs an interrupted run
-// first, and releases the holds on packages that must change.
+// change installs, upgrades or removes packages as declared. It first repairs an interrupted run of
+// the package manager, and releases the holds (version locks) that are in the way. Setting holds is
+// left to the caller.
 func (j *job) change(ctx context.Context) error {
 	if !slices.ContainsFunc(j.found, unmet) {
 		return nil

@@ -29,9 +29,9 @@ type refreshRecord struct {
 	Pause   time.Duration `json:"pause,omitempty"`
 }
 
-// lists describes Keel's last attempt to refresh the package lists. It returns the time since that attempt, or maxAge
-// if the time is unknown. If the attempt failed, it also returns the error text, and the pause that must pass before
-// the next attempt.
+// lists returns how long ago Keel last tried to refresh the package lists, or maxAge if that is
+// unknown. If the attempt failed, failure is its error text, and pause is the required time between
+// attempts.
 func (h Handler) lists(files *host.View) (age, pause time.Duration, failure string, err error) {
 	var last refreshRecord
 

@@ -217,10 +217,11 @@ func do(ctx context.Context, c handler.Call, argv ...string) error {
 	return err
 }
 
-// conflictsWith returns the error for an installation that would remove other packages. The error suggests the given
-// command, which the operator can run by hand. That command is needed if further packages depend on the conflicting
-// package, because that package then cannot be removed first.
+// conflictsWith returns the error for an installation that would remove the packages in others. The
+// error suggests command as a way to replace them by hand.
 func conflictsWith(change Change, others []string, command ...string) error {
+	// The command is needed if further packages depend on the conflicting one, which then cannot be
+	// removed first.
 	return fmt.Errorf("package %s conflicts with %s, and Keel does not remove undeclared packages: declare the "+
 		"conflicting packages with ensure: absent, list them all in names to change their versions together, "+
 		"or replace it by hand with `%s`",

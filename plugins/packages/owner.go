@@ -12,19 +12,21 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// maxUnowned limits the standard error that one ownership query is expected to produce, in bytes. An ExitError keeps
-// only the last 4 KiB, and the messages about unowned files must not push out a real error.
+// maxUnowned limits the bytes of "no package owns this file" messages that one package manager
+// query may cause. Keel keeps only the last 4 KiB of standard error, so more of them could hide a
+// real error.
 const maxUnowned = 3 << 10
 
-// noOwner matches the messages for a file that belongs to no package, and harmless warnings. It deliberately does not
-// match dpkg's warning about a missing file list, because the package's files would then look unowned.
+// noOwner matches the package manager messages that are safe to ignore when asking who owns a file:
+// "no package owns it", and harmless warnings. dpkg's warning about a missing file list is not
+// harmless, because that package's files would look unowned.
 var noOwner = regexp.MustCompile(`(?m)^(dpkg-query: no path found matching pattern .*|dpkg-query: warning: parsing file .*\n .*|error: No package owns .*|ERROR: .*: Could not find owner package|(warning|WARNING): .*)$`)
 
-// Unowned filters files down to the ones that no package owns, according to the machine's package manager. Only the
-// last component of each path may be a symlink.
+// Unowned returns those of files that belong to no installed package. Only the last component of
+// each path may be a symlink.
 //
-// While packages are being changed, or after an interrupted change, Unowned returns an error instead of any unowned
-// files. A package manager records a new file only at the end of an installation.
+// If it finds such files while an installation is running or was interrupted, it returns an error
+// instead, because the package manager may not have registered them yet.
 func (h Handler) Unowned(ctx context.Context, req handler.Request, files []string) (unowned []string, err error) {
 	if len(files) == 0 {
 		return nil, nil

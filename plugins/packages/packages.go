@@ -287,8 +287,8 @@ func (s packageState) observed() any {
 	return s.String()
 }
 
-// declared returns the declared value of the field "version". If the installed version is acceptable, the result is
-// that version, so that a pattern such as "5.2.*" does not show as drift.
+// declared returns the package version that drift reports show as wanted. If the installed version
+// is acceptable, it returns that version, so that a pattern such as "5.2.*" does not show as drift.
 func (s packageState) declared() any {
 	switch {
 	case s.met():

@@ -44,10 +44,11 @@ func (s packageState) captured() handler.ObjectState {
 	return state
 }
 
-// outcome predicts the package's state after a successful installation or removal, and returns a digest of that state
-// in the form that Capture uses. It returns "" if the parameter "hold" is set, because setting the hold is a second
-// step, which a failed run may not reach.
+// outcome returns a digest of the state that the package will have after it is installed or
+// removed. An undo uses the digest to detect later changes. The result is "" if the state cannot be
+// predicted.
 func (s packageState) outcome() string {
+	// Setting a hold is a second step, which a failed run may not reach.
 	if s.want.hold != nil {
 		return ""
 	}
@@ -195,8 +196,9 @@ func (h Handler) removeAdded(ctx context.Context, c handler.Call, states []handl
 	return removeBaselines(c, names)
 }
 
-// releaseHold returns the value of the parameter "hold" for a removal: "false" if one of the packages is held, and
-// otherwise "". The parameter is only set when necessary, because not every package manager supports holds.
+// releaseHold returns the "hold" parameter needed to remove the packages in states: "false" if one
+// of them is on hold (version-locked), and otherwise "". It does not always return "false", because
+// some package managers do not support holds.
 func releaseHold(ctx context.Context, h Handler, req handler.Request, states []handler.ObjectState) string {
 	for _, state := range states {
 		req.Params = state

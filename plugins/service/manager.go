@@ -50,5 +50,6 @@ func detectManager(files *host.View) (manager, error) {
 	return nil, errors.New("no supported init system found: need systemd, OpenRC or FreeBSD rc")
 }
 
-// stopped explains why the setting active is not compared on a root that is not booted.
+// stopped is the message shown when Keel skips checking whether a service is running, because the
+// managed system is not booted.
 const stopped = "this root is not booted"

@@ -126,7 +126,8 @@ func setActive(ctx context.Context, c handler.Call, name string, to bool) error 
 	return err
 }
 
-// noScript returns the observed value for a service that has no init script in the given directories.
+// noScript returns the drift.Unknown that tells the user that the named service has no init script
+// in directories.
 func noScript(name, directories string) drift.Unknown {
 	return drift.Unknown{
 		Kind:   drift.Absent,

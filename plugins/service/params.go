@@ -109,8 +109,8 @@ func readUnits(v *handler.Values) (key string, units []string) {
 	return "units", handler.List(value)
 }
 
-// missing returns the fields for a unit that does not exist. If the parameter ignoreMissing is set, the fields are
-// marked as skipped. Otherwise they are unknown.
+// missing returns the observed settings of a unit that does not exist. Each is unknown for the
+// reason why, or is skipped if the parameter ignoreMissing is set.
 func (d desired) missing(why drift.Unknown) fields {
 	if d.ignoreMissing {
 		return d.all(drift.Skip{Reason: "the unit does not exist"})
@@ -121,8 +121,8 @@ func (d desired) missing(why drift.Unknown) fields {
 // fields maps the name of each setting to its observed field.
 type fields map[string]drift.Field
 
-// all returns an observation of a unit in which every declared setting, such as "enabled" or "active", has the given
-// value.
+// all returns a map that gives value to each declared setting of the unit, such as "enabled" and
+// "active".
 func (d desired) all(value any) fields {
 	found := fields{}
 	for setting := range d.settings {
@@ -146,7 +146,8 @@ func (f fields) differs(before fields) bool {
 	return false
 }
 
-// met reports whether a setting is as declared, or does not apply to this root.
+// met reports whether a unit's setting, such as "enabled", needs no change: in now, it either has
+// its declared value or is marked as skipped.
 func (d desired) met(setting string, now fields) bool {
 	_, skipped := now[setting].Value.(drift.Skip)
 	return skipped || now[setting].Value == d.settings[setting]

@@ -7,8 +7,9 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Restart is the handler that marks a position in spec.resources. The NodeConfig's services restart at that position,
-// instead of after the last resource. The handler itself does nothing; package nodeconfig performs the restarts.
+// Restart is the handler for a resource that means "restart the NodeConfig's services now", instead
+// of after the last resource. The handler itself does nothing; package nodeconfig performs the
+// restarts.
 type Restart struct{ handler.AlwaysReversible }
 
 // Name returns "restart".
@@ -17,7 +18,8 @@ func (Restart) Name() string { return "restart" }
 // Params returns no parameters. The units to restart come from spec.services and spec.reload.
 func (Restart) Params() []handler.Param { return nil }
 
-// Describe returns a resource without objects. Its Barrier flag marks the position at which the services restart.
+// Describe reports that the resource manages nothing. It sets Barrier, which makes the NodeConfig
+// restart its services when it reaches this resource.
 func (Restart) Describe(map[string]string) handler.Resource {
 	return handler.Resource{Barrier: true}
 }

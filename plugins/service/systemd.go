@@ -99,8 +99,9 @@ func (s *systemdManager) observe(ctx context.Context, req handler.Request, want 
 	return found
 }
 
-// awaitsGenerator reports whether systemd would generate a missing unit in time to start it. Keel runs daemon-reload
-// before a start, and systemd's generators then create units from init scripts, .container files and /etc/fstab.
+// awaitsGenerator reports whether a missing unit will appear at the daemon-reload that Keel runs
+// before starting it. systemd generates such units from init scripts, .container files and
+// /etc/fstab.
 func awaitsGenerator(files *host.View, want desired) bool {
 	name := strings.TrimSuffix(want.unit, path.Ext(want.unit))
 

@@ -160,8 +160,9 @@ func (a *assertion) readKey(v *handler.Values) {
 	}
 }
 
-// Observe runs the command, and returns one field. If the exit status is as expected and the parameter "equals" is set,
-// that field is "value". Otherwise it is "status".
+// Observe runs the assertion's command, and returns the expected and the actual result. It compares
+// the exit status (field "status"). If that matches and the parameter "equals" is set, it compares
+// the output instead (field "value").
 func (Assert) Observe(ctx context.Context, req handler.Request) (declared, observed drift.State, err error) {
 	a, err := readAssertion(req.Values())
 	if err != nil {
@@ -229,8 +230,9 @@ func (a assertion) observe(ctx context.Context, req handler.Request) (want, got 
 	return want, got
 }
 
-// unknown converts an error to a drift.Unknown of the kind drift.Malformed. Unlike drift.UnknownFrom, it does so even
-// for a "not found" error, so that the failure is not taken to mean that the checked value is absent.
+// unknown reports that an assertion could not be evaluated because of err. The kind is always
+// drift.Malformed, so that a "not found" error is not taken to mean that the checked value is
+// absent.
 func unknown(err error) drift.Unknown {
 	return drift.Unknown{Kind: drift.Malformed, Reason: err.Error()}
 }

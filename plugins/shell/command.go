@@ -82,8 +82,8 @@ func (Handler) Params() []handler.Param {
 	}
 }
 
-// Describe returns the script as the one managed object. It also lists the path in the parameter "creates", which other
-// resources may manage too. Keel cannot know what else the script changes.
+// Describe reports the script that the resource runs, the resources that trigger it, and the path
+// that it creates, if that is declared. Other resources may manage that path too.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	guard := cmp.Or(params["creates"], params["unless"])
 
@@ -149,11 +149,11 @@ func (Handler) PreviewUndo(_ context.Context, req handler.Request) (handler.Prev
 
 const noUndo = "it has no undo script"
 
-// Undo implements handler.Undoer. It runs the undo script to prune the command. Without an undo script it runs nothing,
-// not even the command again, because the command may be unsafe to repeat, such as a data import.
+// Undo runs the undo script of a command that is being pruned, or returns a *handler.KeptError if
+// there is none. It implements handler.Undoer.
 //
-// If another resource still needs the command's effect, the undo script does not run. Undo then repeats the command on
-// the pruned files, but only if the command has neither a "creates" nor an "unless" condition.
+// If another resource still needs the command's effect, Undo reruns the command instead, so that it
+// picks up the pruned files. A command with a "creates" or "unless" condition is then left alone.
 func (Handler) Undo(ctx context.Context, c handler.Call) error {
 	want, err := read(c.Values())
 	if err != nil {
@@ -163,6 +163,8 @@ func (Handler) Undo(ctx context.Context, c handler.Call) error {
 	script := c.Params["undo"]
 	isGuarded := want.creates+want.unless != ""
 
+	// Without an undo script, do not even rerun the command. It may be unsafe to repeat, such as a
+	// data import.
 	switch {
 	case script == "":
 		return &handler.KeptError{Reason: noUndo}

@@ -14,8 +14,8 @@ import (
 
 const kindUser handler.Kind = "user"
 
-// Describe returns one object for the user, one for each supplementary group, and one for the SSH keys. Memberships and
-// keys are separate objects, so that Keel reports or prunes them if they are no longer declared but the user still is.
+// Describe reports what the resource manages: the user, each group membership, and the SSH keys.
+// They are listed separately, so that Keel can prune a membership or the keys while the user stays.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	name := params["name"]
 

@@ -174,9 +174,9 @@ func (k *keyFile) readSecondFile(files *host.View) {
 	}
 }
 
-// checkModes checks the owners and modes of the home directory, .ssh and authorized_keys. If any of them would make
-// sshd ignore the keys, it stores the problem in k.modes. Keel does not correct the home directory, so a problem there
-// also sets k.refusal.
+// checkModes stores in k.modes any owner or mode that would make sshd ignore the user's keys. It
+// checks home, .ssh and authorized_keys. Keel does not correct the home directory, so a problem
+// there also blocks the change (k.refusal).
 func (k *keyFile) checkModes(files *host.View, home string) error {
 	for _, name := range []string{home, path.Dir(k.path), k.path} {
 		info, err := files.Stat(name)

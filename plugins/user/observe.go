@@ -39,8 +39,8 @@ func (o *observation) field(name string, declared, observed any, note string) {
 	o.observed = append(o.observed, drift.Field{Path: path, Value: observed, Note: note})
 }
 
-// conflict adds a declared and an observed value to the observation. A non-empty note explains what on the host is in
-// the way of the declared value. The field is then reported as a conflict, and not as something merely missing.
+// conflict records the declared and the actual value of the named field. If note is not empty, it
+// explains what on the host prevents the declared value, such as another user who has the same UID.
 func (o *observation) conflict(name string, declared, observed any, note string) {
 	o.field(name, declared, observed, note)
 	o.observed[len(o.observed)-1].Conflict = note != ""
@@ -142,9 +142,9 @@ func groupsOf(user string, groups accounts.List) (names []string) {
 // firstGroup is the lowest GID of a person's group. Lower GIDs belong to system groups.
 const firstGroup = 1000
 
-// checkSameNameGroup looks for an existing group that has the name of a new user, because useradd would fail to create
-// that group again. An ordinary group becomes the user's primary group (o.joins). For a system group, the method
-// returns the reason for refusing to create the user.
+// checkSameNameGroup handles a new user whose name already exists as a group, which would make
+// useradd fail. An ordinary group becomes the user's primary group (o.joins). For a system group,
+// it returns the reason for refusing to create the user.
 func (o *observation) checkSameNameGroup(want desired, groups accounts.List) (refusal string) {
 	if o.entry != nil || o.partial != nil || want.group != "" {
 		return ""
@@ -176,7 +176,7 @@ func homeIncomplete(files *host.View, entry []string) bool {
 	return err == nil && len(names) == 0
 }
 
-// uid adds the field "uid" if a UID is declared.
+// uid records the user's declared and actual UID for the drift report, if a UID is declared.
 func (o *observation) uid(want desired, users accounts.List) {
 	if want.uid == nil {
 		return
@@ -194,7 +194,8 @@ func (o *observation) uid(want desired, users accounts.List) {
 	o.conflict("uid", strconv.Itoa(*want.uid), is, note)
 }
 
-// group adds the field "group" for the primary group and "groups" for the supplementary groups, if they are declared.
+// group records the user's declared and actual primary and supplementary groups for the drift
+// report. It skips whichever is not declared.
 func (o *observation) group(want desired, groups accounts.List) {
 	if want.group != "" {
 		o.field("group", want.group, o.primaryGroup(want, groups), missingGroup(groups, want.group))
@@ -244,7 +245,8 @@ func missingGroup(groups accounts.List, names ...string) string {
 	return ""
 }
 
-// passwordLock adds the field for passwordLocked. It never shows the hash.
+// passwordLock records for the drift report whether the user's password should be locked, and
+// whether it is. It never shows the hash.
 func (o *observation) passwordLock(want desired, files *host.View) {
 	var is any
 	hash := "!" // as useradd sets it
@@ -300,7 +302,7 @@ func hashIn(files *host.View, file, user string) (string, error) {
 	return "", fmt.Errorf("%s has no entry for %s: run %s", file, user, repair)
 }
 
-// paths adds the fields for shell and home.
+// paths records the user's declared and actual login shell and home directory for the drift report.
 func (o *observation) paths(want desired, files *host.View) {
 	field := func(i int) any {
 		if o.entry == nil {

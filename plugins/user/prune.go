@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// entryKey is the key under which an ObjectState stores the user's line of /etc/passwd, from the UID onwards. Any
-// change to those fields therefore changes the state.
+// entryKey is the key in a user's saved state that holds the user's line of /etc/passwd, from the
+// UID onwards. It lets Keel detect that someone has edited the account since.
 const entryKey = "entry"
 
 func isMembership(params map[string]string) bool { return params["append"] == "true" }
@@ -129,14 +129,16 @@ func (h Handler) PreviewPrune(
 	return preview, cmp.Or(err, p.kept())
 }
 
-// A pruning is the plan for pruning one account, as decided by package revert.
+// A pruning says what to do with a user or group that is no longer declared, such as deleting or
+// only locking it.
 type pruning struct {
 	revert.Decision
 	hasKeys bool
 }
 
-// plan asks package revert how to prune an account. The arguments are the command that would return the account to its
-// earlier state. Package revert may decide to do less, such as locking a user instead of running userdel.
+// plan decides how to prune an account safely. argv is the command that would fully revert the
+// account, such as userdel. The decision may be to do less, such as locking a user who still owns
+// files.
 func plan(ctx context.Context, req handler.Request, argv ...string) (p pruning, err error) {
 	back, err := tools.Predict(req.Files, argv)
 	if err := cmp.Or(req.CheckIdle(ctx, unit), err); err != nil {
@@ -219,8 +221,8 @@ func (p pruning) run(ctx context.Context, c handler.Call) error {
 	return nil
 }
 
-// revokedKeys returns the parameters with which Ensure removes a user's SSH keys, if pruning only locks that user
-// instead of removing the account. It returns nil if the user has no keys, and in all other cases.
+// revokedKeys returns the Ensure parameters that remove the SSH keys of a user whom pruning locks
+// instead of deleting. It returns nil if there are no such keys to remove.
 func (p pruning) revokedKeys() map[string]string {
 	if p.Verb != revert.Remove || !p.Partial || !p.hasKeys {
 		return nil
@@ -260,8 +262,9 @@ func (Group) Restore(ctx context.Context, c handler.Call, states []handler.Objec
 	return cmp.Or(err, p.kept())
 }
 
-// PreviewPrune implements handler.Restorer. It returns the commands that Restore would run. For a group that is in use,
-// it returns an empty preview and no error, because the members may be pruned first.
+// PreviewPrune returns the commands that pruning the group would run. A group that still has
+// members gets no commands and no error, because the members may be pruned first. It implements
+// handler.Restorer.
 func (Group) PreviewPrune(ctx context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
 	p, err := planGroup(ctx, req, states[0])
 	return handler.Preview{Commands: p.commands()}, err

@@ -224,7 +224,8 @@ func (Handler) Observe(ctx context.Context, req handler.Request) (declared, obse
 	return o.declared, o.observed, nil
 }
 
-// unit is the transient systemd unit in which transaction runs its commands.
+// unit is the name of the transient systemd unit in which commands such as useradd run, so that
+// they finish even if Keel exits.
 const unit = "keel-users"
 
 // transaction runs an account command, and lets it finish even if ctx is cancelled. Stopping halfway could leave a user

@@ -189,10 +189,11 @@ func Interfaces(stanzas []Stanza) []Interface {
 	return found
 }
 
-// addInterface appends an interface to the list, unless the list already has an entry with the same name and address
-// family. If the two configurations differ, it reports that in the existing entry's Problem. As an exception, both are
-// kept if a spec can express the method of only one of them (see Supported).
+// addInterface appends iface to found, unless found already has an interface with the same name and
+// address family. If the two are configured differently, it reports that in the existing one's
+// Problem.
 func addInterface(found []Interface, iface Interface) []Interface {
+	// Keep both if a spec can express the method of only one of them.
 	at := slices.IndexFunc(found, func(other Interface) bool {
 		return other.Name == iface.Name && other.Family == iface.Family && other.Supported() == iface.Supported()
 	})

@@ -75,9 +75,10 @@ func logicalNames(stanzas []Stanza) map[string]bool {
 	return logical
 }
 
-// addOwnStanzas records for each stanza such as "iface eth0" that it configures the interface of the same name. It
-// skips lo, and an interface that uses another stanza, as eth0 does after "auto eth0=home". It also skips a stanza that
-// only a mapping or "inherits" refers to, unless an auto or allow- line brings it up.
+// addOwnStanzas records the usual case in interfaces(5), in which "iface eth0" configures the
+// device eth0. It skips lo, and the devices in elsewhere, which use another stanza, as in "auto
+// eth0=home". It skips the names in logical, which need not be devices, unless an auto or allow-
+// line lists them.
 func (n *names) addOwnStanzas(stanzas []Stanza, logical, elsewhere map[string]bool) {
 	for _, s := range stanzas {
 		if s.Words[0] != "iface" || len(s.Words) < 2 {
@@ -95,8 +96,9 @@ func (n *names) addOwnStanzas(stanzas []Stanza, logical, elsewhere map[string]bo
 	}
 }
 
-// begin records when ifupdown brings an interface up, as a class such as auto or hotplug. If the interface is in
-// several classes, auto wins. Among the other classes, the first one wins.
+// begin records when ifupdown brings up the named interface: class is "auto" for at boot, or
+// another word such as "hotplug". If begin is called repeatedly for one interface, auto wins, and
+// otherwise the first call does.
 func (n *names) begin(name, class string) {
 	if class == "auto" || class == "" {
 		n.start[name] = "auto"
@@ -105,8 +107,9 @@ func (n *names) begin(name, class string) {
 	}
 }
 
-// match records that ifupdown brings up, in the given class such as auto, each interface whose iface stanza matches a
-// pattern such as /eth*. A pattern that tests a variable, such as mac/…, matches no stanza.
+// match handles a pattern in a line of interfaces(5) such as "auto /eth*". It records class, here
+// "auto", as the way in which each matching interface in stanzas is brought up. A pattern that
+// tests something other than the name, such as mac/…, matches nothing.
 func (n *names) match(stanzas []Stanza, pattern, class string) {
 	pattern, ok := strings.CutPrefix(pattern, "/")
 	pattern, _, _ = strings.Cut(pattern, "/")

@@ -172,8 +172,8 @@ func covers(prefixes []drift.Path, p drift.Path) bool {
 	return slices.ContainsFunc(prefixes, func(prefix drift.Path) bool { return prefix.Covers(p) })
 }
 
-// keepFields compares the declared state with the observed state, and passes each finding to the callback. It returns
-// the declared fields that the callback accepts.
+// keepFields compares each field of declared with observed, and returns the fields for whose result
+// selected returns true.
 func keepFields(declared, observed drift.State, selected func(drift.Finding) bool) (kept drift.State) {
 	report := drift.Compare(declared, observed) // report[i] is the finding for declared[i]
 	for i, field := range declared {
@@ -202,7 +202,8 @@ func (r ReportOnly) ID() string {
 	return "monitor.status"
 }
 
-// Observe omits the fields that other targets correct.
+// Observe returns the desired and the actual state of this section of the spec. The desired state
+// omits the fields that keel spec apply corrects elsewhere.
 func (r ReportOnly) Observe(ctx context.Context) (declared, observed drift.State, err error) {
 	declared, observed, err = r.Target.Observe(ctx)
 	return keepFields(declared, observed, r.reports), observed, err
@@ -272,8 +273,9 @@ func (t *task) observeFields(ctx context.Context) (declared, observed drift.Stat
 	return declared, observed, nil
 }
 
-// counts reports whether the task must consider the result of comparing a field. It returns false only for a field that
-// could not be read and that the task can do without, as decided by t.tolerates.
+// counts reports whether f, the comparison of one spec field with the host, matters to this task.
+// It returns false only if the field could not be read, and t.tolerates says that the task can
+// proceed anyway.
 func (t *task) counts(f drift.Finding) bool {
 	return f.Verdict != drift.Unreadable || t.tolerates == nil || !t.tolerates(f)
 }

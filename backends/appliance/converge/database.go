@@ -15,13 +15,13 @@ const (
 	readOnlyMarker = "# written by keel"
 )
 
-// planReadOnly makes a MariaDB replica read-only, both in the running server and in its option files. If the server is
-// writable and no longer a replica, it removes Keel's option file.
-//
-// It never makes a running server writable, because the server may be a former primary that was deliberately made
-// read-only after a failover. It changes nothing while the observed role differs from the declared one, except in a
-// pair of nodes with a virtual IP.
+// planReadOnly plans the steps that make a MariaDB replica read-only, both now and after a restart.
+// On a writable server that is no longer a replica, it removes Keel's option file. It never makes a
+// running server writable, because the server may be a former primary that was made read-only after
+// a failover.
 func planReadOnly(ctx context.Context, p *plan) error {
+	// Change nothing while the observed role differs from the declared one, except in a pair of
+	// nodes with a virtual IP.
 	finding, observed := p.report.At(p.fields[0])
 	if !observed || finding.Verdict == drift.Unreadable {
 		return nil // the ReportOnly target of the database section reports the reason

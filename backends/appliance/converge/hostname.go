@@ -59,9 +59,8 @@ func planHostname(ctx context.Context, p *plan) error {
 	return nil
 }
 
-// setKernelHostname returns the step that sets the host name in the running kernel. The old argument is the name in
-// /etc/hostname before the change. If the kernel has that name too, an undo reads the name from the file again.
-// Otherwise an undo restores the kernel's own previous name.
+// setKernelHostname returns the step that sets the running kernel's host name to name, and records
+// how keel undo can revert that. old is the name in /etc/hostname before the change.
 func setKernelHostname(p *plan, old, name string) drift.Step {
 	step := p.command("set the kernel host name", defaultTimeout, "hostname", name)
 

@@ -111,12 +111,11 @@ func (h hostsFile) rename(text string, r renaming) string {
 	return strings.Join(lines, "")
 }
 
-// setFQDN returns the text of /etc/hosts with the FQDN as the canonical name on the first line that lists the short
-// host name. The caller must have checked that this line describes this host. A previous FQDN that begins with the
-// short name is removed. Other names on the line, and all other lines, are preserved.
+// setFQDN edits text, the content of /etc/hosts, so that the host name short resolves to fqdn, as
+// in "127.0.1.1 blog.example.org blog". It replaces an earlier FQDN of short, and keeps other
+// names. address is used for a new line, or for one that only maps short to a loopback address.
 //
-// The given address is used if a new line must be added, or if the existing line only maps the short name to a loopback
-// address.
+// The caller must have checked that the first line that lists short describes this host.
 func setFQDN(text, address, fqdn, short string) string {
 	want := slices.Compact([]string{fqdn, short})
 	lines := strings.SplitAfter(text, "\n")

@@ -72,12 +72,13 @@ func (p *plan) drifted(path ...string) bool {
 	})
 }
 
-// finish returns the final steps of the plan: the changes, followed by the reloads of services. If planning failed, it
-// returns a single step that refuses to run and says why. The argument is the error from the task's plan function.
-//
-// If there are reloads, the first step creates a marker file and the last reload removes it. A marker left by an
-// interrupted apply makes the next apply run the reloads, even though the files are already correct.
+// finish returns the steps to run: the planned changes, followed by the reloads of services. If err
+// is not nil or planning has failed otherwise, it returns a single step that refuses to run and
+// says why.
 func (p *plan) finish(err error) []drift.Step {
+	// If there are reloads, the first step creates a marker file and the last reload removes it. A
+	// marker left by an interrupted apply makes the next apply run the reloads, even though the
+	// files are already correct.
 	if !p.generated {
 		counted := slices.DeleteFunc(slices.Clone(p.report), func(f drift.Finding) bool {
 			return !p.counts(f)
@@ -130,8 +131,8 @@ func (p *plan) finish(err error) []drift.Step {
 	return steps
 }
 
-// pretend is called in a dry run instead of the task's steps. It publishes the planned changes, so that later tasks
-// plan as if the changes had been made.
+// pretend replaces the plan's steps in a dry run. It records the planned changes in memory, so that
+// the rest of the spec is planned as if they had been made.
 func (p *plan) pretend(context.Context) error {
 	if p.Host.Staged != nil {
 		maps.Copy(p.Host.Staged, p.staged)
@@ -326,9 +327,10 @@ func (p *plan) undoneLastBy(step drift.Step, argv ...string) drift.Step {
 	return p.recording(step, host.UndoRecord{Command: argv, Deferred: true})
 }
 
-// ensurePath adds a step that runs the named handler for the file or symlink at values["path"], and reports whether a
-// step was needed. It attaches the diff of a file to the step. If Keel generates the task's files from scratch
-// (p.generated), the step is rolled back when a later step of the task fails.
+// ensurePath adds a step that brings the file or symlink at values["path"] into the state that
+// values describes, and reports whether a step was needed. name selects the handler, such as
+// "file", and text describes the step to the user. If p.generated is set, the step is rolled back
+// when a later step fails.
 func (p *plan) ensurePath(ctx context.Context, text, name string, values params) bool {
 	file := values["path"]
 

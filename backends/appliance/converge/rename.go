@@ -72,9 +72,9 @@ func isDomain(name string) bool {
 	return parent == suffix && parent != "home.arpa"
 }
 
-// forMail returns the renaming to use in the mail configuration. It differs from r only if the old host name contains a
-// dot, as in mail.example.org. Other machines may send mail to such a name, so the result treats it only as an FQDN,
-// and not as a short name that can be discarded.
+// forMail adapts a change of host name for use in the mail configuration. An old name with a dot,
+// such as mail.example.org, may still receive mail, so the result treats it only as an FQDN, and
+// not as a short name that can be dropped. Otherwise the result equals r.
 func (r renaming) forMail() renaming {
 	if strings.Contains(r.old, ".") {
 		r.old = ""
@@ -106,11 +106,13 @@ func (r renaming) inMailname(text string) string {
 	return r.forMail().replace(text)
 }
 
-// inPostfix renames the host in the myhostname and mydestination settings of main.cf. If Postfix would then stop
-// accepting mail for a domain, that domain is appended to mydestination. Localhost names and the old short name are not
-// appended. Neither is the old FQDN, if the spec declares a new one and the old one names a host, such as
-// db.example.org, rather than a whole domain.
+// inPostfix returns text, the content of main.cf, with the host renamed in myhostname and
+// mydestination. If Postfix would then stop accepting mail for a domain, that domain is appended to
+// mydestination.
 func (r renaming) inPostfix(text string) string {
+	// Localhost names and the old short name are not appended. Neither is the old FQDN, if the spec
+	// declares a new one and the old one names a host, such as db.example.org, rather than a whole
+	// domain.
 	before := destinations(text, r.old)
 	mail := r.forMail()
 

@@ -291,9 +291,9 @@ func (u userPlan) planKeys(ctx context.Context) error {
 	return nil
 }
 
-// declaredKeys returns the user's keys from the spec, without duplicates. keel inspect withholds the values of the
-// command and environment options, so a generated spec may contain incomplete keys. Such a key is replaced by the
-// matching line of the user's current key files, whose text the caller passes.
+// declaredKeys returns the user's SSH keys from the spec, without duplicates. In a spec that keel
+// inspect has generated, key options such as command="..." are redacted. declaredKeys takes such
+// keys from current, the text of the user's authorized_keys files.
 func (u userPlan) declaredKeys(current string) (keys []accounts.Key, err error) {
 	for i, line := range u.spec.Strings(u.at.Key("authorized_keys")...) {
 		key, _ := accounts.ParseKey(line) // the handler rejects an invalid one

@@ -106,9 +106,9 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 	return c.texts
 }
 
-// compareFile compares the content of the named file with the wanted text. Reports show the description instead of the
-// content. If the caller could not render the wanted text, it passes the reason in the last argument, and the field is
-// reported as unknown.
+// compareFile compares the content of the named file with want. Reports show description in place
+// of the content. If the caller could not work out want, it passes the reason in problem, and the
+// result is "unknown".
 func compareFile(insp observe.Inspector, name, description, want string, problem *drift.Unknown) comparison {
 	file := insp.ReadFile(name)
 	c := comparison{declared: description}

@@ -76,9 +76,9 @@ func uplinkZone(ctx context.Context, insp observe.Inspector) (flags []string) {
 	return nil
 }
 
-// withServices appends to some output of firewall-cmd the definition of each service that the output names. The result
-// therefore lists the ports of those services too. Services can include other services, so the map records which ones
-// are already expanded.
+// withServices takes settings, some output of firewall-cmd, and appends the definition of each
+// firewalld service that it names, so that the text lists the ports of those services too. It
+// recurses into included services, and skips those in seen.
 func withServices(ctx context.Context, insp observe.Inspector, settings string, seen map[string]bool) (string, *drift.Unknown) {
 	for _, list := range firewalldServices.FindAllStringSubmatch(settings, -1) {
 		for name := range strings.FieldsSeq(list[1] + list[2]) {

@@ -32,13 +32,13 @@ var (
 
 const sysfs = "/sys/class/net/"
 
-// Desired returns the ruleset that the host should have for insp.Spec, including the rules that let containers and virtual
-// machines on local bridges use the host's DNS and DHCP servers.
-//
-// Bridges are created and deleted as their guests start and stop, which should not be reported as drift. So if the
-// installed ruleset is otherwise correct, Desired keeps its list of bridges, even those that no longer exist. A new
-// bridge alone changes the ruleset only if the host runs a DNS or DHCP server that the guests may need.
+// Desired returns the firewall rules that the host should have for insp.Spec. They include rules
+// that let containers and virtual machines on local bridges use the host's DNS and DHCP servers.
 func Desired(insp observe.Inspector, s *manifest.Selection) (r Ruleset, warnings []string, problem *drift.Unknown) {
+	// Bridges are created and deleted as their guests start and stop, which should not be reported
+	// as drift. So if the installed ruleset is otherwise correct, keep its list of bridges, even
+	// those that no longer exist. A new bridge alone changes the ruleset only if the host runs a
+	// DNS or DHCP server that the guests may need.
 	current, problem := guestBridges(insp)
 	if problem != nil {
 		return nil, nil, problem

@@ -141,9 +141,9 @@ func describeRule(conn *nftables.Conn, rule *nftables.Rule) (string, error) {
 	return sourceForms.Replace(strings.Join(tokens, " ")), nil
 }
 
-// describeValue formats the constant that an nftables expression compares with, or uses as a mask. The first argument
-// is the token of the previous expression, such as "iifname". That token and the constant's length determine how the
-// bytes are decoded.
+// describeValue formats data, a raw constant in an nftables rule, as an interface name, a number or
+// an address. The form depends on the length of data and on loaded, which names what the rule
+// compares it with, such as "iifname".
 func describeValue(loaded string, data []byte) string {
 	switch {
 	case loaded == "iifname":

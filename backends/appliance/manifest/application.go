@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/api/document"
 )
 
-// applicationKeys lists the keys that describe an application. Only the top appliance of a chain may use these keys.
+// applicationKeys lists the manifest keys that describe an application. An appliance that serves as
+// the base of another may not use them.
 const applicationKeys = "hooks.migrate services state workers web"
 
 // Application holds the sections of a manifest that describe an application to installers and backup tools. Keel

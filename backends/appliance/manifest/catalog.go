@@ -118,7 +118,8 @@ type Chain struct {
 	Defaults   map[string]OverlayRef // the default states, by overlay name
 }
 
-// Top returns the last appliance of the chain, which is the one that the chain was resolved for.
+// Top returns the manifest of the appliance itself, as opposed to those of the appliances that it
+// is built on.
 func (c *Chain) Top() *Manifest { return c.Appliances[len(c.Appliances)-1] }
 
 // String returns the names of the appliances, starting with core and separated by commas.

@@ -21,8 +21,8 @@ func Schema() map[string]any {
 	return root
 }
 
-// alternatives returns the Go types of the forms that the key at path accepts. A key with several forms is stored as a
-// *document.Value and decoded by hand, so reflection cannot discover the forms.
+// alternatives returns the types that the manifest key at path accepts, if it accepts several. For
+// example, services.engine is a string or a list of strings. It returns nil for all other keys.
 func alternatives(path string) []reflect.Type {
 	text := reflect.TypeFor[string]()
 

@@ -171,7 +171,8 @@ func (c *Chain) checkOptions(v *validator, insp observe.Inspector) {
 	}
 }
 
-// Active returns the appliances and the enabled overlays.
+// Active returns the manifests that are in effect: those of the appliance, its bases, and its
+// enabled optional components (overlays).
 func (s *Selection) Active() []*Manifest {
 	return slices.DeleteFunc(slices.Clone(s.Members), func(m *Manifest) bool {
 		return m.Kind == Overlay && s.States[m.Name] != Enabled

@@ -77,12 +77,10 @@ func (s Services) reaches(host string, port int) bool {
 	})
 }
 
-// address returns the address at which a check should probe a local service. The second argument is the service's
-// address in the manifest, or "".
-//
-// The result is the first of these candidates that reaches the service: the declared address, the check's current
-// address, localhost, 127.0.0.1 and ::1. If none does, the result is the address that the service listens on. If
-// nothing listens on the port, an existing check keeps its current address.
+// address returns the address at which Monit should probe the local service of c. It picks the
+// first of these on which the service listens: declared (from the manifest, or ""), the address
+// that Monit probes now, localhost, 127.0.0.1, ::1, or any other. If nothing listens on the port,
+// an existing check keeps its address.
 func (s Services) address(c manifest.Check, declared string) string {
 	candidates := []string{declared, s.probed[c.Name], anyLoopback, "127.0.0.1", "::1"}
 	candidates = slices.DeleteFunc(candidates, func(host string) bool { return host == "" })

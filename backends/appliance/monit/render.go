@@ -220,11 +220,11 @@ func (s Settings) RenderManifest(
 	return w.String(), warnings
 }
 
-// asMonitCounts returns the process with its restart limit adjusted to the way Monit counts restarts. The limit is
-// doubled if the process has a health check, because Monit then counts each restart twice. In Monit, the health check
-// depends on a second check that watches the process's unit, and Monit reads that check's failed result again when it
-// starts the health check.
+// asMonitCounts returns p with the restart limit to write into Monit's configuration. If the
+// process has a health check, Monit counts each restart twice, so the limit is doubled.
 func asMonitCounts(p manifest.Process, selection *manifest.Selection) manifest.Process {
+	// In Monit, the health check depends on a second check that watches the process's unit. Monit
+	// reads that check's failed result again when it starts the health check.
 	hasProbe := slices.ContainsFunc(selection.Active(), func(m *manifest.Manifest) bool {
 		return slices.ContainsFunc(m.Checks, func(c manifest.Check) bool { return c.Process == p.Name })
 	})

@@ -100,13 +100,12 @@ func Render(spec *apispec.Spec) string {
 	return string(text) + "\n"
 }
 
-// Suffices reports whether the current content of SettingsFile is close enough to the wanted content that the file need
-// not be rewritten. The current content may lack the address, the host name or the host name's domain, because these
-// only label a message.
-//
-// "keel inspect" adds those values to the spec that it generates. Without this tolerance, applying that spec would
-// rewrite the file.
+// Suffices reports whether current, the content of SettingsFile, is close enough to want that the
+// file need not be rewritten. It may lack the host's address, name or domain, which only label
+// messages.
 func Suffices(current, want string) bool {
+	// keel inspect adds those values to the spec that it generates, and applying that spec should
+	// not rewrite the file.
 	var have, next Settings
 	if json.Unmarshal([]byte(current), &have) != nil || json.Unmarshal([]byte(want), &next) != nil {
 		return false

@@ -13,12 +13,13 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// An access decides which jails and volumes the callers on one listener may touch. Every request passes through it, so
-// no handler has to check ownership itself.
+// An access checks which jails and volumes the clients of one API listener may use. Root, at the
+// agent's Unix socket, may do everything except delete a jail that the cluster would create again.
+// The control plane and the other nodes may only use the cluster's jails and volumes, and not those
+// that root has created on this host.
 //
-// Root at the agent's socket may do everything, except delete a jail that the cluster would create again. The control
-// plane and the other nodes may only use what belongs to the cluster. The node makes this decision itself, because a
-// cluster's operator can read the cluster's keys, and can therefore pose as the control plane.
+// The node enforces this itself, because a cluster's operator can read the cluster's keys, and
+// could use them to pose as the control plane.
 type access struct {
 	caller  jailapi.Owner
 	manager *manager.Manager

@@ -115,9 +115,9 @@ func (a *agent) listen(ctx context.Context, s settings) (err error) {
 	return err
 }
 
-// isBindError reports whether a listener could not bind its address. Any local user may have taken the port, or the
-// host may not have the address yet. Neither must keep the jails from starting, so the server retries after such an
-// error.
+// isBindError reports whether err means that a listener could not bind its address, for example
+// because the port is taken. The agent retries such a listener instead of exiting, so that the
+// jails still start.
 func isBindError(err error) bool {
 	failure, ok := errors.AsType[*os.SyscallError](err)
 
@@ -364,8 +364,9 @@ func (a *agent) openMember(ctx context.Context, o member.Options) (err error) {
 	return a.member.GuardNetwork(ctx)
 }
 
-// isolateNode changes the isolation policy through the driver, and passes the new policy to the [member.Member]. Before
-// a jail starts, the node's DNS server must know whether the jail has only internal networks.
+// isolateNode applies change to the rules that say what each jail may connect to. It also passes
+// the new rules on to the node's DNS server, which must not resolve outside names for a jail that
+// has only internal networks.
 func (a *agent) isolateNode(ctx context.Context, change func(*isolation.Policy)) error {
 	return a.drv.Isolate(ctx, func(p *isolation.Policy) {
 		change(p)
@@ -453,8 +454,8 @@ func (a *agent) openImages(s settings, dir string) error {
 	return err
 }
 
-// begin is the manager's periodic callback. It records a heartbeat for the liveness check, and updates the readiness
-// check: the agent is not ready while the phase of any jail is unknown.
+// begin updates the agent's own health checks, and is called periodically by the jail manager. It
+// marks the agent as alive, and as ready unless the state of some jail is unknown.
 func (a *agent) begin() {
 	now := a.env.Now()
 	a.health.Heartbeat(now, time.Minute)
@@ -625,9 +626,9 @@ func (a *agent) run(ctx context.Context) error {
 	return cmp.Or(moved, err)
 }
 
-// report receives the result of each of the manager's attempts to reconcile a jail. It has the Ingresses look up their
-// backends again, because a backend may have changed. It also logs each step that changed something. An error or a
-// reason to wait is logged only if the previous run for the same target had a different one.
+// report logs the result of one attempt to reconcile a jail: the changes made, and any error or
+// reason to wait that differs from the previous attempt's. It also tells the Ingresses to look up
+// their backends again, because the jail may be one of them.
 func (a *agent) report(r drift.Result) {
 	a.ingresses.JailsChanged()
 

@@ -65,8 +65,9 @@ func (h volumeHandlers) restoreBackup(w http.ResponseWriter, r *http.Request) (a
 	return jailapi.Recovered{Volumes: []jailapi.RecoveredVolume{restored}}, err
 }
 
-// backupSecret returns the Secret that the request names in its query. If a control plane has sent the values of that
-// Secret in the body, the result includes them.
+// backupSecret reads from r which Secret holds the credentials of the backup repository. The
+// Secret's name is in the query parameter "secret". A control plane may also send the Secret's
+// values, in the body.
 func backupSecret(w http.ResponseWriter, r *http.Request) (volume.BackupSecret, error) {
 	const maxValues = 1 << 20 // in bytes
 

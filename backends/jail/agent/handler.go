@@ -37,7 +37,8 @@ type request struct {
 	grace     apijail.Period
 }
 
-// An operation answers a request for the named object.
+// An operation handles an API request whose body has already been read, and returns the HTTP status
+// and the value to send in response.
 type operation func(ctx context.Context, r request) (status int, response any, err error)
 
 // buffered turns an operation into a handler. The handler reads the whole request before it calls the operation, and
@@ -116,9 +117,9 @@ func read(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	return text, nil
 }
 
-// unlessBusy converts err to a 503 that asks the client to retry, if the manager never started on the request. That
-// happens when the agent is shutting down, or when the request times out while it waits for a busy jail. Other errors
-// are returned unchanged.
+// unlessBusy returns a 503 "try again" error if err means that work on the request never began,
+// because the agent is shutting down or the request timed out while the jail was busy. It returns
+// other errors unchanged.
 func unlessBusy(ctx context.Context, err error) error {
 	why := ""
 	switch {

@@ -110,8 +110,8 @@ func (h jailHandlers) shutdown(ctx context.Context, _ request) (int, any, error)
 	return http.StatusOK, struct{}{}, unlessBusy(ctx, h.manager.Shutdown(ctx))
 }
 
-// applied builds the response to a request that changes a jail. The status is 202 if the manager has accepted the
-// change, but the run that followed has failed or is still waiting.
+// applied builds the HTTP response to a request that changes a jail. The status is 200 if the
+// change was carried out, and 202 if it was stored but has failed or not finished so far.
 func (h jailHandlers) applied(ctx context.Context, name string, res drift.Result, err error) (int, any, error) {
 	if err != nil {
 		return 0, nil, unlessBusy(ctx, err)

@@ -20,10 +20,12 @@ type applicationHandlers struct {
 	releases *manager.Releases
 }
 
-// lock holds the lock of an application for as long as the client is connected. It first refuses the request if a
-// release is being stored or rolled back. The lock alone would not prevent that overlap, because a rollback continues
-// after its client has released the lock.
+// lock serves a client's request to lock an application, and holds the lock for as long as the
+// client is connected. It refuses the request while a deployment of that application is being
+// stored or rolled back.
 func (h applicationHandlers) lock(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
+	// The lock alone is not enough, because a rollback continues after its client has released the
+	// lock.
 	if err := h.releases.CheckIdle(r.PathValue("name")); err != nil {
 		return err
 	}
@@ -90,9 +92,9 @@ func (h applicationHandlers) rollBack(ctx context.Context, r request) (int, any,
 	return http.StatusOK, release, err
 }
 
-// withinRelease wraps a handler for requests that are part of a release, which is one change of an application. Such a
-// request names its release in [jailapi.ReleaseHeader]. It is refused if that release has been replaced or rolled back.
-// Otherwise a rollback of that release waits until the request has finished.
+// withinRelease is middleware that keeps a client from continuing a deployment (release) that has
+// been rolled back or replaced. It refuses a request whose [jailapi.ReleaseHeader] names such a
+// deployment. While an accepted request runs, a rollback of its deployment has to wait.
 func withinRelease(releases *manager.Releases, next http.Handler) http.Handler {
 	return handler(func(w http.ResponseWriter, r *http.Request) error {
 		if header := r.Header.Get(jailapi.ReleaseHeader); header != "" {

@@ -152,8 +152,9 @@ type wantedImage struct {
 	logins apijail.Logins
 }
 
-// run pulls the images. If that fails, it also returns the ID of the document whose image caused the error. It resolves
-// all references before the first download, so that a mistyped reference fails quickly, and before any tag has moved.
+// run pulls the images that a set of documents needs. If that fails, it also returns the ID of the
+// document whose image caused the error. It looks up all images before the first download, so that
+// a mistyped name fails early.
 func (p *setPull) run(ctx context.Context) (failedID string, err error) {
 	for _, j := range p.set.Jails {
 		id := application.Of(j).ID()

@@ -11,7 +11,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// stateDiskFile is in the run directory, which lasts until the next boot.
+// stateDiskFile is the file that records which file system the agent's state directory was on when
+// the agent last started. The path is relative to the run directory, which is cleared at boot.
 const stateDiskFile = "/state-disk"
 
 // checkStateDisk fails if the state directory has moved to another file system while jails are running. Those jails

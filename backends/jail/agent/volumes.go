@@ -63,9 +63,9 @@ func (h volumeHandlers) promote(_ http.ResponseWriter, r *http.Request) (any, er
 	return h.volumes.Backups.Promote(r.Context(), r.PathValue("name"), lowestEpoch(r))
 }
 
-// lowestEpoch returns the query parameter "epoch", or 0 if it is missing or invalid. With it, a control plane sets the
-// minimum epoch for a restored or promoted volume. The epoch is a number that increases whenever another copy of the
-// volume takes over.
+// lowestEpoch returns the query parameter "epoch", or 0 if it is missing or invalid. An epoch is a
+// counter that shows which copy of a volume is the newest, and the parameter is the lowest value
+// that the requested copy may get.
 func lowestEpoch(r *http.Request) uint64 {
 	epoch, err := strconv.ParseUint(r.URL.Query().Get("epoch"), 10, 52)
 	if err != nil {

@@ -18,7 +18,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A goal describes what a command waits for in a jail, in addition to the readiness that --wait asks for.
+// A goal holds extra options for waiting for a jail after a change, such as the condition that the
+// jail must reach and whether a few crashes are tolerated.
 type goal struct {
 	condition       apijail.Condition // the condition that the jail's dependants need, or empty
 	hasDependencies bool              // all of the jail's dependencies are known to have met their conditions
@@ -44,9 +45,10 @@ func (c *Client) change(ctx context.Context, env plugin.Env, pattern, name strin
 	return result
 }
 
-// follow waits for the outcome of a request that changes a jail. The caller passes the pattern and the body of that
-// request, and the status from the response. If that status is already final, follow returns at once. Set isStale if
-// the status may be out of date, so that follow fetches the current status instead.
+// follow polls a jail's status until a requested change has succeeded or failed. pattern and body
+// are the endpoint and the body of that request, and first is the status from its response. If
+// first already shows the outcome, follow returns at once, unless isStale says that first may be
+// out of date.
 func (c *Client) follow(
 	ctx context.Context, env plugin.Env, pattern string, body any, first *jailapi.JailStatus, isStale bool,
 ) error {
@@ -92,9 +94,9 @@ func (c *Client) follow(
 	})
 }
 
-// settled reports whether the command can stop waiting for a jail. It compares the status from the server's first
-// response with the latest status. If the wait is over but the jail has not reached the requested state, settled also
-// returns an error.
+// settled reports whether the CLI can stop waiting for a change to a jail, and returns an error if
+// the jail has not reached the requested state. first is the jail's status right after the request,
+// and now is its latest status.
 func (c *Client) settled(first, now *jailapi.JailStatus) (bool, error) {
 	mayRollBack := now.Monitoring && !now.Blocked && now.Record.Spec != nil && now.Record.Spec.Spec.Update != nil
 
@@ -205,7 +207,8 @@ const (
 	pollStep = 10 * time.Millisecond
 )
 
-// poller returns the client with which to poll the status of a jail. That client ignores --node unless pollNode is set.
+// poller returns a copy of c for polling the status of a jail. In a cluster, the copy asks the
+// control plane rather than the jail's node, unless c.pollNode is set.
 func (c Client) poller() *Client {
 	if !c.pollNode {
 		c.Node = "" // the node itself may still report the jail's previous generation

@@ -46,10 +46,11 @@ type ProjectSettings struct {
 	restrict string // the restrict setting of this host's agent; see askAgent
 }
 
-// askAgent fetches the restrict setting from this host's agent, which says which jails may only use the host paths and
-// devices that the agent allows. askAgent does nothing if the application runs in a cluster. Reading the agent's
-// configuration file would not be enough, because the setting may come from a flag or an environment variable.
+// askAgent asks this host's agent whether it restricts the host paths and devices that jails may
+// use, and stores the answer in s.restrict. It does nothing if the application runs in a cluster.
 func (s *ProjectSettings) askAgent(ctx context.Context) error {
+	// Reading the agent's configuration file would not be enough, because the setting may come from
+	// a flag or an environment variable.
 	if s.Context != "" {
 		return nil
 	}
@@ -75,9 +76,9 @@ func (s *ProjectSettings) target() compose.Target {
 	return compose.Cluster
 }
 
-// trustsPaths reports whether the Compose file may name files outside its project directory. That is always allowed if
-// the command does not convert the file to Keel documents. Otherwise the agent must be known to let the applications of
-// its own host use any host path, as with --restrict=cluster or --restrict=none.
+// trustsPaths reports whether the Compose file may refer to files outside its project directory.
+// Commands that convert the file to jails, such as keel compose up, only allow that if the agent
+// lets local jails use any host path anyway. All other commands allow it.
 func (s *ProjectSettings) trustsPaths() bool {
 	isUnrestricted := s.restrict == permission.RestrictCluster || s.restrict == permission.RestrictNone
 
@@ -303,8 +304,8 @@ func (p *project) warnOfOrphans(orphans application.Objects) {
 	}
 }
 
-// outcome returns the error with which the command ends. If one of the command's results is a failure, the error
-// carries only the exit code, because that result has already been printed.
+// outcome returns the final error of a keel compose command, or nil on success. If an operation has
+// failed, the error carries only the exit code, because the message has already been printed.
 func (p *project) outcome(ctx context.Context) error {
 	if code := p.results.Code(); code != 0 && ctx.Err() == nil {
 		return &report.ExitError{Code: code}

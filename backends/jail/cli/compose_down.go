@@ -262,8 +262,9 @@ func (s *downSettings) leaving(p *project, members application.Objects) applicat
 	return members.OfComponents(services...)
 }
 
-// implicitVolumes returns the workloads' volumes that the Compose file does not name. These are the volumes that the
-// images declare, for every replica, and the volumes that hold the snapshots of bind directories.
+// implicitVolumes returns the names of the volumes that Keel has created for the workloads on its
+// own: those for the VOLUME paths of their images, and those that hold the snapshots of
+// bind-mounted directories.
 func implicitVolumes(workloads application.Objects) (names []string) {
 	for _, jail := range workloads.Jails() {
 		if jail.Record.Spec == nil {

@@ -132,9 +132,9 @@ func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
 	return s.attach(ctx, p, request.Selected, began)
 }
 
-// deploy stores the documents of a request, and holds the application's lock until the services have started. It
-// reports whether all documents were stored. The failures of individual services are added to p.results instead of
-// being returned.
+// deploy locks the application, sends the documents in request to the server, and waits for the
+// services to start. It reports whether the server has stored all documents. The failures of
+// individual services are added to p.results instead of being returned.
 func (s *upSettings) deploy(ctx context.Context, p *project, request application.Request) (isStored bool, err error) {
 	unlock, err := p.lock(ctx)
 	if err != nil {
@@ -389,8 +389,8 @@ func (p *project) withLogin(objects, existing application.Objects) application.O
 	return append(objects, secret)
 }
 
-// startAtScale is like startWorkload, but scales a Service to the number in the Compose file even if the Service
-// already has replicas.
+// startAtScale starts a deployed Jail or Service. A Service is scaled to the number of replicas in
+// the Compose file, even if it already has replicas.
 func (p *project) startAtScale(ctx context.Context, s *Client, o application.Object) drift.Result {
 	o.Jails = nil
 

@@ -21,13 +21,12 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// A deployment applies a set of documents as one change. It checks all documents first, then removes the objects that
-// are no longer wanted, stores the documents, and only then waits for them. Every step can be repeated, so if a
-// deployment is killed, the next one completes the change.
+// A deployment applies a set of documents as one change. It checks all documents, deletes the
+// objects that are no longer wanted, sends the documents to the server, and waits for them to take
+// effect. If it is interrupted, running it again completes the change.
 //
-// When an application is deployed to a single host, the agent records the change as a release, which can be rolled back
-// as a whole. If the agent would roll that release back after a failure, the deployment proceeds in stages instead, and
-// waits after each stage.
+// On a single host, the agent can roll back a failed deployment of a Compose application. Where
+// that rollback is automatic, the documents are sent in groups, with a wait after each group.
 type deployment struct {
 	server  *Client
 	env     plugin.Env
@@ -131,9 +130,11 @@ func (d *deployment) planAndRun(ctx context.Context) {
 	}
 }
 
-// warnOfDroppedBackups warns if applying a single document would end the backups of a volume. The warning comes from
-// the plan, which needs a list of all workloads. That list is only fetched if the stored workload has a backup.
+// warnOfDroppedBackups warns if the document that is being applied would turn off the backups of a
+// volume.
 func (d *deployment) warnOfDroppedBackups(ctx context.Context) {
+	// The warning comes from makePlan, which needs a list of all workloads. Only fetch that list if
+	// the stored workload has a backup.
 	server := d.server.withoutNode()
 
 	for _, o := range d.plan.Store.Where(application.Object.IsWorkload) {
@@ -313,9 +314,9 @@ type storedObject struct {
 	await func(context.Context) error
 }
 
-// storeAndWait stores the documents one group (stage) at a time, and waits for each group before it stores the next. It
-// then reports failed backups. It returns true if all documents were stored, and no jail has failed in a way that rolls
-// the deployment back.
+// storeAndWait sends a deployment's documents to the server one stage at a time, and waits for each
+// stage to take effect. It stops and returns false if a document cannot be stored, or if a failed
+// jail triggers a rollback. At the end, it reports any backups that fail with the new settings.
 func (d *deployment) storeAndWait(ctx context.Context, stages ...application.Stage) bool {
 	backups := watchBackups(ctx, d)
 
@@ -342,9 +343,9 @@ func (d *deployment) storeAndWait(ctx context.Context, stages ...application.Sta
 	return true
 }
 
-// makeRoom deletes the old objects that must be gone before the next group of documents (a stage) is stored. Before the
-// first stage, it also stops the workloads whose data or ports another workload takes over. It reports whether all of
-// that succeeded.
+// makeRoom deletes the obsolete objects that must be gone before a stage of the deployment is
+// applied. If isFirst is set, it also stops the workloads whose volumes or ports other workloads
+// are about to use. It reports whether all of that succeeded.
 func (d *deployment) makeRoom(ctx context.Context, stage application.Stage, isFirst bool) bool {
 	hasRoom := d.remove(ctx, stage.Remove)
 	if hasRoom && isFirst {
@@ -425,8 +426,9 @@ func (d *deployment) reportNotStarted(objects application.Objects) {
 	}
 }
 
-// lastLook is how long each remaining object is still awaited after the shared timeout has expired. That way, only the
-// objects that are really slow are reported as failed.
+// lastLook is the extra time that each remaining object gets after a deployment's timeout has
+// expired. Without it, one slow object would cause all objects after it to be reported as failed
+// too.
 const lastLook = time.Second
 
 func (d *deployment) await(ctx context.Context, o application.Object, stored storedObject) error {
@@ -471,9 +473,8 @@ func (d *deployment) store(ctx context.Context, o application.Object) storedObje
 	}
 }
 
-// keep returns the result for an object whose deployed version is to remain as it is. It sends no document to the
-// server. If the object is a workload, the await function of the result starts it. The caller runs that function after
-// waiting for the workload's dependencies.
+// keep handles an object that the deployment leaves unchanged, so it sends no document to the
+// server. For a Jail or Service, the result's await function starts the existing version.
 func (d *deployment) keep(o application.Object) storedObject {
 	starts := o.IsWorkload() && !d.noStart
 
@@ -516,10 +517,11 @@ func (d *deployment) storeService(ctx context.Context, o application.Object) sto
 	return d.explainingFailure(ctx, o, services().store(ctx, d.env, s, o))
 }
 
-// putJail sends a Jail document to the server. It skips the request for an unchanged Compose service that is running,
-// unless --wait asks for proof of readiness. The request would only make the agent observe the jail and restart it if
-// necessary, which the agent does every few seconds anyway.
+// putJail sends a Jail document to the server. To save time, it skips the request for a Compose
+// service that is unchanged and running, unless --wait is given.
 func (d *deployment) putJail(ctx context.Context, o application.Object) (jailapi.Applied, error) {
+	// A skipped request would only make the agent observe the jail and restart it if necessary,
+	// which the agent does every few seconds anyway.
 	old, exists := d.plan.Existing(o)
 
 	isUnchanged := d.verdicts[o.ID()].unchanged && !slices.Contains(d.newRoots, o.ID())

@@ -79,8 +79,8 @@ func backsUp(o application.Object, v jailapi.Volume) bool {
 	})
 }
 
-// advise prints the agent's advice about the backups of a workload that was just stored. It prints nothing if one of
-// the workload's volumes had already been backed up before the deployment.
+// advise prints any advice that the agent has about the backup settings of the newly deployed
+// workload o. The advice is only shown until one of the workload's volumes has a backup.
 func (w backupWatch) advise(ctx context.Context, o application.Object) {
 	isKnown := func(v jailapi.Volume) bool { return backsUp(o, v) && v.Backup.Last != nil }
 	if !o.IsWorkload() || !concernsBackups(o) || slices.ContainsFunc(w.before, isKnown) {

@@ -125,8 +125,8 @@ func (d *deployment) pull(ctx context.Context, set *jailapi.Set) verdicts {
 	}
 }
 
-// check asks the server whether it would accept each document, given the changes that the deployment makes before it
-// stores that document.
+// check asks the server for a dry run of the deployment. It returns for each document whether the
+// server would accept it, and what would change.
 func (d *deployment) check(ctx context.Context) verdicts {
 	answers, err := fetch[[]jailapi.Verdict](ctx, d.server, jailapi.CheckSet, "", d.set())
 	if err != nil {
@@ -243,9 +243,9 @@ func (d *deployment) preview(ctx context.Context) (differences drift.Report) {
 	return differences
 }
 
-// recheckFinished returns the jobs that have finished successfully. It checks these jobs again without asking to start
-// them, and replaces the results of their earlier check. Every keel compose up runs such jobs again, so their restart
-// must not be reported as a difference.
+// recheckFinished keeps a dry run from showing a completed job, such as a migration, as changed
+// merely because keel compose up would run it again. It compares these jobs again without the
+// restart, updates their results in all, and returns the jobs.
 func (d *deployment) recheckFinished(ctx context.Context, all verdicts) application.Objects {
 	finished := d.plan.Store.OfKind(apijail.Kind).Where(func(o application.Object) bool {
 		old, exists := d.plan.Existing(o)

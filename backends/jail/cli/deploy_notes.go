@@ -59,9 +59,9 @@ func (d *deployment) printFailedOutput(ctx context.Context, o application.Object
 	}
 }
 
-// secretsOf returns a replacer that masks the Secret values which a workload uses. The result isComplete says whether
-// the replacer is known to cover all of the workload's confidential values. That is only so for a Compose service whose
-// Secrets are all part of this deployment, and hold only text.
+// secretsOf returns a replacer that masks the Secret values of the workload o in log output.
+// isComplete is false if some values may be unknown to this command, for example because their
+// Secret was applied separately. The output is then not safe to print.
 func (d *deployment) secretsOf(o application.Object) (withholding *strings.Replacer, isComplete bool) {
 	var values []string
 

@@ -83,9 +83,9 @@ func (c *Client) awaitFailedOutput(ctx context.Context, name string) string {
 	return string(output.body)
 }
 
-// nameServicesToUndo tells the user which Services run their new version although another part of the deployment has
-// failed. That can happen because a control plane rolls back each Service separately. A deployment to a cluster has
-// only one stage, so the stored objects are in the same order as the plan's documents.
+// nameServicesToUndo prints a keel rollout undo hint for each stateless Service that was updated
+// successfully in a deployment that failed elsewhere. A cluster only rolls back the Services that
+// have failed. stored holds the result for each document of d.plan.Store, in the same order.
 func (d *deployment) nameServicesToUndo(stored []storedObject) {
 	if !d.isCompose || d.application != "" || len(d.failed) == 0 {
 		return

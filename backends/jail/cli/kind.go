@@ -113,8 +113,8 @@ func validate[T any](read func(*document.Value) (*T, error)) func(context.Contex
 	}
 }
 
-// parse reads documents of one kind. Both results have one entry for each document, and exactly one of the two entries
-// is nil. If two documents have the same name, the later one gets an error.
+// parse decodes each of docs with read. For docs[i], it sets either all[i] or errs[i]. A document
+// that repeats the name of an earlier one is an error.
 func parse[T any](docs []plugin.Doc, read func(*document.Value) (*T, error)) (all []*T, errs []error) {
 	all = make([]*T, len(docs))
 	errs = make([]error, len(docs))

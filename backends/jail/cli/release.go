@@ -220,8 +220,8 @@ func (d *deployment) noteStatefulServices() {
 	}
 }
 
-// noteResult records the first failure of a deployment, and which jail caused it, so that the deployment is later
-// rolled back. It only considers the jails in the Guarded list, whose failure is meant to cause a rollback.
+// noteResult records err as the reason to roll the deployment back, if o is one of the jails whose
+// failure triggers a rollback (r.Guarded). Only the first failure is kept.
 func (r *openRelease) noteResult(o application.Object, err error) {
 	if err != nil && r.failure == "" && o.Kind == apijail.Kind && slices.Contains(r.Guarded, o.Name) {
 		const maxLength = 500

@@ -31,11 +31,10 @@ type repositorySettings struct {
 
 func (s *repositorySettings) namesRepository() bool { return s.Secret != "" || s.FromEnv }
 
-// findSecret resolves --secret to the name of a stored Secret, so that the user may give the short name from a Compose
-// file. If mayDefault is set and --secret is empty, findSecret selects the only Secret that describes a repository.
-//
-// The owner argument names a volume or an application. If several Secrets match, those of the owner's project take
-// precedence.
+// findSecret sets s.Secret to the full name of the Secret with the backup repository's credentials,
+// since --secret may give the short name from a Compose file. If the flag is empty and mayDefault
+// is set, any Secret for a repository matches. Among several matches, it prefers the one from the
+// same project as owner, a volume or application name.
 func (s *repositorySettings) findSecret(ctx context.Context, owner string, mayDefault bool) error {
 	if s.FromEnv || (s.Secret == "" && !mayDefault) {
 		return nil

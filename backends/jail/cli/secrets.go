@@ -68,9 +68,9 @@ func secretTargets(_ context.Context, env plugin.Env, docs []plugin.Doc) ([]drif
 	return list, nil
 }
 
-// storeSecret stores a Secret. The server then updates the workloads that use the Secret, except for those that this
-// deployment stores itself. The await function of the result waits for the updated workloads that test their new
-// version first (spec.updateTrial). With --wait, it waits for all updated workloads.
+// storeSecret sends the Secret o to the server, which then updates the workloads that use the
+// Secret. The result's await function waits for those updates: for all of them with --wait, and
+// otherwise only for jails with spec.updateTrial.
 func (d *deployment) storeSecret(ctx context.Context, o application.Object) storedObject {
 	change, err := fetch[jailapi.SecretChange](ctx, d.forSecret(ctx, o), jailapi.PutSecret, o.Name, o.Document)
 	result := drift.Result{
@@ -93,9 +93,9 @@ func (d *deployment) storeSecret(ctx context.Context, o application.Object) stor
 	return storedObject{Result: result, await: await}
 }
 
-// forSecret returns the client for the requests about a Secret. These requests list the workloads that use the Secret
-// and that this deployment removes or stores again. The server does not update those workloads, so that they get the
-// new values together with their new documents.
+// forSecret returns a client for applying or comparing the Secret o. Its requests tell the server
+// not to update the workloads that this deployment is about to replace or delete anyway. A replaced
+// workload gets the Secret's new values together with its new document.
 func (d *deployment) forSecret(ctx context.Context, o application.Object) *Client {
 	s := d.server.withoutNode()
 
@@ -158,8 +158,8 @@ func (c *Client) awaitUser(ctx context.Context, env plugin.Env, secretName, user
 	return c.checkDelivered(ctx, secretName, first.Name)
 }
 
-// checkDelivered fails unless a jail has the current values of a Secret. Readiness alone does not prove this: another
-// update may have been under way, or this update may have been rolled back before the wait began.
+// checkDelivered returns an error if the jail still uses old values of the named Secret. Even a
+// ready jail may do so, for example because its update was rolled back.
 func (c *Client) checkDelivered(ctx context.Context, secretName, jail string) error {
 	status, err := fetch[jailapi.SecretStatus](ctx, c, jailapi.GetSecret, secretName, nil)
 	if err != nil {

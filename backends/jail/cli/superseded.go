@@ -13,9 +13,12 @@ import (
 
 var errReplaced = errors.New("another request has replaced the spec: compare with keel diff")
 
-// superseded returns an error if a later request has overridden the given request, and left the jail in another state.
-// It cannot detect a change that affects only sensitive values, because the jail's status omits those.
+// superseded returns an error if someone else has overridden this command's change to a jail, by
+// starting a jail that it stopped or by applying another spec. pattern and body are this command's
+// request, and now is the jail's current status.
 func superseded(pattern string, body any, now *jailapi.JailStatus) error {
+	// A change that affects only sensitive values goes unnoticed, because the jail's status omits
+	// those.
 	if pattern == jailapi.StopJail && !now.Record.Stopped {
 		return fmt.Errorf("another request has started the jail again (see keel get jails %s)", now.Name)
 	}

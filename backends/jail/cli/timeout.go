@@ -58,8 +58,9 @@ func noteProgress(ctx context.Context) {
 	}
 }
 
-// A highWaterMark records the furthest point that a wait has reached. Only a new maximum is progress, so a replica that
-// keeps becoming ready and failing does not extend the timeout.
+// A highWaterMark remembers the highest value of a progress count, such as the number of ready
+// replicas. A timeout is only extended for a new maximum, so a replica that keeps becoming ready
+// and failing cannot extend it forever.
 type highWaterMark struct {
 	best  int
 	known bool

@@ -22,8 +22,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// archive returns all committed records of the store for a backup, and the sequence number (revision) of the last
-// committed write.
+// archive returns the content of the control plane's store for a backup, and the sequence number of
+// the last write that the backup includes.
 func (t *term) archive() (backup.Archive, uint64, error) {
 	fence := t.peek(func(c *cluster.Cluster) { c.Journal().Fence() })
 	if err := t.flush(fence); err != nil { // confirms the leadership; a deposed leader has outdated records
@@ -142,11 +142,11 @@ func (t *term) backUpRegularly(interval time.Duration) {
 	}
 }
 
-// recordBackupState records an event that backups are failing or working again, unless the event log already says so.
-// The command keel status reads the state of the backups from that log. Checking the log itself has two benefits. A
-// failure that an earlier leader recorded is noticed. An event that newer events have pushed out of the log is recorded
-// again.
+// recordBackupState adds an event to the cluster's log when the control plane's backups start to
+// fail, or work again. keel status reads the state of the backups from these events.
 func (t *term) recordBackupState(reason, message string) {
+	// Compare with the log itself, to notice a failure that an earlier leader recorded, and to
+	// record a failure again once newer events have pushed it out of the log.
 	isFailing := reason == clusterapi.StoreBackupFailed
 
 	t.peek(func(c *cluster.Cluster) {

@@ -310,9 +310,11 @@ func (f forwarder) deleteVolume(r *request) (any, error) {
 	})
 }
 
-// awaitUnlisted waits until a node's report no longer lists a volume that the node has deleted. Otherwise a new volume
-// with the same name would be recorded as existing, and would then seem to have lost its data.
+// awaitUnlisted waits until a node's heartbeats no longer list the volume that the request r has
+// deleted.
 func awaitUnlisted(r *request) error {
+	// Without the wait, a new volume with the same name would be recorded as existing, and would
+	// then seem to have lost its data.
 	poll := wait.Poll{Interval: 50 * time.Millisecond, Timeout: jailapi.ResponseTimeout / 2}
 
 	err := poll.Until(r.Context(), func() (isGone bool, _ error) {

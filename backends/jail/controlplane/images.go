@@ -9,10 +9,10 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/application"
 )
 
-// tagScope returns the name of the application whose workloads all use the same digest for an image tag. It returns ""
-// if the given workload resolves its tag on its own. A workload with a nodeSelector shares no tags, because its nodes
-// may have another platform.
+// tagScope returns the name of o's application if o must use the same digest for an image tag as
+// the application's other workloads. It returns "" if o looks up its tag independently.
 func tagScope(o application.Object) string {
+	// A workload with a nodeSelector shares no tags, because its nodes may have another platform.
 	if !o.Spec.RecreateOnChange || len(o.Spec.NodeSelector) > 0 {
 		return ""
 	}

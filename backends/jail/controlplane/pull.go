@@ -160,9 +160,9 @@ func (w *plannedWorkload) hasAnswerOf(node string) bool {
 	return exists
 }
 
-// evaluate returns an error if a workload fits no node and the pull should therefore fail. The pull fails if a node has
-// refused the workload, or if the workloads are to be started now. Otherwise the workload may be stored, and can wait
-// for a node that fits.
+// evaluate decides whether it is an error that no node can run the workload w. It is an error if a
+// node has refused w, or if w is to be started now. Otherwise w may be stored, and can wait for a
+// suitable node.
 func (p *setPull) evaluate(w *plannedWorkload, placement scheduler.Placement) error {
 	if placement.Obstacle == "" {
 		return nil

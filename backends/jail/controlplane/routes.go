@@ -189,7 +189,9 @@ func noSuchEndpoint(*request) (any, error) {
 		"the control plane has no such endpoint: use --node, or run the command on the node without --context-file")
 }
 
-// query calls f with the cluster, and returns the result once everything that f saw or changed is durable.
+// query calls f with the cluster's state locked. Before it returns f's result, it waits until all
+// pending changes are committed to the store, so that a client never sees state that a crash could
+// lose.
 func query(r *request, f func(*cluster.Cluster) (any, error)) (body any, err error) {
 	err = r.do(func(c *cluster.Cluster) (err error) {
 		body, err = f(c)
@@ -200,9 +202,11 @@ func query(r *request, f func(*cluster.Cluster) (any, error)) (body any, err err
 	return body, err
 }
 
-// modify is like query, for a request that changes the cluster. It commits a write even if nothing has changed, because
-// only the leader can commit. Otherwise a former leader could answer "unchanged" from its outdated state.
+// modify calls f to change the cluster's state, waits until the change is committed to the store,
+// and returns a response that says whether anything changed.
 func modify(r *request, f func(*cluster.Cluster) (changed bool, err error)) (any, error) {
+	// Commit a write even if nothing has changed, because only the leader can commit. Otherwise a
+	// former leader could answer "unchanged" from its outdated state.
 	return query(r, func(c *cluster.Cluster) (any, error) {
 		c.Journal().Fence()
 		changed, err := f(c)
@@ -211,21 +215,24 @@ func modify(r *request, f func(*cluster.Cluster) (changed bool, err error)) (any
 	})
 }
 
-// list returns a handler that calls a listing method on one part of the cluster, such as [cluster.Nodes.List].
+// list turns a method that lists objects, such as [cluster.Nodes.List], into an API handler.
 func list[Part, Status any](part func(*cluster.Cluster) Part, method func(Part) []Status) handler {
 	return func(r *request) (any, error) {
 		return query(r, func(c *cluster.Cluster) (any, error) { return method(part(c)), nil })
 	}
 }
 
-// get is like list, for a method that reads the object in the request's path.
+// get turns a method that reads one object, such as [cluster.Nodes.Get], into an API handler. The
+// object's name comes from the request's path, and part returns the value to call the method on.
 func get[Part, Status any](part func(*cluster.Cluster) Part, method func(Part, string) (Status, error)) handler {
 	return func(r *request) (any, error) {
 		return query(r, func(c *cluster.Cluster) (any, error) { return method(part(c), r.name) })
 	}
 }
 
-// change is like list, for a method that changes the object in the request's path.
+// change turns a method that changes one object, such as [cluster.Nodes.Cordon], into an API
+// handler. The object's name comes from the request's path, and part returns the value to call the
+// method on.
 func change[Part any](part func(*cluster.Cluster) Part, method func(Part, string) (bool, error)) handler {
 	return func(r *request) (any, error) {
 		return modify(r, func(c *cluster.Cluster) (bool, error) { return method(part(c), r.name) })

@@ -37,8 +37,8 @@ type term struct {
 	durable  atomic.Uint64     // the last committed revision
 }
 
-// peek calls f with the cluster locked, and returns the number of the last queued write (the revision) after the call.
-// It does not wait for a commit, so f may see state that is not durable yet.
+// peek calls f with the cluster's state locked, without waiting for pending changes to be committed
+// to the store. It returns the sequence number of the last change, which [term.flush] can wait for.
 func (t *term) peek(f func(*cluster.Cluster)) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()

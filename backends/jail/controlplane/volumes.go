@@ -47,9 +47,9 @@ func (f forwarder) importVolume(r *request) (any, error) {
 	return nil, nil
 }
 
-// promoteVolume makes one node's copy of a volume the only copy on which jails may start (the primary). It changes the
-// cluster's state only after that node has given its copy the highest takeover counter (epoch), which marks that copy
-// as the newest.
+// promoteVolume serves an operator's request to make one node's copy of a volume the authoritative
+// one, which jails use. It first has that node mark its copy as the newest, and then updates the
+// cluster's state.
 func (f forwarder) promoteVolume(r *request) (any, error) {
 	if r.URL.Query().Get("empty") == "true" {
 		return query(r, func(c *cluster.Cluster) (any, error) { return c.Volumes().PromoteEmpty(r.name) })

@@ -38,8 +38,9 @@ const TunnelInterface = "wg-keel"
 // always assumes IPv6, because a peer can roam from IPv4 to IPv6.
 const TunnelOverhead = 80
 
-// RelayPort is the port on which the proxy listens on every virtual IP of a Linux host. The kernel redirects
-// connections from the Frontends to this port, so the ports of the services remain free for the host's own programs.
+// RelayPort is the port on which Keel's Service proxy listens on a Linux host. The kernel redirects
+// connections for a Service's virtual IP to this port. The proxy therefore does not occupy the
+// Service's real port, such as 80, which remains free for the host's own programs.
 const RelayPort = 7625
 
 // A Frontend is one port of a service's virtual IP, such as 10.79.0.2:80, with the replicas that get its connections.
@@ -63,8 +64,9 @@ type Flow struct {
 	UDP     bool
 }
 
-// EndedFlows returns the flows to replicas that the old frontends list and the new frontends do not. A driver must
-// clear these flows from its firewall when it changes the frontends.
+// EndedFlows compares two load-balancing configurations, and returns the flows (from a virtual IP
+// to one replica) that are in before but not in after. A driver must clear their tracked
+// connections from its firewall, so that removed replicas get no more traffic.
 func EndedFlows(before, after []Frontend) (ended []Flow) {
 	handled := map[Flow]bool{}
 	for _, flow := range flowsOf(after) {

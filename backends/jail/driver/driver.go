@@ -339,7 +339,8 @@ type Datasets interface {
 	Destroy(ctx context.Context, name string) error
 }
 
-// A Dataset holds the files of one image, root or volume. It is a ZFS dataset on FreeBSD, and a directory on Linux.
+// A Dataset describes the storage of one image, one volume, or one jail's root file system. That
+// storage is a ZFS dataset on FreeBSD, and a directory on Linux.
 type Dataset struct {
 	Quota  int64  // in bytes; 0 means no quota
 	Origin string // the image from which the dataset was cloned, if any
@@ -369,8 +370,8 @@ type Directories interface {
 	Open(dataset string, use func(dir string) error) error
 }
 
-// Mounts mounts volumes in jails. On Linux, only the processes of a jail see these mounts, and Place does not follow
-// symlinks.
+// Mounts mounts and unmounts volumes in jails. On Linux, the mounts are visible only inside the
+// jail, and the Place method does not resolve symlinks.
 type Mounts interface {
 	// List returns the mounts of the host. If several mounts share a target, each is listed, with the topmost last.
 	List(ctx context.Context) ([]storage.Mount, error)

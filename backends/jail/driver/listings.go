@@ -31,9 +31,9 @@ func (d Driver) Listings() Listings {
 	}
 }
 
-// A Scope names one jail with its network link, datasets and root. Driver.Narrow lists only these objects, which is
-// faster than listing the whole host. The result still includes the addresses of all interfaces. It includes the state
-// of the firewall if the jail's link exists.
+// A Scope tells Driver.Narrow to list only the objects of one jail, which is faster than listing
+// the whole host. Such a listing still includes the addresses of all interfaces and, if the jail's
+// network link exists, the state of the firewall.
 type Scope struct {
 	Jail      string
 	Link      string

@@ -7,10 +7,12 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// SnapshotRemedies tells an operator how to avoid the cost of Driver.CopiesForSnapshots.
+// SnapshotRemedies is advice for an operator whose file system has no snapshots, so that Keel has
+// to copy a volume to back it up.
 const SnapshotRemedies = "declare a backup.dump, or put --state-dir on XFS or btrfs"
 
-// SnapshotWarning is the message that an operator sees on a host with Driver.CopiesForSnapshots.
+// SnapshotWarning warns an operator that the file system has no snapshots, so that Keel has to copy
+// a volume to back it up.
 const SnapshotWarning = "this file system, like ext4, cannot take snapshots, so a backup of files needs disk space " +
 	"for a copy, and pauses the jail while it copies the files that have changed: " + SnapshotRemedies
 

@@ -59,7 +59,8 @@ func (c *blobCache) missing(layers []v1.Descriptor) (bytes int64) {
 	return bytes
 }
 
-// claim records that an image uses these layers, so that they remain in the cache until the claim is released.
+// claim marks the given layers as used by img, so that their downloads are not deleted from the
+// cache.
 func (c *blobCache) claim(img *Image, layers []v1.Descriptor) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,9 +74,9 @@ func (c *blobCache) claim(img *Image, layers []v1.Descriptor) error {
 	return nil
 }
 
-// release forgets which layers were used by images that no longer exist. The gone function reports this for each image
-// ID. It then deletes the layers that are neither used by an image nor being read, and returns their total size in
-// bytes.
+// release deletes the cached layer downloads that no image needs any more, and returns the number
+// of bytes freed. gone must report whether the image with a given ID no longer exists. Layers that
+// are being read are kept.
 func (c *blobCache) release(gone func(id string) bool) (freed int64, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -117,8 +117,9 @@ func (h *history) isRelease(id string) bool {
 	return false
 }
 
-// isGarbage reports whether an OCI image can be deleted. An imported image cannot be pulled again, so it is kept as
-// long as it is among the images that a workload has run most recently, no matter how long that workload has been down.
+// isGarbage reports whether the image e can be deleted: no jail needs it now, and none is likely to
+// start on it or roll back to it. An imported image that a workload could roll back to is kept
+// without a time limit, because it cannot be pulled again.
 func (h *history) isGarbage(e Entry, needs Needs, now time.Time) bool {
 	entry := h.Images[e.ID]
 	isRecent := now.Sub(entry.Used) < maxIdle

@@ -21,9 +21,9 @@ func (s *Store) MarkRun(workload string, img *Image, afterFailure bool) {
 	s.history.run(workload, img.ID(), afterFailure, s.o.Now())
 }
 
-// Collect calls the remove function with the digest of each image that is no longer needed. It also removes unused
-// layers if such a cleanup was scheduled and its time has come. It does nothing while a pull or an import is running,
-// and new pulls and imports wait until it returns.
+// Collect garbage-collects images: it calls remove with the digest of each image that is no longer
+// needed. It also deletes unused layers if that cleanup is due. It does nothing while a pull or an
+// import is running, and new pulls and imports wait until it returns.
 func (s *Store) Collect(ctx context.Context, needs Needs, remove func(digest string) error) error {
 	if !s.adding.TryLock() {
 		return nil
@@ -62,9 +62,8 @@ func (s *Store) findGarbage(ctx context.Context, needs Needs) ([]Entry, error) {
 	return except(list, func(e Entry) bool { return !s.history.isGarbage(e, needs, now) }), err
 }
 
-// except returns the images that need not stay. An image with several names has several entries in the list, but is
-// returned once. It is omitted if the stays function returns true for any of its entries. Base images are always
-// omitted.
+// except filters list down to the images that may be deleted, each listed once. It leaves out base
+// images, and any image for which stays returns true under at least one of its names.
 func except(list []Entry, stays func(Entry) bool) []Entry {
 	skip := map[string]bool{}
 	for _, e := range list {

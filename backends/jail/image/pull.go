@@ -214,8 +214,9 @@ func (s *Store) findUnchanged(ctx context.Context, text string) *Image {
 	return known[head.Digest.String()]
 }
 
-// pulledFrom returns the images that were pulled from a repository. Each image is listed under its own digest and under
-// the digest of its index, because the registry may report either.
+// pulledFrom returns the local images that were pulled from repository, by digest. Each image also
+// appears under the digest of its multi-platform index, because a registry may report either digest
+// for a tag.
 func (s *Store) pulledFrom(repository string) map[string]*Image {
 	s.mu.Lock()
 	defer s.mu.Unlock()

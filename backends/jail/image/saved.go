@@ -50,7 +50,8 @@ func (s savedImage) openFile(name string) (*os.File, error) {
 	return s.root.Open(name)
 }
 
-// openBlob opens a blob of the archive. It is the source for an imported image.
+// openBlob opens the file with the given digest, such as a layer or a manifest, in an unpacked
+// "docker save" archive.
 func (s savedImage) openBlob(blob v1.Descriptor) (io.ReadCloser, error) {
 	if name, isKnown := s.files[blob.Digest]; isKnown {
 		return s.openFile(name)

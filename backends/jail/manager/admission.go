@@ -17,12 +17,12 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// queryTimeout limits how long an admission queries the host. A client is waiting for the answer, so if the host does
-// not respond, the admission continues and the jail's worker reports the problem later.
+// queryTimeout limits how long the validation of a jail's spec waits for the host's state. After
+// the timeout, validation continues without that state, because a client is waiting for the answer.
 const queryTimeout = jailapi.ResponseTimeout / 2
 
-// admission decides what may exist on the host. It turns a spec into a record or rejects the spec, and it decides
-// whether a volume or an image may be deleted. It changes nothing on the host.
+// admission validates requests before anything on the host is changed. It accepts or rejects the
+// spec of a jail, and decides whether a volume or an image may be deleted.
 type admission struct {
 	options  *Options
 	registry *registry
@@ -39,7 +39,8 @@ func newAdmission(o *Options, registry *registry) *admission {
 	return &admission{options: o, registry: registry, removing: map[string]bool{}}
 }
 
-// A request asks for a spec to be admitted. It holds the valid spec, the resolved image and the values of the Secrets.
+// A request asks to create or update a jail. It holds the jail's document, its resolved image and
+// the values of its Secrets.
 type request struct {
 	jail     *apijail.Jail
 	secrets  apijail.BoundSecrets
@@ -75,8 +76,9 @@ func (r request) withImage(found *image.Image) request {
 	return r
 }
 
-// reassigns reports whether a control plane has assigned an application's jail again with a different generation label.
-// That makes a stopped or finished jail run again, as jailapi.Start does on a single host.
+// reassigns reports whether the control plane has redeployed a jail that belongs to an application:
+// the request's generation label differs from the one in old. A redeployment starts the jail again
+// even if it was stopped or has finished.
 func (r request) reassigns(old Record) bool {
 	const generation = clusterapi.GenerationLabel
 
@@ -85,9 +87,12 @@ func (r request) reassigns(old Record) bool {
 	return isNew && r.jail.Metadata.Application() != ""
 }
 
-// resolve validates a spec, finds its image, and returns both as a request. An existing jail normally keeps its image's
-// digest. The tag is looked up again if recreate is set, or if the spec has recreateOnChange and this host knows the
-// tag. Call resolve without the jail's lock, because it may contact an image registry.
+// resolve validates the jail document j, determines its exact image, and returns both as a request.
+// Call it without the jail's lock, because it may contact an image registry.
+//
+// An existing jail keeps the image digest that it has, even if the tag has moved. The tag is looked
+// up again only if recreate is set, or if the spec has recreateOnChange and this host knows the
+// tag.
 func (a *admission) resolve(
 	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool,
 ) (req request, err error) {
@@ -130,8 +135,9 @@ func (a *admission) imageChanged(ctx context.Context, j *apijail.Jail) (bool, er
 	return a.options.Driver.ImageChanged(ctx, rootDataset(a.options.Pool, old.rootName()))
 }
 
-// admit checks a request, and calls accept with the resulting record. If the request is rejected, admit returns the
-// reason instead. No other jail can take the record's address, ports or volumes until accept returns.
+// admit validates a request to create or update a jail. If the request is acceptable, admit calls
+// accept with the jail state that should be stored. No other jail can take this jail's address,
+// ports or volumes until accept returns.
 func (a *admission) admit(ctx context.Context, host *hostCache, req request, accept func(Record) error) error {
 	name := req.jail.Metadata.Name
 	current, _ := a.registry.get(name)
@@ -231,8 +237,8 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	return accept(record.resumedIf(req.start || req.reassigns(old)))
 }
 
-// checkAlone runs those checks of a new spec that do not depend on other jails. It reports whether an existing jail can
-// be changed in place, which means that the jail keeps its root.
+// checkAlone validates the wanted definition of a jail, except for conflicts with other jails.
+// inPlace is true if the existing jail, old, can be updated without replacing its root file system.
 func (a *admission) checkAlone(
 	ctx context.Context,
 	listed *listing,
@@ -302,8 +308,9 @@ func checkChangeable(current entry, j *apijail.Jail) error {
 	return nil
 }
 
-// checkUpdate reports whether an existing jail can keep its root. If the update needs a new root, checkUpdate returns
-// an error unless the jail may be recreated.
+// checkUpdate reports whether a jail can be updated from old to wanted without replacing its root
+// file system. If not, the jail has to be recreated, and checkUpdate returns an error unless that
+// is allowed, for example by req.recreate.
 func (a *admission) checkUpdate(
 	ctx context.Context,
 	l *listing,
@@ -334,9 +341,9 @@ func (a *admission) checkUpdate(
 	return false, driver.ErrBusy.Withf("the jail's image changed during this request: apply the jail again")
 }
 
-// merge returns the record to store. A new jail gets the wanted record. An existing jail keeps its old record. If
-// inPlace is set, that record gets the new spec. Otherwise the wanted record is attached to it as the successor, which
-// later replaces the jail.
+// merge combines a jail's stored state, old, with its new definition, wanted, and returns the state
+// to store. A new jail simply gets wanted. If inPlace is set, old gets the new spec. Otherwise
+// wanted is put in old.Next, so that the jail is later recreated from it.
 func (a *admission) merge(l *listing, old, wanted Record, inPlace bool) (record Record, err error) {
 	if old.Spec == nil {
 		wanted.Instance, err = a.options.Store.freeInstance(wanted.name())
@@ -368,8 +375,8 @@ func (a *admission) merge(l *listing, old, wanted Record, inPlace bool) (record 
 	return old, nil
 }
 
-// checkDestroy fails if it is known that the root of a jail cannot be destroyed. It ignores a failed query, because the
-// worker repeats the query before it stops the jail.
+// checkDestroy returns ErrBusy if the driver says that a jail's root file system cannot be
+// destroyed. It ignores other errors, because the check is repeated before the jail is stopped.
 func (a *admission) checkDestroy(ctx context.Context, record Record) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -382,8 +389,8 @@ func (a *admission) checkDestroy(ctx context.Context, record Record) error {
 	return nil
 }
 
-// lockVolume reserves a volume for deletion, unless the check function returns an error. No jail that declares the
-// volume is admitted until unlock is called.
+// lockVolume reserves the named volume for deletion, unless check returns an error. Until unlock is
+// called, any request for a jail that declares the volume is rejected.
 func (a *admission) lockVolume(name string, check func() error) (unlock func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

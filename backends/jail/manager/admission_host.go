@@ -91,10 +91,9 @@ func unusualPath(spec *apijail.Spec) string {
 	return cmp.Or(slices.DeleteFunc(paths, apijail.IsPlainPath)...)
 }
 
-// checkBackups rejects a backup that cannot work, or whose repository is invalid or not allowed.
-//
-// The repository is not checked for a jail that has moved here from another node with its volume. Such a jail must
-// start anyway, and each of its backups reports the error instead.
+// checkBackups validates the backup settings of the jail wanted, including whether this host allows
+// the repository. The repository check is skipped for a jail that has just moved here from another
+// node. That jail must be able to start, so its backups report the problem instead.
 func (a *admission) checkBackups(l *listing, old, wanted Record) error {
 	for _, backup := range wanted.backups() {
 		if err := volume.CheckDump(backup, wanted.Spec); err != nil {

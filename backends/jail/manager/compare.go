@@ -98,8 +98,9 @@ func (a *admission) compare(ctx context.Context, host *hostCache, req request) (
 	return c, nil
 }
 
-// asIfAdmitted returns the record that the jail would have if the request's spec were its current spec. Comparing that
-// record with the host shows what a spec would change, even if the spec was rejected or needs a new root file system.
+// asIfAdmitted returns a copy of a jail's stored state, old, with the spec and the image from req,
+// without validating them. It is used to preview what a spec would change, even one that would be
+// rejected.
 func asIfAdmitted(old Record, req request) Record {
 	record := old
 	record.Spec = req.jail
@@ -125,8 +126,9 @@ func (s *sides) imageContent(changed bool, err error) {
 	}
 }
 
-// document adds the fields that cannot be observed on the host, by comparing the new document with the stored one.
-// Sensitive values are withheld.
+// document adds to a diff those settings of a jail that cannot be read from the host. It takes the
+// wanted values from the new document j, and the current values from the stored document old.
+// Sensitive values are masked.
 func (s *sides) document(j, old *apijail.Jail) {
 	want := recordedFields(j)
 	have := recordedFields(old)
@@ -179,9 +181,9 @@ func recordedFields(j *apijail.Jail) map[string]recordedField {
 	return fields
 }
 
-// immutable adds a difference with the note "cannot change" for each immutable field that the new spec would change.
-// The argument is the error of apijail.Transition, which lists those fields. The old value is taken from the jail's
-// record, because the host may not have that value.
+// immutable adds to a diff each immutable field that a new spec tries to change, with the note
+// "cannot change". err is the error from apijail.Transition, which lists those fields with their
+// old and new values.
 func (s *sides) immutable(err error) {
 	joined, _ := err.(interface{ Unwrap() []error })
 	if joined == nil {

@@ -75,9 +75,9 @@ func (p teardownPlan) delete() {
 	p.try(field, "remove the record of "+t.name(), everything(), p.removeRecord, nil)
 }
 
-// removeRecord is the last step in removing a jail. It observes the host again, and fails if anything of the jail
-// remains. If the jail is being replaced, the record of the new version then takes its place. If not, removeRecord
-// removes the jail's isolation rules, output and record.
+// removeRecord is the last step in removing a jail. It verifies that nothing of the jail remains on
+// the host, and then deletes the jail's firewall rules, logs and stored state. If the jail is being
+// recreated, it switches to the new definition instead of deleting those.
 func (p teardownPlan) removeRecord(ctx context.Context) error {
 	p.t.host.forget()
 
@@ -130,8 +130,8 @@ func (p teardownPlan) destroyRoot(ctx context.Context) error {
 	return ignore(err, driver.ErrNotFound)
 }
 
-// promote replaces the record of a removed jail with the record of the new version that was waiting to replace it
-// (Record.Next).
+// promote makes a jail's pending new definition (Record.Next) the current one, and saves it. It is
+// called while a jail is being recreated, once the old jail has been removed from the host.
 func (t *target) promote(ctx context.Context) error {
 	instance, err := t.Store.freeInstance(t.name())
 	if err != nil {

@@ -27,16 +27,18 @@ type obstacle struct {
 	isSurge   bool
 }
 
-// awaiting returns the record with AwaitsDependencies set, if its spec has dependencies. Use it for a new or changed
-// spec. The flag is never set in a cluster, where the control plane waits for the dependencies.
+// awaiting returns a copy of r that makes the jail wait for its spec.dependsOn before it starts.
+// Use it for a new or changed spec. Jails of a cluster never wait here, because the control plane
+// does the waiting for them.
 func (r Record) awaiting() Record {
 	r.AwaitsDependencies = len(r.Spec.Spec.DependsOn) > 0 && r.isStandalone()
 
 	return r
 }
 
-// released returns a copy of the record that no longer waits for dependencies, or for a temporary jail to prove the new
-// version (a surge replica). The same applies to a pending replacement in Record.Next.
+// released returns a copy of r in which the jail, and any pending replacement in r.Next, may start
+// at once. It clears the flags that make them wait for dependencies, or for an update to be tested
+// in a temporary jail.
 func (r Record) released() Record {
 	r.AwaitsDependencies = false
 	r.AwaitsSurge = false
@@ -48,7 +50,8 @@ func (r Record) released() Record {
 	return r
 }
 
-// obstacleOf returns the first dependency that a record still waits for, or the zero value.
+// obstacleOf describes the first jail in spec.dependsOn that the given jail must still wait for. It
+// returns the zero value if there is nothing to wait for.
 func (r *registry) obstacleOf(record Record, now time.Time) obstacle {
 	if !record.AwaitsDependencies {
 		return obstacle{}
@@ -82,7 +85,9 @@ func (r *registry) obstacleOf(record Record, now time.Time) obstacle {
 	return obstacle{}
 }
 
-// hasReached reports whether the latest spec of a jail meets a condition.
+// hasReached reports whether the jail meets a condition that other jails can depend on: started,
+// ready or completed. It returns false while the jail is about to be replaced, or an update of it
+// is being tested.
 func (r Record) hasReached(condition apijail.Condition, ready bool) bool {
 	switch {
 	case r.Next != nil, r.Trial != nil:
@@ -96,9 +101,9 @@ func (r Record) hasReached(condition apijail.Condition, ready bool) bool {
 	}
 }
 
-// isHeldUp reports whether a version of the jail must wait for a dependency, or for a temporary jail to prove that
-// version (a surge replica). It stores the reason in t.run.obstacle. Pass the jail's current record or its pending
-// replacement.
+// isHeldUp reports whether the jail definition in record must wait before it can start, and saves
+// the reason in t.run.obstacle. It waits either for a dependency, or for a temporary jail to show
+// that the new definition works.
 func (t *target) isHeldUp(record Record) bool {
 	t.run.obstacle = t.registry.obstacleOf(record, t.Now())
 

@@ -24,9 +24,9 @@ type DryRun struct {
 	host      *hostCache
 }
 
-// DryRun starts a dry run for a set of documents. The dry run begins with the host as it will be just before the set's
-// first jail is applied. At that point, the jails that the set removes are gone, and the set's own jails have released
-// their ports.
+// DryRun returns a simulation for checking whether the documents in set could be deployed. It
+// starts from a copy of the host's jails, without those that set removes. The ports of the jails
+// that set updates are treated as free.
 func (m *Manager) DryRun(set *jailapi.Set) *DryRun {
 	planned := newAdmission(m.options, newRegistry())
 	planned.owners = m.Volumes.Owners
@@ -57,8 +57,8 @@ func (m *Manager) DryRun(set *jailapi.Set) *DryRun {
 	}
 }
 
-// Image returns the image that a jail of the set would get, and the registry logins for pulling it. The image is nil if
-// the jail uses a base image.
+// Image returns the OCI image that the jail j would run, and the registry logins for pulling it.
+// The image is nil if j uses a base image.
 func (r *DryRun) Image(ctx context.Context, j *apijail.Jail) (*image.Image, apijail.Logins, error) {
 	req, err := r.request(ctx, j)
 
@@ -77,8 +77,9 @@ func (r *DryRun) request(ctx context.Context, j *apijail.Jail) (request, error) 
 	return req, err
 }
 
-// Admit checks the next jail of the set, and returns an error if the jail would be refused. The Verdict says whether
-// the jail would change and, if the set asks for a comparison, how.
+// Admit simulates applying the jail j, after the jails of earlier calls, and returns an error if j
+// would be refused. The Verdict says whether the jail would change. It includes a diff if the dry
+// run was started with Set.Compare.
 func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict, err error) {
 	req, err := r.request(ctx, j)
 	if err != nil {
@@ -156,8 +157,8 @@ func (r *DryRun) checkFirstStart(ctx context.Context, record Record) error {
 	return jailapi.Invalid.Errorf("jail %s could not start from %s: %v", record.name(), latest.Spec.Spec.Image, unfit)
 }
 
-// checkTrialPorts rejects a jail that takes over a port from another jail of the set, if that other jail's update can
-// still be rolled back (spec.updateTrial). The other jail needs the port again if its update is rolled back.
+// checkTrialPorts rejects j if it takes a host port from a jail that the same deployment updates
+// with spec.updateTrial. That other jail would need the port back if its update were rolled back.
 func (r *DryRun) checkTrialPorts(j *apijail.Jail) error {
 	for _, other := range r.set.Jails {
 		actual, _ := r.actual.get(other.Metadata.Name)
@@ -181,8 +182,9 @@ func (r *DryRun) checkTrialPorts(j *apijail.Jail) error {
 	return nil
 }
 
-// takePorts makes the jails with the given IDs stop publishing the ports that the given jail needs. Waiting for those
-// jails' own updates could deadlock: an update may depend on the given jail, or need one of that jail's ports in turn.
+// takePorts frees the host ports that j needs, by removing them from the jails whose IDs are in
+// from. It does not wait for those jails to give the ports up in their own updates, which would
+// deadlock if, for example, two jails swap ports.
 func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string) error {
 	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(j.Spec.Ports, port.Conflicts) }
 
@@ -203,8 +205,8 @@ func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string)
 	return nil
 }
 
-// withoutPorts returns a copy of a record without the matching ports. It also removes them from the jail's pending
-// replacement, and from the version that a failed spec.updateTrial would return to.
+// withoutPorts returns a copy of a jail's stored state without the published ports for which remove
+// returns true. It also removes them from the definitions in r.Next and r.Trial.Previous.
 func withoutPorts(r Record, remove func(apijail.Port) bool) Record {
 	r.Spec = new(*r.Spec)
 	r.Spec.Spec.Ports = slices.DeleteFunc(slices.Clone(r.Spec.Spec.Ports), remove)

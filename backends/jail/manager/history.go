@@ -56,9 +56,10 @@ func (h *history) observe(j driver.Running, now time.Time, output func() string)
 	h.observed = now
 }
 
-// restarted records that the agent has restarted the command. If a failed liveness probe has caused the restart, the
-// argument describes that failure. The restart is then counted, and the failure becomes the reason for the last exit.
-// With an empty argument, restarted only clears the last exit.
+// restarted notes that the agent has restarted a jail's command. If a liveness probe caused the
+// restart, unhealthy is the probe's error message. The restart is then counted, and the message is
+// shown as the reason for the last exit. If unhealthy is empty, restarted only clears the last
+// exit.
 func (h *history) restarted(unhealthy string) {
 	exit := *cmp.Or(h.lastExit, &jailapi.Exit{})
 	h.lastExit = nil

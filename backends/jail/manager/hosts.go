@@ -36,9 +36,9 @@ func namesOf(r Record) dnsconfig.Jail {
 	return dnsconfig.Jail{Name: r.name(), Address: address, Spec: &r.Spec.Spec}
 }
 
-// fileOf returns the /etc/hosts for a jail that is about to be created. The result provided is false if the jail keeps
-// the file from its own image or root instead. Pass the directories of both the image and the root, because the root
-// may not be mounted yet.
+// fileOf returns the /etc/hosts to mount in a jail that is about to be created. provided is false
+// if the jail should keep its own /etc/hosts instead. roots are the directories in which to look
+// for that own file: the jail's image and its root file system.
 func (h *hostsFiles) fileOf(record Record, roots ...string) (file driver.File, provided bool, err error) {
 	names := namesOf(record)
 	file = driver.File{Path: hostsPath, Mode: 0o644}
@@ -69,14 +69,16 @@ func (h *hostsFiles) fileOf(record Record, roots ...string) (file driver.File, p
 	return file, true, err
 }
 
-// refresh updates the files if they are outdated, and then reports the result to Options.Done.
+// refresh rewrites the jails' /etc/hosts files if they are outdated, and reports the outcome to
+// Options.Done.
 func (h *hostsFiles) refresh() {
 	if outdated, err := h.update(); outdated {
 		h.options.Done(drift.Result{Target: "hosts", Err: err})
 	}
 }
 
-// update writes the files if a spec has changed since they were last written successfully.
+// update rewrites the jails' /etc/hosts files if a jail was added, removed or changed since they
+// were last written. It reports whether they were outdated.
 func (h *hostsFiles) update() (outdated bool, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -159,9 +159,9 @@ func (m *Manager) collectImages(ctx context.Context) drift.Result {
 	return result
 }
 
-// neededImages returns the images that must be kept. The second result is false while a record is unreadable or the
-// control plane is unreachable. The caller must not remove any image then. It need not report these problems, because
-// other code does.
+// neededImages returns the images that garbage collection must keep. isKnown is false if the list
+// may be incomplete, because a jail's state file is unreadable or the control plane is unreachable.
+// The caller must not remove any image then.
 func (m *Manager) neededImages(ctx context.Context) (needs image.Needs, isKnown bool) {
 	var err error
 	if m.options.ClusterImages != nil {
@@ -185,8 +185,8 @@ func (m *Manager) neededImages(ctx context.Context) (needs image.Needs, isKnown 
 // pullPollInterval is how often a jail checks whether its image has been pulled.
 const pullPollInterval = 500 * time.Millisecond
 
-// obtainImage adds the step that pulls the missing image of a record. The pull runs in the background while the jail
-// waits. A base image cannot be pulled, so the step is refused for one.
+// obtainImage adds a step to the plan that pulls the missing image of the jail r in the background.
+// A base image cannot be pulled, so for a base image the step reports an error instead.
 func (p *plan) obtainImage(r *Record) {
 	t := p.t
 	ref := r.Spec.Spec.Image

@@ -16,9 +16,10 @@ func (m *Manager) Stop(ctx context.Context, name string) (drift.Result, error) {
 	return m.control(ctx, name, Record.stopped)
 }
 
-// Start starts a jail that was stopped, has failed or has finished. It does not start a job whose version came with a
-// deployment that was rolled back. Such a job may be a migration that has damaged the data, and must not run again
-// after the data was restored.
+// Start starts a jail that was stopped, has failed or has finished.
+//
+// It leaves a one-time job alone if that job came with a deployment that was rolled back. For
+// example, a faulty database migration must not run again.
 func (m *Manager) Start(ctx context.Context, name string) (drift.Result, error) {
 	isRejected := m.Releases.isRejectedJob(name)
 
@@ -31,8 +32,8 @@ func (m *Manager) Start(ctx context.Context, name string) (drift.Result, error) 
 	})
 }
 
-// Restart stops a jail gracefully, if it is running, and starts it. It refuses a job whose version came with a
-// deployment that was rolled back.
+// Restart stops a jail gracefully, if it is running, and starts it again. It refuses to rerun a
+// one-time job, such as a migration, from a deployment that was rolled back.
 func (m *Manager) Restart(ctx context.Context, name string) (drift.Result, error) {
 	if m.Releases.isRejectedJob(name) {
 		return drift.Result{}, jailapi.Conflict.Errorf("job %s was not run again, because its version belongs to a "+
@@ -118,8 +119,8 @@ func (m *Manager) SubmitDelete(ctx context.Context, name string) error {
 	return err
 }
 
-// Continue resumes the deletion of a jail at once, without waiting for a backoff. It returns ErrNotFound once that jail
-// is gone. It never deletes a new jail that has the same name.
+// Continue retries the unfinished deletion of the named jail now, without waiting for the retry
+// delay. It returns ErrNotFound if no jail of that name is being deleted.
 func (m *Manager) Continue(ctx context.Context, name string) (drift.Result, error) {
 	return m.workers.do(ctx, name, func(ctx context.Context, w *worker) error {
 		record, err := w.record()

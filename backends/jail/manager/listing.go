@@ -72,9 +72,9 @@ func newHostCache(o *Options, registry *registry) *hostCache {
 	return &hostCache{options: o, registry: registry}
 }
 
-// listFor returns a listing that was taken after the cache was last invalidated, and that covers at least the given
-// records of one jail. If the cached listing is outdated, listFor lists only that jail where possible. Changing one
-// jail then costs the same on a full host as on an empty one.
+// listFor returns up-to-date host state for at least one jail. records holds that jail's current
+// definition and any pending one. If the cache is outdated, listFor queries only that jail's
+// objects where possible, so that the cost does not grow with the number of jails.
 func (c *hostCache) listFor(ctx context.Context, allMounts bool, records ...Record) (*listing, error) {
 	c.mu.Lock()
 	last := c.last

@@ -229,13 +229,13 @@ func (m *Manager) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Apply records the spec of a jail, and at once begins a run, which makes the host match the spec. Do not change the
-// spec after the call.
+// Apply stores the spec of a jail, and then creates or updates the jail to match. Do not modify j
+// after the call. recreate allows Apply to replace the jail if an immutable field or the image's
+// digest has changed.
 //
-// An error means that the spec was not recorded. The Result is the outcome of the run, and the Manager retries a failed
-// run later. If ctx is done during the run, the run continues, and the Result holds only the error of ctx.
-//
-// The recreate argument allows Apply to replace the jail when an immutable field or the image's digest has changed.
+// An error means that the spec was not stored. A failure to change the host is reported in the
+// Result instead, and the Manager retries later. If ctx is done early, the work continues in the
+// background, and the Result holds only the error of ctx.
 func (m *Manager) Apply(ctx context.Context, j *apijail.Jail, recreate bool) (drift.Result, error) {
 	return m.ApplyWith(ctx, j, ApplyOptions{Recreate: recreate})
 }
@@ -317,7 +317,8 @@ func (m *Manager) submit(
 	return run, recorded, err
 }
 
-// storing returns the step that tells the user that a spec is stored.
+// storing returns the step "store the document of NAME", which is only shown to the user and
+// performs no action.
 func storing(j *apijail.Jail) drift.Step {
 	return drift.Step{Text: "store the document of " + j.Metadata.Name}
 }
@@ -346,6 +347,6 @@ func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	return notes
 }
 
-// Restrict returns the setting that selects the jails to which the host's limits on capabilities, devices and host
-// paths apply, such as permission.RestrictAll.
+// Restrict returns the agent's --restrict setting, such as permission.RestrictAll. The setting says
+// which jails are bound by the host's allow-lists for capabilities, devices and host paths.
 func (m *Manager) Restrict() string { return m.options.Allowed.Restrict }

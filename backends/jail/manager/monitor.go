@@ -13,12 +13,11 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A monitor observes a new version of a jail closely, so that an update need not wait for the regular periods of the
-// probes. The monitor runs the probes every second. The version has passed once all probes have kept succeeding for the
-// time in the period field. The probes also keep running on their regular schedule.
+// A monitor decides whether a newly deployed jail is healthy. It runs the jail's probes every
+// second, in addition to their regular schedule, so that an update gets its answer quickly. The
+// jail passes once all probes have kept succeeding for the duration in the period field.
 //
-// The monitor alone decides whether a version has passed. That holds for spec.update, for spec.updateTrial, and for the
-// replicas of a cluster, whose control plane reads the result from the status.
+// The result is used for spec.update, for spec.updateTrial, and for rollouts in a cluster.
 type monitor struct {
 	period time.Duration
 
@@ -50,9 +49,9 @@ func newMonitor(r Record) *monitor {
 	}
 }
 
-// isPending reports whether the monitor has not accepted the command yet. The command is accepted once its probes have
-// succeeded and it was observed running afterwards. The argument is the time when the command was last observed
-// running. A nil monitor is never pending.
+// isPending reports whether a newly deployed jail has yet to prove healthy. That takes two things:
+// its probes have passed, and its command was still running afterwards. seen is when the command
+// was last found running. A nil monitor is never pending.
 func (m *monitor) isPending(seen time.Time) bool {
 	if m == nil {
 		return false

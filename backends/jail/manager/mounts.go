@@ -45,8 +45,9 @@ func (m rootMounts) source(v apijail.Volume) string {
 	return m.Driver.Datasets.Path(volume.Dataset(m.Pool, v.Name))
 }
 
-// Places returns the host paths below the jail's root at which a volume is mounted. If the spec mounts the same source
-// at other paths too, those mounts are left out.
+// Places searches the mount table, which maps targets to sources, and returns the host paths inside
+// the jail's root directory at which v is mounted. If the spec mounts the same source at a second
+// path, that path is not included.
 func (m rootMounts) Places(table map[string]string, v apijail.Volume) (places []string) {
 	volume := m.source(v)
 
@@ -186,8 +187,8 @@ func (m rootMounts) Unmount(ctx context.Context, v apijail.Volume) error {
 	return err
 }
 
-// UnmountVolumes unmounts the volumes of a jail that does not exist on the host. It ignores errors, so a busy mount may
-// remain.
+// UnmountVolumes unmounts all volumes of a jail that is not running. It ignores errors, so a busy
+// mount may remain.
 func (m rootMounts) UnmountVolumes(ctx context.Context) {
 	for _, v := range slices.Backward(m.Jail.Spec.Mounts()) {
 		_ = m.Unmount(ctx, v)

@@ -59,16 +59,17 @@ func (m *Manager) CheckArrival(j *apijail.Jail) error {
 	return nil
 }
 
-// clusterJail returns a jail that is labelled as belonging to a cluster, so that it is checked against what the host
-// allows a cluster's jails.
+// clusterJail wraps spec in a Jail document with a dummy cluster label, so that validation applies
+// the host's restrictions for cluster jails.
 func clusterJail(name string, spec apijail.Spec) *apijail.Jail {
 	labels := map[string]string{clusterapi.ClusterLabel: "any"}
 
 	return &apijail.Jail{Metadata: apijail.Metadata{Name: name, Labels: labels}, Spec: spec}
 }
 
-// CheckPreparation returns an error if this node could not run a spec of its cluster. It ignores ports that other jails
-// publish, because the control plane evaluates those conflicts.
+// CheckPreparation returns an error if this node could not run a cluster jail with the given name
+// and spec, for example because a host path is not allowed. It ignores port conflicts with other
+// jails, which the control plane checks.
 func (m *Manager) CheckPreparation(ctx context.Context, name string, spec apijail.Spec) error {
 	j := clusterJail(name, spec)
 

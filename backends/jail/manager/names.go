@@ -18,8 +18,8 @@ func imageDataset(pool, image string) string { return pool + "/keel/" + image }
 
 func rootDataset(pool, name string) string { return pool + "/keel/jails/" + name }
 
-// rootName returns the last component of a root dataset, such as "web" or "web.1". The name is unambiguous, because
-// jail names contain no dots.
+// rootName returns the name of a jail's root file system: "web" for instance 0, "web.1" for
+// instance 1, and so on. Jail names contain no dots, so these names cannot collide.
 func rootName(name string, instance int) string {
 	if instance == 0 {
 		return name

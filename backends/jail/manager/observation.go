@@ -98,7 +98,8 @@ func (c commandObservation) exitStatus() any {
 	return int64(*c.exitCode)
 }
 
-// successorObservation describes the record that will replace the jail's current record.
+// successorObservation says whether the host has the image for the new definition from which a jail
+// is about to be recreated.
 type successorObservation struct {
 	hasImage bool
 	err      error // why hasImage is unknown, or nil
@@ -115,11 +116,12 @@ func (o *observation) isMounted(volume string) bool {
 	return false
 }
 
-// isOnHost reports whether the jail or its network link still exists. It is used for a jail that must not run.
+// isOnHost reports whether the jail or its network link still exists on the host.
 func (o *observation) isOnHost() bool { return o.root.exists() || o.network.link.exists() }
 
-// A property compares one value of a record with the host. A property is nil if the value does not matter in the jail's
-// current phase. For a property that is nil or unknown, exists, isMissing and drifts all report false.
+// A property holds the wanted and the actual value of one aspect of a jail, such as its disk quota.
+// A nil property means that the aspect does not matter at the moment. If the property is nil or its
+// actual value is unknown, the methods exists, isMissing and drifts all return false.
 type property[T any] struct {
 	want *T     // the declared value; nil if it must not exist
 	have *T     // the value on the host; nil if it does not exist
@@ -170,7 +172,7 @@ func (p *property[T]) addTo(s *sides, path ...string) {
 	s.field(want, have, path...)
 }
 
-// The names of the fields that steps write. keel diff prints them.
+// The names of the fields of a jail's state, as keel diff prints them.
 const (
 	fieldImage       = "image"
 	fieldDataset     = "dataset"
@@ -188,7 +190,8 @@ const (
 	fieldProvisioned = "provisioned"
 )
 
-// sides converts the observation to the lists of declared and observed fields.
+// sides flattens a jail's wanted and actual state into two lists of fields, which package drift can
+// compare.
 func (o *observation) sides() *sides {
 	s := &sides{}
 
@@ -300,8 +303,9 @@ func (s *sides) field(want, have any, path ...string) {
 	s.observed = append(s.observed, drift.Field{Path: path, Value: have})
 }
 
-// only adds an observed field that has no declared value. Such a field is not drift, but the engine plans again when
-// the field changes.
+// only adds a field to the actual state that has no counterpart in the wanted state. Such a field
+// is never reported as a difference, but a change in its value makes package drift compute a new
+// plan.
 func (s *sides) only(have any, path ...string) {
 	s.observed = append(s.observed, drift.Field{Path: path, Value: have})
 }

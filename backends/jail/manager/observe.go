@@ -26,8 +26,9 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return s.declared, s.observed, nil
 }
 
-// observe observes the jail, and keeps the observation for the next plan. It also updates the jail's history, and
-// resets the backoff if the jail has been running long enough.
+// observe reads the jail's actual state from the host, and saves it in t.seen for Plan. It also
+// notes exits and restarts of the command, and resets the restart backoff once the jail has been
+// running long enough.
 func (t *target) observe(ctx context.Context) (observation, error) {
 	l, err := t.list(ctx)
 	if err != nil {
@@ -53,8 +54,9 @@ func (t *target) observe(ctx context.Context) (observation, error) {
 	return t.seen, nil
 }
 
-// list returns the listing of the host from which the jail is observed. In the periodic pass over all jails, the jails
-// share one complete listing. At other times, the listing may cover only this jail.
+// list returns the host state that is needed to reconcile this jail. During the periodic check of
+// all jails, they share one query of the whole host. At other times, the result may cover only this
+// jail.
 func (t *target) list(ctx context.Context) (*listing, error) {
 	if t.run.regular {
 		return t.host.list(ctx)
@@ -145,7 +147,8 @@ func (o observer) resources() observation {
 	return seen
 }
 
-// unlessDeleting returns the given value, or nil if the jail is being deleted.
+// unlessDeleting returns a pointer to want, or nil if the jail is being removed from the host. As a
+// wanted value, nil means "must not exist".
 func (o observer) unlessDeleting(want string) *string {
 	if o.jail.tearsDown() {
 		return nil
@@ -184,8 +187,9 @@ func (o observer) hasImageOf(record Record) bool {
 	return exists
 }
 
-// quota observes the size limit of a dataset. If the quota is recorded correctly but the host does not enforce it, the
-// comparison is skipped, so the quota is reported neither as matching nor as drift.
+// quota compares the size limit of a dataset with the declared size. If they are equal but this
+// host cannot enforce quotas, the comparison is marked as skipped, so that the limit is not
+// reported as being in effect.
 func (o observer) quota(dataset string, size apijail.Memory) *property[int64] {
 	want, _ := size.Bytes() // records are valid
 	have, exists, err := o.host.dataset(dataset)
@@ -378,7 +382,9 @@ func (o observer) limits() limitsObservation {
 	return seen
 }
 
-// limitProperty compares a limit. A zero value means that there is no limit.
+// limitProperty pairs the wanted and the actual value of a resource limit, where zero means no
+// limit. err is the error from reading the actual value. If it is driver.ErrUnsupported, the
+// comparison is marked as skipped.
 func limitProperty[T comparable](want, have T, err error) *property[T] {
 	if errors.Is(err, driver.ErrUnsupported) {
 		return &property[T]{want: nilIfZero(want), skip: err.Error()}

@@ -23,8 +23,9 @@ type plan struct {
 	armed bool // a step of this plan has already begun the backoff
 }
 
-// Plan returns the steps for the last observation, for the drift engine. The report argument is the engine's comparison
-// of that observation with the declared state. If any field is unknown, Plan returns an error and no steps.
+// Plan returns the steps that take the jail from the state that Observe last saw to its declared
+// state. r is the comparison of those two states. If any value in r could not be read, Plan returns
+// an error and no steps.
 func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	if err := unknown(r); err != nil {
 		return nil, err
@@ -70,8 +71,9 @@ func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error)
 	return p.steps, err
 }
 
-// replace adds the step that begins to replace the jail with the new version in Record.Next. If that version could not
-// start, or data would be lost, replace keeps managing the current jail and reports the reason.
+// replace adds the step that begins to recreate the jail from its new definition in Record.Next. If
+// the new jail could not start, or data would be lost, it keeps the current jail and reports the
+// reason.
 func (p *plan) replace(ctx context.Context) error {
 	t := p.t
 	text := "recreate " + t.name()
@@ -158,7 +160,8 @@ func (p *plan) converge(ctx context.Context) error {
 	return nil
 }
 
-// unknown returns an error if any field of the report is unknown. The error names one field for each distinct reason.
+// unknown returns an error if r contains values that could not be read from the host. If several
+// values failed for the same reason, the error names only the first.
 func unknown(r drift.Report) error {
 	known := map[string]bool{}
 	texts := []string(nil)
@@ -190,9 +193,9 @@ func (p *plan) otherImage() {
 	}
 }
 
-// withBackoff calls the given function, which adds the steps. If the delay after the previous attempt is not over yet,
-// withBackoff returns a drift.Wait instead. The what argument names the delayed action in the Wait's reason, such as
-// "is started again".
+// withBackoff calls steps, unless the retry delay after the jail's previous attempt is still
+// running. In that case it returns a drift.Wait, whose message describes the delayed action with
+// what, such as "is started again".
 func (p *plan) withBackoff(what string, steps func()) error {
 	pause := p.t.backoff
 	if backoff().Ready(pause, p.t.Now()) {
@@ -220,10 +223,11 @@ func (p *plan) refuse(text, reason string) {
 	p.steps = append(p.steps, drift.Step{Text: text, Writes: []drift.Path{{}}, Refuse: reason})
 }
 
-// An action changes the host or the record, or undoes such a change.
+// An action is the function that performs or undoes one step of a plan.
 type action func(context.Context) error
 
-// do adds a step. The step invalidates the cached listing, so that the next observation lists the host again.
+// do appends a step to the plan, with the description text and an optional undo function. Running
+// or undoing the step invalidates the cached state of the host.
 func (p *plan) do(field, text string, writes []drift.Path, do, undo action) {
 	step := drift.Step{
 		Field:  field,
@@ -256,8 +260,9 @@ func (p *plan) do(field, text string, writes []drift.Path, do, undo action) {
 	p.steps = append(p.steps, step)
 }
 
-// try adds a step that is part of an attempt to start or delete the jail. The first such step of a plan begins the
-// delay before the next attempt (the backoff), whether the step succeeds or not.
+// try appends a step to the plan like do, and counts it as an attempt to start or delete the jail.
+// The first such step that runs starts the backoff timer for the next attempt, whether or not the
+// step succeeds.
 func (p *plan) try(field, text string, writes []drift.Path, do, undo action) {
 	p.do(field, text, writes, func(ctx context.Context) error {
 		if !p.armed {
@@ -269,8 +274,9 @@ func (p *plan) try(field, text string, writes []drift.Path, do, undo action) {
 	}, undo)
 }
 
-// advance adds a step that completes only one stage of a change. If the jail still differs from its record afterwards,
-// that is not an error, and the next run continues the change.
+// advance appends a step that performs only one stage of a longer change, such as sending the stop
+// signal. It is then no error if the jail has not reached its declared state afterwards: the next
+// reconciliation continues the change.
 func (p *plan) advance(field, text string, do action) {
 	p.do(field, text, everything(), func(ctx context.Context) error {
 		err := do(ctx)

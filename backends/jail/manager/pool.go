@@ -76,8 +76,9 @@ type schedule struct {
 	running   bool
 }
 
-// due reports whether the worker should run in the pool's current pass over the jails. The regular argument is true for
-// the periodic pass, and false for an extra pass in between.
+// due reports whether a jail should be reconciled now. That is the case if someone has requested
+// it, or if the time that the jail was waiting for has come. A jail that waits for nothing is due
+// only in the periodic check of all jails, for which regular is true.
 func (s schedule) due(now time.Time, regular bool) bool {
 	switch {
 	case s.requested:
@@ -144,14 +145,15 @@ func (p *workerPool) release(w *worker) {
 // An edit changes a jail in response to a request. It is called with the jail's lock held.
 type edit func(context.Context, *worker) error
 
-// A pendingRun lets a caller wait for the result of a worker's run that continues in the background.
+// A pendingRun lets a caller wait for the result of a jail's reconciliation, which runs in the
+// background.
 type pendingRun struct {
 	name   string
 	result chan drift.Result
 }
 
-// wait returns the result of the run. If ctx is done first, the run continues, and the Result holds only the error of
-// ctx.
+// wait returns the result of the jail's reconciliation. If ctx is done first, the reconciliation
+// continues in the background, and the Result holds only the error of ctx.
 func (r pendingRun) wait(ctx context.Context) drift.Result {
 	select {
 	case result := <-r.result:
@@ -161,8 +163,8 @@ func (r pendingRun) wait(ctx context.Context) drift.Result {
 	}
 }
 
-// waitBriefly waits up to a second for the run. That is usually enough for the caller's next action to see the run's
-// effects.
+// waitBriefly waits up to a second for the jail's reconciliation to finish, and discards the
+// result. That is usually long enough for the caller's next request to see the change.
 func (r pendingRun) waitBriefly(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -170,8 +172,8 @@ func (r pendingRun) waitBriefly(ctx context.Context) {
 	r.wait(ctx)
 }
 
-// submit edits a jail, and then begins a run without releasing the jail's lock in between. If the edit fails, the jail
-// is not run. The context limits only the wait for the lock, and not the edit or the run.
+// submit locks the named jail and calls change. If change succeeds, it reconciles the jail in the
+// background, under the same lock. ctx limits only the wait for the lock.
 func (p *workerPool) submit(ctx context.Context, name string, change edit) (pendingRun, error) {
 	run := pendingRun{name: name, result: make(chan drift.Result, 1)}
 	edited := make(chan error, 1)
@@ -204,7 +206,7 @@ func (p *workerPool) submit(ctx context.Context, name string, change edit) (pend
 	return run, <-edited
 }
 
-// do calls submit, and then waits for the run.
+// do applies change to the named jail, reconciles the jail, and waits for the result.
 func (p *workerPool) do(ctx context.Context, name string, change edit) (drift.Result, error) {
 	run, err := p.submit(ctx, name, change)
 	if err != nil {
@@ -243,7 +245,7 @@ func (p *workerPool) run(ctx context.Context, w *worker) drift.Result {
 	return result
 }
 
-// wake schedules a run of a jail as soon as possible.
+// wake asks for the named jail to be reconciled as soon as possible.
 func (p *workerPool) wake(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -270,7 +272,8 @@ func (p *workerPool) shutDown() {
 	p.rescheduled.Notify()
 }
 
-// dispatch runs passes until ctx is done. A pass starts the workers that are due, and does not wait for them.
+// dispatch is the pool's main loop. Until ctx is done, it starts a background reconciliation for
+// each jail that is due.
 func (p *workerPool) dispatch(ctx context.Context) {
 	var lastRegular time.Time
 
@@ -296,8 +299,8 @@ func (p *workerPool) dispatch(ctx context.Context) {
 	}
 }
 
-// takeDue locks and returns the idle workers that are due. It drops the cached state of the host, so that these workers
-// share one fresh query.
+// takeDue locks and returns the idle workers whose jails should be reconciled now. If there are
+// any, it invalidates the cached state of the host, so that they see fresh data.
 func (p *workerPool) takeDue(now time.Time, regular bool) []*worker {
 	p.mu.Lock()
 	defer p.mu.Unlock()

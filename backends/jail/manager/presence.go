@@ -9,7 +9,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// overdueAfter is the age by which a regular pass should have renewed an observation.
+// overdueAfter is how old the last check of a jail may get before the next periodic check counts as
+// late.
 const overdueAfter = interval * 3 / 2
 
 // A presenceCheck keeps running jails ready while their workers cannot observe them.
@@ -29,8 +30,9 @@ func (c *presenceCheck) run(ctx context.Context) {
 	}
 }
 
-// check confirms that the commands whose observation is overdue are still running. It lists only the host's jails, and
-// not its datasets or network.
+// check finds the jails whose periodic check is late, and confirms that their commands are still
+// running, so that they remain ready. It asks the driver only for the list of jails, because
+// storage and network queries may be what is slow.
 func (c *presenceCheck) check(ctx context.Context) {
 	began := c.options.Now()
 

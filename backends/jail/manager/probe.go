@@ -82,9 +82,9 @@ func (w *watch) hasReadinessProbeOf(record Record) bool {
 	return sameJSON(w.record.workload().ReadinessProbe(), record.workload().ReadinessProbe())
 }
 
-// update returns the watch, which runs the probes and holds their results, for a jail that was just reconciled. It
-// returns nil if the jail needs none. It keeps the previous watch if the command and the probes are the same. Otherwise
-// it stops the previous watch, and starts a new one if needed. The previous watch may be nil.
+// update starts or stops the health probes of the jail t as needed, and returns the watch that runs
+// them, or nil if the jail is not running. It reuses previous, which may be nil, unless the command
+// was restarted or the probes have changed.
 func (p *prober) update(ctx context.Context, previous *watch, t *target) *watch {
 	began := t.history.Alive && !t.history.Starting
 	running := began && t.rec.Phase.wantsRunning() && !t.halted()

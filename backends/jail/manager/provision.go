@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// up is the drift.Step.Field of all steps that bring a jail up. If one of these steps fails, the engine undoes the
-// earlier ones.
+// up is the group name (drift.Step.Field) of all steps that create and start a jail. If one step of
+// the group fails, the earlier ones are undone.
 const up = "jail"
 
 // A provisionPlan adds the steps that create, start and repair a jail.
@@ -96,7 +96,8 @@ func (p *provisionPlan) createJail() {
 	p.try(up, "create jail "+p.host, writes(fieldRoot), create, undo)
 }
 
-// recordCreating adds the step which records that the declared command has not been started yet.
+// recordCreating adds a step that saves the jail's phase as Creating, which means that its command
+// has not been started yet.
 func (p *provisionPlan) recordCreating() {
 	p.try(up, "record that "+p.t.name()+" is being created", nil, func(ctx context.Context) error {
 		return p.t.save(ctx, p.t.rec.in(Creating))
@@ -200,8 +201,9 @@ func (p *provisionPlan) start(isRestart bool) {
 	p.recordStarted(&started)
 }
 
-// recordStarted adds the step which records that the jail was started. The drift engine undoes steps together if they
-// have the same Field. This step has its own Field, so a failure to write the record does not stop a running jail.
+// recordStarted adds a step that saves the jail's phase as Started, provided that *started is true
+// by then. The step is in an undo group of its own, so a failure to save does not stop the running
+// jail.
 func (p *provisionPlan) recordStarted(started *bool) {
 	p.steps = append(p.steps, drift.Step{
 		Field:  "record",

@@ -110,8 +110,8 @@ func (r Record) unhealthy(reason string) Record {
 	return r
 }
 
-// replacing returns the record of a jail that is about to be removed and created again from a new spec. The argument
-// lists the new spec's volumes that already exist.
+// replacing returns a copy of r in the phase Replacing, in which the jail is removed and then
+// recreated from r.Next. existing lists the volumes of r.Next that are already on the host.
 func (r Record) replacing(existing []string) Record {
 	next := r.Next.released()
 	next.UsedVolumes = existing
@@ -137,8 +137,9 @@ func (r Record) stopped() Record {
 	return r.in(Stopped)
 }
 
-// unstarted implements the option jailapi.NoStart. It returns a copy of the record in which the new version will not
-// start. If the new version replaces an old one, the old version is stopped too.
+// unstarted returns a copy of r in which a newly created or updated jail is left stopped, for the
+// option jailapi.NoStart. If the update would restart or replace a running jail, that jail is
+// stopped too.
 func unstarted(r Record) Record {
 	switch {
 	case r.Phase == Replacing:
@@ -153,9 +154,9 @@ func unstarted(r Record) Record {
 // isOutdated reports whether the current command must be stopped because the jail is about to be restarted or replaced.
 func (r Record) isOutdated() bool { return r.Next != nil || r.Phase == Restarting }
 
-// resumedIf returns a record that makes the jail run again, even if it was stopped or has exited. The jail still waits
-// for its dependencies. If the argument is false, the record is returned unchanged. If the jail is about to be
-// replaced, only the new version is started, and not the outdated version.
+// resumedIf returns r unchanged unless requested is true. In that case, it returns a copy in which
+// a stopped, failed or finished jail starts again once its dependencies are met. If the jail is
+// about to be recreated from r.Next, only the new jail will start.
 func (r Record) resumedIf(requested bool) Record {
 	switch {
 	case !requested:
@@ -170,11 +171,12 @@ func (r Record) resumedIf(requested bool) Record {
 	return r
 }
 
-// resumes reports whether a new version is waiting to replace the jail, and will start even if the jail is stopped.
+// resumes reports whether the jail is about to be recreated from r.Next, and should then start even
+// if it is stopped now.
 func (r Record) resumes() bool { return r.Next != nil && r.Next.Phase == Restarting }
 
-// withSpec returns the record after an update that keeps the jail's root. The phase becomes Restarting if the change
-// requires a restart.
+// withSpec returns a copy of r with a new spec and new Secret values, for an update that does not
+// recreate the jail. The phase becomes Restarting if the change requires a restart.
 func (r Record) withSpec(j *apijail.Jail, secrets apijail.BoundSecrets) Record {
 	old := r.workload().EffectiveSpec()
 	r.Spec = j
@@ -222,8 +224,8 @@ func (r Record) stoppedByOperator() bool {
 	return r.Phase == Stopped && !r.resumes()
 }
 
-// withNext returns the record and the new version that is waiting to replace it, if there is one. Both reserve
-// addresses, ports, volumes and images. For the zero Record, withNext returns nil.
+// withNext returns a slice with r and, if the jail is about to be recreated, its new definition
+// r.Next. It returns nil for the zero Record.
 func (r Record) withNext() []Record {
 	switch {
 	case r.Spec == nil:
@@ -235,7 +237,8 @@ func (r Record) withNext() []Record {
 	return []Record{r}
 }
 
-// latest returns the new version that is waiting to replace the jail, or the record itself if there is none.
+// latest returns the jail's newest definition: r.Next if the jail is about to be recreated, and
+// otherwise r.
 func (r Record) latest() Record { return *cmp.Or(r.Next, &r) }
 
 func (r Record) name() string { return r.Spec.Metadata.Name }

@@ -60,7 +60,7 @@ func (r *registry) specVersion() uint64 {
 	return r.version
 }
 
-// get returns the entry of a jail, or the zero value and false.
+// get returns the stored state and the status of the named jail, and whether the jail is known.
 func (r *registry) get(name string) (entry, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -72,7 +72,8 @@ func (r *registry) get(name string) (entry, bool) {
 	return entry{}, false
 }
 
-// all returns the entries, sorted by name. The caller must not modify them.
+// all returns the stored state and the status of every jail, sorted by name. The caller must not
+// modify them.
 func (r *registry) all() []*entry {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -51,7 +51,8 @@ type release struct {
 	Result rollbackResult `json:"result,omitzero"`
 }
 
-// A jailChange is what a release does to one jail.
+// A jailChange describes how one deployment of an application adds, updates or removes one jail,
+// with what is needed to undo that.
 type jailChange struct {
 	// Version is the [Record.version] that the jail gets. It is empty if the release removes the jail.
 	Version string `json:"version,omitempty"`
@@ -79,8 +80,8 @@ type rollbackResult struct {
 	Problems []string `json:"problems,omitempty"`
 }
 
-// version returns a hash of the document, the image and the values of the Secrets. The hash could be used to confirm a
-// guessed secret, so it must never leave the agent.
+// version returns a hash of the jail's document, image and Secret values. The hash could be used to
+// confirm a guessed secret, so it must never leave the agent.
 func (r Record) version() string {
 	text, _ := json.Marshal([]any{r.Spec, r.imageID(), r.Secrets}) // plain data can always be encoded
 
@@ -89,8 +90,8 @@ func (r Record) version() string {
 
 func (r release) changedJails() []string { return slices.Sorted(maps.Keys(r.Changes)) }
 
-// isOpen reports whether this release may still change the application's jails. Nothing else should change them during
-// that time.
+// isOpen reports whether this deployment is being rolled back, or is still being submitted with
+// automatic rollback enabled. Nothing else should change the application's jails during that time.
 func (r release) isOpen() bool {
 	return r.State == jailapi.ReleaseRollingBack || (r.State == jailapi.ReleaseStoring && r.Automatic)
 }
@@ -104,9 +105,9 @@ func (r release) rollingBack(failure string) release {
 	return r
 }
 
-// interrupted returns the state of a deployment whose client has disappeared. If the client had not stored all
-// documents yet and rollback is automatic, the result is being rolled back. Nothing is known to be wrong with the new
-// versions, so the next deployment may try them again.
+// interrupted returns the state of a deployment after its client, such as keel compose up, has
+// disconnected. A half-submitted deployment with automatic rollback is set to roll back, but is not
+// marked as faulty, so it may be tried again. Any other deployment is returned unchanged.
 func (r release) interrupted() release {
 	if r.State != jailapi.ReleaseStoring || !r.Automatic {
 		return r
@@ -118,8 +119,8 @@ func (r release) interrupted() release {
 	return r
 }
 
-// isRepeatedBy reports whether this deployment was rolled back as faulty, and the next one would only deploy the same
-// versions again.
+// isRepeatedBy reports whether the deployment r was rolled back as faulty, and next would only
+// deploy the same jail definitions again.
 func (r release) isRepeatedBy(next release) bool {
 	repeats := false
 
@@ -174,7 +175,7 @@ type releasePlanner struct {
 	members map[string]*entry // by name
 }
 
-// changes returns what the set does to each jail.
+// changes returns the jails that the planned deployment would add, update or remove, by name.
 func (p releasePlanner) changes(ctx context.Context) (map[string]jailChange, error) {
 	changes := map[string]jailChange{}
 
@@ -210,7 +211,8 @@ func (p releasePlanner) changes(ctx context.Context) (map[string]jailChange, err
 	return changes, nil
 }
 
-// update returns the change from the current version of a jail to the next. The current entry is nil for a new jail.
+// update describes the change of one jail from current to next, including the definition that a
+// rollback would return to. current is nil for a new jail.
 func (p releasePlanner) update(current *entry, next Record) jailChange {
 	spec := &next.Spec.Spec
 
@@ -231,16 +233,17 @@ func (p releasePlanner) update(current *entry, next Record) jailChange {
 	return change
 }
 
-// mustComplete reports whether another jail of the set waits for this one to exit.
+// mustComplete reports whether another jail in the deployment waits for the named jail to run to
+// completion, as a web server waits for a database migration.
 func (p releasePlanner) mustComplete(name string) bool {
 	awaitsExit := func(d apijail.Dependency) bool { return d.Name == name && d.Awaits() == apijail.Completed }
 
 	return slices.ContainsFunc(p.set.Jails, func(j *apijail.Jail) bool { return slices.ContainsFunc(j.Spec.DependsOn, awaitsExit) })
 }
 
-// isAutomatic reports whether a failure should roll the release back. That requires a previous release that works.
-// While someone is still trying to get a site up for the first time, each failed attempt remains in place, so that it
-// can be examined.
+// isAutomatic reports whether the planned deployment should be rolled back automatically if it
+// fails. One of its jails must ask for that, and the application must have a working state to
+// return to. Otherwise a failed deployment remains in place, where it can be examined.
 func (p releasePlanner) isAutomatic() bool {
 	members := slices.Collect(maps.Values(p.members))
 	sites := slices.DeleteFunc(slices.Clone(members), func(e *entry) bool { return e.record.Spec.Spec.Update.Request() == nil })
@@ -254,7 +257,8 @@ func (p releasePlanner) isAutomatic() bool {
 	return isWanted && slices.ContainsFunc(members, func(e *entry) bool { return e.lastGoodVersion() != nil })
 }
 
-// changesIngresses reports whether the set adds, updates or removes an Ingress.
+// changesIngresses reports whether the planned deployment adds, updates or removes an Ingress,
+// compared with the stored ones.
 func (p releasePlanner) changesIngresses(stored []*apijail.Ingress) bool {
 	isNew := func(doc *apijail.Ingress) bool {
 		return !slices.ContainsFunc(stored, func(old *apijail.Ingress) bool { return sameJSON(old, doc) })
@@ -280,9 +284,9 @@ func (p releasePlanner) isHalfStored(last release) bool {
 	return false
 }
 
-// completing merges this release with an earlier release that was abandoned before all its documents were stored. The
-// result takes its previous versions from the earlier release, so that a rollback returns to versions that have run
-// together.
+// completing merges the deployment r with half, an earlier deployment that was interrupted partway.
+// Rolling back the result returns to the state before half, and not to the mix of old and new jails
+// that half left behind.
 func (r release) completing(half release) release {
 	changes := maps.Clone(half.Changes)
 

@@ -21,15 +21,16 @@ const (
 	rollbackInterval = 100 * time.Millisecond
 )
 
-// A rollback returns an application to the versions from before its latest deployment (release). Each previous version
-// is admitted like any other update, so a temporary second jail serves a web site while its jail is replaced. Every
-// step can be repeated, so a new agent simply starts over.
+// A rollback undoes the latest deployment of an application, by applying the previous definition of
+// each jail as an ordinary update. Every step can be repeated, so a restarted agent simply starts
+// over.
 type rollback struct {
 	manager *Manager
 	release release
 }
 
-// run restores the jails, then the Ingresses, and last stops the jails that the release has added.
+// run performs the rollback. It restores the previous definitions of the jails, then those of the
+// Ingresses, and finally stops the jails that the deployment had added.
 func (r rollback) run(ctx context.Context) (result rollbackResult) {
 	note := func(name string, err error) {
 		result.Problems = append(result.Problems, name+": "+report.OneLine(err))
@@ -79,7 +80,9 @@ func (r rollback) run(ctx context.Context) (result rollbackResult) {
 	return result
 }
 
-// restore stores the previous version of a jail, and reports whether the jail will run that version.
+// restore begins to return the named jail to its definition from before the deployment, and reports
+// whether the caller should wait for the jail to come up. It skips jails that cannot be rolled
+// back, such as new jails and updated jails that keep data.
 func (r rollback) restore(ctx context.Context, name string) (isRestoring bool, err error) {
 	change := r.release.Changes[name]
 	if change.Previous == nil {
@@ -111,8 +114,8 @@ func (r rollback) restore(ctx context.Context, name string) (isRestoring bool, e
 	return !change.IsJob, err
 }
 
-// portHolders returns the IDs of the other jails in the release that now publish a port which the given previous
-// version needs.
+// portHolders returns the IDs of the other jails in the deployment that occupy a host port which a
+// jail needs in order to return to its previous definition.
 func (r rollback) portHolders(previous *Record) (ids []string) {
 	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(previous.Spec.Spec.Ports, port.Conflicts) }
 
@@ -127,7 +130,8 @@ func (r rollback) portHolders(previous *Record) (ids []string) {
 	return ids
 }
 
-// admit makes the previous version of a jail its latest version again. It runs with the jail's lock held.
+// admit validates and stores change.Previous, the definition from before the deployment, as the
+// wanted state of w's jail. The caller must hold the jail's lock.
 func (r rollback) admit(ctx context.Context, w *worker, change jailChange) error {
 	previous := change.Previous
 	current, err := w.record()
@@ -169,8 +173,8 @@ func (r rollback) admit(ctx context.Context, w *worker, change jailChange) error
 	return err
 }
 
-// withLatest applies a change to the new version that is waiting to replace the jail, and returns the updated record.
-// If there is no such version, it applies the change to the record itself.
+// withLatest returns a copy of r with change applied to the jail's newest definition. That is
+// r.Next if the jail is about to be recreated, and otherwise r itself.
 func (r Record) withLatest(change func(Record) Record) Record {
 	if r.Next == nil {
 		return change(r)

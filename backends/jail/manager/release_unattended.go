@@ -58,8 +58,9 @@ func (r *Releases) BeginUnattended(ctx context.Context, application string, set 
 	return next.status(), r.save(ctx, next)
 }
 
-// checkUntried returns an error if the changes include the version that made the latest release fail. If an operator
-// has rolled that release back, any of its versions may be the bad one.
+// checkUntried returns an error if changes would redeploy the jail definition that caused the
+// application's last deployment to be rolled back. After a manual rollback the culprit is unknown,
+// so every definition from that deployment is refused.
 func (r *Releases) checkUntried(application string, changes map[string]jailChange) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

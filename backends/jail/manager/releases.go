@@ -82,9 +82,9 @@ func (r *registry) membersOf(application string) map[string]*entry {
 	return members
 }
 
-// Begin starts a release by recording what a set of documents is about to change. It returns the zero value if the set
-// changes nothing, or if the application is new. Unless retry is set, it refuses to repeat a release that was rolled
-// back.
+// Begin starts a deployment of the documents in set, by saving what is needed to roll it back. It
+// returns the zero value if set changes nothing, or if the application is new. Unless retry is
+// true, it refuses to repeat a deployment that was rolled back.
 func (r *Releases) Begin(ctx context.Context, application string, set *jailapi.Set, retry bool) (none jailapi.Release, err error) {
 	planner := releasePlanner{set: set, dryRun: r.manager.DryRun(set), members: r.manager.registry.membersOf(application)}
 	next := release{Application: application, State: jailapi.ReleaseStoring, Automatic: planner.isAutomatic()}
@@ -133,7 +133,7 @@ func (r release) busy() error {
 	return jailapi.Conflict.Errorf("another command is storing release %d of %s", r.Number, r.Application)
 }
 
-// save stores a release, and makes it the latest of its application. The caller must hold r.mu.
+// save writes next to disk as the latest deployment of its application. The caller must hold r.mu.
 func (r *Releases) save(ctx context.Context, next release) error {
 	if err := r.manager.options.Store.saveRelease(ctx, next); err != nil {
 		return err
@@ -146,8 +146,9 @@ func (r *Releases) save(ctx context.Context, next release) error {
 	return nil
 }
 
-// beginRollback stores a failed deployment as the latest of its application, so that its rollback can start. It ignores
-// errors, because the rollback must begin even if the record cannot be written.
+// beginRollback saves next, a deployment whose state is "rolling back", and wakes the loop that
+// performs rollbacks. If the disk write fails, next is kept in memory, so that the rollback still
+// starts.
 func (r *Releases) beginRollback(ctx context.Context, next release) {
 	if err := r.save(ctx, next); err != nil {
 		r.latest[next.Application] = next
@@ -155,7 +156,8 @@ func (r *Releases) beginRollback(ctx context.Context, next release) {
 	}
 }
 
-// forget removes the release of an application, if there is one. The caller must hold r.mu.
+// forget deletes what is stored about the latest deployment of an application. The caller must hold
+// r.mu.
 func (r *Releases) forget(application string) error {
 	if _, exists := r.latest[application]; !exists && r.unreadable[application] == nil {
 		return nil
@@ -212,8 +214,9 @@ func (r *Releases) CheckIdle(application string) error {
 	return nil
 }
 
-// Enter must be called before a request stores a document as part of a release. It fails if that release has been
-// rolled back or replaced. A rollback waits until the returned function is called, so it cannot overlook the document.
+// Enter registers a request that is about to store a document for the deployment with the given
+// number. It fails if that deployment has been rolled back or superseded. Call leave when the
+// request is done. A rollback waits for that, so that it cannot miss the document.
 func (r *Releases) Enter(application string, number int) (leave func(), err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -252,8 +255,8 @@ func (r *Releases) Complete(ctx context.Context, application string) (jailapi.Re
 	return last.status(), err
 }
 
-// Abandon records that the client of a release is gone. If the client has not called Complete and the release has
-// automatic rollback, the release is rolled back.
+// Abandon is called when the client that began the numbered deployment has disconnected. If the
+// client had not called Complete and automatic rollback is enabled, the deployment is rolled back.
 func (r *Releases) Abandon(ctx context.Context, application string, number int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -334,8 +337,8 @@ func (r release) checkReversible(datasets map[string]driver.Dataset, pool string
 	return nil
 }
 
-// guards reports whether a jail is about to get a version whose failure would roll back the deployment of the whole
-// application.
+// guards reports whether j is part of a deployment in progress that will be rolled back as a whole
+// if j fails.
 func (r *Releases) guards(j *apijail.Jail) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -345,8 +348,9 @@ func (r *Releases) guards(j *apijail.Jail) bool {
 	return last.State == jailapi.ReleaseStoring && last.Automatic && last.Changes[j.Metadata.Name].Automatic
 }
 
-// noteFailure begins to roll back the release that introduced a failed version, if automatic rollback applies to both
-// the release and this jail.
+// noteFailure is called when the update of a jail has failed. It begins to roll back the whole
+// deployment that contained the update, if automatic rollback is enabled for both the deployment
+// and the jail.
 func (r *Releases) noteFailure(ctx context.Context, failed Record, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -360,8 +364,9 @@ func (r *Releases) noteFailure(ctx context.Context, failed Record, reason string
 	}
 }
 
-// isRejectedJob reports whether a jail is a job that still has its version from a deployment which was rolled back as
-// faulty. A rollback does not restore the previous version of a job, because that would run it.
+// isRejectedJob reports whether the named jail is a one-time job, such as a migration, from a
+// deployment that was rolled back as faulty. A rollback leaves such a job in place, because
+// applying the job's old definition would run the old job again.
 func (r *Releases) isRejectedJob(name string) bool {
 	current, _ := r.manager.registry.get(name)
 	if current.record.Spec == nil {

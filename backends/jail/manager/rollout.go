@@ -47,10 +47,11 @@ func (r *Rollout) validate(record Record) error {
 	}
 }
 
-// hasFailed reports whether the version has failed and is still in place. The Rollout may be nil.
+// hasFailed reports whether the jail's update has failed and was not rolled back. r may be nil.
 func (r *Rollout) hasFailed() bool { return r != nil && r.Failed }
 
-// previous returns the version to roll back to, or nil. The Rollout may be nil.
+// previous returns the jail definition to return to if the update fails, or nil. The Rollout may be
+// nil.
 func (r *Rollout) previous() *Record {
 	if r == nil {
 		return nil
@@ -59,7 +60,8 @@ func (r *Rollout) previous() *Record {
 	return r.Previous
 }
 
-// withRollout returns the record with a changed copy of its Rollout.
+// withRollout returns a copy of r in which change has edited r.Rollout. The original Rollout is not
+// modified.
 func (r Record) withRollout(change func(*Rollout)) Record {
 	r.Rollout = new(*r.Rollout)
 	change(r.Rollout)
@@ -67,13 +69,14 @@ func (r Record) withRollout(change func(*Rollout)) Record {
 	return r
 }
 
-// isMonitored reports whether this version comes from an update, and has neither proved healthy nor failed yet. During
-// that time, a single failure makes the update fail.
+// isMonitored reports whether the jail was just updated, and has neither proved healthy nor failed
+// yet. During that time, a single failure makes the update fail.
 func (r Record) isMonitored() bool {
 	return r.Rollout != nil && r.Rollout.Passed.IsZero() && !r.Rollout.Failed
 }
 
-// asPrevious returns a record with only the fields that are needed to create this version again.
+// asPrevious returns the part of r that is saved for a rollback: the jail's spec, image, Secret
+// values and address.
 func (r Record) asPrevious() *Record {
 	return &Record{Phase: Creating, Spec: r.Spec, Image: r.Image, Secrets: r.Secrets, Address: r.Address}
 }
@@ -132,10 +135,12 @@ func (e *entry) rolloutFor(next Record, isInRelease bool) *Rollout {
 	}
 }
 
-// A rolloutPlan adds the step that records the result of a Rollout.
+// A rolloutPlan adds the step that saves whether a jail's update has succeeded, and that rolls back
+// a failed update where possible.
 type rolloutPlan struct{ *plan }
 
-// A verdict is the next change to record in a Rollout. The zero value means that nothing changes.
+// A verdict says whether an updated jail has just failed, has just proved healthy, or no longer
+// needs watching. The zero value means that there is no news.
 type verdict struct {
 	failure string // why the new version has failed
 	passed  bool   // the new version has worked for its minReadySeconds
@@ -252,8 +257,9 @@ func (t *target) healthFailure() string {
 	return w.monitor.overdue(observedFor, deadline, update.MinReady())
 }
 
-// awaitsItsData reports whether a stateful jail of the same application is just starting, such as a database that was
-// updated too. A failure of this jail then says nothing about its new version.
+// awaitsItsData reports whether another jail of the same application, one that keeps data such as a
+// database, is still starting. If this jail is unhealthy during that time, its own update may not
+// be to blame.
 func (t *target) awaitsItsData() bool {
 	application := t.rec.Spec.Metadata.Application()
 
@@ -296,7 +302,7 @@ func (p rolloutPlan) carryOut(v verdict) {
 	})
 }
 
-// rolledBack is the prefix of the FailedUpdate of a jail that runs its previous version.
+// rolledBack begins the status message of a jail whose update failed and was rolled back.
 const rolledBack = "the update was rolled back: "
 
 // fail adds the step that ends a failed update. If the Rollout has a previous version, the step rolls back to that
@@ -350,7 +356,8 @@ func (t *target) outputOfVersion(ctx context.Context) string {
 	return t.Output(ctx, driver.JailName(t.name()), cmp.Or(t.history.promoted, t.managedSince))
 }
 
-// previous returns the record of the previous version, prepared to replace the failed version.
+// previous returns the jail definition to store in order to roll back a failed update. That is the
+// definition from before the update, without any ports that other jails have taken since.
 func (p rolloutPlan) previous() Record {
 	t := p.t
 
@@ -366,9 +373,9 @@ func (p rolloutPlan) previous() Record {
 	return previous.keepingItsSecrets(t.workers.secrets)
 }
 
-// keepingItsSecrets prepares the record of a previous version for a rollback. If the host's Secrets now have other
-// values than the record, those values came with the failed update. They are stored in FailedSecrets, so that the jail
-// does not get them again automatically.
+// keepingItsSecrets returns a copy of r, the jail definition that a rollback returns to, which will
+// keep its old Secret values. If the store has different values, they may have caused the failure.
+// They are noted in FailedSecrets, so that the agent does not automatically apply them again.
 func (r Record) keepingItsSecrets(secrets *secret.Store) Record {
 	stored, err := secret.Bind(&r.Spec.Spec, secrets.Lookup)
 	if err == nil && !sameJSON(stored, r.Secrets) {

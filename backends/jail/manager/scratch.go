@@ -17,8 +17,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// scratchPrefix is the prefix of the names of a temporary copy and of its volumes. No valid document can use such a
-// name.
+// scratchPrefix begins the names of the temporary jails and volumes in which backups are tested.
+// Users cannot choose such a name.
 const scratchPrefix = "_verify-"
 
 // scratchDocument returns the document for a temporary copy of a jail. The copy has a random name and its own volumes.
@@ -67,7 +67,9 @@ type scratchRunner struct {
 	NamePrefix string
 }
 
-// CheckProbe fails if a jail's readiness probe could not tell whether a copy of the jail works. The probe may be nil.
+// CheckProbe returns an error if a jail's readiness probe cannot be used to test a backup in a
+// temporary, isolated copy of the jail. That is the case if probe is nil, or if it needs a network
+// connection that this driver cannot make to an isolated jail.
 func (r scratchRunner) CheckProbe(jail string, probe *apijail.Probe) error {
 	switch {
 	case probe == nil:

@@ -11,13 +11,15 @@ import (
 	"github.com/tlspu/keel/backends/jail/internal/secret"
 )
 
-// documentTimeout is how long new values of Secrets wait for a document that the client has announced. The timeout is
-// long, because the client may have to wait for other updates first.
+// documentTimeout is how long the agent holds back changed Secret values from a jail, after a
+// client has announced that it will send a new spec for that jail too. The timeout is long, because
+// the client may have to wait for other updates first.
 const documentTimeout = 10 * time.Minute
 
-// expectDocument announces that a jail is about to get a new document. Until the document arrives, the jail does not
-// get new values of its Secrets, so that one update trial covers both changes. Otherwise the values would begin a trial
-// of their own, and the document would be refused during that trial.
+// expectDocument notes that a client is about to send a new spec for the named jail. Changed Secret
+// values are then held back, so that both changes become one update. Otherwise, with
+// spec.updateTrial, the agent would start testing the new values, and would refuse the spec until
+// that test ends.
 func (p *workerPool) expectDocument(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -33,9 +35,10 @@ func (w *worker) expectsDocument() bool {
 	return announced != nil && w.pool.options.Now().Sub(*announced).Abs() < documentTimeout
 }
 
-// refreshSecrets updates the jail if the values of its Secrets have changed, with the same checks as for a new spec. In
-// a cluster, the control plane assigns the jail again instead. The requested argument is true when an operator applies
-// a Secret, and false in the worker's periodic runs.
+// refreshSecrets updates the jail if the values of its Secrets on this host have changed, with the
+// same checks as for a new spec. requested is true if an operator has just applied a Secret, and
+// false in a periodic check. Jails of a cluster are skipped, because they get their values from the
+// control plane.
 func (w *worker) refreshSecrets(ctx context.Context, requested bool) error {
 	if w.target == nil || w.target.tearsDown() || w.target.rec.Trial.isUnderWay() {
 		return nil
@@ -57,8 +60,9 @@ func (w *worker) refreshSecrets(ctx context.Context, requested bool) error {
 	return errors.Join(err, w.refreshVersion(ctx, w.target.rec, requested))
 }
 
-// refreshVersion gives the current values of its Secrets to one version of the jail: the current record, or the version
-// that is waiting to replace it.
+// refreshVersion applies the current Secret values to version, which is either the jail's current
+// definition or its pending replacement. Unless requested is set, it skips values that have made an
+// update fail, or that would interfere with a deployment in progress.
 func (w *worker) refreshVersion(ctx context.Context, version Record, requested bool) error {
 	if !version.usesLocalSecrets() {
 		return nil
@@ -93,14 +97,15 @@ func hasCostlyUpdates(r Record) bool {
 	return r.Spec.Spec.UpdateTrial != nil || r.Spec.Spec.RecreateOnChange
 }
 
-// isSettledOn reports whether the record already has these Secret values, and remembers no values from a failed update
-// (FailedSecrets) that would have to be cleared.
+// isSettledOn reports whether applying the Secret values in bound would change nothing: the jail
+// already has these values, and r.FailedSecrets does not need to be cleared.
 func (r Record) isSettledOn(bound apijail.BoundSecrets) bool {
 	return sameJSON(r.Secrets, bound) && r.FailedSecrets == nil
 }
 
-// triesNewSecrets reports whether this record's update trial tries new values for a Secret that the previous version
-// also uses. After a rollback, refreshSecrets would give those values to the previous version.
+// triesNewSecrets reports whether the update that is being tested (r.Trial) uses the same Secret
+// keys as the jail did before, but with different values. It is false for a jail whose values do
+// not come from this host's Secrets.
 func (r Record) triesNewSecrets() bool {
 	references := func(r *Record) []apijail.SecretKeyRef {
 		spec := &r.Spec.Spec

@@ -88,7 +88,8 @@ func (s *Secrets) update(ctx context.Context, name string) (refusal error) {
 	return refusal
 }
 
-// affectedBy returns the IDs of the jails that would get new values from a Secret.
+// affectedBy returns the IDs of the jails that would have to be updated if the Secret doc were
+// stored. It returns ErrBusy if doc would break a jail or an Ingress.
 func (s *Secrets) affectedBy(doc *apijail.Secret, replacing []string) (ids []string, err error) {
 	lookup := secret.Lookup(s.store.Lookup).With(doc.Metadata.Name, doc.Values())
 
@@ -116,7 +117,8 @@ func (s *Secrets) affectedBy(doc *apijail.Secret, replacing []string) (ids []str
 	return slices.Compact(ids), nil
 }
 
-// users returns the records that refer to a Secret of this host, sorted by name.
+// users returns the stored definitions of the jails that use the named Secret of this host, sorted
+// by jail name.
 func (s *Secrets) users(name string) []Record {
 	return slices.DeleteFunc(s.registry.records(), func(record Record) bool {
 		return !record.usesLocalSecrets() || !record.Spec.Spec.UsesSecret(name)

@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// maxObservationAge is how long a jail remains ready after it was last seen running. It allows for three passes that
-// were slow or skipped.
+// maxObservationAge is how long a jail still counts as ready after it was last seen running. It
+// tolerates three late or missed periodic checks.
 const maxObservationAge = 4 * interval
 
 // An entry is the state of a jail as its worker has published it in the registry. A published entry is never modified.
@@ -143,7 +143,8 @@ func (m *Manager) Unmanaged(ctx context.Context) ([]string, error) {
 	return strays, err
 }
 
-// entry returns the state of the jail after its last observation.
+// entry returns the jail's current status and stored state, in the form that is shared with other
+// goroutines through the registry.
 func (t *target) entry() *entry {
 	return &entry{
 		status:   t.status(),

@@ -12,9 +12,9 @@ import (
 // stopField is the drift.Step.Field of all steps that stop a jail.
 const stopField = "stop"
 
-// stop plans the graceful stop of the jail's command. Call it in each run until it returns true. It first adds a step
-// that sends the stop signal. It then returns a Wait until the command has exited or the grace period is over. Waiting
-// between runs lets the worker serve requests for the jail in the meantime.
+// stop plans the graceful stop of the jail's command, without blocking. Call it in each
+// reconciliation until done is true. It first adds a step that sends the stop signal. Later calls
+// return a drift.Wait until the command has exited or the grace period is over.
 func (p *plan) stop() (done bool, err error) {
 	t := p.t
 	grace, _ := cmp.Or(t.stopping.grace, p.spec.StopGracePeriod).Duration() // both are valid

@@ -48,7 +48,8 @@ type storedRecord struct {
 	Record
 }
 
-// storedCapability lets an agent distinguish a record that has fields of a later Keel release from a damaged record.
+// storedCapability is the part of a jail's state file that says which feature level an agent needs
+// to understand the file. It tells a file from a newer Keel apart from a damaged one.
 type storedCapability struct {
 	// Capability is the apijail.CapabilityVersion that the specs in the record need.
 	Capability int `json:"capability"`
@@ -233,8 +234,9 @@ func (s *Store) forgetRetired(root string) error {
 // ROOT.retired.json file, even an unreadable one.
 func (s *Store) retired() ([]string, error) { return s.list(retiredSuffix) }
 
-// freeInstance returns the lowest Record.Instance that a new jail can use. The instance is part of the root's name, so
-// freeInstance skips the instances whose old roots have yet to be destroyed.
+// freeInstance returns the number to use in the name of a jail's new root file system, such as the
+// 1 in "web.1". It picks the lowest number that is not taken by an old root file system which has
+// yet to be destroyed.
 func (s *Store) freeInstance(name string) (instance int, err error) {
 	retired, err := s.retired()
 	for slices.Contains(retired, rootName(name, instance)) {

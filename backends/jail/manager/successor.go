@@ -29,7 +29,8 @@ func (o *Options) checkSuccessor(ctx context.Context, old, next Record, datasets
 	return o.checkImageVolumes(ctx, old, next, newVolumes(next, o.existingVolumes(next, datasets)))
 }
 
-// existingVolumes returns the names of a record's managed volumes that are among the given datasets.
+// existingVolumes returns the names of the jail's Keel-managed volumes that already exist,
+// according to the host's datasets.
 func (o *Options) existingVolumes(r Record, datasets map[string]driver.Dataset) []string {
 	return slices.DeleteFunc(r.managedVolumes(), func(name string) bool {
 		_, exists := datasets[volume.Dataset(o.Pool, name)]
@@ -37,8 +38,8 @@ func (o *Options) existingVolumes(r Record, datasets map[string]driver.Dataset) 
 	})
 }
 
-// newVolumes returns the volumes of a record that do not exist yet and are not host paths. Only these volumes can
-// receive data from the old root.
+// newVolumes returns the volumes that Keel has yet to create for the jail r: those that are neither
+// host paths nor named in existing.
 func newVolumes(r Record, existing []string) []apijail.Volume {
 	return slices.DeleteFunc(slices.Clone(r.Spec.Spec.Volumes), func(v apijail.Volume) bool {
 		return v.HostPath != "" || slices.Contains(existing, v.Name)
@@ -115,7 +116,8 @@ func (o *Options) findWritten(ctx context.Context, r Record, dir string, except 
 	return file, nil
 }
 
-// imageVolumes returns the VOLUMEs of the images of the records.
+// imageVolumes returns the paths that the images of the given jails declare with Dockerfile VOLUME
+// instructions, sorted and without duplicates.
 func imageVolumes(records ...Record) []string {
 	var all []string
 	for _, r := range records {
@@ -146,7 +148,9 @@ func (r Record) volumeWarning() string {
 		strings.Join(dirs, ", "))
 }
 
-// keepImageVolumes adds the step that moves the data of VOLUMEs out of a root that is about to be replaced.
+// keepImageVolumes adds a step that rescues data before a jail is recreated. If the jail has
+// written to a Dockerfile VOLUME path where no volume was mounted, the step copies that data from
+// the old root file system to the jail's new volumes.
 func (p teardownPlan) keepImageVolumes(field string) {
 	t := p.t
 	if t.rec.Phase != Replacing || t.rec.Next.isStatelessReplica() {
@@ -192,8 +196,9 @@ func (t *target) moveImageVolumes(ctx context.Context) error {
 	return errors.Join(err, t.save(ctx, t.rec.in(phase)))
 }
 
-// seedVolume creates a volume for the version that replaces the jail, as a copy of the old root's directory at the same
-// path. It only does so if the volume overlaps a VOLUME of the image to which the jail has written data.
+// seedVolume creates the volume v for a jail that is being recreated, and fills it with the files
+// that the old root file system has at v's mount path. It does nothing unless that path overlaps a
+// Dockerfile VOLUME of the image, and the jail has written data there.
 func (t *target) seedVolume(ctx context.Context, v apijail.Volume) error {
 	overlaps := slices.ContainsFunc(imageVolumes(t.rec, *t.rec.Next), func(dir string) bool {
 		return rootfs.Within(dir, v.MountPath) || rootfs.Within(v.MountPath, dir)

@@ -152,9 +152,9 @@ func (e *entry) canServe() bool {
 	return hasPassed && mayBeRunning && e.record.Phase != Deleting
 }
 
-// yieldsTo reports whether a jail's requests go to the given temporary jail, which runs the new version during an
-// update. The answer depends only on the records and the probes. A restarted agent therefore finds a working backend
-// without any other stored state.
+// yieldsTo reports whether requests for the jail e should go to surge instead, the temporary jail
+// that runs the new version during an update. They do if surge is healthy, and e is about to be
+// replaced or cannot serve requests yet.
 func (e *entry) yieldsTo(surge *entry) bool {
 	record := e.record
 
@@ -233,7 +233,9 @@ func (c *surgeController) run(ctx context.Context) {
 	}
 }
 
-// reconcile takes the next step for each jail, and reports whether any surge replica exists or is needed.
+// reconcile advances each update that uses a temporary jail to avoid downtime (a surge replica),
+// and deletes the temporary jails that are no longer needed. It reports whether any such jail
+// exists or is needed.
 func (c *surgeController) reconcile(ctx context.Context) (isBusy bool) {
 	for _, e := range c.registry.all() {
 		var err error
@@ -262,8 +264,9 @@ func isInterruption(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, task.ErrStopped)
 }
 
-// advance takes the next step in the update of a jail. Call it once the update waits for nothing but the temporary jail
-// that tries the new version (the surge replica).
+// advance takes the next step in updating the jail e without downtime. It first creates a temporary
+// jail with the new version. Once that jail has taken over the requests, it lets e be replaced. If
+// the temporary jail fails, it cancels the update.
 func (c *surgeController) advance(ctx context.Context, e *entry) error {
 	record := e.record
 	surge, exists := c.registry.surgeOf(record.name())
@@ -319,7 +322,8 @@ func (c *surgeController) isOverdue(record, surge Record) bool {
 	return waited > switchTimeout+graceOf(record)
 }
 
-// edit changes a jail. A busy jail is skipped until the next round, so that it does not hold up the others.
+// edit applies change to the named jail. It gives up if the jail's lock is not free within a
+// second, so that one busy jail does not delay the updates of the others.
 func (c *surgeController) edit(ctx context.Context, name string, change edit) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -329,9 +333,9 @@ func (c *surgeController) edit(ctx context.Context, name string, change edit) er
 	return err
 }
 
-// editSuccessor applies a change to the jail's record, and stores the result. The seen argument is the record that the
-// caller has read earlier. If the version that is waiting to replace the jail has changed since then, nothing is
-// stored.
+// editSuccessor applies change to a jail's stored state, and saves the result. seen is that state
+// as the caller last read it. If the jail's pending update (Record.Next) has changed since then,
+// editSuccessor does nothing.
 func (c *surgeController) editSuccessor(ctx context.Context, seen Record, change func(Record) Record) error {
 	return c.edit(ctx, seen.name(), func(ctx context.Context, w *worker) error {
 		if w.target == nil || w.target.rec.Next != seen.Next {

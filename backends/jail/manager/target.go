@@ -18,8 +18,8 @@ func backoff() drift.Backoff {
 	return drift.Backoff{Min: time.Second, Max: 5 * time.Minute, Reset: time.Minute}
 }
 
-// A target presents one jail that has a record to the drift engine. Only the holder of the worker's lock may use the
-// target.
+// A target is one jail as package drift reconciles it: it observes the jail's actual state, and
+// plans the steps to the declared state. Only the holder of the jail's lock may use it.
 type target struct {
 	*Options
 
@@ -70,7 +70,7 @@ type stopProgress struct {
 	rootRetired bool           // the root is retired, so the collector will destroy it
 }
 
-// idPrefix is the prefix of a target's ID.
+// idPrefix turns the name of a jail into its ID, such as "jail/web".
 const idPrefix = "jail/"
 
 func targetID(name string) string { return idPrefix + name }
@@ -126,9 +126,10 @@ func (t *target) lastLines() string {
 	return t.LastLines(driver.JailName(t.name()))
 }
 
-// ran records the result of a run, and returns the error to report. If all steps have succeeded but the jail still
-// differs from its record, the drift engine's error gives no reason. In that case, ran returns a Wait if the change
-// continues in the next run, or the exit status if the command has exited.
+// ran saves the outcome of one reconciliation, and returns the error to show to the user. If all
+// steps succeeded but the jail is not in its declared state, it replaces the generic error with a
+// more useful one: a drift.Wait if the change has more stages, or the exit status if the command
+// has died.
 func (t *target) ran(r drift.Result) error {
 	// If the jail still differs after all steps have succeeded, the engine reports that as an error.
 	waiting := errors.As(r.Err, new(*drift.Wait))

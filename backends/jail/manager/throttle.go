@@ -11,14 +11,15 @@ const (
 	throttleLease = time.Second
 )
 
-// A throttle limits how many runs begin to change the host at the same time. After a reboot, hundreds of simultaneous
-// starts would exceed their timeouts. A run loses its slot after throttleLease even if the run is not finished, so slow
-// runs cannot keep the others waiting.
+// A throttle is a semaphore that limits how many jails are started or changed at the same time.
+// After a reboot, hundreds of simultaneous starts would exceed their timeouts. Each permit expires
+// after throttleLease, so that slow jails cannot block the others.
 type throttle chan struct{}
 
 func newThrottle() throttle { return make(throttle, throttleSlots) }
 
-// enter waits for a slot, or until ctx is done. Call the returned function at the end of the run.
+// enter blocks until the caller may start changing a jail, or until ctx is done. Call release when
+// the change has ended.
 func (t throttle) enter(ctx context.Context) (release func()) {
 	select {
 	case t <- struct{}{}:

@@ -14,8 +14,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// A Trial is the stored state of an update with spec.updateTrial, while the update can still be rolled back with its
-// data. See apijail.UpdateTrial.
+// A Trial is the stored progress of an update with spec.updateTrial. In such an update, Keel takes
+// a snapshot of the jail's volumes, tests the new version where no client can reach it, and rolls
+// back both the jail and its data if the test fails. See apijail.UpdateTrial.
 type Trial struct {
 	Stage TrialStage `json:"stage"`
 
@@ -41,7 +42,8 @@ type Trial struct {
 // so the next agent can continue after a crash.
 type TrialStage string
 
-// The stages. A trial begins in Preparing, and ends after Admitting or Reverting.
+// The stages of an update with spec.updateTrial. The update begins in Preparing, and ends after
+// Admitting (success) or Reverting (failure).
 const (
 	// Preparing means that the new version has not run yet. The snapshot is taken once the old version has stopped.
 	Preparing TrialStage = "Preparing"
@@ -61,12 +63,14 @@ const (
 // is reports whether the trial is in the given stage. The trial may be nil.
 func (t *Trial) is(stage TrialStage) bool { return t != nil && t.Stage == stage }
 
-// isUnderWay reports whether the update is past the snapshot of its volumes, so that the new version may have run. The
-// trial then has to end before the jail can be changed again. The trial may be nil.
+// isUnderWay reports whether the test of an update has gone beyond its preparation, so that the new
+// version may already have changed the data. The jail accepts no other spec until the test ends. t
+// may be nil.
 func (t *Trial) isUnderWay() bool { return t != nil && t.Stage != Preparing }
 
-// isFirst reports whether this is the trial of a new jail on the volumes of a deleted jail. There is no version to
-// return to, so a failure restores the data and leaves the jail stopped. The trial may be nil.
+// isFirst reports whether t tests a newly created jail on the volumes that a deleted jail left
+// behind, and not an update. There is no earlier jail to roll back to, so a failure restores the
+// data and leaves the jail stopped. t may be nil.
 func (t *Trial) isFirst() bool { return t != nil && t.Previous.Phase == Failed }
 
 func (t *Trial) validate(name string) error {
@@ -82,7 +86,8 @@ func (t *Trial) validate(name string) error {
 	return t.Previous.validate(name)
 }
 
-// withTrial returns the record with a changed copy of its trial.
+// withTrial returns a copy of r in which change has edited r.Trial. The original Trial is not
+// modified.
 func (r Record) withTrial(change func(*Trial)) Record {
 	r.Trial = new(*r.Trial)
 	change(r.Trial)
@@ -100,16 +105,19 @@ func (r Record) withPrevious() []Record {
 	return append(r.withNext(), *r.Trial.Previous)
 }
 
-// asksForTrial reports whether an update from the old record to this one gets a trial, in which the volumes are
-// restored from a snapshot if the new version fails. It assumes that the update restarts the command. There is no trial
-// if the old version is a job, or has never used its volumes, because such a version is not worth returning to.
+// asksForTrial reports whether an update from old to r should be tested in isolation, with a
+// snapshot of the volumes to roll back to. That requires spec.updateTrial in r, and an old jail
+// that has the restart policy Always and has used its volumes. It does not check whether the update
+// restarts the jail at all.
 func (r Record) asksForTrial(old Record) bool {
 	isService := old.Spec.Spec.Restart() == apijail.Always
 
 	return r.Spec.Spec.UpdateTrial != nil && isService && len(old.UsedVolumes) > 0
 }
 
-// trialAfter returns the trial for an update from the old record to this one, or nil if the update needs no trial.
+// trialAfter returns the initial state for testing the update from old to r (spec.updateTrial). It
+// returns nil if no test is needed, for example because the jail is not restarted. newRoot says
+// whether the update replaces the jail's root file system.
 func (r Record) trialAfter(old Record, newRoot bool) *Trial {
 	switch {
 	case !r.asksForTrial(old), old.Trial.is(Reverting):
@@ -125,8 +133,9 @@ func (r Record) trialAfter(old Record, newRoot bool) *Trial {
 	return &Trial{Stage: Preparing, Previous: old.asPrevious(), NewRoot: newRoot}
 }
 
-// withFirstTrial returns the record for a new jail on the existing volumes in UsedVolumes. A snapshot of them is taken
-// before its first start. If the jail then fails, the data is restored and the jail stays stopped.
+// withFirstTrial returns a copy of r, a new jail, that protects the existing volumes in
+// r.UsedVolumes. A snapshot of them is taken before the jail first starts. If the jail then fails,
+// the data is restored and the jail stays stopped.
 func withFirstTrial(r Record) Record {
 	none := r.in(Failed)
 	none.Trial = nil
@@ -137,7 +146,8 @@ func withFirstTrial(r Record) Record {
 	return r
 }
 
-// triedVolumes returns the names of the volumes that the trial's snapshot covers.
+// triedVolumes returns the names of the volumes to snapshot before a jail's update is tested
+// (spec.updateTrial), and to restore if the test fails.
 func triedVolumes(r Record) []string {
 	if r.Trial.isFirst() {
 		return r.Trial.Previous.UsedVolumes
@@ -161,8 +171,9 @@ func lastProven(r Record) *Record {
 	}
 }
 
-// deleting returns the record of a jail that is being deleted. If a new version has not passed its spec.updateTrial yet
-// but may have changed the data, the record asks for that data to be restored before the deletion.
+// deleting returns a copy of r in the phase Deleting. If an update is still being tested
+// (spec.updateTrial), the test is marked as failed, so that the volumes are restored from their
+// snapshot before the jail is deleted.
 func deleting(r Record) Record {
 	r.Next = nil
 
@@ -182,8 +193,9 @@ func deleting(r Record) Record {
 // revertsForDeletion reports whether data has to be restored before the jail is deleted.
 func revertsForDeletion(r Record) bool { return r.Phase == Deleting && r.Trial != nil }
 
-// afterRestore returns the record to store once the data of a failed trial has been restored. The message becomes the
-// record's FailedUpdate.
+// afterRestore returns the jail state to store after an update has failed its test and the volumes
+// have been restored. Normally that returns the jail to its previous definition, with message as
+// the reason that the status shows.
 func afterRestore(r Record, message string) Record {
 	if r.Phase == Deleting {
 		r.Trial = nil
@@ -249,7 +261,9 @@ func (r Record) hasTried(j *apijail.Jail) bool {
 	return isAssigned && (r.FailedUpdate != "" || r.Trial.is(Reverting))
 }
 
-// checkTrial rejects a spec whose trial could not work, or could not be rolled back.
+// checkTrial returns an error if wanted sets spec.updateTrial, but the update cannot be tested
+// safely. Either the readiness probe could not reach the isolated jail on this system, or the
+// update changes which volumes are mounted where, which cannot be rolled back.
 func (a *admission) checkTrial(old, wanted Record) error {
 	spec := &wanted.Spec.Spec
 	if spec.UpdateTrial == nil {

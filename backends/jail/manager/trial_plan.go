@@ -15,13 +15,16 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// trialInterval is how often a jail on trial is observed.
+// trialInterval is how often the agent checks a jail while an update of it is being tested
+// (spec.updateTrial).
 const trialInterval = 500 * time.Millisecond
 
-// A trialPlan adds the steps that take an update through the stages of its Trial.
+// A trialPlan adds the steps of an update with spec.updateTrial: snapshot the volumes, test the new
+// version in isolation, and then either let traffic in or roll back.
 type trialPlan struct{ *plan }
 
-// proceed adds the steps for the current stage of a trial that is under way.
+// proceed adds the next steps of an update with spec.updateTrial. Depending on the stage, they test
+// the new version, let traffic reach it, or roll it back.
 func (p trialPlan) proceed() error {
 	switch p.t.rec.Trial.Stage {
 	case Probing:
@@ -34,7 +37,8 @@ func (p trialPlan) proceed() error {
 	}
 }
 
-// setStage adds the step that stores a change of the trial.
+// setStage adds a step, described by text, that applies change to the progress of the update under
+// test (Record.Trial) and saves the result.
 func (p trialPlan) setStage(text string, change func(*Trial)) {
 	t := p.t
 
@@ -163,7 +167,8 @@ func (t *Trial) activity() string {
 	}
 }
 
-// admit lets traffic reach the new version, and ends the trial.
+// admit adds the steps that complete an update which has passed its test: they publish the jail's
+// ports, lift its network isolation, and clear Record.Trial.
 func (p trialPlan) admit() {
 	t := p.t
 
@@ -256,8 +261,8 @@ func (p trialPlan) returnToPrevious(message string) {
 	})
 }
 
-// A backgroundCopy takes or restores the snapshot of a trial. It runs in its own goroutine, because it may take longer
-// than a run is allowed to.
+// A backgroundCopy is a goroutine that takes or restores a snapshot of a jail's volumes for
+// spec.updateTrial. That work may exceed the time limit of one reconciliation.
 type backgroundCopy struct {
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -267,8 +272,9 @@ type backgroundCopy struct {
 	err      error
 }
 
-// awaitCopy runs the given function as a backgroundCopy. The first call adds the step that starts the copy. Later calls
-// return a Wait until the copy has ended, and true after that. The copy's result is then in the target's copying field.
+// awaitCopy runs work, which takes or restores a snapshot, in the background, and is called
+// repeatedly to poll for its end. The first call adds the step that starts work. Later calls return
+// a drift.Wait until work has ended, and then true. The result of work is in p.t.copying.
 func (p trialPlan) awaitCopy(text string, work func(context.Context) (snapshot string, err error)) (done bool, err error) {
 	t := p.t
 
@@ -324,7 +330,8 @@ func (t *target) startCopy(work func(context.Context) (string, error)) error {
 	return nil
 }
 
-// cancelCopy cancels the backgroundCopy, if there is one, and discards its result.
+// cancelCopy cancels any background snapshot or restore of the jail's volumes, and discards its
+// result.
 func (t *target) cancelCopy() {
 	if t.copying != nil {
 		t.copying.cancel()
@@ -332,8 +339,9 @@ func (t *target) cancelCopy() {
 	}
 }
 
-// needsCopy reports whether a backgroundCopy is still needed. A snapshot in preparation is not needed once the jail is
-// stopped: an operator may then change the volumes, which would make the snapshot outdated.
+// needsCopy reports whether the background snapshot or restore for the jail's update
+// (spec.updateTrial) should continue. The snapshot is abandoned if the jail is told to stay
+// stopped, because an operator could then change the volumes and make the snapshot outdated.
 func (t *target) needsCopy() bool {
 	isPreparing := t.rec.Trial.is(Preparing) && !t.halted()
 

@@ -124,9 +124,9 @@ func (r Record) sensitiveValues() (values []string) {
 	return values
 }
 
-// admitVolume returns an error if the jail may not start on a volume, for example because a volume with data is
-// missing. When it runs for Manager.Compare, it only checks that the volume has not been lost. The full check would
-// access the backup repository.
+// admitVolume returns an error if the jail r may not start on the volume v, for example because a
+// volume that had data is missing. For a diff (Manager.Compare), it checks only for that case, to
+// avoid contacting the backup repository.
 func (p *plan) admitVolume(ctx context.Context, r Record, v apijail.Volume, exists bool) error {
 	switch {
 	case !v.IsManaged():
@@ -140,9 +140,9 @@ func (p *plan) admitVolume(ctx context.Context, r Record, v apijail.Volume, exis
 	}
 }
 
-// admitVolumes checks the jail's volumes with admitVolume if the command is about to start. Call it before stopping the
-// command for a restart, so that a command which could not start again keeps running. While the command simply keeps
-// running, only missing volumes are checked.
+// admitVolumes returns an error if the jail may not start on one of its volumes. Call it before
+// stopping the jail for a restart, so that a jail which could not start again keeps running. If no
+// start is due, it checks only the volumes that are missing.
 func (p *plan) admitVolumes(ctx context.Context) (err error) {
 	starts := !p.seen.command.alive || p.t.rec.Phase == Restarting || p.t.rec.Trial.is(Preparing)
 
@@ -157,9 +157,10 @@ func (p *plan) admitVolumes(ctx context.Context) (err error) {
 	return err
 }
 
-// admitNextVolumes checks the volumes of the version that will replace the jail, before the running command is stopped.
-// It skips existing volumes that the current version has not used, because only the new version could restore a pending
-// backup into them.
+// admitNextVolumes returns an error if a running jail could not start on its volumes after being
+// recreated from Record.Next. It lets the caller find that out before stopping the jail. Existing
+// volumes that the jail has not used yet are skipped, because they may await a restore that only
+// the new jail can perform.
 func (p *plan) admitNextVolumes(ctx context.Context, datasets map[string]driver.Dataset) (err error) {
 	t := p.t
 
@@ -172,8 +173,9 @@ func (p *plan) admitNextVolumes(ctx context.Context, datasets map[string]driver.
 	return err
 }
 
-// awaitVolume is called when a volume's error blocks a step. If the volume is only being prepared, for example restored
-// from a backup, it returns a drift.Wait. Otherwise it adds the step as refused, with the error as the reason.
+// awaitVolume handles cause, an error that keeps the named step from running. If a volume is only
+// being prepared, for example restored from a backup, it returns a drift.Wait. Otherwise it adds
+// the step to the plan as refused, so that the user sees cause.
 func (p *plan) awaitVolume(step string, cause error) error {
 	if !errors.Is(cause, volume.ErrPreparing) {
 		p.t.run.refused = !errors.Is(cause, driver.ErrBusy)
@@ -241,8 +243,9 @@ func (u volumeUsers) Hold(
 	return len(watches) > 0, capture(hostNames)
 }
 
-// Evict implements volume.Jails. It is called repeatedly to stop a jail, for example before its volume is restored.
-// Each call reconciles the jail once, and reports whether the jail had already left the host before that.
+// Evict takes one step towards stopping the named jail, for example before its volume is restored,
+// and reports whether the jail has fully stopped. Call it repeatedly until it returns true. It
+// implements volume.Jails.
 func (u volumeUsers) Evict(ctx context.Context, name string) bool {
 	left := false
 

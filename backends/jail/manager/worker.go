@@ -13,11 +13,11 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// runTimeout is the maximum time of one run.
+// runTimeout is the time limit for reconciling one jail once.
 const runTimeout = 5 * time.Minute
 
-// A worker performs all requests and runs for one jail. Each of them holds the worker's lock, so they happen one at a
-// time. A worker has a goroutine only while it is locked, so an idle jail costs no stack.
+// A worker handles the requests for one jail, and reconciles that jail. Its lock makes these
+// operations happen one at a time. An idle worker has no goroutine.
 type worker struct {
 	name string
 	pool *workerPool
@@ -115,8 +115,8 @@ func (w *worker) admit(ctx context.Context, req request) (changed bool, err erro
 	return changed, err
 }
 
-// update stores a record in response to a request, and reports whether the record differs from the current one. If it
-// does, the jail's backoff is cancelled.
+// update saves record as the jail's stored state, and reports whether that changed anything. A
+// change also cancels any retry delay, so that it takes effect at once.
 func (w *worker) update(ctx context.Context, record Record) (changed bool, err error) {
 	if w.target == nil {
 		if err := w.pool.options.Store.Save(ctx, &record); err != nil {
@@ -164,7 +164,8 @@ func (w *worker) publish() {
 	}
 }
 
-// run makes the host match the record, and publishes and reports the result.
+// run reconciles the jail once: it makes the host match the jail's stored definition, updates the
+// jail's status, and passes the result to Options.Done.
 func (w *worker) run(ctx context.Context) drift.Result {
 	if w.readErr != nil {
 		w.reload()
@@ -218,7 +219,8 @@ func (w *worker) noticeExit(ctx context.Context) {
 	}
 }
 
-// reload reads an unreadable record again. A jail whose record was removed is no longer managed.
+// reload tries again to read a jail's state file that was unreadable. If the file has been deleted,
+// the agent stops managing the jail.
 func (w *worker) reload() {
 	record, err := w.pool.options.Store.read(w.name)
 
@@ -232,7 +234,8 @@ func (w *worker) reload() {
 	}
 }
 
-// ensure observes the jail, and performs the steps that its phase needs.
+// ensure reads the jail's actual state, and performs the steps that bring the jail to its declared
+// state.
 func (w *worker) ensure(ctx context.Context) drift.Result {
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()

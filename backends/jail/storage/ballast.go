@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// The ballast is freed in portions, because a jail that is still writing soon uses up whatever remains of a freed
-// portion.
+// The number and size of the filler files that reserve disk space for the agent. They are deleted
+// one at a time, because a jail that is filling the disk soon takes whatever space is freed.
 const (
 	portions    = 8
 	portionSize = 256 << 10

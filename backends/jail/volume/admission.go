@@ -14,8 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
 )
 
-// answerLifetime is how long the result of a background job is reused. After that, the repository is asked again, or a
-// failed load is repeated.
+// answerLifetime is how long the result of a background request to a backup repository is cached,
+// such as a search for backups or a failed restore. After that, the request is repeated.
 const answerLifetime = 30 * time.Second
 
 // ErrPreparing is wrapped by an [Admission] error that is only temporary, because the volume is still being prepared.
@@ -90,16 +90,17 @@ func (a *Admission) Admit(ctx context.Context, use Use) error {
 	return cmp.Or(a.backups.backgroundJobs.result(use.DeclaredBackup, activity, load), ErrPreparing.Withf("%s", activity))
 }
 
-// checkOwner verifies that the jail and the volume have the same owner, which is the host or the cluster. The same
-// check ran when the jail was applied, but that is not enough. The earlier check is skipped if the host does not
-// respond, and two jails that are applied at the same moment can both pass it.
+// checkOwner returns an error if a cluster's jail is about to use a volume of the host, or the
+// other way round. This repeats a check from when the jail was applied. That earlier check is
+// skipped if the host does not respond, and two jails that are applied at the same moment can both
+// pass it.
 func (a *Admission) checkOwner(ctx context.Context, use Use) error {
 	return a.store.checkOwner(ctx, cmp.Or(use.Owner, jailapi.HostOwner), []string{use.Volume})
 }
 
-// ask checks in the background whether the backup repository has backups of a new volume. It returns an error until the
-// repository has answered that there are none. The error suggests a keel volume promote command, with the given flags
-// appended.
+// ask keeps a jail from starting on an empty volume if backups of that volume exist. It queries the
+// repository in the background, and returns an error until the answer is that there are none. flags
+// is appended to the "keel volume promote" command that the error suggests as an override.
 func (a *Admission) ask(declared DeclaredBackup, flags string) error {
 	check := func(ctx context.Context) error { return a.backups.checkNone(ctx, declared) }
 

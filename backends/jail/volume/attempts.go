@@ -32,9 +32,9 @@ var errRetention = errors.New("the backup is complete, but older ones were not r
 // holds the volume.
 var errPostponed = errors.New("the backup was postponed")
 
-// reported returns the error to show to the user. Some attempts fail only because the repository or the volume is busy,
-// for example with another upload. Such a failure is hidden at first, so the result is nil. The pause between retries
-// grows, and the failure is shown once that pause has reached maxBackupRetry.
+// reported returns the backup error to show to the user. It returns nil if the backup failed only
+// because the repository or the volume was busy, unless that has gone on for so long that the retry
+// delay has reached maxBackupRetry.
 func (f backupFailure) reported() error {
 	isPostponed := errors.Is(f.err, errUploading) || errors.Is(f.err, errPostponed) || errors.Is(f.err, restic.ErrLocked)
 	if isPostponed && f.pause < maxBackupRetry {
@@ -66,8 +66,9 @@ func (a *attempts) repeat(volume string) {
 	}
 }
 
-// postponeRetention makes the scheduler remove the volume's expired backups in its next round. It records a failure
-// that is not reported and has no pause.
+// postponeRetention asks the scheduler to delete the volume's expired backups at its next
+// opportunity. It does so by storing a pretend failure, which the scheduler retries at once and
+// does not show to the user.
 func (a *attempts) postponeRetention(volume string) {
 	a.failures.Store(volume, backupFailure{err: errors.Join(errRetention, errUploading)})
 }

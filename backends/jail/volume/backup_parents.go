@@ -20,9 +20,10 @@ type backupParent struct {
 	index      *volumefs.Index
 }
 
-// take returns the ID of the volume's last backup, for restic to use as the parent of the next backup. It returns "" if
-// that is not safe, for example if the new snapshot's index shows a change that restic would miss. It also forgets the
-// parent, so that a bad parent cannot make a second backup fail.
+// take returns the ID of the volume's last backup, to be used as restic's parent snapshot so that
+// restic skips unchanged files. It returns "" if the repository is a different one, or if index
+// shows a changed file that restic would wrongly skip. Each ID is returned only once, so a bad
+// parent cannot make two backups fail.
 func (p *backupParents) take(volume, repository string, index *volumefs.Index) string {
 	parent := p.forget(volume)
 
@@ -47,7 +48,8 @@ func (p *backupParents) put(volume string, parent backupParent) {
 	p.byVolume[volume] = parent
 }
 
-// forget removes the parent of a volume, and returns it. It returns the zero value if there was no parent.
+// forget removes and returns what is remembered about a volume's last backup. It returns the zero
+// value if nothing is remembered.
 func (p *backupParents) forget(volume string) backupParent {
 	p.mu.Lock()
 	defer p.mu.Unlock()

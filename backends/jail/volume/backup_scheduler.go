@@ -96,8 +96,9 @@ func (b *backupScheduler) status(plan backupPlan) jailapi.BackupStatus {
 	return status
 }
 
-// isUntried reports whether no backup has been attempted with the current settings yet. If there has been no attempt at
-// all, it returns true only once the jail is running.
+// isUntried reports whether a volume's backup settings are new or changed, and have yet to be used
+// in a backup attempt. Before the volume's very first attempt, it also requires the jail to be
+// running.
 func (b *backupScheduler) isUntried(plan backupPlan) bool {
 	tried := cmp.Or(b.attempts.failureOf(plan.Volume).settings, b.history(plan).Settings)
 	if tried == "" {
@@ -157,8 +158,8 @@ func (b *backupScheduler) due() map[jailID][]backupPlan {
 	return byJail
 }
 
-// A backupJob is one task of the scheduler: either a backup, or the removal of expired backups. Before it runs, its
-// volumes must be locked against other backups; see backupSlot. The result appears in the backup status of each volume.
+// A backupJob is one scheduled task for a group of volumes: either a backup, or the deletion of
+// expired backups. The volumes must be locked against other backups while it runs.
 type backupJob struct {
 	plans   []backupPlan
 	perform func(context.Context)

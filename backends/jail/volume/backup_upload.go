@@ -153,8 +153,9 @@ func volumesOf(uploads []*upload) (volumes []string) {
 	return volumes
 }
 
-// prepare opens the repository, and describes the backup in u.backup. It fails if the volume is missing, damaged or
-// incomplete, so that the wrong data cannot become the latest backup.
+// prepare gets one volume ready for its backup: it opens the repository, and fills in the backup's
+// metadata in u.backup. It fails if the volume is missing, damaged or incomplete, so that wrong
+// data cannot become the latest backup.
 func (r *backupRun) prepare(ctx context.Context, u *upload, datasets map[string]driver.Dataset) (err error) {
 	dataset, exists := datasets[Dataset(r.store.Pool, u.Volume)]
 	if !exists {
@@ -198,9 +199,9 @@ func (r *backupRun) prepare(ctx context.Context, u *upload, datasets map[string]
 	return checkComplete(u.Volume, u.meta)
 }
 
-// date gives all backups of the run the same time, and records them in each volume's history as backups of this copy.
-// If the history cannot be saved, as on a full disk, the backup is not attributed to this copy, so the retention never
-// removes it.
+// date gives the backups of all volumes in r the same timestamp, and registers each backup in its
+// volume's history. If the history cannot be saved, as on a full disk, the backup is still made,
+// but is never deleted automatically.
 func (r *backupRun) date(ctx context.Context) {
 	r.taken = r.store.Now().UTC().Truncate(time.Second)
 
@@ -378,8 +379,8 @@ func (r *backupRun) remember(ctx context.Context, u *upload) error {
 	return nil
 }
 
-// updateHistory changes the backup history of the plan's volume. It does not apply the change if the volume has got
-// another identity (ID or epoch) since the plan was made, for example in a recovery.
+// updateHistory applies change to the stored backup history of plan.Volume. It skips the change if
+// the volume was replaced after plan was read, for example by a recovery.
 func (s *store) updateHistory(ctx context.Context, plan backupPlan, change func(*backup.History)) error {
 	_, err := s.metadata.Update(ctx, plan.Volume, func(l *metadata.Volume) {
 		if l.VolumeIdentity == plan.meta.VolumeIdentity {

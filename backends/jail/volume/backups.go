@@ -58,8 +58,9 @@ type backupSource struct {
 	backups    []restic.Backup
 }
 
-// declared returns the backup settings of a volume. If the volume has no settings or their Secret is missing, it falls
-// back to the settings of a jail that is waiting to start on the volume.
+// declared returns the backup settings of a volume. If there are none, or their Secret is missing,
+// it uses the settings of a jail that cannot start yet because it is waiting for this volume, if
+// there is such a jail.
 func (b *Backups) declared(volume string) (DeclaredBackup, error) {
 	plan, err := b.store.planOf(volume)
 
@@ -79,9 +80,9 @@ type BackupSecret struct {
 	Values apijail.SecretData
 }
 
-// withRepository returns backup settings for a volume, even if no jail declares a backup for it. It prefers the
-// repository in the given secret. If the secret is empty, it uses the repository of the volume that the from argument
-// names, and failing that, the volume's own repository.
+// withRepository returns the backup settings of volume, with the repository to read from. That is
+// the first of these that is set: the repository in secret, the repository of the volume named
+// from, and the volume's own repository.
 func (b *Backups) withRepository(
 	ctx context.Context, volume, from string, secret BackupSecret,
 ) (declared DeclaredBackup, err error) {
@@ -136,9 +137,9 @@ func (b *Backups) source(ctx context.Context, declared DeclaredBackup, name stri
 	return source, err
 }
 
-// lookUp finds a backup of any volume by its ID. If mayBeStale is set, lookUp first searches the cached result of the
-// last listing. That is safe for the backup itself, which never changes, but the returned source may then lack newer
-// backups.
+// lookUp finds the backup with the given ID in the declared repository, whichever volume it belongs
+// to. It also returns the repository with its list of backups. If mayBeStale is set, that list may
+// come from a cache, and lack recent backups.
 func (b *Backups) lookUp(ctx context.Context, declared DeclaredBackup, id string, mayBeStale bool) (backupSource, restic.Backup, error) {
 	repository, err := b.store.repository(declared.secret())
 	if err != nil {
@@ -303,7 +304,8 @@ func (b *Backups) checkNotMoved(ctx context.Context, declared DeclaredBackup) er
 	return nil
 }
 
-// These patterns match the suffixes of volume and jail names that may differ on another host.
+// These patterns match the generated suffixes of volume and jail names, which may differ from host
+// to host: the hash of a directory's path, and the number of a replica.
 var (
 	pathHash     = regexp.MustCompile(`-[0-9a-f]{6}$`)
 	replicaIndex = regexp.MustCompile(`-\d+$`)

@@ -128,9 +128,9 @@ func (c *Catalog) destroy(ctx context.Context, name string) error {
 	return nil
 }
 
-// forget removes all records of a destroyed volume. It removes the metadata late on purpose. While the metadata exists,
-// the volume is considered missing and is not created again. After a crash, a new volume with the same name therefore
-// cannot inherit the other records.
+// forget removes everything that the agent has stored about a destroyed volume. The metadata file
+// is removed near the end, because no new volume of that name is created while it exists. A crash
+// halfway therefore cannot pass stale state on to a new volume.
 func (c *Catalog) forget(name string) error {
 	c.parents.forget(name)
 	c.backups.deferredFrom.Delete(name)

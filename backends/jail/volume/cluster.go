@@ -21,9 +21,11 @@ type Cluster struct {
 	inTouchUntil atomic.Pointer[time.Time]
 }
 
-// Follow applies the control plane's assignments: jails may then use the local copies of volumes that are named as
-// current, and may no longer use those that another copy has replaced. Call it before applying the assigned jails.
-// Follow keeps the pointer, so the caller must not modify the assignments afterwards.
+// Follow updates the local volumes with the control plane's decision on which node has the current
+// data of each. Jails may then use the volumes that are current on this node, but not those that
+// another node has taken over.
+//
+// Call it before applying the assigned jails. Do not modify assignments afterwards.
 func (c *Cluster) Follow(ctx context.Context, assignments *clusterapi.Assignments) error {
 	c.assigned.Store(assignments)
 	c.inTouchUntil.CompareAndSwap(nil, new(time.Time))

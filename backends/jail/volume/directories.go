@@ -64,9 +64,10 @@ func (s *store) withContent(ctx context.Context, dataset string, use func(dir st
 	return s.Driver.Directories.Open(dataset, use)
 }
 
-// CheckAdoptions validates the locations of a jail's volumes. An existing volume must still be in its declared
-// directory; see [CheckSource]. The driver must also be able to adopt each managed hostPath, which means turning that
-// directory into a volume. The directories argument is nil on a system that cannot do so.
+// CheckAdoptions validates where the volumes of j keep their data. An existing volume must still be
+// in its declared directory. A hostPath that is declared as managed must be a directory that the
+// driver can use as a volume, with snapshots and backups. directories is nil if the driver does not
+// support that.
 func CheckAdoptions(j *apijail.Jail, pool string, all map[string]driver.Dataset, directories driver.Directories) error {
 	for _, v := range j.Spec.Volumes {
 		if err := CheckSource(v, Dataset(pool, v.Name), all); err != nil {

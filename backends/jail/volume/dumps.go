@@ -22,9 +22,10 @@ import (
 // copyTimeout is how long a temporary copy of a jail may take to become ready, unless the request sets another timeout.
 const copyTimeout = 5 * time.Minute
 
-// loadDump fills an empty directory from a dump. It starts a temporary copy of the jail with the directory as a new
-// volume, pipes the dump into the restore command, and stops the copy. This way, a dump is never loaded over existing
-// data, and a half-loaded dump is never used.
+// loadDump restores a backup that is a dump, such as the output of pg_dump, into the empty
+// directory dir. It starts a temporary copy of the jail with dir as its volume, pipes the dump into
+// the declared restore command, and stops the copy. The real jail therefore never sees a
+// half-loaded dump.
 func (s backupSource) loadDump(ctx context.Context, backup restic.Backup, dir string) error {
 	declared := s.declared
 

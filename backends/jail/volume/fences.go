@@ -29,8 +29,9 @@ func (m *Moves) DropStaleFences(ctx context.Context, volumes []string) {
 	}
 }
 
-// Fence waits until no jail declares the volumes of a move, and then fences them. No jail starts on a fenced volume,
-// even after a restart of the agent.
+// Fence blocks the local use of volumes that are moving to another node. It waits until no jail
+// declares them, and then writes a lock file for each, which keeps jails from starting on the
+// volume even after the agent restarts.
 func (m *Moves) Fence(ctx context.Context, move Move) error {
 	if err := m.CheckSnapshots(ctx, move); err != nil {
 		return err
@@ -60,8 +61,8 @@ func (m *Moves) fence(ctx context.Context, move Move, volume string) error {
 	return m.store.records().saveFence(ctx, volume, fence{Move: move.ID, Peer: move.Peer})
 }
 
-// Keep removes the locks (fences) that a move has put on this host's copies of its volumes, so that jails can start on
-// them.
+// Keep ends a move between nodes on the node that keeps the volumes. It removes the move's lock
+// files, so that jails can start on the volumes.
 func (m *Moves) Keep(ctx context.Context, move Move) (err error) {
 	for _, volume := range move.Volumes {
 		lift := func() error { return m.store.records().removeFence(volume) }
@@ -72,8 +73,9 @@ func (m *Moves) Keep(ctx context.Context, move Move) (err error) {
 	return err
 }
 
-// Discard deletes this host's copies of a move's volumes, with their snapshots. It only deletes copies that this very
-// move has locked (fenced) against use by jails.
+// Discard ends a move between nodes on the node that does not keep the volumes. It deletes them
+// from this host, with their snapshots. As a safeguard, it deletes only volumes that have this
+// move's lock file.
 func (m *Moves) Discard(ctx context.Context, move Move) error {
 	return m.store.Tasks.During(ctx, CopyTimeout, func(ctx context.Context) error {
 		var errs []error
@@ -89,8 +91,8 @@ func (m *Moves) Discard(ctx context.Context, move Move) error {
 	})
 }
 
-// ifFenced acquires a volume and calls the given function, if this move has locked (fenced) the volume against use by
-// jails. If the move has not, ifFenced does nothing and returns nil, even if the volume is busy.
+// ifFenced calls work only if volume has a lock file from the given move between nodes, and
+// otherwise returns nil. While work runs, the volume is reserved for the operation op.
 func (m *Moves) ifFenced(ctx context.Context, op operation, move Move, volume string, work func() error) error {
 	claim, refusal := m.guard.acquire(ctx, op, volume)
 	if refusal == nil {

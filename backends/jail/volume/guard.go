@@ -33,11 +33,10 @@ type volumeClaim struct {
 	evicts       bool     // guarded by guard.mu
 }
 
-// acquire locks (claims) all the volumes for an operation, or none of them. Every operation must get its volumes this
-// way, and must release the claim afterwards.
-//
-// A refusal normally wraps driver.ErrBusy. The error is different if the lock file of a move is unreadable, or if a
-// control plane asks for a volume that belongs to the host.
+// acquire locks all the given volumes for op, or none of them. Every operation on volumes must call
+// it first, and release the result afterwards. If a volume is in use in a way that conflicts with
+// op, the error wraps driver.ErrBusy. acquire also refuses a cluster's request for a volume that
+// belongs to the host.
 func (g *Guard) acquire(ctx context.Context, op operation, volumes ...string) (*volumeClaim, error) {
 	const retryInterval = 10 * time.Millisecond
 
@@ -66,9 +65,10 @@ func (g *Guard) acquire(ctx context.Context, op operation, volumes ...string) (*
 	}
 }
 
-// pass checks each reason to refuse an operation, and returns the first that applies: a jail declares a volume, another
-// operation holds it, an update trial may restore it, or a move has locked it. The first two checks also lock the
-// volumes, so the operation already holds them during the last two.
+// pass makes one attempt to lock c's volumes for op, and returns the first conflict that op does
+// not tolerate. In order, the conflicts are: a jail declares a volume, another operation is using
+// it, an update under test may have to restore it, or it is moving to another node. The caller must
+// release c even after an error.
 func (c *volumeClaim) pass(op operation) (refusing guards, err error) {
 	checks := []struct {
 		guard guards
@@ -93,8 +93,8 @@ func (c *volumeClaim) pass(op operation) (refusing guards, err error) {
 	return 0, nil
 }
 
-// keys returns the names of the locks in Guard.claims that the operation takes: one for each volume and, if the
-// operation must not overlap a backup, one for each volume's backup.
+// keys returns the names of the locks that the operation needs: one for each volume, plus each
+// volume's backup lock if the operation must not run during a backup.
 func (o operation) keys(volumes []string) []string {
 	keys := slices.Clone(volumes)
 
@@ -111,8 +111,9 @@ func (o operation) keys(volumes []string) []string {
 // itself is not locked during that time, so an update or a restore can go ahead.
 func backupSlot(volume string) string { return volume + "'s backup" }
 
-// claimBackupSlots locks the plans' volumes against other backups, but leaves them free for updates and restores. It
-// returns driver.ErrBusy if a backup of one of the volumes is running.
+// claimBackupSlots takes the backup lock of each volume in plans. That lock prevents a second
+// backup, but still allows updates and restores. It returns driver.ErrBusy if one of the volumes is
+// already being backed up.
 func (g *Guard) claimBackupSlots(plans []backupPlan) (*volumeClaim, error) {
 	var slots []string
 	for _, plan := range plans {

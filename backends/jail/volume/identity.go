@@ -69,8 +69,9 @@ func (s *store) adopt(ctx context.Context, volume, dir string, arriving metadata
 	return s.metadata.Put(ctx, volume, arriving)
 }
 
-// setMetadata gives an existing volume a new identity. It also removes any lock (fence) with which a failed move still
-// keeps jails off the volume. The caller must have acquired the volume from the Guard.
+// setMetadata replaces the metadata of an existing volume, including its ID, with next. It also
+// removes any lock file that a failed move between nodes has left. The caller must have locked the
+// volume with Guard.acquire.
 func (s *store) setMetadata(ctx context.Context, volume string, next metadata.Volume) (err error) {
 	next.Owner, err = s.ownerForNew(ctx, volume)
 	if err != nil {
@@ -90,9 +91,9 @@ func (s *store) setMetadata(ctx context.Context, volume string, next metadata.Vo
 	return s.records().removeFence(volume)
 }
 
-// identify returns the metadata of an existing volume, and records which directory or dataset now holds its content. It
-// fails if the content seems to be missing; see locate. If the volume has no metadata, because an operator has created
-// it by hand, identify creates the metadata.
+// identify returns the metadata of an existing volume, after checking that its data is still there,
+// and not, for example, on an unmounted disk. It saves the data's location for the next check. A
+// volume that an operator has created by hand gets new metadata.
 func (s *store) identify(ctx context.Context, volume string) (metadata.Volume, error) {
 	before, err := s.metadata.Get(volume)
 	if err != nil {
@@ -124,9 +125,9 @@ func (s *store) identify(ctx context.Context, volume string) (metadata.Volume, e
 	return after, err
 }
 
-// locate identifies the directory or dataset that now holds a volume's content, and compares it with the given one,
-// which was recorded earlier. It returns metadata.ErrDamaged if the content seems to be missing. This detects an
-// unmounted disk that holds the content of a volume, but not its metadata.
+// locate returns a fingerprint of the directory or dataset that holds a volume's data. It returns
+// metadata.ErrDamaged if a comparison with the earlier fingerprint, was, suggests that the data is
+// missing, for example because its disk is not mounted.
 func (s *store) locate(ctx context.Context, volume string, was volumefs.Place) (place volumefs.Place, err error) {
 	if s.Driver.Serial != nil {
 		return s.locateDataset(ctx, volume, was)
@@ -207,8 +208,9 @@ func (s *store) isBlank(ctx context.Context, volume string) (isBlank bool) {
 	return err == nil && isBlank
 }
 
-// checkComplete fails if a copy is not ready for use: the control plane has not completed its move or recovery, or a
-// backup still has to be loaded.
+// checkComplete returns driver.ErrBusy if the metadata l shows that a volume is not ready for use.
+// Either the control plane has not finished moving or recovering the volume, or a backup has yet to
+// be restored into it.
 func checkComplete(volume string, l metadata.Volume) error {
 	switch {
 	case l.Pending:
@@ -222,7 +224,7 @@ func checkComplete(volume string, l metadata.Volume) error {
 	}
 }
 
-// describe returns the description of an existing volume for a heartbeat.
+// describe returns the status of an existing volume, as this node reports it to the control plane.
 func (s *store) describe(volume string) jailapi.VolumeCopy {
 	l, err := s.metadata.Get(volume)
 

@@ -29,10 +29,10 @@ type backgroundJob struct {
 	unwanted wait.Signal
 }
 
-// result returns the latest result of a volume's job, without blocking. It starts the given function in the background
-// if the volume has no job yet. It starts the function again if the activity or the Secret has changed, or if the
-// result is older than answerLifetime. While the job runs, the result is the error of the previous attempt if there was
-// one, and otherwise ErrPreparing.
+// result runs work in the background for a volume, and is called repeatedly to poll for the
+// outcome. While work is running, it returns ErrPreparing, or the error of the previous attempt if
+// there was one. The outcome is cached for answerLifetime, or until activity or the backup's Secret
+// changes. The next call then starts work again.
 func (b *backgroundJobs) result(declared DeclaredBackup, activity string, work func(context.Context) error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -84,8 +84,9 @@ func (b *backgroundJobs) start(next *backgroundJob, work func(context.Context) e
 	})
 }
 
-// declared returns the backup settings of the jail that is waiting for a volume. It returns false if there is no job
-// for the volume, or if the job's jail no longer declares the volume.
+// declared returns the backup settings that were used for a volume's latest background request to
+// its repository. It returns false if there was no such request, or if the jail that caused it no
+// longer declares the volume.
 func (b *backgroundJobs) declared(volume string) (DeclaredBackup, bool) {
 	b.mu.Lock()
 	last := b.byVolume[volume]

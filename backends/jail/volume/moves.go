@@ -58,9 +58,11 @@ func (m *Moves) CheckSnapshots(ctx context.Context, move Move) error {
 	return err
 }
 
-// Send writes one line with a volume's metadata, followed by the stream of volumefs.Send. The caller closes the fenced
-// channel once [Moves.Fence] has succeeded, which means that no jail writes any more, and Send then transfers the
-// remaining changes. Send needs no disk space on this host. Snapshots, restores and backups of the volume are refused
+// Send streams a volume to another node while its jails keep running. It writes one line of
+// metadata, followed by the output of volumefs.Send. Close fenced once [Moves.Fence] has ensured
+// that no jail writes any more. Send then transfers the remaining changes and returns.
+//
+// Send needs no disk space on this host. Snapshots, restores and backups of the volume are refused
 // meanwhile.
 func (m *Moves) Send(ctx context.Context, volume string, to io.Writer, fenced <-chan struct{}) error {
 	return m.snapshots.with(ctx, sending(), []string{volume}, func(ctx context.Context, _ *volumeClaim) error {
@@ -120,8 +122,9 @@ func (m *Moves) Receive(
 	})
 }
 
-// prepareReception locks (fences) the name of a volume before the volume is received, so that no jail can start on it.
-// It returns true if this move has already delivered the volume, and fails if an unrelated volume has the same name.
+// prepareReception writes a lock file for a volume that is about to arrive from another node, so
+// that no jail starts on it too early. It returns true if this move has already delivered the
+// volume, and fails if an unrelated volume has the same name.
 func (m *Moves) prepareReception(ctx context.Context, move Move, volume string) (complete bool, err error) {
 	if err := apijail.CheckName(volume); err != nil {
 		return false, noVolume(volume)

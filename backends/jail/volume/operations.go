@@ -23,9 +23,9 @@ const (
 	fenced
 )
 
-// An operation describes one kind of work on volumes for Guard.acquire. A guard is a reason to refuse the work, such as
-// a jail that declares the volume. All guards apply, except for those in the ignores field. The functions below return
-// the operations, and explain why each may ignore a guard.
+// An operation holds the locking rules for one kind of work on volumes, such as a backup. By
+// default, Guard.acquire refuses the work on any conflict, for example if a jail declares the
+// volume. The rules say which conflicts to ignore, and which to wait out.
 type operation struct {
 	activity string // completes "volume data is busy with"
 	ignores  guards
@@ -52,33 +52,37 @@ const (
 	trialClaimTimeout = 10 * time.Second
 )
 
-// reading is an operation that does not change the content, such as an export. It cannot harm a jail or a move.
+// reading returns the locking rules for work that only reads a volume, such as an export. Such work
+// is allowed even if a jail declares the volume, or a move to another node has blocked it.
 func reading(activity string) operation {
 	return operation{activity: activity, ignores: declared | fenced}
 }
 
-// beforeRelease is the operation that takes the snapshot before an unattended update. It waits if a short operation
-// holds the volumes, such as the snapshot of a backup. Giving up would delay the update by a day.
+// beforeRelease returns the locking rules for the snapshot that is taken before an automatic
+// update. If another operation is using the volumes, the snapshot waits for it, because giving up
+// would delay the update by a day.
 func beforeRelease() operation {
 	return operation{activity: "a snapshot", ignores: declared | fenced, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// backingUp is the start of a backup. Unlike a plain read, it is refused on a copy that a move to another node has
-// locked (fenced), so that an obsolete copy cannot become the latest backup.
+// backingUp returns the locking rules for starting a backup. A backup is allowed while jails use
+// the volume. It is refused once a move to another node has blocked the volume, so that obsolete
+// data cannot become the latest backup.
 func backingUp() operation {
 	return operation{activity: "a backup", ignores: declared}
 }
 
-// replacing is an operation that replaces the content, such as a restore. It is allowed while jails declare the volume,
-// because it stops the jails itself for as long as necessary.
+// replacing returns the locking rules for work that overwrites a volume's files, such as a restore.
+// Such work is allowed while jails declare the volume, because it stops those jails itself.
 func replacing(activity string) operation {
 	return operation{activity: activity, ignores: declared}
 }
 
-// recovering is a restore that gives the volume a new identity. It is allowed on a copy that a move has locked
-// (fenced), because it is the way out of a failed move. It is allowed while jails declare the volume, because it serves
-// a jail whose volume is lost; restoration.checkUnused protects the other jails. If the volume is missing, it is also
-// allowed during an update trial. The trial has nothing to restore there, but may be waiting for the volume.
+// recovering returns the locking rules for recreating a lost or unusable volume from a backup.
+// Neither a jail that declares the volume nor a failed move between nodes prevents that, because a
+// recovery is how both are repaired; restoration.checkUnused protects running jails. If exists is
+// false, an update under test does not prevent it either, because that update may be waiting for
+// the volume.
 func recovering(exists bool) operation {
 	if !exists {
 		return operation{activity: "a recovery", ignores: declared | fenced | onTrial}
@@ -87,14 +91,16 @@ func recovering(exists bool) operation {
 	return operation{activity: "a recovery", ignores: declared | fenced}
 }
 
-// loading restores a backup that a recovery has deferred to the jail's first start. It is allowed while the jail
-// declares the volume, and during an update trial, because it has to complete before anything else happens to the jail.
+// loading returns the locking rules for a restore that was put off until the volume's jail first
+// starts. The jail is waiting for this restore, so neither the jail nor a test of its update
+// (spec.updateTrial) counts as a conflict.
 func loading() operation {
 	return operation{activity: "a recovery", ignores: declared | onTrial, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// choosing is the operation that makes this host's copy of a volume the one that jails must use. It changes no content,
-// so it is only refused while another operation holds the volume.
+// choosing returns the locking rules for declaring this host's data of a volume to be the
+// authoritative copy. That changes no files, so it conflicts only with another operation on the
+// volume.
 func choosing() operation {
 	return operation{
 		activity: "a promotion to primary",
@@ -104,8 +110,8 @@ func choosing() operation {
 	}
 }
 
-// creating creates a volume for a jail. It never changes an existing volume, so it is only refused while another
-// operation holds the volume.
+// creating returns the locking rules for creating a jail's volume. That overwrites no data, so it
+// conflicts only with another operation on the volume.
 func creating() operation {
 	return operation{activity: "its creation", ignores: declared | fenced | onTrial, awaits: claimed, timeout: trialClaimTimeout}
 }
@@ -114,46 +120,49 @@ func removingSnapshot(name string) operation {
 	return operation{activity: "the removal of a snapshot", ignores: declared | fenced, onlySnapshot: name}
 }
 
-// deleting deletes a volume. It is allowed on a copy that a move has locked (fenced), because this is also how a move
-// or an operator removes such a copy. It waits briefly for a running backup to end.
+// deleting returns the locking rules for deleting a volume. A deletion waits briefly for a running
+// backup or another operation. It is allowed on a volume that a move between nodes has blocked, so
+// that the leftovers of a move can be removed.
 func deleting() operation {
 	return operation{activity: "its deletion", ignores: fenced, excludesBackups: true, awaits: claimed, timeout: trialClaimTimeout}
 }
 
-// handingOver changes the owner of a volume from the host to the cluster, or back. It changes no content, but is
-// refused while a jail declares the volume, because a jail must never use a volume of the other owner.
+// handingOver returns the locking rules for transferring a volume's ownership from the host to the
+// cluster, or back. That is refused while a jail declares the volume, because the jail would keep
+// access to data of the other owner.
 func handingOver() operation {
 	return operation{activity: "a change of its owner", awaits: claimed, timeout: trialClaimTimeout}
 }
 
-// updating takes or restores the snapshot of an update trial. It is allowed during the trial, because it is part of
-// that trial.
+// updating returns the locking rules for taking or restoring the snapshot that protects a jail's
+// update (spec.updateTrial). Neither the jail nor its update counts as a conflict.
 func updating() operation {
 	return operation{activity: "an update", ignores: declared | onTrial, awaits: claimed, timeout: trialClaimTimeout}
 }
 
-// sending is the operation that sends a volume to another node in a move. It is allowed while jails declare the volume,
-// because it begins while they still run. It is allowed on a copy that the move has locked (fenced), because it may be
-// repeated after that point.
+// sending returns the locking rules for sending a volume to another node. Sending begins while the
+// volume's jails still run, and may be retried after the move has blocked the volume, so neither
+// counts as a conflict.
 func sending() operation {
 	return operation{activity: "a move", ignores: declared | fenced, awaits: claimed | onTrial, timeout: moveClaimTimeout}
 }
 
-// receiving is the operation that receives a volume from another node. It is allowed on a copy that a move has locked
-// (fenced), because an earlier attempt may have left that lock.
+// receiving returns the locking rules for receiving a volume from another node. An existing lock
+// file of a move is no conflict, because an earlier attempt may have left it.
 func receiving() operation {
 	return operation{activity: "a move", ignores: fenced, awaits: claimed, timeout: moveClaimTimeout}
 }
 
-// fencing is the operation that locks (fences) a departing volume against use by jails, as soon as its jails are gone.
-// It is allowed while another operation holds the volume, because the move is still sending the volume at that time.
+// fencing returns the locking rules for blocking the local use of a volume that is moving to
+// another node. That step waits until no jail declares the volume. It does not wait for other
+// operations, because the transfer itself is still running.
 func fencing() operation {
 	return operation{ignores: claimed | fenced, awaits: declared, timeout: evictionTimeout}
 }
 
-// unfencing is the operation that lets jails use a volume again after a move has locked (fenced) it. It changes no
-// content. It is allowed while another operation holds the volume, because it must not wait for a long export while the
-// jails are down.
+// unfencing returns the locking rules for making a volume usable again at the end of a move between
+// nodes. That step changes no data and does not wait for other operations, so that a long export
+// cannot keep the jails down.
 func unfencing() operation {
 	return operation{ignores: declared | claimed | fenced}
 }

@@ -44,8 +44,9 @@ func (p backupPlan) settings() string {
 
 func (p backupPlan) schedule() string { return p.Jail + "/" + p.Every }
 
-// A jailID identifies the jail of a plan by its name and its owner. The name alone is not enough: a plan remains after
-// its jail is deleted, so the host and the cluster may both have plans for the same jail name.
+// A jailID identifies the jail that declared a backup: by its name, and by whether it belongs to
+// the host or to the cluster. The name alone is ambiguous, because backups continue after a jail is
+// deleted and its name is reused.
 type jailID struct {
 	name    string
 	isLocal bool
@@ -61,19 +62,20 @@ func (p backupPlan) sharesSchedule(other backupPlan) bool {
 // files are backed up instead, because they are then complete and need no pause.
 func (p backupPlan) dumps() bool { return p.Dump != nil && p.jail.Running }
 
-// isActive reports whether this copy should be backed up. It returns false for a copy whose move or restore is
-// incomplete. It also does so if another copy has taken over and this copy's jail is gone.
+// isActive reports whether the volume should be backed up on this host. It returns false while a
+// move or a restore of the volume is incomplete. It also returns false if another host has taken
+// the volume over and its jail here is gone.
 func (p backupPlan) isActive() bool {
 	isReplaced := p.meta.ReplacedBy.Epoch != 0 && p.jail.Name == ""
 
 	return !isReplaced && checkComplete(p.Volume, p.meta) == nil
 }
 
-// plans returns the plan of each volume that has backups, sorted by volume.
+// plans returns the backup settings of each volume that has any, sorted by volume. If several jails
+// declare a backup of one volume, the first that declares a dump wins, or else simply the first.
 //
-// If several jails share a volume, the first jail that declares a dump provides the plan, or else the first jail that
-// declares a backup. If no jail declares a backup, the plan in the volume's metadata remains in force, so backups
-// continue after a jail is deleted. That stored plan ends if its jail now declares the volume without a backup.
+// A volume whose jail was deleted keeps its last settings, so that its backups continue. They end
+// when the jail declares the volume without a backup.
 func (s *store) plans() (plans []backupPlan) {
 	all := s.metadata.Known()
 	byVolume := map[string]backupPlan{}

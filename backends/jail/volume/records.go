@@ -15,9 +15,9 @@ type recordFiles struct{ files *host.Tree }
 
 const fenceSuffix = ".fence.json"
 
-// A fence keeps all jails from starting on one copy of a volume. A move fences the source copy, because that copy
-// becomes obsolete. It also fences the target copy until that copy is put to use. A move only deletes copies that carry
-// its own fence.
+// A fence is a lock file that keeps jails from starting on a volume while the volume moves between
+// nodes. The source node has one because its data becomes obsolete. The target node has one until
+// the move is complete. A move only ever deletes a volume that has that move's fence.
 type fence struct {
 	Move string `json:"move"` // the ID of the move
 	Peer string `json:"peer"` // the node with the other copy
@@ -60,9 +60,9 @@ func (r recordFiles) checkUnfenced(volume string) error {
 		volume, record.Peer)
 }
 
-// fillBallast creates the missing ballast files on a system that does not enforce quotas. These files reserve space for
-// the records that a move must write on a full disk; see storage.Ballast. They are needed even if no jail has started
-// since they were last used up. Nothing is created while free space is scarce.
+// fillBallast reserves some disk space in filler files, so that a volume can still be moved away
+// after a jail has filled the disk; see storage.Ballast. It does nothing if the host enforces
+// quotas, or if free space is already scarce.
 func (s *store) fillBallast(ctx context.Context) {
 	if s.Driver.QuotaNotEnforced == "" {
 		return

@@ -99,7 +99,8 @@ func (s *store) removeUnusedCaches(ctx context.Context) {
 	}
 }
 
-// errUploading means that a retention has to wait, because a backup or a restore is using the repository.
+// errUploading means that expired backups cannot be deleted now, because a backup or a restore is
+// using the repository.
 var errUploading = errors.New("another backup is using the repository")
 
 // A repositoryLock coordinates this agent's use of one repository. Backups run side by side, so that a large backup

@@ -162,8 +162,9 @@ func (r *restoration) chooseByID(ctx context.Context, declared DeclaredBackup) (
 	return err
 }
 
-// isPlaceholder reports whether the volume is only a placeholder: a jail without a backup has created it, and the jail
-// that declares the backup is still waiting to start.
+// isPlaceholder reports whether the existing volume was created without a check for earlier
+// backups, by a jail that declares none, while another jail that does declare a backup is still
+// waiting to start on it. A restore may replace such a volume.
 func (r *restoration) isPlaceholder() bool {
 	_, isAsking := r.backups.backgroundJobs.declared(r.Volume)
 
@@ -249,8 +250,9 @@ func (r *restoration) deferLoad(l *metadata.Volume) {
 	r.backups.deferredFrom.Store(r.Volume, r.source.declared.secret())
 }
 
-// withNewIdentity restores the backup as an independent volume (a new ID), or as the copy that takes over from the
-// original (a higher epoch). It creates the volume, or replaces a copy that no jail can use.
+// withNewIdentity restores the chosen backup and gives the volume new metadata, either as an
+// independent volume or as the successor of a lost original. It creates the volume if necessary. It
+// refuses to overwrite a volume that a jail is using or could start on.
 func (r *restoration) withNewIdentity(ctx context.Context, claim *volumeClaim) (err error) {
 	if err := r.checkUnused(ctx); err != nil {
 		return err
@@ -295,9 +297,10 @@ func (r *restoration) withNewIdentity(ctx context.Context, claim *volumeClaim) (
 	return r.store.setMetadata(context.WithoutCancel(ctx), r.Volume, next)
 }
 
-// newMetadata returns the metadata of the restored volume. If the request has TakeOver set, or if this host has lost
-// the volume that the backup was made from, the result takes over from the original: it keeps the ID, and outranks
-// older copies by a higher epoch. Otherwise it is an independent volume with a new ID.
+// newMetadata returns the metadata for the restored volume. Normally that is an independent volume
+// with a new ID. If TakeOver is set, or the backup comes from a volume that this host has lost, the
+// result continues the original: it has the same ID, and a higher Epoch, which marks the older data
+// as obsolete.
 func (r *restoration) newMetadata() metadata.Volume {
 	next := metadata.New(r.store.Now())
 	next.Epoch = max(next.Epoch, r.Epoch)
@@ -338,7 +341,8 @@ func (r *restoration) newMetadata() metadata.Volume {
 	return next
 }
 
-// checkUnused refuses to replace a copy on which a jail is running, or on which a jail would be allowed to start.
+// checkUnused returns an error if the restore would overwrite a volume that a jail is running on,
+// or an intact volume that a jail declares.
 func (r *restoration) checkUnused(ctx context.Context) error {
 	jails := r.store.Jails.List()
 
@@ -369,7 +373,8 @@ func (r *restoration) checkUnused(ctx context.Context) error {
 	}
 }
 
-// load restores the backup that Restore has deferred to the first start of the jail.
+// load restores the backup with the given ID into a volume whose jail is about to start. It
+// completes a restore that had to wait for the jail, such as that of a database dump.
 func (b *Backups) load(ctx context.Context, declared DeclaredBackup, id string) (err error) {
 	r := &restoration{RestoreRequest: RestoreRequest{Volume: declared.Volume}, store: b.store, backups: b}
 

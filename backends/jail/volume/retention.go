@@ -17,9 +17,9 @@ import (
 // the whole repository.
 const pruneInterval = 24 * time.Hour
 
-// applyRetention removes the backups of a volume that its plan does not keep. It removes nothing if another copy of the
-// volume has replaced this copy, or is also making backups. The caller must have locked the volume against other
-// backups; see backupSlot.
+// applyRetention deletes the backups of a volume that have expired under the retention rules in
+// plan. It deletes nothing if another host has taken the volume over, or is also backing it up. The
+// caller must hold the volume's backup lock; see backupSlot.
 func (b *backupScheduler) applyRetention(ctx context.Context, plan backupPlan) error {
 	if err := b.removeExpired(ctx, plan); err != nil {
 		return fmt.Errorf("%w: %w", errRetention, err)
@@ -123,9 +123,9 @@ func (s *store) noteOtherWriter(ctx context.Context, volume string, listed []res
 	return err
 }
 
-// expired returns the snapshots that the retention removes. The argument says how many of the newest snapshots are kept
-// for each volume and each cause. A snapshot of several volumes is kept as long as one of the volumes needs it.
-// Permanent snapshots never expire, and temporary snapshots always do.
+// expired returns the snapshots that should be deleted. For each volume and each cause, such as
+// "before-update", the newest keep snapshots remain. A snapshot of several volumes remains if any
+// of them needs it. Manual and before-restore snapshots never expire, and temporary ones always do.
 func (l snapshotList) expired(keep int) snapshotList {
 	type series struct {
 		volume string

@@ -9,7 +9,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// The causes of a snapshot. The name of a snapshot contains its time and its cause, so nothing else needs to be stored.
+// The reasons for which a snapshot is taken. The reason is part of the snapshot's name.
 const (
 	causeManual  = "manual"
 	causeRestore = "before-restore"

@@ -55,7 +55,8 @@ func (s *Snapshots) find(ctx context.Context, volume, name string) (jailapi.Snap
 	return snapshot, nil
 }
 
-// companions returns a volume and the other existing volumes of its jails, sorted.
+// companions returns the sorted names of the volumes to snapshot together: volume itself, and every
+// other existing volume of the jails that declare it.
 func (s *Snapshots) companions(ctx context.Context, volume string) ([]string, error) {
 	existing, err := s.store.existingVolumes(ctx, volume)
 	if err != nil {

@@ -46,9 +46,8 @@ func newSnapshotter(o *store, guard *Guard) *snapshotter {
 	}
 }
 
-// with acquires the volumes for an operation, calls the work function, and removes the expired snapshots afterwards.
-// The work is cancelled when ctx is done or the agent stops. Even then, the method only returns after the work has
-// ended.
+// with locks the volumes for op, calls work, and then unlocks them and deletes expired snapshots.
+// work is cancelled when ctx is done or the agent stops, but with always waits for it to return.
 func (s *snapshotter) with(
 	ctx context.Context, op operation, volumes []string, work func(context.Context, *volumeClaim) error,
 ) error {
@@ -200,8 +199,9 @@ func (s *snapshotter) writers(volumes []string) (names []string) {
 	return names
 }
 
-// holdWriters locks all jails that may write to the volumes, and calls the capture function. None of the jails is
-// started or probed meanwhile. It returns how long the function took, or 0 if none of the jails was running.
+// holdWriters calls capture while the agent neither starts nor probes any jail that may write to
+// the volumes. capture gets the names of those jails, so that it can pause them. The result is how
+// long capture took, or 0 if none of the jails was running.
 func (s *snapshotter) holdWriters(
 	ctx context.Context, volumes []string, capture func([]string) error,
 ) (paused time.Duration, err error) {
@@ -250,8 +250,9 @@ func (s *snapshotter) restore(ctx context.Context, claim *volumeClaim, snapshot 
 	return jailapi.Restored{Volumes: claim.volumes, Kept: kept}, err
 }
 
-// replaceContent restores volumes, which the caller has locked, from a snapshot, and returns the name of a new snapshot
-// with their previous content. The unmount argument is explained in driver.Restoration.
+// replaceContent restores volumes from the named snapshot. It saves their previous content as a new
+// snapshot, and returns that snapshot's name. The caller must have locked the volumes. unmount is
+// passed to the driver as Restoration.Unmount.
 func (s *snapshotter) replaceContent(
 	ctx context.Context, cause, snapshot string, volumes []string, unmount func(context.Context) error,
 ) (kept string, err error) {

@@ -106,8 +106,8 @@ func (v *Verifier) awaitsFirstBackup(volume string) bool {
 	return err == nil && current.History.Last.IsZero()
 }
 
-// removeLeftovers removes the copies that a killed agent has left, or that were too busy to remove earlier. It does
-// nothing while any copy is in use. The end of the next verification then cleans up.
+// removeLeftovers removes the temporary jails and volumes that earlier backup tests have left
+// behind, for example because the agent was killed. It does nothing while any such jail is in use.
 func (v *Verifier) removeLeftovers(ctx context.Context) {
 	if !v.store.copiesInUse.TryLock() {
 		return
@@ -167,9 +167,9 @@ func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duratio
 	return used, err
 }
 
-// extractLatest restores the latest backup of this copy of a volume into dir. It also blocks the removal of expired
-// backups from the repository. It appends a function that lifts this block to the given slice. The caller must call
-// that function, even after an error.
+// extractLatest restores the latest of a volume's own backups into dir, for a test. It takes a lock
+// that keeps expired backups from being deleted meanwhile, and appends the unlock function to ends.
+// The caller must call that function, even after an error.
 func (v *Verifier) extractLatest(ctx context.Context, volume, dir string, ends *[]func()) (jailapi.Backup, error) {
 	plan, err := v.store.planOf(volume)
 	if err != nil {

@@ -73,8 +73,9 @@ func listen(ctx context.Context, ports []string) error {
 	return nil
 }
 
-// connect tests the kubernetes Service and cluster DNS, and writes the result to the container's termination message.
-// Before it does so, it waits up to retryTime for the other container to listen on the ports.
+// connect runs inside a check Pod. It tests the kubernetes Service and cluster DNS, and writes the
+// result to the container's termination message. It also waits up to retryTime for the Pod's other
+// container to listen on ports.
 func connect(ctx context.Context, ports []string) error {
 	log, err := os.OpenFile(corev1.TerminationMessagePathDefault, os.O_WRONLY, 0) //nolint:forbidigo // not a host's file
 	if err != nil {

@@ -38,8 +38,9 @@ const (
 // Namespace returns the namespace for check Pods, given the namespace in which the controller runs.
 func Namespace(ofController string) string { return ofController + "-checks" }
 
-// Name returns the name of the Pod for a request. The name is deterministic, so that a new leader finds the Pod that
-// the previous leader created.
+// Name returns the name of the check Pod that a node has requested. The same node and request
+// always give the same name, so a newly elected controller finds the Pod that its predecessor
+// created.
 func Name(node string, request v1alpha1.CheckPodRequest) string {
 	sum := sha256.Sum256(fmt.Append(nil, node, "/", request.ID))
 
@@ -188,8 +189,9 @@ func Result(pod *corev1.Pod, events []corev1.Event, now time.Time) *v1alpha1.Che
 	return failed(cause)
 }
 
-// resultOfContainers derives the result from the states of the Pod's two containers, or returns nil if there is no
-// result yet. The check passes once the connect container has written its report and the listener is running.
+// resultOfContainers derives a check Pod's result from the states of its two containers, or returns
+// nil if there is no result yet. The check passes once one container has reported its connection
+// tests, and the other, which listens on the ports, is running.
 func resultOfContainers(pod *corev1.Pod) *v1alpha1.CheckPodResult {
 	passed := &v1alpha1.CheckPodResult{Start: v1alpha1.OutcomePassed, IP: pod.Status.PodIP}
 

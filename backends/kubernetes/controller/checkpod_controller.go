@@ -20,8 +20,10 @@ import (
 // eventInterval is how often the controller reads the Events of a check Pod that has not started yet.
 const eventInterval = 3 * time.Second
 
-// CheckPodReconciler runs the check Pod that a node's agent requests, writes the result to the NodeState, and deletes
-// the node's other check Pods. Its permissions are in deploy/kubernetes/controller/checks.yaml.
+// CheckPodReconciler runs check Pods, short-lived Pods that test whether a node can still run
+// workloads. It creates the Pod that a node's agent requests, writes the result to the NodeState,
+// and deletes the node's other check Pods. Its permissions are in
+// deploy/kubernetes/controller/checks.yaml.
 type CheckPodReconciler struct {
 	client.Client
 	APIReader client.Reader

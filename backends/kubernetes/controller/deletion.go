@@ -18,9 +18,11 @@ import (
 
 // +kubebuilder:rbac:groups=apiextensions.k8s.io,resources=customresourcedefinitions,resourceNames=nodeconfigs.keel.tlspu.io,verbs=get
 
-// explainDeletions finds out why NodeConfigs have vanished, and returns the value for rollout.Cluster.Deletions. An
-// entry is true if the NodeConfig was deleted on purpose, and false if it disappeared together with its CRD. The
-// function bypasses the cache, because an outdated answer could make the nodes remove what a NodeConfig has installed.
+// explainDeletions finds out why each NodeConfig in vanished no longer exists. The result maps its
+// UID to true if it was deleted on purpose, and to false if it disappeared together with the CRD.
+//
+// The api reader must not be a cache: an outdated answer could make the nodes remove what an
+// existing NodeConfig has installed.
 func explainDeletions(ctx context.Context, api client.Reader, vanished []v1alpha1.Prunable) (map[types.UID]bool, error) {
 	if len(vanished) == 0 {
 		return nil, nil
@@ -85,8 +87,8 @@ func (o *pruneOptOuts) record(e event.DeleteEvent) bool {
 	return true
 }
 
-// overrule prevents the pruning of the NodeConfigs that had turned pruning off when they were deleted. It sets their
-// entries in the deletions map to false, and returns the map for use as rollout.Cluster.Deletions.
+// overrule keeps Keel from pruning the NodeConfigs that had spec.prune turned off when they were
+// deleted. It sets their UIDs to false ("do not prune") in deletions, and returns that map.
 func (o *pruneOptOuts) overrule(deletions map[types.UID]bool, prunable []v1alpha1.Prunable) map[types.UID]bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

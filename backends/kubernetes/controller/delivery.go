@@ -23,9 +23,9 @@ type claim struct {
 	rollout string
 }
 
-// refAnnotation returns the value that the Node's reference annotation should have. If the current value is equivalent,
-// it is returned verbatim. Otherwise, two controllers that order the JSON keys differently would overwrite each other's
-// value forever.
+// refAnnotation returns the value for the Node annotation that tells the kata agent which ConfigMap
+// or Secret to install. If n already has an equivalent JSON value, that value is returned, so that
+// two controllers that order the keys differently do not overwrite each other forever.
 func (c *claim) refAnnotation(n *nodeInfo) string {
 	value := c.ref.String()
 	if n.ref != "" && n.ref != value {
@@ -37,8 +37,8 @@ func (c *claim) refAnnotation(n *nodeInfo) string {
 	return value
 }
 
-// assignment holds the values of the label and the annotations that the controller manages on a Node. An empty value
-// means that the label or annotation is absent.
+// assignment holds the Node label and annotations through which the controller tells a kata agent
+// what to install. An empty field means that the label or annotation is absent.
 type assignment struct {
 	label   string
 	ref     string
@@ -50,9 +50,11 @@ func (n *nodeInfo) assignment() assignment {
 	return assignment{label: n.labels[kata.Label], ref: n.ref, owner: n.owner, rollout: n.rollout}
 }
 
-// desiredAssignment returns the label and annotations that a Node should have, given the oldest request (claim) to
-// deliver a containerd drop-in to it. The claim is nil if there is none. The Node keeps its current values if its owner
-// is outside the given scope, for example if a ScheduledMachine owns it and the scope is that of the KataConfigs.
+// desiredAssignment returns the label and annotations that tell the kata agent on n which
+// containerd drop-in to install. c is the oldest request for a drop-in on that Node, or nil.
+//
+// scope names the objects that the caller reconciles, such as all KataConfigs. If another object,
+// such as a ScheduledMachine, owns the Node, the current values are returned.
 func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 	current := n.ownership()
 	switch {
@@ -82,9 +84,9 @@ func desiredAssignment(n *nodeInfo, c *claim, scope ownerScope) assignment {
 	return kept
 }
 
-// assign returns the label and annotations that tell a Node's kata agent to install the ConfigMap or Secret that a
-// claim names. The Node keeps its current reference to content in two cases: another controller or program manages the
-// Node's drop-in, or the Node is NotReady and does not receive content from the claim's owner yet.
+// assign returns the label and annotations that tell the kata agent on n to install the ConfigMap
+// or Secret that c requests. It does not take over a Node that is NotReady, or whose containerd
+// drop-in another controller or program manages. Such a Node keeps its current content.
 func assign(n *nodeInfo, c *claim) assignment {
 	// A Node that already receives this owner's content is eligible even while it is NotReady. The last content may
 	// have broken the Node, and a fix must still reach it.
@@ -114,9 +116,10 @@ func assign(n *nodeInfo, c *claim) assignment {
 	return assignment{label: kata.Enabled, ref: ref, owner: next.encode(), rollout: c.rollout}
 }
 
-// release returns the assignment for a Node that should no longer have the containerd drop-in. It removes the
-// annotation that names the content, but keeps the label, because the label keeps the agent's pod running. The agent
-// removes the label after it has deleted the file, and only then does release drop the owner annotation.
+// release returns the Node label and annotations that make the kata agent remove its containerd
+// drop-in. The annotation that names the content is removed first. The label stays, because the
+// agent's pod runs only on labelled Nodes. Once the agent has deleted the file and the label, a
+// later call removes the owner annotation too.
 func release(n *nodeInfo) assignment {
 	a := n.assignment()
 	current := n.ownership()
@@ -168,9 +171,9 @@ func conflict(n *nodeInfo, c *claim) string {
 	return ""
 }
 
-// deliveryState returns the reason and message that describe how far the delivery of a requested containerd drop-in (a
-// claim) to a Node has progressed. The caller also passes the oldest claim on that Node, and whether the agent has made
-// no progress within its timeout.
+// deliveryState returns a condition reason and message that say how far n is with installing the
+// containerd drop-in that c requests. oldest is the oldest request for that Node, which wins over
+// all others. timedOut is true if the Node's agent has made no progress for too long.
 func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, message string) {
 	if oldest.owner != c.owner {
 		return reasonConflict, "owned by " + oldest.owner.String() + ", which is older"
@@ -206,8 +209,9 @@ func deliveryState(n *nodeInfo, c, oldest *claim, timedOut bool) (reason, messag
 	return agentState(n, c.source.hash, timedOut)
 }
 
-// agentState returns the reason and message that describe the agent's progress in applying the content with the given
-// hash.
+// agentState returns a condition reason and message that say whether the kata agent on n has
+// written the containerd drop-in with the given hash, and restarted the service. If timedOut is
+// true, a pending write or restart is reported as failed.
 func agentState(n *nodeInfo, hash string, timedOut bool) (reason, message string) {
 	switch {
 	case n.applied != hash && timedOut:

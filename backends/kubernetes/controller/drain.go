@@ -42,8 +42,8 @@ type nodeDrain struct {
 	remaining error
 }
 
-// sync starts an eviction attempt for each drain that the rollout decision lists, unless an attempt is still running.
-// It cancels the drains that the decision no longer lists.
+// sync starts evicting the pods of each node in decision.Drain in the background, unless an earlier
+// attempt is still running. It cancels the evictions on all other nodes.
 func (d *drainer) sync(ctx context.Context, decision rollout.Decision, nodes map[string]*corev1.Node) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -86,8 +86,8 @@ func (d *drainer) sync(ctx context.Context, decision rollout.Decision, nodes map
 	}
 }
 
-// results returns the result of the latest finished attempt of each drain, by slot ID. This is the value for
-// rollout.Cluster.Drains.
+// results returns the outcome of the last finished attempt to drain each node, which is nil if the
+// node is drained. The key is the ID of the node update (the slot) that needs the drain.
 func (d *drainer) results() map[int64]error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -25,11 +25,11 @@ type kataClaim struct {
 	selector labels.Selector
 }
 
-// newKataClaim returns a KataConfig's request (claim) to deliver its containerd drop-in. It reads the state of the
-// referenced ConfigMap or Secret from the KataConfig's status. That source counts as unresolved while the status is
-// outdated. It also counts as unresolved until the KataConfig has its finalizer, which guarantees that the Nodes are
-// cleaned up after a deletion.
+// newKataClaim converts a KataConfig into a request to install its containerd drop-in on the
+// selected Nodes. Whether the referenced ConfigMap or Secret is usable is taken from kc.Status.
 func newKataClaim(kc *v1alpha1.KataConfig) *kataClaim {
+	// The source stays unresolved while the status is outdated. It also stays unresolved until kc
+	// has its finalizer, which guarantees that the Nodes are cleaned up after a deletion.
 	owner := ownerRef{kataScope(), kc.Name}
 	c := &kataClaim{
 		claim:    claim{owner: owner, ref: kc.Ref()},
@@ -165,8 +165,9 @@ func (c *kataClaim) summaryReason(counts v1alpha1.NodeCounts, examples map[strin
 	return reasonReady, fmt.Sprintf("all %d nodes have the content", counts.Matched)
 }
 
-// during returns the summary, adjusted to show the state of an unfinished rollout. The summary is unchanged if there is
-// no such rollout, or if the summary reports something that the rollout does not explain, such as a missing source.
+// during returns a KataConfig's summary with the reason and message of its unfinished rollout, such
+// as "2 of 5 nodes are updated". It returns s unchanged if there is no such rollout, or if s
+// reports a problem that the rollout does not explain, such as a missing ConfigMap.
 func (s kataSummary) during(progress *v1alpha1.RolloutProgress) kataSummary {
 	concernsNodes := slices.Contains([]string{reasonReady, reasonPending, reasonRestartFailed, reasonNotManagedByK0s}, s.reason)
 	if progress == nil || progress.State == v1alpha1.RolloutFinished || !concernsNodes {

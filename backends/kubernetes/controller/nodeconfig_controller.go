@@ -150,11 +150,12 @@ func (r *NodeConfigReconciler) pruneResults(ctx context.Context, nc *v1alpha1.No
 	return r.Status().Patch(ctx, nc, lockedMergeFrom(base))
 }
 
-// patchSummary writes the counts and conditions if they have changed.
-//
-// Every agent writes to the same object, so during a rollout a patch that is locked on the resourceVersion would almost
-// always fail. Instead, JSON Patch "test" operations check that the spec and the previous conditions are unchanged.
+// patchSummary writes the node counts and conditions in s to the status of nc, if they have
+// changed. It returns a conflict error if the spec or the conditions were modified since nc was
+// read.
 func (r *NodeConfigReconciler) patchSummary(ctx context.Context, nc *v1alpha1.NodeConfig, s summary) error {
+	// Every agent writes to the same object, so during a rollout a patch that is locked on the
+	// resourceVersion would almost always fail. Use JSON Patch "test" operations instead.
 	stored := summary{
 		ObservedGeneration: nc.Status.ObservedGeneration,
 		Counts:             nc.Status.Counts,

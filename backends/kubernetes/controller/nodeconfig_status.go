@@ -135,12 +135,10 @@ func selectedResults(
 	return selected
 }
 
-// currentDigest returns the digest of a NodeConfig's inputs (NodeStatus.TriggerDigest) that most Ready nodes have
-// applied. In a tie, the most recently applied digest wins. Because this is a vote, no single node or wrong clock can
-// decide the result.
-//
-// The digest covers the referenced ConfigMaps and Secrets and is the same on all nodes. The controller can therefore
-// detect a node with outdated data, although it has no permission to read that data.
+// currentDigest works out which version of a NodeConfig's ConfigMaps and Secrets is the current
+// one, although the controller may not read them. Each node reports a digest of the inputs that it
+// has applied (NodeStatus.TriggerDigest), and currentDigest returns the digest that most Ready
+// nodes report. In a tie, the most recently applied digest wins.
 func currentDigest(results []nodeResult, now time.Time) (current string) {
 	votes := map[string]int{}
 	latest := map[string]time.Time{}
@@ -167,9 +165,10 @@ func currentDigest(results []nodeResult, now time.Time) (current string) {
 	return current
 }
 
-// exemptNodes returns the names of the pending nodes for which a NodeConfig's Ready condition need not wait. Nodes are
-// exempt only if every pending node is NotReady for a reason unrelated to the NodeConfig, and the policy's maxNotReady
-// allows that many. Otherwise the result is nil.
+// exemptNodes returns the NotReady nodes to ignore when deciding whether a NodeConfig is Ready, so
+// that a machine that is down for another reason does not block it forever. It returns nil if any
+// other node has yet to apply the NodeConfig, or if more nodes are down than the policy's
+// maxNotReady allows.
 func exemptNodes(nc *v1alpha1.NodeConfig, results []nodeResult, policy *v1alpha1.RolloutPolicy, now time.Time) []string {
 	if isStuck(rollout.Progress(policy, nc)) || nc.Spec.Suspend {
 		return nil
@@ -209,14 +208,15 @@ func exemptNodes(nc *v1alpha1.NodeConfig, results []nodeResult, policy *v1alpha1
 	return names
 }
 
-// hasApplied reports whether the node's last result is a complete success for the given digest, even if that result is
-// from an earlier boot.
+// hasApplied reports whether the node has applied the NodeConfig inputs with the given digest, and
+// has no service restart pending. A result from before the node's last reboot counts too.
 func (r nodeResult) hasApplied(digest string) bool {
 	return r.Reason == v1alpha1.ReasonApplied && r.TriggerDigest == digest && !r.RestartPending
 }
 
-// classify returns the reason under which a node is counted in the NodeConfig's status. Unless the reason is Applied,
-// it also returns an explanation. The digest argument is the result of currentDigest.
+// classify returns a node's state for a NodeConfig's status: Applied, Pending, Failed or
+// RebootRequired. Unless the state is Applied, it also returns an explanation. digest identifies
+// the current ConfigMaps and Secrets; a node that has applied others is Pending.
 func (r nodeResult) classify(digest string) (reason v1alpha1.Reason, detail string) {
 	switch {
 	case r.LastResult == "":

@@ -25,7 +25,8 @@ func (o ownerRef) String() string {
 	return o.Kind + " " + path.Join(o.Namespace, o.Cluster, o.Name)
 }
 
-// ownership is the value of kata.OwnerAnnotation.
+// ownership says which KataConfig or ScheduledMachine manages a Node's containerd drop-in. It is
+// stored on the Node as JSON, in kata.OwnerAnnotation.
 type ownership struct {
 	ownerRef
 	// Released is true from when the controller removes the reference until the teardown is complete.
@@ -45,8 +46,9 @@ func (o ownership) encode() string {
 	return string(data)
 }
 
-// ownership decodes the owner annotation. If the annotation is missing, malformed or in a newer format, it returns the
-// zero value, which belongs to no ownerScope.
+// ownership returns which KataConfig or ScheduledMachine manages the Node's containerd drop-in,
+// according to kata.OwnerAnnotation. It returns the zero value if that annotation is missing,
+// malformed or in a newer format.
 func (a kataAnnotations) ownership() ownership {
 	o, _ := a.decodeOwnership()
 

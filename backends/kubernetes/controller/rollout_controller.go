@@ -186,8 +186,9 @@ func (r *RolloutReconciler) read(ctx context.Context, name string) (rolloutInput
 	return in, errors.Join(err, setComponents(ctx, r.Client, in.Nodes))
 }
 
-// recordDeletion is a watch predicate for deleted NodeStates. It remembers whether the node's agent had accepted its
-// update slot, and always returns true.
+// recordDeletion remembers whether a node had begun its assigned update when its NodeState was
+// deleted. The rollout later uses that to decide whether the lost node counts as a failure. It is
+// used as a watch predicate, and always returns true.
 func (r *RolloutReconciler) recordDeletion(e event.DeleteEvent) bool {
 	state := e.Object.(*v1alpha1.NodeState)
 	if slot := state.Spec.Slot; slot != nil && !e.DeleteStateUnknown {
@@ -226,9 +227,9 @@ func (r *RolloutReconciler) store(ctx context.Context, in rolloutInput, d rollou
 	return true, nil
 }
 
-// confirmDeletions asks the API server about each Node that has permission to update (a slot) but is missing from the
-// cache, and reports whether all those Nodes are really gone. The cache of a new leader may be older than that of the
-// previous leader.
+// confirmDeletions guards against mistaking an outdated cache for the deletion of a Node that was
+// told to update. It looks up each such Node that the cache lacks on the API server, and reports
+// whether all of them are really gone.
 func (r *RolloutReconciler) confirmDeletions(ctx context.Context, in rolloutInput) (bool, error) {
 	for _, slot := range in.Policy.Status.Slots {
 		if cached := in.nodes[slot.Node]; cached != nil && cached.UID == slot.NodeUID {
@@ -264,8 +265,8 @@ func (r *RolloutReconciler) recordHalts(in rolloutInput, stored *v1alpha1.Rollou
 	}
 }
 
-// act patches the Nodes and NodeStates as the decision requires. It ignores conflicts, because the next reconcile
-// decides again.
+// act applies the rollout decision d by patching Nodes and NodeStates, for example to cordon a
+// node. It ignores write conflicts, because the next reconcile decides again.
 func (r *RolloutReconciler) act(ctx context.Context, in rolloutInput, d rollout.Decision) error {
 	changes := plannedChanges(in, d)
 	errs := make([]error, len(changes))
@@ -296,8 +297,9 @@ type objectChange struct {
 // optimistic lock.
 type changeSet map[client.Object]*objectChange
 
-// edit records an action on an object, and returns the copy of the object that the caller should modify. Repeated calls
-// for the same object return the same copy.
+// edit returns a copy of base for the caller to modify, and adds it to changes, to be sent as a
+// patch later. Repeated calls for the same object return the same copy. action describes the
+// modification for the log.
 func edit[T client.Object](changes changeSet, base T, action string) T {
 	c := changes[base]
 	if c == nil {

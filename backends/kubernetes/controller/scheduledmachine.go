@@ -17,7 +17,8 @@ func machineGVK() schema.GroupVersionKind {
 	return schema.GroupVersionKind{Group: "5spot.finos.org", Version: "v1beta1", Kind: "ScheduledMachine"}
 }
 
-// machineScope returns the scope of the ScheduledMachines that belong to a workload cluster.
+// machineScope returns the value that identifies all ScheduledMachines of one workload cluster. A
+// reconciler compares it with a Node's owner annotation, to leave the Nodes of other owners alone.
 func machineScope(cluster client.ObjectKey) ownerScope {
 	return ownerScope{Kind: machineGVK().Kind, Namespace: cluster.Namespace, Cluster: cluster.Name}
 }
@@ -106,9 +107,11 @@ func (m *scheduledMachine) hasNode(n *nodeInfo) bool {
 	return ref.UID == "" || ref.UID == n.uid
 }
 
-// oldestMachineClaim returns the request (claim) of the oldest machine that wants a containerd drop-in on a Node, or
-// nil. A machine that temporarily has no nodeRef keeps the Node that it owns. The machines must be sorted oldest first,
-// and each must have a claim.
+// oldestMachineClaim decides which ScheduledMachine's containerd drop-in n gets. It returns the
+// request of the oldest machine whose nodeRef names n. Failing that, it returns the request of n's
+// current owner if that machine's nodeRef is empty, and otherwise nil.
+//
+// The machines must be sorted oldest first, and each must request a drop-in.
 func oldestMachineClaim(machines []*scheduledMachine, n *nodeInfo) (previous *claim) {
 	owner := n.ownership().ownerRef
 	for _, m := range machines {

@@ -183,9 +183,9 @@ func (a *agent) start(ctx context.Context) (err error) {
 	return a.serve(ctx)
 }
 
-// startStager creates the stager, which applies the content of a KataConfig with spec.rollout under health checks, and
-// connects it to the agent's loop. If an earlier agent left rollout records on the host, startStager loads them, so
-// that an interrupted update resumes.
+// startStager sets up the code that installs a KataConfig with spec.rollout under health checks
+// (the stager), and hooks it into the agent's loop. It also loads any rollout state that an earlier
+// agent left on the host, so that an interrupted update resumes.
 func (a *agent) startStager(ctx context.Context) {
 	env := a.env
 	env.Root = a.settings.SystemRoot
@@ -233,8 +233,9 @@ func (a *agent) containerd() containerd {
 	return containerd{reported: a.api.runtimeVersion, serves: cri.Runtime{Root: a.settings.SystemRoot}.Serves}
 }
 
-// recordRollout adds the result of a run to the node's rollout report, so that the controller learns if the service
-// fails after an update. It also turns the loop's polling on during a rollout, and off otherwise.
+// recordRollout tells the controller whether the service that uses the containerd drop-in still
+// works after an update, according to the reconcile result res. It also makes the agent's loop poll
+// while a rollout is configured, and stops the polling otherwise.
 func (a *agent) recordRollout(res drift.Result) {
 	r := a.current.rollout
 	if r == nil || a.stager == nil {
@@ -304,9 +305,9 @@ func (a *agent) once(ctx context.Context) error {
 	return nil
 }
 
-// refresh schedules a run when the desired state or the drop-in has changed. A change of the desired state runs at
-// once. Repeated corrections of the file back off, because each one makes k0s restart containerd, and another program
-// may keep overwriting the file.
+// refresh schedules a reconcile if the desired containerd drop-in has changed, or if someone has
+// touched the file. New content is applied at once. Repeated repairs of the file are delayed more
+// and more, because each write makes k0s restart containerd.
 func (a *agent) refresh(context.Context) error {
 	now := a.env.Now()
 	a.health.Heartbeat(now, runTimeout+checkInterval)
@@ -327,8 +328,8 @@ func (a *agent) close() {
 	}
 }
 
-// target returns the target for a new run. It opens /etc/k0s again each time, because the directory may have been
-// replaced since the last run.
+// target returns the drift.Target that compares and corrects the containerd drop-in in the next
+// reconcile. It reopens /etc/k0s each time, because the directory may have been replaced.
 func (a *agent) target() drift.Target {
 	a.close()
 

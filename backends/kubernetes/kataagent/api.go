@@ -112,11 +112,12 @@ func (c *cachedAPI) watchNode(ctx context.Context) {
 	})
 }
 
-// onNode caches the Node that the watch has delivered. The argument is nil if the Node does not exist.
-//
-// The agent is woken only when the Node appears or disappears, or when its reference, rollout annotation or boot ID
-// changes. If the agent's own annotations woke it too, they would cut short the backoff after a failed restart.
+// onNode caches the Node from a watch event; n is nil if the Node does not exist. It wakes the
+// agent if the Node appears, disappears or reboots, or if the controller's annotations name new
+// content or a new rollout.
 func (c *cachedAPI) onNode(ctx context.Context, n *corev1.Node) {
+	// The agent's own annotations must not wake it, or they would cut short the backoff after a
+	// failed restart.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -150,9 +151,9 @@ func (c *cachedAPI) wake() {
 	c.woken.Notify()
 }
 
-// watchSource discards the cached source, and starts to watch the source that the Node now references. The RBAC rules
-// that ship with Keel allow only get. If the watch is forbidden, it is stopped, and cachedAPI.source polls instead. The
-// caller must hold c.mu.
+// watchSource starts to watch the ConfigMap or Secret that the Node's annotation names, and drops
+// the previous one from the cache. If RBAC forbids the watch, as Keel's default rules do,
+// cachedAPI.source polls instead. The caller must hold c.mu.
 func (c *cachedAPI) watchSource(ctx context.Context) {
 	if c.cachedSource != nil {
 		c.cachedSource.stopWatch()

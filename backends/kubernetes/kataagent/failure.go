@@ -104,7 +104,8 @@ func failureMessage(err error) string {
 	return strings.ToValidUTF8(message, "") // the cut may have split a character
 }
 
-// waiting reports whether the node is waiting for an update slot. Call it only if t.rollout is set.
+// waiting reports whether the node is waiting for its turn in a rollout. Call it only if t.rollout
+// is set.
 func (t *target) waiting() bool {
 	outdated, ok := errors.AsType[*update.OutdatedError](t.rollout.Outdated)
 	return ok && outdated.Phase == v1alpha1.PhaseWaiting

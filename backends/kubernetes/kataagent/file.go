@@ -51,7 +51,8 @@ func readFile(tree *host.Tree) (fileState, error) {
 	return fileState{exists: true, sum: kata.Hash(content), info: info}, nil
 }
 
-// hash returns the hash of the drop-in's content, as the observed value of contentField.
+// hash returns the hash of the containerd drop-in on disk, for comparison with the desired content.
+// It returns nil for a missing file, and a description for a file that is too large.
 func (f fileState) hash() any {
 	switch {
 	case !f.exists:
@@ -66,8 +67,9 @@ func (f fileState) hash() any {
 // hashOrAbsent returns the file's hash, or kata.Absent if the file does not exist, as in kata.AppliedAnnotation.
 func (f fileState) hashOrAbsent() string { return cmp.Or(f.sum, kata.Absent) }
 
-// mode returns the observed permissions as text, such as "0644", or nil if the file does not exist. Special bits such
-// as setuid add a suffix, so that they appear as drift. An ACL adds a suffix only if the content comes from a Secret.
+// mode returns the file's permissions as text, such as "0644", or nil if the file does not exist.
+// To make unwanted access show up as drift, it appends "with special bits" for setuid and the like,
+// and "with an ACL" if there is one and ref names a Secret.
 func (f fileState) mode(ref kata.Ref) any {
 	if !f.exists {
 		return nil

@@ -8,20 +8,21 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// leftDown is stored in kata.Restarted.Before, in place of an InvocationID, if the agent's restart left the unit
-// inactive. systemd never assigns the all-zero ID.
+// leftDown is a fake systemd InvocationID, which systemd itself never assigns. The agent stores it
+// in kata.Restarted.Before to remember that its restart left the service inactive.
 const leftDown = "00000000000000000000000000000000"
 
-// journal implements restart.Journal with annotations on the Node. Each Save is a single patch, so a reader never sees
-// content marked as applied without also seeing that its restart is pending.
+// journal remembers a pending service restart in the Node's annotations, so that the restart still
+// happens if the agent is killed. It implements restart.Journal. One patch marks both the content
+// as applied and the restart as pending, so nobody sees the first without the second.
 type journal struct {
 	target *target
 	unit   string
 }
 
-// Load always returns a pending restart of the unit, because the target uses a journal only when a restart is due. If
-// the Node already records the unit's InvocationID for the desired content, the phase is restart.Restarting. Otherwise
-// the phase is restart.Ensuring, which tells the caller to read the InvocationID first.
+// Load returns the progress of j.unit's restart, from the Node's annotations. It always reports a
+// pending restart, because a journal is only used when one is due. The phase is restart.Restarting
+// if the unit's InvocationID from before this restart is stored, and otherwise restart.Ensuring.
 func (j *journal) Load(context.Context) (restart.Record, bool, error) {
 	rec, _ := j.target.node.restarted()
 	r := restart.Record{Phase: restart.Ensuring, Units: map[string]string{j.unit: ""}}
@@ -36,8 +37,8 @@ func (j *journal) Load(context.Context) (restart.Record, bool, error) {
 	return r, true, nil
 }
 
-// Save records the desired content as applied. It records the restart as pending if the given record still lists the
-// unit, and as done otherwise.
+// Save annotates the Node to say that the desired containerd drop-in is written. The annotation
+// marks the service restart as pending if r still lists j.unit, and as done otherwise.
 func (j *journal) Save(ctx context.Context, r restart.Record) error {
 	rec := kata.Restarted{Hash: j.target.desired.hash(), Unit: j.unit, State: kata.Done}
 	if before, pending := r.Units[j.unit]; pending {

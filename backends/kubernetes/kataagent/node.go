@@ -74,12 +74,13 @@ func (n node) checkFormats() error {
 	return nil
 }
 
-// restarted returns the record of the restart for the applied content. The result is empty if there is no record, or if
-// the record is for content other than that in kata.AppliedAnnotation. That happens, for example, after 5-Spot's agent
-// has applied new content, because that agent does not update the record.
-//
-// The second result is true if the annotation cannot be parsed. The caller must then assume that a restart is pending.
+// restarted parses kata.RestartedAnnotation, which says whether the service was restarted after the
+// containerd drop-in was written. rec is empty if the annotation is missing, or is about other
+// content than the applied one. If malformed is true, the caller must assume that a restart is
+// pending.
 func (n node) restarted() (rec kata.Restarted, malformed bool) {
+	// The two annotations can disagree because 5-Spot's agent applies new content without updating
+	// kata.RestartedAnnotation.
 	text, ok := n.keys[kata.RestartedAnnotation]
 	if !ok {
 		return kata.Restarted{}, false
@@ -96,8 +97,9 @@ func (n node) restarted() (rec kata.Restarted, malformed bool) {
 	return rec, false
 }
 
-// unit returns the service that the Node's restart record (kata.RestartedAnnotation) names, or "" without a valid
-// record. Unlike node.restarted, it also accepts a record whose content is not applied yet.
+// unit returns the name of the systemd service in the Node's kata.RestartedAnnotation, or "" if
+// that annotation is missing or invalid. Unlike node.restarted, it does not check which content the
+// annotation is about.
 func (n node) unit() string {
 	rec, err := kata.ParseRestarted(n.keys[kata.RestartedAnnotation])
 	if err != nil {

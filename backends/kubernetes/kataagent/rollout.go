@@ -28,12 +28,11 @@ import (
 // otherwise flood a failing API server with requests.
 const syncRetryInterval = 5 * time.Second
 
-// stager delivers the content of a KataConfig with spec.rollout in the same way as the node agent applies a NodeConfig:
-// in an update slot, with health checks and the watchdog. An update.Manager does that work, and the stager serves as
-// the manager's update.Catalog.
+// stager installs the containerd drop-in of a KataConfig with spec.rollout. The node waits for its
+// turn, runs health checks, and rolls back if they fail. An update.Manager does that work, and the
+// stager gives it the KataConfig in the form of a NodeConfig (see update.Catalog).
 //
-// The stager opens the host's root directory and the NodeState only once a rollout needs them. Use a stager only on the
-// goroutine of the agent's loop.
+// Use a stager only on the goroutine of the agent's loop.
 type stager struct {
 	env    plugin.Env // env.Root is the host's root directory
 	api    *cachedAPI
@@ -59,7 +58,8 @@ type stager struct {
 	nextSync   time.Time
 }
 
-// staged says which content one run may write to the drop-in while a rollout is in effect.
+// staged says which version of the containerd drop-in the agent may write during a rollout. For
+// example, a node keeps the previous version until its turn comes.
 type staged struct {
 	update.Selection
 	name string
@@ -143,8 +143,9 @@ func (s *stager) close() {
 	}
 }
 
-// advance resumes an interrupted update, or performs the update for which the node has a slot. It blocks until the
-// outcome is known, and reports whether the loop must run the target afterwards.
+// advance resumes an interrupted update of the containerd drop-in, or performs a new one if the
+// controller has permitted it. It blocks until the outcome is known, and reports whether the agent
+// must reconcile afterwards to publish that outcome.
 func (s *stager) advance(ctx context.Context) bool {
 	if s.updates == nil {
 		return false
@@ -155,8 +156,9 @@ func (s *stager) advance(ctx context.Context) bool {
 	return len(s.updates.Advance(ctx, nil)) > 0
 }
 
-// stage publishes the node's rollout report for the desired drop-in, and returns the content that a run may enforce. It
-// returns nil if no rollout applies to that drop-in.
+// stage decides which version of the containerd drop-in the agent may write now: want, or an
+// earlier one while the node waits for its turn in a rollout. It also reports the node's progress
+// to the controller. It returns nil if no rollout applies.
 func (s *stager) stage(ctx context.Context, n node, want desiredState) (*staged, error) {
 	if err := s.resolve(ctx, n, want); err != nil {
 		return nil, err
@@ -207,8 +209,9 @@ func (s *stager) stage(ctx context.Context, n node, want desiredState) (*staged,
 	return result, nil
 }
 
-// resolve sets s.desired to the NodeConfig that delivers the desired drop-in, or to nil if no rollout applies. The
-// removal of the drop-in is never subject to a rollout.
+// resolve converts the wanted containerd drop-in into a NodeConfig, which the rollout code can
+// apply, and stores it in s.desired. It stores nil if no rollout is configured, or if the drop-in
+// is being removed.
 func (s *stager) resolve(ctx context.Context, n node, want desiredState) error {
 	annotation := n.keys[kata.RolloutAnnotation]
 	if annotation == "" || want.content == nil {
@@ -271,8 +274,8 @@ func (s *stager) Sync(ctx context.Context) {
 	}
 }
 
-// Names implements update.Catalog. It returns nil, because no other KataConfig can take over the rollout records of a
-// deleted KataConfig. The deleted one's drop-in is simply removed.
+// Names implements update.Catalog by returning nil. The update.Manager uses the names to recognize
+// a renamed NodeConfig, which is not supported for KataConfigs.
 func (*stager) Names() []string { return nil }
 
 // Desired implements update.Catalog.
@@ -287,8 +290,8 @@ func (s *stager) Desired(name string) *nodeconfig.Config {
 // Deleted implements update.Catalog.
 func (s *stager) Deleted(name string) bool { return s.synced && s.Desired(name) == nil }
 
-// Invalidate implements update.Catalog. It does nothing, because the agent manages a single file, so there are no
-// competing claims to resolve again.
+// Invalidate implements update.Catalog, and does nothing. The method exists to recheck which
+// NodeConfig owns which file, but the kata agent manages only one file.
 func (*stager) Invalidate(string) {}
 
 // nodeOnly is a kubestatus.Cache that knows only the UID of the Node. That is enough, because the kata agent reports no

@@ -65,8 +65,8 @@ type target struct {
 // ID returns the path of the drop-in.
 func (t *target) ID() string { return path }
 
-// Forget makes the next Observe read from the API server. For the rest of the run, the target bypasses the cache,
-// because the watch may not have delivered the target's own patches yet.
+// Forget drops the cached Node and file state. For the rest of this reconcile, t reads directly
+// from the API server, because the watch may not have delivered t's own patches yet.
 func (t *target) Forget() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -185,13 +185,13 @@ func (t *target) Observe(ctx context.Context) (declared, observed drift.State, e
 	return declared, observed, nil
 }
 
-// outdated reports whether a rollout allows the run to write no content at all to the drop-in. That happens if the node
-// may not have the latest content, and has no earlier revision to keep.
+// outdated reports whether the agent must leave the containerd drop-in alone: a rollout withholds
+// the latest content from this node, and there is no earlier content to enforce.
 func (t *target) outdated() bool { return t.rollout != nil && t.rollout.enforced == nil }
 
-// observeOutdated returns the declared and observed states for a run in which a rollout allows no content to be
-// written. The file is not compared. The only possible drift is a kata.AppliedAnnotation that still names content that
-// the rollout has rolled back.
+// observeOutdated replaces Observe while a rollout forbids writing the containerd drop-in. It does
+// not compare the file. It reports drift only if the Node's kata.AppliedAnnotation still names
+// content that has been rolled back.
 func (t *target) observeOutdated() (declared, observed drift.State) {
 	skip := drift.Skip{Reason: "the rollout holds the content back"}
 	declared = drift.State{{Path: drift.Path{contentField}, Value: skip}}
@@ -324,8 +324,9 @@ func (t *target) unit() string {
 	return t.desired.ref.RestartService
 }
 
-// unrecorded reports whether the drop-in must be removed although no content is recorded as applied. The file may have
-// been written by an operator, or by an agent that was killed before it could record the write.
+// unrecorded reports whether the containerd drop-in exists and must be removed, although the Node
+// has no kata.AppliedAnnotation for it. For example, an agent may have been killed between writing
+// the file and setting the annotation.
 func (t *target) unrecorded() bool {
 	return t.desired.content == nil && t.file.exists && t.node.keys[kata.AppliedAnnotation] == "" && !t.foreign()
 }
@@ -423,9 +424,9 @@ func (t *target) remove(context.Context) (changed bool, err error) {
 	return changed, inDirectory(err)
 }
 
-// record returns an action that records the content with the given hash as applied, without restarting the service. The
-// state argument is kata.Done if no restart is needed, for example because 5-Spot's agent or a rollout has already
-// restarted the service. It is kata.Pending for a file of unknown origin that is about to be removed.
+// record returns a function that annotates the Node to say that the containerd drop-in with the
+// given hash is written. The function restarts nothing. It only stores state, which is kata.Pending
+// if the service still needs a restart, and kata.Done otherwise.
 func (t *target) record(hash, state string) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		return true, t.recordApplied(ctx, kata.Restarted{Hash: hash, Unit: t.unit(), State: state})
@@ -472,12 +473,12 @@ func (t *target) restart(unit string) func(context.Context) (bool, error) {
 	}
 }
 
-// interruptOnEdit returns an Interrupt function for the systemd verifier. The function aborts the wait for a restarted
-// service when the ConfigMap or Secret is edited. It polls for such edits, because the verifier's own Interrupt notices
-// them only through a watch.
-//
-// The cache limits the polling to one request in each poll interval. Polling stops after the first error.
+// interruptOnEdit returns a function to poll while waiting for a restarted service. The function
+// returns an error, which ends the wait, once the ConfigMap or Secret with the containerd drop-in
+// has been edited. A fix can then be applied at once.
 func (t *target) interruptOnEdit(ctx context.Context) func() error {
+	// The verifier's own Interrupt notices edits only through a watch, so poll as well. The cache
+	// limits that to one request in each poll interval.
 	if t.verifier.Interrupt == nil {
 		return nil
 	}

@@ -233,10 +233,9 @@ func (a *agent) refresh(ctx context.Context) error {
 	return a.sync(ctx)
 }
 
-// yieldToCorrection is polled while a run waits for a service. If a running or failing NodeConfig has been edited, it
-// returns a drift.Wait that defers the run. The agent can then apply the edit, which may be a fix, without waiting for
-// the broken service. The deferred run later resumes from the list of pending service restarts that it has stored on
-// the host.
+// yieldToCorrection lets the agent apply a fix without first waiting for a broken service to time
+// out. It is polled during that wait, and returns a *drift.Wait if a running or failing NodeConfig
+// has been edited. The interrupted run completes its service restarts later.
 func (a *agent) yieldToCorrection(ctx context.Context) error {
 	if a.sync(ctx) != nil {
 		return nil //nolint:nilerr // a shutdown lets the step finish
@@ -248,8 +247,9 @@ func (a *agent) yieldToCorrection(ctx context.Context) error {
 	return &drift.Wait{Until: a.env.Now(), Reason: "interrupted by an edited NodeConfig"}
 }
 
-// sync reads the changes of the source into the catalog, and passes them on to the scheduler. Its cost is proportional
-// to the number of changes. It fails only if ctx is cancelled.
+// sync fetches the NodeConfigs that were added, edited or deleted since the last call, and updates
+// the schedule of their runs. Its cost is proportional to the number of changes. It fails only if
+// ctx is cancelled.
 func (a *agent) sync(ctx context.Context) error {
 	now := a.env.Now()
 	changed, deleted := a.catalog.sync(ctx, a.runner.host, a.runner.rootErr == nil)

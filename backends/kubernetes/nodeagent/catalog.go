@@ -104,9 +104,9 @@ func newCatalog(env plugin.Env, src source.Source, factsInterval time.Duration) 
 	}
 }
 
-// sync reads the source, resolves the affected entries, and returns the names of the changed and the deleted entries.
-// Until the catalog is ready, changed is empty. The call in which the catalog becomes ready returns all entries as
-// changed.
+// sync fetches the latest changes to NodeConfigs, renders the affected ones for this node, and
+// returns the names of the changed and the deleted NodeConfigs. changed is empty until the initial
+// load is complete. The call that completes it returns all NodeConfigs as changed.
 func (c *catalog) sync(ctx context.Context, a *nodeconfig.Applier, hostAvailable bool) (changed, deleted []string) {
 	c.host = a
 
@@ -154,8 +154,8 @@ func (c *catalog) sync(ctx context.Context, a *nodeconfig.Applier, hostAvailable
 	return changed, deleted
 }
 
-// add inserts a NodeConfig that does not come from the source, such as a tombstone (the stand-in for a deleted
-// NodeConfig that must be pruned). The next sync resolves it.
+// add inserts a NodeConfig that the agent has made up itself, such as the empty stand-in that
+// cleans up after a deleted NodeConfig. The next sync renders it.
 func (c *catalog) add(config *nodeconfig.Config) {
 	c.entries[config.Name] = entry{config: config}
 	c.stale = append(c.stale, config.Name)
@@ -173,8 +173,8 @@ func (c *catalog) hasDocuments() bool {
 	return false
 }
 
-// remove deletes the named entries, and releases their claims on host objects such as files. It returns the names that
-// existed.
+// remove deletes the named NodeConfigs from the catalog, so that other NodeConfigs may manage their
+// files and packages. It returns the names that existed.
 func (c *catalog) remove(names []string, a *nodeconfig.Applier) (removed []string) {
 	for _, name := range names {
 		if _, ok := c.entries[name]; !ok {
@@ -190,8 +190,8 @@ func (c *catalog) remove(names []string, a *nodeconfig.Applier) (removed []strin
 	return removed
 }
 
-// takeStale adds the NodeConfigs that were passed to agent.Invalidate to the set of those to render and check for
-// conflicts again. It skips those that no longer exist, and empties c.stale.
+// takeStale moves the names in c.stale to dirty, the set of NodeConfigs that must be rendered and
+// checked for conflicts again. It drops the names of NodeConfigs that no longer exist.
 func (c *catalog) takeStale(dirty map[string]bool) {
 	for _, name := range c.stale {
 		if _, ok := c.entries[name]; ok {
@@ -202,8 +202,9 @@ func (c *catalog) takeStale(dirty map[string]bool) {
 	c.stale = nil
 }
 
-// refreshFacts collects the facts if the cached ones have expired. If the facts have changed, it adds the entries that
-// depend on them to the set of entries to resolve again. After a reboot, it adds all entries.
+// refreshFacts reads the node's facts, such as its labels and OS, if the cached ones have expired.
+// If they have changed, it adds the NodeConfigs that use facts to dirty, to be rendered again.
+// After a reboot, it adds all NodeConfigs.
 func (c *catalog) refreshFacts(ctx context.Context, a *nodeconfig.Applier, dirty map[string]bool) {
 	previous := c.facts.current
 	if !c.facts.refresh(ctx, c.source, &a.Tree.View, c.env.Now()) {
@@ -219,9 +220,9 @@ func (c *catalog) refreshFacts(ctx context.Context, a *nodeconfig.Applier, dirty
 	}
 }
 
-// resolve renders the NodeConfigs in the dirty set again. It updates the record of which files and other host objects
-// they manage (their claims), and the set of watched ConfigMaps and Secrets. If a changed claim starts or ends a
-// conflict for another entry, that entry is added to the dirty set.
+// resolve renders the NodeConfigs named in dirty for this node, tells registry which files and
+// packages each one manages, and watches the ConfigMaps and Secrets that they use. If that starts
+// or ends a conflict for another NodeConfig, its name is added to dirty.
 func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 	for name := range dirty {
 		e := entry{config: c.entries[name].config, bootID: c.facts.current.Node.BootID}

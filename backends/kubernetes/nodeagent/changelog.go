@@ -31,7 +31,9 @@ type changeLog struct {
 	marks map[string]*changeMark // by NodeConfig name
 }
 
-// A changeMark is the stored record of a change whose status may not have been stored yet.
+// A changeMark is a small file that the agent writes before a NodeConfig changes the host, and
+// removes once a status has reported the change. If the agent is killed in between, the next agent
+// finds the file and reports the change.
 type changeMark struct {
 	Name   string      `json:"name"`
 	UID    types.UID   `json:"uid"`
@@ -107,9 +109,9 @@ func (l *changeLog) mark(ctx context.Context, name string, r revision, now time.
 	l.warn(markFormat().Save(ctx, l.tree, markPath(name), m, attr))
 }
 
-// finish updates the note of a NodeConfig's unreported change (its changeMark) after a run, and removes it if there is
-// nothing to report. It returns true if the outcome must also report a change that an earlier run made and did not
-// report.
+// finish is called after a NodeConfig's run. It reports whether an earlier, interrupted run changed
+// the host without reporting it, so that the new status must include that change. If there is no
+// change to report, it deletes the NodeConfig's marker file (see changeMark).
 func (l *changeLog) finish(o outcome) (resumed bool) {
 	m := l.marks[o.Target]
 	if m == nil || m.state == markQueued {
@@ -132,14 +134,16 @@ func (l *changeLog) finish(o outcome) (resumed bool) {
 	return resumed
 }
 
-// reported reports whether the stored status already includes the change that a changeMark announced. That happens if
-// an earlier agent stored the status, but stopped before it removed the changeMark.
+// reported reports whether a NodeConfig's stored status already includes the host change that the
+// marker file m stands for. That happens if an earlier agent stored the status, but stopped before
+// it deleted the file.
 func (l *changeLog) reported(m *changeMark) bool {
 	s, ok := l.store.Current(m.Name)
 	return ok && s.Changed && s.TriggerDigest == m.Digest && !s.LastRunTime.Before(&m.Time)
 }
 
-// release removes the note of an unreported change (the changeMark) for each change that a stored status now includes.
+// release deletes the marker files that stand for unreported changes to the host (see changeMark),
+// for each NodeConfig whose status has now been stored.
 func (l *changeLog) release() {
 	for name, m := range l.marks {
 		if m.state == markQueued && l.store.Stored(name) {

@@ -30,10 +30,11 @@ func (s settings) sourceName() string {
 	return s.Source + ":" + dir
 }
 
-// adoptDeleted cleans up after the NodeConfigs that were applied to the host, but are no longer in the source. If such
-// a NodeConfig asked for pruning, adoptDeleted adds a tombstone to the catalog: a stand-in whose run removes the
-// NodeConfig's objects. Otherwise it reports the objects as orphaned. Call it only while catalog.incomplete returns
-// nil.
+// adoptDeleted cleans up after NodeConfigs that were applied to this host and have since been
+// deleted. If one had spec.prune set, adoptDeleted adds an empty stand-in whose run removes its
+// files, packages and so on. Otherwise it reports them as orphaned.
+//
+// Call it only once all existing NodeConfigs are loaded; see catalog.incomplete.
 func (a *agent) adoptDeleted(ctx context.Context) {
 	lists, err := a.runner.host.Inventories()
 	if err != nil {
@@ -122,9 +123,9 @@ func (a *agent) publishOrphaned(o outcome) {
 	}
 }
 
-// recordPruneSettings applies two settings of a NodeConfig to the inventory, without waiting for a run. If spec.prune
-// is no longer set, it records that the NodeConfig must not be pruned after a deletion. If v1alpha1.KeepAnnotation is
-// set, the orphaned objects stay on the host and are no longer reported.
+// recordPruneSettings saves on the host that the user wants to keep what c has installed. It does
+// so at once, because c may be deleted before its next run. There are two such settings: spec.prune
+// is turned off, or v1alpha1.KeepAnnotation accepts the resources that c no longer declares.
 func (a *agent) recordPruneSettings(ctx context.Context, c *nodeconfig.Config) {
 	if a.settings.DryRun || a.runner.rootErr != nil {
 		return
@@ -144,8 +145,8 @@ func (a *agent) recordPruneSettings(ctx context.Context, c *nodeconfig.Config) {
 	}
 }
 
-// release marks the objects of a deleted NodeConfig as orphaned in the inventory, and reports them in the log and in an
-// Event. It does nothing if they are all marked already, so they are reported only once.
+// release marks the files, packages and other resources of a deleted NodeConfig as orphaned, and
+// leaves them on the host. It reports them once, in the log and in an Event.
 func (a *agent) release(ctx context.Context, list *inventory.List) {
 	declared := func(e inventory.Entry) bool { return !e.Left }
 	if len(list.Entries) > 0 && !slices.ContainsFunc(list.Entries, declared) {
@@ -169,8 +170,8 @@ func (a *agent) release(ctx context.Context, list *inventory.List) {
 	}
 }
 
-// removeTombstone removes the inventory and the catalog entry of a deleted NodeConfig, if the given run has completed
-// its pruning.
+// removeTombstone forgets a deleted NodeConfig, both in memory and on the host, if o is the run
+// that finished removing what the NodeConfig had installed. Otherwise it does nothing.
 func (a *agent) removeTombstone(ctx context.Context, o outcome) {
 	current := a.catalog.entries[o.Target].config
 

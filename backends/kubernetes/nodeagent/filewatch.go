@@ -72,8 +72,9 @@ func (w *fileWatch) track(view *host.View, name string, e entry, now time.Time) 
 	w.accept(view, name)
 }
 
-// accept records the current versions of a NodeConfig's files as expected, so that fileWatch.changed does not report
-// them. That may also hide an edit that another program has just made, so the caller must observe the files afterwards.
+// accept makes the watch ignore all changes so far to the files of the named NodeConfig, such as
+// the agent's own writes. That may also hide another program's edit, so the caller must check the
+// files for drift afterwards.
 func (w *fileWatch) accept(view *host.View, name string) {
 	if f := w.configs[name]; f != nil {
 		w.arm(view, f.paths, map[string]bool{})
@@ -140,8 +141,9 @@ func (f *watchedFiles) refresh(view *host.View, now time.Time) bool {
 	return true
 }
 
-// backoff returns how long the given revision of a NodeConfig must still wait before it may repair its files again, or
-// 0.
+// backoff returns how long the named NodeConfig must wait before it may again restore files that
+// another program keeps overwriting. It returns 0 if there is no delay, or if the delay was for a
+// revision other than r.
 func (w *fileWatch) backoff(name string, r revision, now time.Time) time.Duration {
 	if f := w.configs[name]; f != nil && f.revision == r {
 		return max(f.heldUntil.Sub(now), 0)
@@ -149,8 +151,9 @@ func (w *fileWatch) backoff(name string, r revision, now time.Time) time.Duratio
 	return 0
 }
 
-// finished counts a run as a repair if it has undone another program's edit. After maxRepairs consecutive repairs, it
-// delays further repairs.
+// finished keeps the agent from fighting with another program over a file. It counts the runs that
+// undo such a program's edits, and after maxRepairs in a row, it delays the next ones
+// exponentially.
 func (w *fileWatch) finished(o outcome) {
 	f := w.configs[o.Target]
 	waitsWithoutChange := o.waiting() && !o.performed("")

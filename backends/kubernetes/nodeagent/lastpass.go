@@ -9,8 +9,9 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// recordPass writes a record on the host for keel status, if the agent uses --source=dir. The record says whether the
-// agent is running, and what it cannot read. It is written only if it has changed, or is due for renewal.
+// recordPass writes a file that tells keel status whether the agent is running, and which inputs it
+// cannot read. It does so only with --source=dir. Unchanged content is rewritten every
+// lastpass.Renewal, as a heartbeat.
 func (a *agent) recordPass(ctx context.Context, state lastpass.AgentState) {
 	if a.settings.Source != sourceDir || a.settings.DryRun || a.runner.rootErr != nil {
 		return

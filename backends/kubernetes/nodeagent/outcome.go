@@ -82,8 +82,8 @@ func (o *outcome) mergeSelection() {
 	}
 }
 
-// heldIn reports whether a rollout keeps the latest revision from the node, and the node's rollout phase is the given
-// one.
+// heldIn reports whether the node lacks the NodeConfig's latest revision because its rollout is in
+// the given phase on this node, such as Waiting or RolledBack.
 func (o outcome) heldIn(phase v1alpha1.Phase) bool {
 	held, ok := errors.AsType[*update.OutdatedError](o.Err)
 	return ok && held.Phase == phase
@@ -279,8 +279,9 @@ func (o outcome) summary(cause string) string {
 	return text
 }
 
-// performed reports whether the run has carried out the given kind of service restart or reload, as restartAction names
-// it. With an empty action, it reports whether any other step changed the host, such as writing a file.
+// performed reports whether the run restarted or reloaded a service in the way that action names
+// (see restartAction). performed("") reports whether the run made any other change, such as writing
+// a file.
 func (o outcome) performed(action string) bool {
 	return slices.ContainsFunc(o.Steps, func(s drift.Outcome) bool {
 		return s.Changed && restartAction(s.Step) == action

@@ -70,9 +70,9 @@ func newReporter(env plugin.Env, s settings, b *backend, m *metrics.Metrics) *re
 	return r
 }
 
-// starting is called before a run. If the run applies changed ConfigMap or Secret data, it changes the reason of the
-// stored status from Applied to Outdated. Unlike an edit of the spec, new data does not change the generation, so the
-// old result would otherwise still look current.
+// starting marks the named NodeConfig's status as Outdated if the run that is about to begin
+// applies a changed ConfigMap or Secret. Such a change does not increase the NodeConfig's
+// generation, so the old "Applied" status would otherwise still look current.
 func (r *reporter) starting(ctx context.Context, name string, e entry) {
 	if !e.managed() || len(e.resolved.DataKeys) == 0 {
 		return

@@ -21,8 +21,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// runner holds the open host. It turns a catalog entry into the drift.Target of a run, and the drift.Result of that run
-// into an outcome.
+// runner connects the agent's loop to the host. It keeps the host's root directory open, builds the
+// drift.Target that applies each NodeConfig, and collects the result for reporting.
 type runner struct {
 	env       plugin.Env
 	source    string
@@ -144,8 +144,8 @@ func (r *runner) checkRoot(ctx context.Context) (changed bool) {
 	return true
 }
 
-// beginPass prepares for a pass over the NodeConfigs. It drops cached observations of the host, and stores which
-// NodeConfig manages which object before anything is changed.
+// beginPass is called before the agent runs the NodeConfigs that are due. It drops what was cached
+// about the host, and saves to disk which NodeConfig manages which files and packages.
 func (r *runner) beginPass(ctx context.Context) {
 	r.host.BeginPass()
 	r.saveClaims(ctx)
@@ -179,8 +179,8 @@ func (r *runner) note(id, note string) {
 	r.env.Log.Warn("run produced a warning", "target", id, "note", note)
 }
 
-// start returns the target for a run of a catalog entry. The run's outcome describes that entry even if the NodeConfig
-// is edited during the run.
+// start registers a new run of the NodeConfig e, and returns the drift.Target that applies the
+// revision that s selects. The run's result refers to e even if the NodeConfig is edited meanwhile.
 func (r *runner) start(id string, e entry, s update.Selection) drift.Target {
 	r.current = id
 	r.active[id] = &outcome{entry: e, selection: s}
@@ -284,8 +284,8 @@ func (r *runner) journals() []string {
 	})
 }
 
-// changeCommitted reports whether the named list of pending service restarts (a journal) records a change that was
-// completed. The service restarts for such a change are required, whatever the current spec says.
+// changeCommitted reports whether an earlier run finished changing the host, but has not finished
+// restarting the affected services. journal names the file in which that run saved its progress.
 func (r *runner) changeCommitted(ctx context.Context, journal string) bool {
 	record, open, err := r.host.Journal(journal).Load(ctx)
 	return err == nil && open && record.Phase == restart.Restarting

@@ -22,7 +22,8 @@ const maxSpread = time.Minute
 // sooner.
 const spreadPerNode = 500 * time.Millisecond
 
-// The ranks of targets in the schedule. Pending restarts that no NodeConfig manages run before all NodeConfigs.
+// The priorities of scheduled work, lowest value first. Service restarts left over from a deleted
+// or unusable NodeConfig run before all NodeConfigs.
 const (
 	orphanRank = iota
 	nodeConfigRank
@@ -107,8 +108,9 @@ func (s *scheduler) update(name string, e entry, now time.Time) {
 	}
 }
 
-// shortenDelays brings delayed runs forward. Nodes spread a cluster-wide change over a time window that depends on the
-// number of selected nodes. For a new NodeConfig, that window may shrink once the controller has counted the nodes.
+// shortenDelays recomputes the delays that keep all nodes from applying a change at the same
+// moment, and schedules the NodeConfigs whose delay is over. A delay can shrink once the controller
+// reports that the NodeConfig selects only a few nodes.
 func (s *scheduler) shortenDelays(now time.Time) {
 	for name, arrived := range s.delayed {
 		t := s.states[name].scheduled
@@ -121,8 +123,9 @@ func (s *scheduler) shortenDelays(now time.Time) {
 	}
 }
 
-// edited makes a NodeConfig due at once because another program has changed its files. It does nothing while a change
-// of that NodeConfig is being delayed on purpose (see spreadFunc), because the run would apply that change early.
+// edited schedules the named NodeConfig to run at once, because another program has changed its
+// files. It does nothing while a new version of that NodeConfig is being delayed to stagger the
+// nodes, because the run would apply that version early.
 func (s *scheduler) edited(name string, now time.Time) {
 	if _, delayed := s.delayed[name]; !delayed {
 		s.schedule.Request(name, now)

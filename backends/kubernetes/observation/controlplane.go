@@ -182,8 +182,8 @@ func isHeld(lease coordinationv1.LeaseSpec, now time.Time) bool {
 	return now.Sub(lease.RenewTime.Time) < time.Duration(*lease.LeaseDurationSeconds)*time.Second
 }
 
-// connectFrom asks the agent on another node to connect to the given ports of this node. The role argument describes
-// the other node in the keys of the result, as in "a worker".
+// connectFrom asks the agent on the named node to connect to ports on the control-plane node m. The
+// result has keys such as "a new connection to port 6443 from a worker", where "a worker" is role.
 func (m member) connectFrom(ctx context.Context, node, role string, ports []string) outcomes {
 	if node == "" {
 		return nil

@@ -163,9 +163,9 @@ func (o Observer) observePod(ctx context.Context, pod *corev1.Pod, since time.Ti
 	return p, err
 }
 
-// connect tests a TCP connection to the port that the kubelet probes, because the pod expects such connections there.
-// The outcome is empty if there is no routable probe address. It is also empty if the controller runs on the pod's
-// node, because a local connection would prove nothing.
+// connect tests whether pod is reachable from another node, by connecting to the TCP port of its
+// readiness or liveness probe. The outcome is empty if there is no routable probe address, or if
+// the controller runs on the pod's own node.
 func (o Observer) connect(ctx context.Context, pod *corev1.Pod) v1alpha1.Outcome {
 	address := probeAddress(pod)
 	if !netprobe.IsRoutable(address) || pod.Spec.NodeName == o.Node {

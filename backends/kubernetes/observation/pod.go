@@ -57,8 +57,8 @@ func isReady(pod *corev1.Pod) bool {
 	return ready
 }
 
-// hasFailedWith reports whether the second pod is not Ready, and lost its readiness at about the same time as the first
-// pod, or later.
+// hasFailedWith reports whether other may have failed for the same reason as pod: other is not
+// Ready, and lost its readiness at about the same time as pod, or later.
 func hasFailedWith(pod, other *corev1.Pod) bool {
 	failed, _ := readySince(pod)
 	since, ready := readySince(other)
@@ -71,10 +71,10 @@ func hasSettled(pod *corev1.Pod, now time.Time) bool {
 	return ready && now.Sub(since) >= flapWindow
 }
 
-// flapsSince returns the start of the period in which a recovery marks a pod as unstable, that is, as failing and
-// recovering by itself. The period normally covers the last flapWindow. If there was a rollback in that time, the
-// period starts recoveryTime after the rollback. A pod that recovered because of the rollback is not unstable, and is
-// the best test for the next attempt.
+// flapsSince returns how far back to look for pods that fail and recover by themselves, whose
+// failures say little about an update. That is flapWindow before now, but no earlier than
+// recoveryTime after the node's last rollback: a pod that the rollback repaired did not recover by
+// itself.
 func flapsSince(state *v1alpha1.NodeState, now time.Time) time.Time {
 	times := []time.Time{now.Add(-flapWindow)}
 
@@ -89,8 +89,10 @@ func flapsSince(state *v1alpha1.NodeState, now time.Time) time.Time {
 	return slices.MaxFunc(times, time.Time.Compare)
 }
 
-// hasRecovered reports whether a pod's readiness changed after the given time, and this was probably not its first
-// start. The evidence is a container that has restarted, or that had been running for longer than recoveryTime.
+// hasRecovered reports whether a pod seems to have failed or recovered after the given time, as
+// opposed to starting for the first time. Its readiness must have changed since then, and a
+// container must have restarted or have been running for longer than recoveryTime before that
+// change.
 func hasRecovered(pod *corev1.Pod, after time.Time) bool {
 	since, _ := readySince(pod)
 
@@ -121,10 +123,11 @@ func describe(pod *corev1.Pod, flapsSince time.Time) v1alpha1.ObservedPod {
 	return p
 }
 
-// probeAddress returns the first IP:PORT that one of the pod's readiness or liveness probes connects to, or "". It
-// skips probes that point at another host. A pod on the host's network may also use a loopback address. If such a pod
-// is static, it may use any address, because its author already has root on the node.
+// probeAddress returns the IP:PORT of the pod's first readiness or liveness probe that connects to
+// the pod itself, or "".
 func probeAddress(pod *corev1.Pod) string {
+	// A pod on the host's network may also use a loopback address. If such a pod is static, it may
+	// use any address, because its author already has root on the node.
 	for _, c := range pod.Spec.Containers {
 		for _, probe := range []*corev1.Probe{c.ReadinessProbe, c.LivenessProbe} {
 			target, err := netip.ParseAddrPort(ProbeTarget(c, probe, pod.Status.PodIP))

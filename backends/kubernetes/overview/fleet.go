@@ -218,18 +218,20 @@ func (f *fleet) agentStatus(m *member) ui.Cell {
 	return status
 }
 
-// needsNodeAgent reports whether it is a problem if a node has no node agent. A DaemonSet may skip nodes on purpose, so
-// normally only a node that a NodeConfig selects needs an agent. But if there is no node agent at all and no KataConfig
-// either, Keel's installation is incomplete, and every node needs an agent.
+// needsNodeAgent reports whether a missing node agent on m should be shown as a problem. That is so
+// if a NodeConfig selects the node. It is also so if the cluster has neither node agents nor
+// KataConfigs, which suggests an incomplete installation.
 func (f *fleet) needsNodeAgent(m *member) bool {
 	selected := slices.ContainsFunc(f.configs, func(c *config) bool { return c.kind == v1alpha1.Kind && c.selects(m) })
 
 	return selected || len(f.nodeAgents.pods)+len(f.kataConfigs) == 0
 }
 
-// needsKataAgent reports whether a KataConfig selects a node and is not yet applied there. A node that already has the
-// drop-in does not need one of Keel's Pods, because 5-Spot's agent may be serving it.
+// needsKataAgent reports whether a missing kata agent on m should be shown as a problem. That is so
+// if a KataConfig selects the node and is not yet applied there.
 func (f *fleet) needsKataAgent(m *member) bool {
+	// A node that already has the drop-in needs none of Keel's Pods, because 5-Spot's agent may be
+	// serving it.
 	return slices.ContainsFunc(f.configs, func(c *config) bool {
 		return c.kind == v1alpha1.KataConfigKind && c.selects(m) && c.Nodes[m.Name].Reason != v1alpha1.ReasonApplied
 	})

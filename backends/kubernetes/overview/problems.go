@@ -291,8 +291,9 @@ func (f *fleet) addPendingProblem(ps *ui.Problems, c *config, m *member) {
 	}, m.ref())
 }
 
-// haltedBy reports whether the config's rollout has halted with a message that already describes what happened on the
-// node. That is so if the node was the first to fail, or if it was told to roll back and has done so.
+// haltedBy reports whether the message of c's halted rollout already covers the node m, so that the
+// node needs no problem of its own. That is so if m was the first node to fail, or has rolled back
+// on the controller's request.
 func (c *config) haltedBy(m *member) bool {
 	if !c.progress.Is(v1alpha1.RolloutHalted) {
 		return false

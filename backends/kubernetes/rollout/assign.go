@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A planner assigns new update slots. A slot is one node's permission to update. Each slot is for a repair, for a new
-// node that joins the cluster, or for an ordinary (canary) update; see v1alpha1.Purpose.
+// A planner decides which nodes may start an update next, and gives each of them a permission to do
+// so (a slot).
 type planner struct {
 	*decider
 	// waves holds the current wave of each revision that needs slots.
@@ -60,8 +60,9 @@ func (p planner) assignSlots() {
 	}
 }
 
-// assignWave gives permission to update (a slot) to the nodes that wait for a revision, as many as the rollout's
-// current step (its wave) and the limits allow. If a node has to wait, the reason is recorded in w.blocked.
+// assignWave lets the nodes in w.queue start their updates, until the rollout's current step w is
+// full. It skips nodes that have to wait, for example because too many nodes are unavailable, and
+// stores the first such reason in w.blocked.
 func (p planner) assignWave(w *wave, l limits) {
 	for _, n := range w.queue {
 		if w.isFull() {
@@ -74,8 +75,9 @@ func (p planner) assignWave(w *wave, l limits) {
 	}
 }
 
-// assign gives a node permission (a slot) to update to a wave's revision, and to all revisions that can be applied
-// together with it. If the node has to wait, it returns an error that explains why.
+// assign lets n start its update to the revision that w rolls out, together with any other
+// NodeConfigs that can be updated at the same time. If the node has to wait, it returns an error
+// that says why.
 func (p planner) assign(w *wave, n *Node, l limits) error {
 	if err := p.checkTurn(w, n, l); err != nil {
 		return err
@@ -125,9 +127,9 @@ func (p planner) checkTurn(w *wave, n *Node, l limits) error {
 	return p.checkControlPlane(r, n)
 }
 
-// awaitBetterCanary returns an error if the given node runs the controller, and would update first only because its
-// agent was the fastest to report. The controller cannot observe its own node from outside, so the other agents get up
-// to reportTimeout to report the revision.
+// awaitBetterCanary keeps the controller's own node from being the first to try revision r, because
+// the controller cannot probe that node from outside. If n is that node, it returns an error until
+// the other nodes have seen r or reportTimeout has passed.
 func (p planner) awaitBetterCanary(r *revision, n *Node) error {
 	isEarly := len(r.updated) == 0 && p.Now.Sub(r.ObservedTime.Time) < reportTimeout
 	if !isEarly || p.rank(r, n) != rankController {
@@ -212,8 +214,8 @@ func (r *revision) assigned() v1alpha1.SlotRevision {
 	return v1alpha1.SlotRevision{NodeConfig: r.NodeConfig, Revision: r.Revision}
 }
 
-// isKata reports whether a name refers to the rollout of a KataConfig. The kata agent carries out those rollouts, so
-// they never share a slot with the node agent's revisions.
+// isKata reports whether name refers to the rollout of a KataConfig rather than a NodeConfig.
+// Different agents apply the two kinds, so a node never updates both together.
 func isKata(name string) bool { return strings.HasPrefix(name, v1alpha1.KataRolloutPrefix) }
 
 // The ranks order the nodes that wait for a slot. A node with a lower rank goes first.
@@ -273,10 +275,11 @@ func (p planner) rank(r *revision, n *Node) int64 {
 	}
 }
 
-// haltedAs returns a halted rollout that has the same content as the given revision under another ID, or nil. Only the
-// nodes can tell that the content is the same, and those that never saw the halted revision report it as new. The
-// revision counts as a repeat if at least as many nodes report a repeat as report new content.
+// haltedAs detects content that has already failed and is back under a new revision ID. It returns
+// the halted rollout that has the same content as r, or nil.
 func (p planner) haltedAs(r *revision) *revision {
+	// Only the nodes can compare content, and those that never saw the halted revision report it as
+	// new. So r counts as a repeat if at least as many nodes report a repeat as report new content.
 	for _, other := range p.revisions {
 		repeated := other.config == r.config && slices.Contains(other.repeatIDs, r.Revision)
 		if repeated && other.halted() && !r.halted() && other.asRepeat >= r.asNew {
@@ -287,9 +290,9 @@ func (p planner) haltedAs(r *revision) *revision {
 	return nil
 }
 
-// awaitFailedNodes returns an error while a node on which an earlier update failed has not reported the given revision.
-// That node should try the fix first. If a faster agent took the first slot, each attempt at a fix would disturb
-// another node.
+// awaitFailedNodes makes sure that a node on which an earlier update failed is the first to try
+// revision r, so that each attempted fix does not disturb another node. It returns an error until
+// the agents of all such nodes have seen r.
 func (p planner) awaitFailedNodes(r *revision) error {
 	failedEarlier := map[string]bool{}
 	for _, other := range p.revisions {

@@ -142,9 +142,9 @@ func (n *Node) problem() string {
 
 func (n *Node) healthy() bool { return n.problem() == "" }
 
-// failsChecks reports whether the node's agent says that health checks still fail after a rollback. It believes the
-// agent only if the node has accepted an update slot for the NodeConfig in question, because a node can write anything
-// into its own status.
+// failsChecks reports whether the node's agent says that health checks still fail after a rollback.
+// A node can write anything into its status, so this counts only for NodeConfigs that the
+// controller has let the node update.
 func (n *Node) failsChecks() bool {
 	for name, report := range n.State.Status.Rollouts {
 		if report.Unhealthy && n.State.AcceptedSlot(name).ID != 0 {
@@ -155,8 +155,8 @@ func (n *Node) failsChecks() bool {
 	return false
 }
 
-// IsUpdating reports whether a node's agent says that it is updating. Unlike NodeState.Updating, it believes the agent
-// only if the node has accepted an update slot for the NodeConfig in question.
+// IsUpdating reports whether a node's agent says that it is updating a NodeConfig. Unlike
+// NodeState.Updating, it ignores NodeConfigs that the controller has never let the node update.
 func IsUpdating(state *v1alpha1.NodeState) bool {
 	for name, report := range state.Status.Rollouts {
 		if report.Phase == v1alpha1.PhaseUpdating && state.AcceptedSlot(name).ID != 0 {
@@ -173,9 +173,9 @@ func RunsChecks(state *v1alpha1.NodeState) bool {
 	return IsUpdating(state) || (&Node{State: state}).failsChecks()
 }
 
-// WithSlot returns the spec of a NodeState with a new update slot. The spec also remembers the last accepted slot of
-// each NodeConfig, including the slot that is being replaced. It forgets the slots of NodeConfigs on which the agent no
-// longer reports.
+// WithSlot returns a copy of state.Spec that gives the node a new permission to update, s. For each
+// NodeConfig that the node still reports on, the last permission that it used is kept in the
+// Accepted field.
 func WithSlot(state *v1alpha1.NodeState, s v1alpha1.SlotSpec) v1alpha1.NodeStateSpec {
 	spec := state.Spec
 	spec.Slot = &s
@@ -209,10 +209,12 @@ func (n *Node) Report(nc *v1alpha1.NodeConfig) v1alpha1.NodeRollout {
 	return v1alpha1.NodeRollout{}
 }
 
-// CanUndo reports whether the node has the undo log for its current revision of a NodeConfig. The log exists if that
-// revision changed the host in an update slot. The slot may have been for the same content before a retry, or before
-// the NodeConfig was renamed.
+// CanUndo reports whether the node can roll back its current revision of nc. It can if it got that
+// content through an update that the controller permitted, because only such an update saves the
+// previous state.
 func (n *Node) CanUndo(nc *v1alpha1.NodeConfig) bool {
+	// The update may have been for the same content before a retry, or before the NodeConfig was
+	// renamed.
 	id := n.Report(nc).SlotID
 	latest := n.State.Spec.Slot
 	mayBeInherited := latest != nil && id <= latest.ID
@@ -248,9 +250,9 @@ func Progress(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig) *v1alpha1
 	return nil
 }
 
-// Exempt reports whether a new node may lose its startup taint without the latest revision of a NodeConfig, because an
-// operator has undone that revision. The node must have the last good revision instead. A node with no revision at all
-// is exempt only if the undo sets ReleaseNewNodes.
+// Exempt reports whether the new node n may start running workloads without the latest revision of
+// nc, because an operator has undone that revision. The node must be healthy and have the revision
+// that the undo returns to. If the undo sets ReleaseNewNodes, having no revision is enough too.
 func Exempt(policy *v1alpha1.RolloutPolicy, nc *v1alpha1.NodeConfig, n *Node) bool {
 	progress := Progress(policy, nc)
 	if progress == nil || progress.Undo == nil {

@@ -107,13 +107,13 @@ func (p planner) awaitOnlyAPIServer(n *Node) error {
 	return nil
 }
 
-// checkControlPlane returns an error if a control-plane node may not update now. Control-plane nodes update one at a
-// time, and only while the others are healthy.
-//
-// A node may update despite an unhealthy peer if the rollout goes back to known content, or if the node is unhealthy
-// itself. But if the peer has lost its etcd vote, a reboot or untested content could cost etcd its quorum. Such an
-// update is then allowed only if etcd is already down on the updating node.
+// checkControlPlane returns an error if updating n to r now would endanger the control plane.
+// Control-plane nodes update one at a time, and normally only while the others are healthy.
 func (p planner) checkControlPlane(r *revision, n *Node) error {
+	// A node may update despite an unhealthy peer if the rollout goes back to known content, or if
+	// the node is unhealthy itself. But if the peer has lost its etcd vote, a reboot or untested
+	// content could cost etcd its quorum. Such an update is then allowed only if etcd is already
+	// down on the updating node.
 	if !n.IsControlPlane() || !n.Ready {
 		return nil
 	}

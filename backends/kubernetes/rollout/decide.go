@@ -11,12 +11,13 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// acceptTimeout is how long an agent has to accept a slot. It is also the default pause before a postponed node gets
-// another slot.
+// acceptTimeout is how long an agent has to respond after the controller has told it to update. It
+// is also the default pause before a node that was skipped gets another turn.
 const acceptTimeout = time.Minute
 
-// reportTimeout is how long the first wave waits for the report of a node that should go first, such as one that failed
-// before. It is also how long the slot of a deleted node waits for that node's last report.
+// reportTimeout limits two waits for news from a node. A new rollout waits this long for the node
+// that should update first to see the revision. If a node is deleted, the controller waits this
+// long to learn whether its update had begun.
 const reportTimeout = 10 * time.Second
 
 // Decision lists the actions that Decide asks of the controller, such as assigning slots and draining nodes. Its maps
@@ -105,10 +106,12 @@ type decider struct {
 	controlPlane []*Node
 }
 
-// initSlotID sets LastSlotID to the highest slot ID in the policy or on any node, so that no ID is reused after the
-// policy was recreated or restored. This also stops a controller with a stale policy: the higher ID forces it to write
-// the status, and that write fails with a conflict.
+// initSlotID initializes the counter that numbers node updates (Status.LastSlotID) with the highest
+// number in the RolloutPolicy or on any node. No number is then reused after the policy was
+// recreated or restored.
 func (d *decider) initSlotID() {
+	// This also stops a controller with a stale policy: the higher ID forces it to write the
+	// status, and that write fails with a conflict.
 	last := d.Policy.Status.LastSlotID
 	for _, n := range d.Nodes {
 		last = max(last, n.CordonedFor)
@@ -170,8 +173,9 @@ func compareAge(a, b *v1alpha1.NodeConfig) int {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
 }
 
-// resume continues a rollout that the policy records, by adding it to d.revisions. It does so only if the rollout's
-// NodeConfig is among the given ones, which have rollouts enabled.
+// resume adds a rollout from the RolloutPolicy's status to d.revisions, so that it continues. It
+// does so only if the rollout's NodeConfig is in enabled, the NodeConfigs that currently use
+// rollouts.
 func (d *decider) resume(recorded v1alpha1.RolloutProgress, enabled []v1alpha1.NodeConfig) {
 	i := slices.IndexFunc(enabled, func(nc v1alpha1.NodeConfig) bool { return nc.UID == recorded.UID })
 	if i >= 0 {
@@ -220,9 +224,9 @@ func (d *decider) observeReports(nc *v1alpha1.NodeConfig) {
 	}
 }
 
-// identify returns the ID of the revision whose rollout a node's report belongs to. If the same content merely has a
-// new ID, the report belongs to the original rollout, which keeps its failures and waves. The exception is an original
-// rollout whose failed node has since received different content; see decider.corrected.
+// identify returns the revision ID of the rollout that a node's report belongs to. Unchanged
+// content under a new ID belongs to its original rollout, so that earlier failures still count. But
+// if the edit has changed the content for a node that failed, the new ID starts a new rollout.
 func (d *decider) identify(nc *v1alpha1.NodeConfig, report v1alpha1.NodeRollout) string {
 	if first := d.revision(nc.Name, report.FirstRevision); first != nil && first.corrected {
 		return report.UpdateRevision
@@ -270,10 +274,11 @@ func (d *decider) findOrStart(nc *v1alpha1.NodeConfig, id string) *revision {
 	return r
 }
 
-// detectLateFailures records a failure for each node that broke after it had committed a revision. It ignores nodes
-// that got the revision while joining the cluster. An error in the agent's report is always a failure. A node that is
-// NotReady or under pressure is excused if it is under maintenance, if it was unhealthy before its update, or if the
-// rollout has long been idle.
+// detectLateFailures records a failure for each node that broke after its update to r had
+// succeeded: its agent reports an error, or the Node is NotReady or under pressure.
+//
+// The Node's conditions are ignored if it is under maintenance, if it was already unhealthy, or if
+// the rollout has long been idle. Nodes that got r while joining the cluster are ignored entirely.
 func (d *decider) detectLateFailures(r *revision) {
 	r.AlreadyNotReady = slices.DeleteFunc(r.AlreadyNotReady, func(name string) bool {
 		n := d.node(name)
@@ -304,9 +309,9 @@ func (d *decider) detectLateFailures(r *revision) {
 	}
 }
 
-// busy reports whether a node is updating, or may start to at any moment. It checks the NodeState as well as the
-// policy's slots, because those slots are lost if the policy is deleted.
+// busy reports whether a node is updating, or has permission to start at any moment.
 func (d *decider) busy(n *Node) bool {
+	// Check the NodeState as well as the policy's slots, which are lost if the policy is deleted.
 	_, assigned := n.State.OpenSlot()
 	return d.slotted[n.Name] || assigned || IsUpdating(n.State)
 }
@@ -378,9 +383,9 @@ func (d *decider) record(r *revision) {
 	d.Status.Rollouts = append(d.Status.Rollouts, r.RolloutProgress)
 }
 
-// cleanUp revokes the slots that no agent has accepted and that the RolloutPolicy does not list. It uncordons the nodes
-// that no longer need Keel's cordon. It also protects busy nodes from autoscalers, and ends that protection for all
-// other nodes.
+// cleanUp withdraws unused permissions to update that the RolloutPolicy no longer lists, and
+// uncordons the nodes that no longer need Keel's cordon. It also protects updating nodes from
+// deletion by autoscalers, and ends that protection for all other nodes.
 func (d *decider) cleanUp() {
 	for _, n := range d.Nodes {
 		if g, open := n.State.OpenSlot(); open && !d.slotted[n.Name] {

@@ -24,8 +24,9 @@ const (
 	joinWindow = time.Hour
 )
 
-// latestID returns the revision ID that a new node would report for this content. The same content can get a new ID,
-// for example after a Secret got a new annotation.
+// latestID returns the newest revision ID of the content that r rolls out. It differs from
+// r.Revision if the ID has changed but the content has not, for example after a Secret got a new
+// annotation.
 func (r *revision) latestID() string { return cmp.Or(r.RepeatedAs, r.Revision) }
 
 func (r *revision) isVerifiedBy(p v1alpha1.VerifiedRevision) bool {
@@ -52,8 +53,9 @@ func (r *revision) hasJoined(n *Node) bool {
 	return n.State.AcceptedSlot(r.NodeConfig).Purpose == v1alpha1.PurposeJoin
 }
 
-// joinsAlone reports whether a new node must apply this revision separately from those of other NodeConfigs. That is so
-// for a KataConfig, and after the node has failed to join with the revision maxSharedJoins times.
+// joinsAlone reports whether the new node n must apply r in an update of its own, instead of
+// together with its other NodeConfigs. That is so for a KataConfig, and after maxSharedJoins failed
+// attempts that included r.
 func (r *revision) joinsAlone(n *Node) bool {
 	i := indexOf(r.Postponed, n.Name)
 	return isKata(r.NodeConfig) || (i >= 0 && r.Postponed[i].FailedJoins >= maxSharedJoins)
@@ -157,10 +159,11 @@ func (p planner) awaitOlderConfigs(r *revision, n *Node) error {
 	return nil
 }
 
-// runsEverywhere reports whether all selected Ready nodes have the given revision, and at least one of them has passed
-// the checks with it. After a rename or a retry, nodes adopt a revision without a slot. The controller cannot verify
-// what a single node reports without a slot, so all nodes must agree.
+// runsEverywhere reports whether all selected Ready nodes have revision r, and at least one of them
+// has passed the health checks with it.
 func (d *decider) runsEverywhere(r *revision) (works bool) {
+	// After a rename or a retry, nodes adopt a revision without a slot. The controller cannot
+	// verify what a single node reports without a slot, so all nodes must agree.
 	selector := Selector(r.config)
 
 	for _, n := range d.Nodes {

@@ -132,8 +132,8 @@ func (b *budget) covers(n *Node) bool {
 	return !n.Starting && b.selector.Matches(n.Labels)
 }
 
-// budgetsFor returns the budgets against which an update of a node counts. There are none if the node is down, or
-// already counts as unavailable.
+// budgetsFor returns the limits on unavailable nodes that an update of n would count against. It
+// returns none if n is already down or unavailable.
 func (l limits) budgetsFor(n *Node) []*budget {
 	if !n.healthy() || l.unavailable(n) != "" {
 		return nil

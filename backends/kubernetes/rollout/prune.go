@@ -24,8 +24,8 @@ func PrunesOnDeletion(nc *v1alpha1.NodeConfig) bool {
 	return nc.Spec.Prune && !nc.Spec.Suspend && nc.Spec.Mode != v1alpha1.ModeAudit
 }
 
-// Vanished returns the prunable NodeConfigs that are missing from Configs, and whose deletion the controller has not
-// confirmed yet.
+// Vanished returns the NodeConfigs that had spec.prune set and are now missing from c.Configs. It
+// omits those that the controller has already confirmed as deleted.
 func (c Cluster) Vanished() (vanished []v1alpha1.Prunable) {
 	for _, p := range c.Policy.Status.Prunable {
 		if p.DeletionTime == nil && !c.hasConfig(p.Name) {
@@ -40,11 +40,12 @@ func (c Cluster) hasConfig(name string) bool {
 	return slices.ContainsFunc(c.Configs, func(nc v1alpha1.NodeConfig) bool { return nc.Name == name })
 }
 
-// collectTombstones records the NodeConfigs that ask for pruning in Status.Prunable. For each one that was deleted, it
-// adds a tombstone to Configs: a stand-in whose rollout removes the NodeConfig's objects. A node prunes a deleted
-// NodeConfig only when it gets a slot for the tombstone, so it never mistakes an empty API server for a request to
-// prune.
+// collectTombstones arranges the cleanup after deleted NodeConfigs. It remembers each NodeConfig
+// with spec.prune in Status.Prunable. Once one is deleted, it adds an empty stand-in (a tombstone)
+// to d.Configs, whose rollout removes what the NodeConfig had installed.
 func (d *decider) collectTombstones() {
+	// A node prunes a deleted NodeConfig only when it gets a slot for the tombstone, so it never
+	// mistakes an empty API server for a request to prune.
 	var prunable []v1alpha1.Prunable
 
 	for _, nc := range d.Configs {
@@ -87,8 +88,8 @@ func (d *decider) collectTombstones() {
 	d.Configs = slices.Concat(d.Configs, tombstones)
 }
 
-// prunedTime returns the new value of Prunable.PrunedTime, which is nil while a node may still have to prune the
-// deleted NodeConfig.
+// prunedTime returns when all nodes had finished cleaning up after a deleted NodeConfig: recorded
+// if that is set, and otherwise now. It returns nil while any node may still have to clean up.
 func (d *decider) prunedTime(tombstone *v1alpha1.NodeConfig, recorded *metav1.Time) *metav1.Time {
 	mayNeedIt := func(n *Node) bool { return n.Report(tombstone).Phase != "" || !n.Ready || n.AgentDown }
 	if slices.ContainsFunc(d.Nodes, mayNeedIt) {

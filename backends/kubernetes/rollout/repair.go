@@ -6,8 +6,8 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A repair is a rollout that undoes or corrects another rollout. Nodes that are already down must not block it, so its
-// budgets count only the nodes that become unavailable in addition.
+// A repair is a rollout that undoes or corrects another rollout. The nodes that it is meant to fix
+// may already be down, so they do not count towards its limits on unavailable nodes.
 type repair struct {
 	*decider
 	rollout *revision
@@ -17,8 +17,9 @@ type repair struct {
 	goesBack bool
 }
 
-// repairBy reports whether a rollout is a repair, and returns it in that form. A rollout is a repair if it returns to
-// earlier content, or if it may fix a broken node.
+// repairBy reports whether the rollout r returns to earlier content or may fix a broken node. If
+// so, the caller uses the returned repair to count unavailable nodes, so that the broken nodes do
+// not block r.
 func (p planner) repairBy(r *revision) (repair, bool) {
 	fix := repair{decider: p.decider, rollout: r, goesBack: r.goesBack()}
 
@@ -35,10 +36,12 @@ func (r *revision) goesBack() bool {
 	return r.reverting() || (r.verification != nil && slices.ContainsFunc(r.waiting, hasOtherRevision))
 }
 
-// corrects reports whether this revision may fix a node that another revision of the same NodeConfig has broken. The
-// node must be unhealthy. The other revision is suspected if it was the last update on the node, if its rollback left
-// checks failing, or if the last update was a reboot, which may have put that revision into effect.
+// corrects reports whether r may fix n: the node is unhealthy, and another revision of the same
+// NodeConfig is a likely cause.
 func (r *revision) corrects(n *Node) bool {
+	// The other revision is suspected if it was the last update on the node, if its rollback left
+	// checks failing, or if the last update was a reboot, which may have put that revision into
+	// effect.
 	name := r.NodeConfig
 	g := n.State.AcceptedSlot(name)
 
@@ -49,8 +52,8 @@ func (r *revision) corrects(n *Node) bool {
 	return g.ID == n.State.Status.AcceptedSlotID || n.State.Status.Rollouts[name].Unhealthy || n.wasLastRebooted()
 }
 
-// unavailable returns why a node counts towards the repair's limits on unavailable nodes, or "". Unlike
-// decider.unavailable, it does not count some nodes that are already down; see repair.disregards.
+// unavailable returns why n counts towards the limits on unavailable nodes, such as "updating", or
+// "" if it does not. Broken nodes that this rollout may fix do not count; see repair.disregards.
 func (fix repair) unavailable(n *Node) string {
 	if fix.disregards(n) {
 		return ""

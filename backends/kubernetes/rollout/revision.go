@@ -19,7 +19,8 @@ const maxPostponed = 100
 // maxDrainBackoff is the longest pause between two drains of a node.
 const maxDrainBackoff = 4 * time.Hour
 
-// The pause after a failed join starts at minJoinBackoff, and doubles with each failure up to maxJoinBackoff.
+// A new node that fails to apply its NodeConfigs waits minJoinBackoff before its next attempt. The
+// wait doubles with each failure, up to maxJoinBackoff.
 const (
 	minJoinBackoff = 15 * time.Second
 	maxJoinBackoff = time.Hour
@@ -76,9 +77,9 @@ func (r *revision) reverting() bool {
 	return automatic || r.Undo != nil
 }
 
-// observe records a node's report on this revision, and adds the node to the waiting, updating, updated or failed
-// nodes. A node can write anything into its own NodeState, so a report affects other nodes only if it belongs to a slot
-// that the controller assigned.
+// observe adds n to the rollout's waiting, updating, updated or failed nodes, according to the
+// report of its agent. A node can report anything, so a success or failure affects other nodes only
+// if the controller had told the node to update.
 func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, now time.Time) {
 	r.reported = true
 
@@ -121,8 +122,9 @@ func failed(report v1alpha1.NodeRollout) bool {
 	return report.Phase == v1alpha1.PhaseRolledBack || report.Phase == v1alpha1.PhaseFailed
 }
 
-// countIdentity counts a node's report as new content, or as a repeat of this rollout's content under another revision
-// ID. The same content can get a new ID, for example after a Secret got a new annotation.
+// countIdentity counts whether n knows this rollout's content under its original revision ID
+// (r.asNew) or under a later one (r.asRepeat). The same content can get a new ID, for example after
+// a Secret got a new annotation.
 func (r *revision) countIdentity(n *Node, report v1alpha1.NodeRollout) {
 	switch {
 	case n.Starting: // a new node has seen no earlier revision to compare with
@@ -146,9 +148,11 @@ func (r *revision) passedOn(n *Node) bool {
 	return working && !report.Unverified && indexOf(r.Failures, n.Name) < 0
 }
 
-// fail records that a node has failed. Once the rollout has halted, no further nodes are added. If the node is already
-// recorded, its message is replaced, because the agent's own report says more than an earlier "deadline missed".
+// fail adds a node to the rollout's failures, unless the rollout has already halted. If the node is
+// already listed, fail only replaces its message.
 func (r *revision) fail(node, message string, now time.Time) {
+	// The newer message wins, because the agent's own report says more than an earlier "deadline
+	// missed".
 	i := indexOf(r.Failures, node)
 	if i >= 0 {
 		r.Failures[i].Message = message
@@ -202,8 +206,9 @@ func nextAttempt(issue v1alpha1.NodeIssue) time.Time {
 	return issue.Time.Add(pause)
 }
 
-// stalledOn detects a rollout that is stuck on failed drains: every waiting node is postponed after a failed drain, and
-// no node is updating. It then returns the first waiting node's entry in r.Postponed, and otherwise nil.
+// stalledOn detects a rollout that is stuck because no node is updating and none of the waiting
+// nodes could be drained. It returns the drain failure of the first waiting node, or nil if the
+// rollout is not stuck.
 func (r *revision) stalledOn() *v1alpha1.NodeIssue {
 	if len(r.waiting) == 0 || len(r.updating) > 0 || r.paused() {
 		return nil
@@ -241,8 +246,8 @@ func (r *revision) candidates() []*Node {
 	return r.waiting
 }
 
-// failedBefore reports whether the node's last update of this NodeConfig failed. It believes the node's agent only if
-// the node has had an update slot for the NodeConfig.
+// failedBefore reports whether the node's last update of this NodeConfig failed. The agent's word
+// counts only if the controller has ever let the node update that NodeConfig.
 func (r *revision) failedBefore(n *Node) bool {
 	return n.Report(r.config).FailedBefore && n.State.AcceptedSlot(r.NodeConfig).ID != 0
 }
@@ -265,8 +270,9 @@ func (r *revision) awaitedRetry() *Node {
 	return nil
 }
 
-// describeUnverified returns a suffix for the status message if the waves do not grow because no updated node has
-// verified the revision. Otherwise it returns "".
+// describeUnverified returns text for the rollout's status that explains why it does not speed up:
+// nodes have updated, but the health checks could not confirm on any of them that the revision
+// works. It returns "" if that is not the case.
 func (r *revision) describeUnverified() string {
 	for _, n := range r.updated {
 		if report := n.Report(r.config); report.Unverified && !r.verified {
@@ -278,8 +284,9 @@ func (r *revision) describeUnverified() string {
 	return ""
 }
 
-// wave returns the number of the current wave, and how many more nodes must pass to complete that wave. The waves have
-// 1, 2, 4, ... nodes. Only nodes that had workloads during their update are counted.
+// wave returns the number of the rollout's current step, and how many more nodes must update
+// successfully to complete it. The steps have 1, 2, 4, ... nodes. New nodes that had no workloads
+// during their update are not counted.
 func (r *revision) wave() (number, remaining int) {
 	passed := 0
 	for _, n := range r.updated {

@@ -12,7 +12,8 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// revisionsOf returns the rollouts of the revisions in a slot. It skips revisions that no longer have a rollout.
+// revisionsOf returns the rollout of each revision that s permits a node to apply. It skips
+// revisions that are no longer being rolled out.
 func (d *decider) revisionsOf(s v1alpha1.SlotSpec) (revisions []*revision) {
 	for _, assigned := range s.Revisions() {
 		if r := d.revision(assigned.NodeConfig, assigned.Revision); r != nil {
@@ -23,8 +24,8 @@ func (d *decider) revisionsOf(s v1alpha1.SlotSpec) (revisions []*revision) {
 	return revisions
 }
 
-// blamedFor returns the revisions for which a failure is recorded if the slot's node is deleted or misses its deadline.
-// The loss of a node that is still joining the cluster is not blamed on any revision.
+// blamedFor returns the rollouts that count a failure if a node is deleted or times out during the
+// update that slot describes. It returns nil for a node that is still joining the cluster.
 func (d *decider) blamedFor(slot v1alpha1.Slot) []*revision {
 	if slot.Spec.Starting || slot.Spec.Purpose == v1alpha1.PurposeJoin {
 		return nil
@@ -33,8 +34,8 @@ func (d *decider) blamedFor(slot v1alpha1.Slot) []*revision {
 	return d.revisionsOf(slot.Spec)
 }
 
-// deadlineOf returns the progress deadline of a slot with the given revisions. That is the longest of their deadlines,
-// or the default if there are no revisions.
+// deadlineOf returns how long a node may take to apply the given revisions together: the longest of
+// their progress deadlines, or the default if there are no revisions.
 func deadlineOf(revisions []*revision) (deadline time.Duration) {
 	for _, r := range revisions {
 		deadline = max(deadline, r.spec().ProgressDeadline())
@@ -54,10 +55,11 @@ func disruptionOf(revisions []*revision) v1alpha1.Disruption {
 	return disruption
 }
 
-// releaseSlots drops the permissions to update (slots) that have ended from the policy, and returns those that are
-// still needed. A node that is unhealthy after its update does not keep its slot, because it counts against the budgets
-// anyway.
+// releaseSlots goes through the node updates that the RolloutPolicy lists (its slots), records the
+// outcome of those that have ended, and returns the others.
 func (d *decider) releaseSlots() (kept []v1alpha1.Slot) {
+	// A node that is unhealthy after its update does not keep its slot, because it counts against
+	// the budgets anyway.
 	for _, slot := range d.Policy.Status.Slots {
 		n := d.node(slot.Node)
 		age := d.Now.Sub(slot.Since.Time)
@@ -103,9 +105,9 @@ func (d *decider) checkDeadline(slot v1alpha1.Slot, age time.Duration) {
 	}
 }
 
-// endSlot records that a rollout has made progress, once a node has reported the outcome of its update. The update of a
-// node that is joining the cluster is not progress. If such an update has failed, endSlot postpones the node's next
-// attempt.
+// endSlot is called when n has finished the update s. It sets LastProgressTime on the rollouts
+// involved. For a node that is joining the cluster, it instead delays the next attempt if the
+// update has failed.
 func (d *decider) endSlot(s v1alpha1.SlotSpec, n *Node) {
 	for _, r := range d.revisionsOf(s) {
 		switch cause := n.Report(r.config).JoinError; {
@@ -117,10 +119,11 @@ func (d *decider) endSlot(s v1alpha1.SlotSpec, n *Node) {
 	}
 }
 
-// resolveDeletion records a failure for a Node that was deleted while it had permission to update (a slot), unless the
-// update is known not to have begun. Only the final version of the NodeState shows whether it began. Garbage collection
-// takes a moment to delete the NodeState, so the slot is kept for up to reportTimeout.
+// resolveDeletion handles a Node that was deleted after it was told to update. That counts as a
+// failure of the rollout, unless the update had not begun.
 func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
+	// Only the final version of the NodeState shows whether the update began. Garbage collection
+	// takes a moment to delete the NodeState, so keep the slot for up to reportTimeout.
 	slot.NodeDeletedTime = cmp.Or(slot.NodeDeletedTime, new(metav1.NewTime(d.Now)))
 
 	blamed := d.blamedFor(slot)
@@ -141,16 +144,16 @@ func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
 	}
 }
 
-// revoked reports whether the NodeState proves that the agent can no longer accept the given permission to update
-// (slot).
+// revoked reports whether n's NodeState shows the permission to update s as withdrawn, so that the
+// agent can no longer start that update.
 func revoked(n *Node, s v1alpha1.SlotSpec) bool {
 	delivered := n.State.Spec.Slot
 	return delivered != nil && delivered.ID == s.ID && delivered.Revoked
 }
 
-// advance takes the next step towards a node's update, and keeps the node's permission to update (its slot) in the new
-// status. The steps are to cordon the node, to drain it, and to deliver the slot to the agent. A slot that is no longer
-// wanted is revoked instead.
+// advance takes the next step in the node update that slot describes: cordon the node, drain it,
+// and then tell its agent to begin. It cancels an update that has not begun and is no longer
+// wanted. In either case, it adds slot to the RolloutPolicy's new status.
 func (d *decider) advance(slot v1alpha1.Slot) {
 	n := d.node(slot.Node)
 	accepted := n.State.Status.AcceptedSlotID >= slot.Spec.ID
@@ -208,8 +211,8 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 	d.slotted[n.Name] = true
 }
 
-// rebootRequest returns the ID of the agent's unconfirmed request to reboot during the given slot, or 0 if there is
-// none.
+// rebootRequest returns the ID of the reboot request that n's agent is waiting for the controller
+// to confirm. It returns 0 if there is none, or if the update s does not allow a reboot.
 func rebootRequest(n *Node, s v1alpha1.SlotSpec) int64 {
 	request := n.State.Status.Rollouts[s.NodeConfig].RebootRequest
 	if s.Disruption != v1alpha1.DisruptionReboot || request == n.State.Spec.ConfirmedReboot {
@@ -219,9 +222,9 @@ func rebootRequest(n *Node, s v1alpha1.SlotSpec) int64 {
 	return request
 }
 
-// confirmReboot drains a node once more, and confirms the agent's reboot request when the node is empty. The second
-// drain is needed because someone may have uncordoned the node since the slot was delivered. The result describes what
-// the node is doing, for the status message.
+// confirmReboot drains n once more, and allows its agent to reboot when the node is empty. Someone
+// may have uncordoned the node since the first drain. The result is text for the rollout's status,
+// such as "draining node-1 before its reboot".
 func (d *decider) confirmReboot(n *Node, s v1alpha1.SlotSpec) string {
 	remaining, attempted := d.Drains[s.ID]
 	if attempted && remaining == nil {
@@ -239,8 +242,9 @@ func (d *decider) confirmReboot(n *Node, s v1alpha1.SlotSpec) string {
 	return activity
 }
 
-// stillWanted reports whether a slot that the agent has not accepted yet should be kept. If the drain or the agent has
-// timed out, stillWanted also postpones the node.
+// stillWanted reports whether an update that was assigned to n, but has not begun, should still go
+// ahead. If the drain has timed out or the agent does not respond, it returns false and moves n to
+// the end of the queue.
 func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node) bool {
 	spec := slot.Spec
 	revisions := d.revisionsOf(spec)

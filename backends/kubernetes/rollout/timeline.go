@@ -104,8 +104,8 @@ func reportedRevision(nc *v1alpha1.NodeConfig, nodes []*Node) string {
 	return MostCommon(counts)
 }
 
-// slotOutcomeOf returns the outcome of a node's slot for the revision in progress. It returns false if the node has had
-// no such slot, or is still updating.
+// slotOutcomeOf returns how and when n's update ended in the rollout that progress describes. It
+// returns false if the node has not had its turn, or is still updating.
 func slotOutcomeOf(n *Node, nc *v1alpha1.NodeConfig, progress *v1alpha1.RolloutProgress) (slotOutcome, bool) {
 	report := n.Report(nc)
 	slot := n.State.AcceptedSlot(nc.Name)

@@ -12,10 +12,8 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-// A wave is the current step of a rollout: the nodes that wait for the revision, and how many of them may update now.
-//
-// Revisions that have passed their first node (the canary) share their slots, so that a node is drained and checked
-// once for all of them. Each revision still keeps to the size of its own wave.
+// A wave is the current step of a rollout: the nodes that wait for the revision, and how many of
+// them may update now.
 type wave struct {
 	*revision
 	number    int
@@ -28,9 +26,9 @@ type wave struct {
 	unavailable func(*Node) string
 }
 
-// A slotKind holds what revisions must have in common for a node to apply them together, in one update slot. For
-// example, a revision that needs no drain must not wait for a PodDisruptionBudget, or be checked on an empty node,
-// because another revision needs a drain.
+// A slotKind holds the rollout settings that must be equal for a node to update several NodeConfigs
+// together. For example, an update that needs no drain is not combined with one that does, because
+// a slow drain would delay it.
 type slotKind struct {
 	purpose    v1alpha1.Purpose
 	goesBack   bool
@@ -38,8 +36,8 @@ type slotKind struct {
 	skipChecks string
 }
 
-// currentWave returns the current wave of a revision's rollout. It returns an error if no node may get the revision for
-// now.
+// currentWave returns the current step of the rollout r: which nodes are waiting, and how many of
+// them may update now. It returns an error that says why if no node may update for now.
 func (p planner) currentWave(r *revision) (*wave, error) {
 	if n := r.awaitedRetry(); n != nil {
 		return nil, errors.New(n.Name + ": " + n.Report(r.config).Message)
@@ -70,8 +68,8 @@ func (p planner) currentWave(r *revision) (*wave, error) {
 	return w, nil
 }
 
-// canariesFirst orders waves so that the revisions that no node has tried yet get their slots first. The other
-// revisions can then share their slots with those.
+// canariesFirst returns waves sorted so that the rollouts that have not updated any node yet come
+// first, and so get the first choice of nodes.
 func canariesFirst(waves []*wave) []*wave {
 	tried := func(w *wave) int { return min(len(w.updated), 1) }
 
@@ -81,24 +79,24 @@ func canariesFirst(waves []*wave) []*wave {
 func (w *wave) hasPassedCanary() bool { return w.number > 1 }
 func (w *wave) isFull() bool          { return len(w.active) >= w.remaining && !w.reverting() }
 
-// mayShareOn reports whether a node waits for the revision, and may get it in one slot with other revisions. A revision
-// that has failed on the node is tried there alone. If a shared slot has failed, the retries therefore show which
-// revision was the cause.
+// mayShareOn reports whether n waits for w's revision, and may apply it together with updates of
+// other NodeConfigs. After a failure on n, a NodeConfig is tried there alone, to show whether it
+// was the cause.
 func (w *wave) mayShareOn(n *Node) bool {
 	return w.queued.Has(n) && !w.reverting() && !isKata(w.NodeConfig) && !w.failedBefore(n)
 }
 
-// isAsTestedAs reports whether two revisions of the same slotKind are tested well enough to share a slot. Each must
-// have passed its first node (the canary), so that an untested revision cannot halt a tested one. Revisions that need a
-// reboot may share even their first node, because a reboot takes so long.
+// isAsTestedAs reports whether the revisions of w and other are tested well enough for a node to
+// apply them together. Both must have succeeded on some node, so that an untested revision cannot
+// halt a tested one. Two untested revisions may be combined only if they need a reboot, to save
+// one.
 func (w *wave) isAsTestedAs(other *wave) bool {
 	return w.hasPassedCanary() == other.hasPassedCanary() && (w.hasPassedCanary() || w.reboots())
 }
 
-// keepsPaceWith reports whether this revision should wait for another revision's current updates, so that the two can
-// share their next slots. It waits only if both rollouts began together, as they do after one Git commit. It does not
-// wait if the other rollout has failed or postponed nodes, or if that rollout's updated nodes were too unhealthy to
-// verify it.
+// keepsPaceWith reports whether the rollout w should wait for other to catch up, so that the next
+// nodes can apply both in one update. It waits only if the two began together, as after one Git
+// commit, and other is advancing without problems.
 func (w *wave) keepsPaceWith(other *wave) bool {
 	beganTogether := w.StartTime.Sub(other.StartTime.Time).Abs() < acceptTimeout
 	hasTrouble := len(other.Failures)+len(other.Postponed) > 0
@@ -107,9 +105,9 @@ func (w *wave) keepsPaceWith(other *wave) bool {
 	return w.hasPassedCanary() && beganTogether && isAdvancing && !hasTrouble
 }
 
-// gather returns the revisions that a node should get in one slot: the wave's own revision, and those that can share
-// the slot. The oldest NodeConfig comes first. It returns an error if the node should wait, because a later slot could
-// hold more revisions.
+// gather returns the revisions that n should apply in one update, so that it is drained and checked
+// only once: that of w, and those of compatible rollouts. The oldest NodeConfig comes first. It
+// returns an error if n should wait because more revisions can be combined later.
 func (p planner) gather(w *wave, n *Node, l limits) ([]*revision, error) {
 	together := []*revision{w.revision}
 	if !w.mayShareOn(n) {
@@ -135,8 +133,9 @@ func (p planner) gather(w *wave, n *Node, l limits) ([]*revision, error) {
 	return together, nil
 }
 
-// awaitOtherReports returns an error while the node's agent has not reported on another NodeConfig that could share the
-// slot. Agents notice the NodeConfigs of one commit at different times. The wait ends after acceptTimeout.
+// awaitOtherReports delays n's update so that NodeConfigs that were edited together can be applied
+// together. It returns an error while n's agent has not yet seen another NodeConfig that could be
+// combined with w. The wait ends after acceptTimeout.
 func (p planner) awaitOtherReports(w *wave, n *Node) error {
 	mayShare := w.hasPassedCanary() || w.reboots()
 	if !mayShare || p.Now.Sub(w.ObservedTime.Time) >= acceptTimeout {

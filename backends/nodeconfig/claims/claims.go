@@ -35,8 +35,9 @@ type Claimant struct {
 	SensitiveUnits []string // the services of a sensitive NodeConfig
 }
 
-// older reports whether this claimant wins a conflict with the other one. The earlier creation time wins, and then the
-// lower name. A document without a creation time loses to a document with one.
+// older reports whether the NodeConfig c wins over other if both want to manage the same file or
+// package. The earlier creation time wins, and then the lower name. A NodeConfig without a creation
+// time loses to one that has it.
 func (c *Claimant) older(other *Claimant) bool {
 	switch {
 	case c.Created.IsZero() != other.Created.IsZero():
@@ -48,14 +49,15 @@ func (c *Claimant) older(other *Claimant) bool {
 	return c.Name < other.Name
 }
 
-// equivalent reports whether this claimant can replace its previous version without affecting other NodeConfigs.
+// equivalent reports whether a NodeConfig has the same content digest, and manages the same files
+// and packages, as its previous version before.
 func (c *Claimant) equivalent(before *Claimant) bool {
 	return c.Digest == before.Digest && c.Partial == before.Partial && slices.Equal(c.Claims, before.Claims)
 }
 
-// Of returns the files, packages and other objects that a resource manages (its claims), as far as they are known. The
-// resource may be invalid. The second result is true if claims may be missing. That happens if a claim contains a
-// template or is malformed, or if the handler is not a Describer.
+// Of returns the files, packages and other things on the host that the resource r manages. r may be
+// invalid. partial is true if the list may be incomplete, for example because a path is still a
+// template, or because h is not a handler.Describer.
 func Of(h handler.Handler, r handler.Resource) (claims []handler.Claim, partial bool) {
 	if _, ok := h.(handler.Describer); !ok {
 		return nil, true
@@ -67,8 +69,9 @@ func Of(h handler.Handler, r handler.Resource) (claims []handler.Claim, partial 
 	return claims, len(claims) < len(all)
 }
 
-// Known returns the claims that neither contain a template nor are malformed. If the path of a file is not known, the
-// claims on its parts are dropped too.
+// Known filters a list of managed files, packages and so on down to those whose names are certain.
+// It drops names that are malformed or still contain a template, and the lines or keys of a file
+// with such a name.
 func Known(claims []handler.Claim) []handler.Claim {
 	return slices.DeleteFunc(slices.Clone(claims), func(claim handler.Claim) bool { return !isKnown(claim) })
 }
@@ -88,7 +91,8 @@ func isKnown(claim handler.Claim) bool {
 // maxPath is the longest path that can be claimed, in bytes.
 const maxPath = 4095
 
-// Files returns the paths of the known claims on whole files.
+// Files returns the paths of the whole files among claims. It skips paths that are malformed or
+// still contain a template.
 func Files(claims []handler.Claim) (files []string) {
 	for _, claim := range claims {
 		if claim.IsFile() && isKnown(claim) {
@@ -99,8 +103,9 @@ func Files(claims []handler.Claim) (files []string) {
 	return files
 }
 
-// Overlap finds the first conflict between claims in two different lists. It returns the claim as text, and the indexes
-// of the two lists. The text is "" if there is no conflict. Paths are compared literally, without resolving symlinks.
+// Overlap finds a file, package or other thing that two of the lists both want to manage, and
+// cannot share. It returns its description and the indexes of the two lists, or "" if there is
+// none. Paths are compared literally, without resolving symlinks.
 func Overlap(lists [][]handler.Claim) (text string, first, second int) {
 	if len(lists) < 2 {
 		return "", 0, 0
@@ -128,7 +133,8 @@ func Overlap(lists [][]handler.Claim) (text string, first, second int) {
 	return "", 0, 0
 }
 
-// Paths returns the claimed files on a host, and the files that symlinks among them lead to.
+// Paths returns the paths of the files that the NodeConfig manages. For a file that is managed
+// through a symlink, it includes the symlink's target too.
 func (c *Claimant) Paths(view *host.View) (paths []string) {
 	for _, claim := range c.Claims {
 		if !claim.IsFile() {

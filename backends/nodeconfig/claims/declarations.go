@@ -7,21 +7,20 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Declarations maps each claim of a NodeConfig to a digest of the state that the NodeConfig declares for it. Two
-// NodeConfigs can share a claim if their digests are equal. A claim without an entry is never shared.
+// Declarations maps each file, package or other thing that a NodeConfig manages to a digest of its
+// desired state. Two NodeConfigs may manage the same thing if both have the same digest for it.
 type Declarations map[handler.Claim]declaration
 
-// A declaration is the digest of a declared state. The zero value matches no other declaration, not even another zero
-// value.
+// A declaration is a digest of the desired state of one file, package or other managed thing. The
+// zero value means unknown, and does not count as equal to any other, even another zero value.
 type declaration [16]byte
 
-// Add records a digest of the state that a resource declares for each object that it manages. The resource's parameters
-// must be fully rendered, and must hold no secret.
-//
-// The last argument lists what the NodeConfig does after the resource has changed, such as the services that it
-// restarts. For a file, the reactions are part of the declaration, because only the NodeConfig that happens to write
-// the file would react to the change.
+// Add stores in d a digest of the desired state of each file, package and so on that r manages. The
+// parameters of r must be fully rendered, and must hold no secret. reactions lists what a change of
+// r triggers, such as service restarts.
 func (d Declarations) Add(h handler.Handler, r handler.Resource, reactions []string) {
+	// A file's digest includes the reactions. If two NodeConfigs share a file, only the one that
+	// happens to write it reacts, so both must react in the same way.
 	described, ok := h.(handler.Describer)
 	if !ok {
 		return
@@ -57,8 +56,8 @@ func statedParams(d handler.Describer, params map[string]string) (stated []strin
 	return stated
 }
 
-// Over merges two sets of digests of declared state. The given claims get their digests from this map, and all other
-// claims keep those of the older map. Neither map is modified.
+// Over returns a copy of older in which the keys listed in claims have their values from d. Neither
+// map is modified.
 func (d Declarations) Over(claims []handler.Claim, older Declarations) Declarations {
 	merged := Declarations{}
 	maps.Copy(merged, older)

@@ -13,8 +13,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// File is where an agent persists its claims, relative to the host root. Its presence
-// tells keel apply that an agent manages the host.
+// File is where an agent saves which NodeConfig manages which files and packages, relative to the
+// host root. Its presence tells keel apply that an agent manages the host.
 const File = "/var/lib/keel/claims.json"
 
 func fileFormat() statefile.Format {
@@ -33,11 +33,12 @@ type record struct {
 	Claims  []handler.Claim `json:"claims"`
 }
 
-// errNotLoaded marks a claimant that is known only from File.
+// errNotLoaded is the error of a NodeConfig that the agent knows only from its saved state (File),
+// because it has not read the document since it started.
 var errNotLoaded = errors.New("not loaded since the agent started")
 
-// Load restores the claims from File, so that a NodeConfig that has become unreadable
-// keeps its resources across a restart.
+// Load reads from File which NodeConfig managed which files and packages before the agent
+// restarted. That keeps others from taking them over if the NodeConfig has become unreadable.
 func (r *Registry) Load() error {
 	var content fileContent
 
@@ -66,7 +67,8 @@ func (r *Registry) Load() error {
 	return nil
 }
 
-// dropRestored removes the claimants that Load has restored from File, and that no NodeConfig has replaced since.
+// dropRestored forgets the NodeConfigs that Load found in the saved state, but whose documents have
+// not turned up since.
 func (r *Registry) dropRestored() {
 	for id, m := range r.members {
 		if errors.Is(m.config.Err, errNotLoaded) {
@@ -96,7 +98,9 @@ func (r *Registry) Save(ctx context.Context, tree *host.Tree) error {
 	return err
 }
 
-// changedRecord returns the new content of File, and marks the claims as saved. It returns nil if File is up to date.
+// changedRecord returns what each NodeConfig manages, for the caller to write to File, and clears
+// r.unsaved. It returns nil if nothing has changed since the last save, unless missing says that
+// the file does not exist.
 func (r *Registry) changedRecord(missing bool) []record {
 	r.mu.Lock()
 	defer r.mu.Unlock()

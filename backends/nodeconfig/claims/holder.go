@@ -8,7 +8,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// Identity returns the claim that uniquely identifies an object. It is zero if there is none.
+// Identity returns the value that identifies o on a host, such as a file's path or a package's
+// name. It returns the zero Claim if o has no such value.
 func Identity(o handler.Object) handler.Claim {
 	if o.ID.IsZero() || isKnown(o.ID) {
 		return o.ID
@@ -34,7 +35,8 @@ func (r *Registry) Clone() *Registry {
 	return with
 }
 
-// Holder returns the name of a NodeConfig that claims an object, or "".
+// Holder returns the name of a NodeConfig that manages the file, package or other thing that id
+// names, or "" if none does.
 func (r *Registry) Holder(id handler.Claim) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -74,9 +76,9 @@ func (r *Registry) Has(name string) bool {
 	return false
 }
 
-// Uninvolved returns the names of the NodeConfigs that are known to claim none of the given objects. Unlike Holder, it
-// does not check again where the symlinks in the NodeConfigs' paths lead, so the answer may be out of date. Do not use
-// it to decide that an object can be removed.
+// Uninvolved returns the names of the NodeConfigs that manage none of the files, packages and so on
+// in ids. Unlike Holder, it uses cached symlink targets, so the answer may be out of date. Do not
+// use it to decide that something can be removed.
 func (r *Registry) Uninvolved(ids []handler.Claim) (names []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -119,9 +121,9 @@ func (r *Registry) freshResolver() resolver {
 	return resolver{view: r.view, directories: map[string]resource{}}
 }
 
-// Runner finds a NodeConfig that declares a script with one of the given traits, which are digests by which Keel
-// recognizes a script after an edit or a move. It returns the name of the NodeConfig and the inventory ID of the
-// script, or two empty strings if there is none.
+// Runner returns the name of a NodeConfig that declares a certain script, and the script's
+// inventory ID, or two empty strings. traits are fingerprints of the script (see
+// handler.Script.Traits), and one match is enough.
 func (r *Registry) Runner(traits ...string) (name, id string) {
 	for _, trait := range traits {
 		for _, c := range r.claimants() {

@@ -9,8 +9,8 @@ import (
 	"github.com/tlspu/keel/core/handler"
 )
 
-// manifests yields two values for each claimed archive: the directory that it is unpacked into, and its manifest, which
-// lists the unpacked files.
+// manifests iterates over the archives among claims. For each, it yields the directory that the
+// archive is unpacked into, and the file that lists the unpacked files.
 func manifests(claims []handler.Claim) iter.Seq2[string, string] {
 	return func(yield func(dir, manifest string) bool) {
 		for _, claim := range claims {
@@ -39,8 +39,9 @@ func (r resolver) listed(dir, manifest string) map[resource]bool {
 	return listed
 }
 
-// withoutListed returns the given files, except those that belong to a claimed archive. If an archive's manifest is
-// unreadable or empty, all files below the archive's directory are assumed to belong to it.
+// withoutListed removes from files those that were unpacked from one of the archives among claims,
+// and returns the rest. If an archive's file list is unreadable or empty, everything below its
+// directory is removed from files.
 func (r resolver) withoutListed(files []string, claims []handler.Claim) []string {
 	for dir, manifest := range manifests(claims) {
 		listed := r.listed(dir, manifest)

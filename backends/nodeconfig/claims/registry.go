@@ -52,7 +52,8 @@ type member struct {
 	conflict error
 }
 
-// claim is a handler.Claim that has been resolved to a resource on the host.
+// claim says that a NodeConfig manages one file, package or other thing. Unlike in a handler.Claim,
+// the path is resolved on the host, so that two paths to the same file can be recognized.
 type claim struct {
 	resource
 	named       handler.Claim
@@ -60,8 +61,9 @@ type claim struct {
 	declaration declaration
 }
 
-// goesWith reports whether two claims on the same resource are compatible: they declare the same state, or neither
-// needs the resource for itself alone (handler.KindShared).
+// goesWith reports whether two NodeConfigs can manage the same file or package without a conflict.
+// They can if they want it in the same state, or if both are willing to share it, as when each
+// edits one line of a file.
 func (c claim) goesWith(other claim) bool {
 	declaresTheSame := c.declaration == other.declaration && c.declaration != declaration{}
 	return declaresTheSame || (c.shares && other.shares)
@@ -80,7 +82,8 @@ func NewRegistry(view *host.View) *Registry {
 	}
 }
 
-// Set adds or replaces a claimant.
+// Set records which files, packages and so on the NodeConfig with the given id manages, and
+// replaces any earlier record for that id.
 func (r *Registry) Set(id string, config *Claimant) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -185,7 +188,8 @@ func (r *Registry) remove(id string) {
 	}
 }
 
-// release removes a member from the resource index.
+// release removes the NodeConfig m from the index of who manages each file or package, and marks
+// those files and packages for a new conflict check.
 func (r *Registry) release(m *member) {
 	for _, on := range m.claims {
 		delete(r.byResource[on.resource], m)
@@ -240,8 +244,9 @@ func (r *Registry) Changed() []string {
 	return ids
 }
 
-// resolveConflicts recomputes the owners of the resources whose claimants have changed. It also recomputes every
-// resource that is linked to those through a common claimant.
+// resolveConflicts decides again which NodeConfig owns each contested file or package, after
+// NodeConfigs were added, edited or removed. It visits only the NodeConfigs that those changes can
+// affect.
 func (r *Registry) resolveConflicts() {
 	if len(r.dirty) == 0 {
 		return
@@ -263,8 +268,8 @@ func (r *Registry) resolveConflicts() {
 	}
 }
 
-// affectedMembers returns the members whose conflicts must be recomputed. It starts with the claimants of each resource
-// whose claimants have changed. It then follows their other claims to further members, and so on.
+// affectedMembers returns the NodeConfigs whose conflicts may have changed: those that compete for
+// a file or package in r.dirty and, transitively, those that compete with them for anything else.
 func (r *Registry) affectedMembers() (affected []*member) {
 	seen := map[resource]bool{}
 	known := map[*member]bool{}
@@ -295,8 +300,8 @@ func (r *Registry) affectedMembers() (affected []*member) {
 	return affected
 }
 
-// isUncontested reports whether a resource has no claimant, or a single claimant without a conflict. That is true of
-// most resources, and their owner need not be recomputed.
+// isUncontested reports whether a file or package needs no conflict check: at most one NodeConfig
+// manages it, and that NodeConfig has no conflict.
 func (r *Registry) isUncontested(on resource) bool {
 	claimants := r.byResource[on]
 
@@ -309,7 +314,8 @@ func (r *Registry) isUncontested(on resource) bool {
 	return true
 }
 
-// compare orders members by age. Of several members that claim a resource, the first in this order owns it.
+// compare orders NodeConfigs oldest first. If several want to manage the same file or package, the
+// first in this order owns it.
 func (m *member) compare(other *member) int {
 	switch {
 	case m.config.older(other.config):
@@ -322,9 +328,9 @@ func (m *member) compare(other *member) int {
 	return cmp.Or(cmp.Compare(m.config.Source, other.config.Source), cmp.Compare(m.id, other.id))
 }
 
-// acquire records the member in the given map as the owner of all its resources. If one of them already has an
-// incompatible owner, the member gets none of them, and acquire returns the conflict. No conflict is returned for an
-// invalid NodeConfig.
+// acquire enters the NodeConfig m in owners for all the files and packages that it manages. If one
+// of them already has an owner that cannot share it, m gets none, and acquire returns the conflict.
+// It returns nil instead if m is invalid anyway.
 func (m *member) acquire(owners map[resource]owner) (conflict error) {
 	for _, on := range m.claims {
 		by, ok := owners[on.resource]
@@ -345,7 +351,7 @@ func (m *member) acquire(owners map[resource]owner) (conflict error) {
 	return nil
 }
 
-// owner is the oldest claimant of a resource.
+// owner is the oldest of the NodeConfigs that manage one file or package.
 type owner struct {
 	config *Claimant
 	claim
@@ -380,8 +386,9 @@ func (r *Registry) HostChanged(id string, config *Claimant) {
 	r.set(id, config)
 }
 
-// Recheck is like Conflict, but first resolves the NodeConfig's claims again if HostChanged has been called since they
-// were last resolved.
+// Recheck returns an error if the NodeConfig id manages something that an older NodeConfig owns.
+// Unlike Conflict, it first follows the symlinks in the NodeConfig's paths again if the host has
+// changed (see HostChanged).
 func (r *Registry) Recheck(id string) error {
 	r.mu.Lock()
 	if m := r.members[id]; m != nil && m.seen != r.changes {

@@ -8,8 +8,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// resource is the identity of a claimed object. A file is identified by its nearest
-// existing directory and the remaining path, which is independent of symlinks and mounts.
+// resource identifies a file, package or other thing on the host. A file is identified by its
+// nearest existing directory and the rest of its path, so that the value is the same through any
+// symlink or mount.
 type resource struct {
 	directory host.Identity
 	rest      string
@@ -21,7 +22,8 @@ type resolver struct {
 	directories map[string]resource
 }
 
-// location returns the path of a claim, with ~user expanded.
+// location returns the path of the file that claim refers to, with ~user expanded to that user's
+// home directory.
 func (r resolver) location(claim handler.Claim) string {
 	file := claim.Location()
 	if user, rest, is := accounts.InHome(file); is {
@@ -32,8 +34,8 @@ func (r resolver) location(claim handler.Claim) string {
 	return file
 }
 
-// of resolves claims without their declarations. Use it where it does not matter whether two NodeConfigs declare the
-// same state.
+// of finds the files, packages and so on that the items of list refer to on the host. The results
+// say nothing about the desired state; use resolver.declared to include that.
 func (r resolver) of(list []handler.Claim) []claim { return r.declared(list, nil) }
 
 func (r resolver) declared(list []handler.Claim, declarations Declarations) []claim {
@@ -53,8 +55,9 @@ func (r resolver) declared(list []handler.Claim, declarations Declarations) []cl
 	return claims
 }
 
-// resources returns the objects on the host that a claim refers to, which is usually one. A claim of handler.KindShared
-// refers to two: the path itself, and the file that it leads to. A claim on an archive refers to none.
+// resources returns the identity of the file, package or other thing that claim refers to. For a
+// shared file (handler.KindShared), it returns two: the path itself, and its target if that path is
+// a symlink. For an archive, it returns none.
 func (r resolver) resources(claim handler.Claim) []resource {
 	file := r.location(claim)
 

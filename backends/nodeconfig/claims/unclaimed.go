@@ -19,11 +19,12 @@ import (
 // of one kubectl apply arrive one at a time.
 const quietPeriod = 30 * time.Second
 
-// Complete records whether all NodeConfigs of the host are known. Pass nil if they are, and otherwise an error that
-// says why not. Call Complete after each batch of changes.
+// Complete tells the registry whether it now has all NodeConfigs of the host, which it needs before
+// unmanaged files may be purged. missing is nil if so, and otherwise says why not. Call Complete
+// after each group of changes.
 //
-// After a NodeConfig has changed, Settled makes callers wait for a while, because more claims may follow. That wait
-// starts at the given time. Pass the zero time to skip it.
+// If a NodeConfig has changed, purges are delayed for quietPeriod from now; see Settled. Pass the
+// zero time for no delay.
 func (r *Registry) Complete(missing error, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -41,7 +42,8 @@ func (r *Registry) Complete(missing error, now time.Time) {
 	}
 }
 
-// Settled returns a *drift.Wait if NodeConfigs have changed so recently that more claims may follow.
+// Settled returns a *drift.Wait if a NodeConfig has changed within the last quietPeriod. Unmanaged
+// files must not be purged yet, because a NodeConfig that manages them may be about to arrive.
 func (r *Registry) Settled(now time.Time) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -112,7 +114,7 @@ func (r *Registry) isSymlink(file string) bool {
 	return err != nil || info.Mode().Type() == fs.ModeSymlink
 }
 
-// used returns the symlinks that are followed when the claimed paths are resolved.
+// used returns the set of symlinks that lie on the way to any file that a NodeConfig manages.
 func (r *Registry) used(paths resolver) map[resource]bool {
 	used := map[resource]bool{}
 	for _, m := range r.members {

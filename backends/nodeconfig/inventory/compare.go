@@ -11,9 +11,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Condition compares the object's current state with its history. The object is Reverted if it is back in its original
-// state, Intact if it is as Keel left it, and Modified if someone else has changed it. If its files or parts are in
-// different conditions, Modified wins over Intact, and Intact wins over Reverted.
+// Condition says what has become of a file, package or other object that Keel changed. It is
+// Reverted if it is back in its original state, Intact if it is as Keel left it, and Modified if
+// someone else has changed it. If the object has several files, Modified wins over Intact, and
+// Intact over Reverted.
 func (o *Object) Condition(ctx context.Context) (revert.Condition, error) {
 	_, files, err := o.fileChanges()
 	if err != nil {
@@ -34,7 +35,9 @@ func (o *Object) OwnsFiles() bool {
 	return slices.ContainsFunc(o.records, func(r *host.UndoRecord) bool { return r.File != nil && r.File.Absent })
 }
 
-// fileChanges returns the overall change and the current condition of each file in the object's undo log, by path.
+// fileChanges returns two maps by path, for the files that Keel has changed for this object. The
+// first holds Keel's net change to each file. The second says whether the file is now as Keel left
+// it, back in its original state, or modified by someone else.
 func (o *Object) fileChanges() (map[string]revert.Change, map[string]revert.Condition, error) {
 	changes := map[string]revert.Change{}
 	conditions := map[string]revert.Condition{}
@@ -54,9 +57,9 @@ func (o *Object) fileChanges() (map[string]revert.Change, map[string]revert.Cond
 	return changes, conditions, nil
 }
 
-// restCondition returns whether the changes that fileChanges does not cover are intact, reverted or modified by someone
-// else. Those are edits to files that others edit too, a state that the handler has saved (as for a package), and the
-// effects of commands.
+// restCondition says whether Keel's changes other than to whole files are still in place, reverted,
+// or modified by someone else. Examples are an edited line, an installed package and the effect of
+// a command.
 func (o *Object) restCondition(ctx context.Context) (revert.Condition, error) {
 	edits, err := o.editCondition()
 	if err != nil {
@@ -113,9 +116,9 @@ func (o *Object) hasCommands() bool {
 	return slices.ContainsFunc(o.records, func(r *host.UndoRecord) bool { return r.Command != nil })
 }
 
-// liveCondition returns whether a change that commands have made to the running system is intact, reverted or modified
-// by someone else. It asks the handler to compare the host with the stored parameters. The object is Intact if no field
-// differs, and Reverted if no field still has its declared value.
+// liveCondition says whether a change that Keel made by running commands, such as starting a
+// service, is still in effect. It returns Intact if the host has all the values that Keel applied,
+// Reverted if it has none of them, and Modified otherwise.
 func (o *Object) liveCondition(ctx context.Context) (revert.Condition, error) {
 	if o.Params == nil {
 		return revert.Intact, nil
@@ -156,10 +159,11 @@ func StandsAlone(h handler.Handler, e Entry) bool {
 	return restores && !e.Claim.IsPart()
 }
 
-// Irreversible reports whether pruning an entry removes something that neither a rollback nor keel undo can bring back.
-// One case is an object that a command has created, if the handler has recorded no command to create it again. This
-// does not apply to scripts, because their handler records its own undo.
+// Irreversible reports whether pruning e removes something that neither a rollback nor keel undo
+// can bring back. An example is something that a command created, if Keel has recorded no command
+// to create it again.
 func Irreversible(h handler.Handler, e Entry, restorations []*Restoration) bool {
+	// A script needs no such command, because its handler records its own undo.
 	_, reverts := h.(handler.Reverter)
 	lacksRedo := func(r *Restoration) bool { return (r.Ran || r.hasCommands()) && len(r.Redo) == 0 }
 

@@ -148,9 +148,9 @@ func (s *Store) Save(ctx context.Context, file string, list *List) error {
 	return s.saveList(ctx, file, list, host.Attr{})
 }
 
-// SaveDigests is a faster Save for a list in which only Entry.Digest has changed. It does not sync the directory, so a
-// power cut may bring the earlier list back. That is no worse than a power cut just before the call: the next run
-// stores the digests again.
+// SaveDigests is a faster Save for a list in which only the Entry.Digest fields have changed. It
+// does not sync the directory, so a power cut may lose the write. The next run then stores the
+// digests again.
 func (s *Store) SaveDigests(ctx context.Context, file string, list *List) error {
 	return s.saveList(ctx, file, list, host.Attr{LazyRename: true})
 }

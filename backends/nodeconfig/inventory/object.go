@@ -16,7 +16,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// history is the stored form of an Object.
+// history is the JSON record of how Keel has changed one file, package or other object, and of its
+// original state.
 type history struct {
 	// Params are the latest parameters. They are omitted if they are secret or describe a file, unless a handler.Undoer
 	// needs them.
@@ -178,9 +179,9 @@ func (o *Object) Forget(ctx context.Context) error {
 	return o.store.remove(ctx, o.file())
 }
 
-// CopyHistoryTo copies the history to the object with the given ID, which represents the same thing from now on. The
-// undo log is not copied, so the history must not contain saved copies of files. If Keel has already changed the other
-// object, that object keeps its own history.
+// CopyHistoryTo copies the record of Keel's changes from o to the object with the given id, when
+// the same thing on the host is declared in a new way. It does nothing if that object already has
+// recorded changes. Backups of whole files are not copied, so o must have none.
 func (o *Object) CopyHistoryTo(ctx context.Context, id string) error {
 	successor, err := o.store.Object(id, o.handler, o.request)
 	if err != nil || successor.Changed() || !o.Changed() {
@@ -285,7 +286,8 @@ func (o *Object) fileRecords() (byPath map[string][]*host.UndoRecord, paths []st
 	return byPath, paths
 }
 
-// onlyMetadata reports whether a record is for a change of owner or mode, or for a removed directory.
+// onlyMetadata reports whether the undo record r restores no file content: it is for a change of
+// owner or mode, or for a removed directory.
 func onlyMetadata(r *host.UndoRecord) bool {
 	return !r.File.Absent && r.File.SHA256 == "" && r.File.Link == nil
 }
@@ -294,9 +296,10 @@ func hasPath(paths [][]byte, file string) bool {
 	return slices.ContainsFunc(paths, func(other []byte) bool { return string(other) == file })
 }
 
-// sealed returns the state in which Keel left each file. Keel may store that state before it writes the file. If the
-// file is still in its Previous state, the write never happened, and the Previous state is returned instead.
+// sealed returns a fingerprint of each of the object's files as Keel last left it, by path.
 func (o *Object) sealed() map[string]host.Fingerprint {
+	// Keel may store the new state before it writes the file. If the file is still in its Previous
+	// state, the write never happened.
 	states := map[string]host.Fingerprint{}
 	for _, f := range o.Files {
 		states[string(f.Path)] = f.State

@@ -21,8 +21,8 @@ func (o *Object) offeredVersions(file string) map[string]string {
 	return checksums
 }
 
-// changeOf merges the undo records of one file into a single change. The two fingerprints are the state in which Keel
-// left the file, and the file's current state.
+// changeOf merges the undo records of one file into a single change, whose reversal restores the
+// original file. left is the file as Keel last left it, and now is the file as it is now.
 func changeOf(records []*host.UndoRecord, left, now host.Fingerprint) revert.Change {
 	// The first record has the original attributes, and the last the original content.
 	sum := *records[len(records)-1]
@@ -45,7 +45,8 @@ func changeOf(records []*host.UndoRecord, left, now host.Fingerprint) revert.Cha
 	return revert.Change{Record: &sum}
 }
 
-// obsolescence returns the reason why the original content in a record must not be restored, or "" if it may be.
+// obsolescence returns why the backup in original is too old to be restored, or "" if it is not.
+// For example, a package upgrade may have brought a newer version of the file.
 func (o *Object) obsolescence(original *host.UndoRecord) string {
 	if onlyMetadata(original) || original.File.Absent {
 		return ""
@@ -64,7 +65,8 @@ func (o *Object) obsolescence(original *host.UndoRecord) string {
 	return ""
 }
 
-// decide returns what pruning would do now with a changed file or an edit.
+// decide returns whether and how pruning would revert c, one of Keel's changes to a file, given the
+// file's current state. It changes nothing.
 func (o *Object) decide(c revert.Change) (revert.Decision, error) {
 	if c.Record != nil {
 		c.Obsolete = o.obsolescence(c.Record)

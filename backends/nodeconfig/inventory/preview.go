@@ -24,8 +24,8 @@ type Preview struct {
 	Loss string
 }
 
-// PreviewOf returns what Restore would do with the restorations. If a handler would leave an object on the host,
-// PreviewOf notes that in the Kept field of the object's Restoration.
+// PreviewOf returns what Restore would change on the host to prune the objects in all. If an object
+// would have to stay, PreviewOf also notes that in its Restoration.Kept.
 func PreviewOf(ctx context.Context, all []*Restoration) (p Preview, err error) {
 	if err := p.addEdits(all); err != nil {
 		return p, err

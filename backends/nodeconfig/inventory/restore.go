@@ -35,8 +35,9 @@ type Restoration struct {
 	files map[string]revert.Change // the files to restore, by path
 }
 
-// Prepare decides which parts of the object can be restored, and changes nothing. The label is the object's name in
-// messages. If the result's Acts method returns false, the whole object stays on the host.
+// Prepare plans how to revert Keel's changes to a file, package or other object, and changes
+// nothing. The plan leaves alone what someone else has modified, and the files that unclaimed does
+// not return. label is the object's name in messages.
 func (o *Object) Prepare(ctx context.Context, label string, unclaimed Unclaimed) (*Restoration, error) {
 	r := &Restoration{Object: o, label: label}
 
@@ -113,15 +114,16 @@ func (r *Restoration) chooseFiles(changes map[string]revert.Change, files []stri
 	return nil
 }
 
-// LeaveTo returns a pruning plan that changes nothing on the host, for an object that is still declared elsewhere. The
-// plan only passes the record of Keel's changes on to that declaration (the successor), which is given as an object ID.
+// LeaveTo returns a pruning plan that leaves o on the host, because another resource still declares
+// the same thing. successor is the inventory ID under which it does so, and inherits the record of
+// Keel's changes.
 func (o *Object) LeaveTo(label, successor string) *Restoration {
 	return &Restoration{Object: o, label: label, Successor: successor}
 }
 
-// Repeat returns a Restoration that runs a command once more instead of running its undo script. Use it for a command
-// that watches other resources, if another object still needs the command's effect. The successor argument is that
-// object's ID.
+// Repeat returns a pruning plan that runs a command once more instead of undoing it. Use it if
+// pruning has restored a file that the command watches, and another resource still declares the
+// command. successor is the inventory ID of that other declaration.
 func (o *Object) Repeat(label, successor string) *Restoration {
 	return &Restoration{Object: o, label: label, Successor: successor, files: map[string]revert.Change{}}
 }
@@ -227,7 +229,8 @@ func (r *Restoration) begin(ctx context.Context, c handler.Call) error {
 	return r.save(ctx)
 }
 
-// editsOf returns the changes to shared files. All keys of one file form a single change, because the file may be valid
+// editsOf returns the edits that must be reverted to prune the given objects from files that Keel
+// only partly manages. All keys of one file form a single change, because the file may be valid
 // only if they are restored together.
 func editsOf(all ...*Restoration) (changes []revert.Change) {
 	var parts revert.Edit
@@ -289,8 +292,8 @@ func (r *Restoration) write(ctx context.Context, c handler.Call, e *revert.Edit,
 	return err
 }
 
-// restoreLog reverts the records of the undo log, newest first. It skips the directories that Keel has created, which
-// removeEmptyFiles removes at the end.
+// restoreLog reverts Keel's recorded changes to one object, newest first, by restoring files and
+// running undo commands. It leaves the directories that Keel has created to removeEmptyFiles.
 func (r *Restoration) restoreLog(ctx context.Context, c handler.Call) error {
 	for _, record := range slices.Backward(r.records) {
 		var err error

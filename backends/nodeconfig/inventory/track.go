@@ -91,8 +91,9 @@ func (o *Object) Change(ctx context.Context, options Options) (*Change, error) {
 	return c, o.save(ctx)
 }
 
-// noteSupersededPart checks whether someone else has changed the part of a file that Keel is about to overwrite. If so,
-// it sets Superseded. Their version is newer than the saved original, so pruning must not restore the original.
+// noteSupersededPart sets c.Superseded if someone else has changed the line or key that Keel is
+// about to overwrite. Pruning then does not restore the value that Keel saved earlier, which is out
+// of date.
 func (c *Change) noteSupersededPart(ctx context.Context) error {
 	if !c.Declared.ID.IsPart() || c.Before.Absent() || c.Superseded {
 		return nil
@@ -108,8 +109,9 @@ func (c *Change) noteSupersededPart(ctx context.Context) error {
 	return c.save(ctx)
 }
 
-// noteObsoleteFile is the equivalent of noteSupersededPart for a whole file. The version that is about to be
-// overwritten may have come with an upgrade of the file's package.
+// noteObsoleteFile is called before Keel overwrites a file; found describes the current content. If
+// someone else wrote that content, such as a package upgrade, it marks Keel's backup of the
+// original as too old to be restored.
 func (c *Change) noteObsoleteFile(ctx context.Context, found *host.FileState) error {
 	file := string(found.Path)
 	if c.resumed || c.rewritten[file] {
@@ -119,9 +121,9 @@ func (c *Change) noteObsoleteFile(ctx context.Context, found *host.FileState) er
 	return c.noteVersion(ctx, c.byPath[file], c.sealedAs, found.Fingerprint())
 }
 
-// noteVersion marks the saved original of a file as obsolete if someone else has written the version that was found on
-// the host. That is so if the version is neither the original nor what Keel has written. Pass the undo records of that
-// file only.
+// noteVersion marks Keel's backup of a file as too old to be restored if someone else has since
+// written the file. That is so if its content, found, is neither the original (from records) nor
+// what Keel last wrote (from sealed). records must all be for that one file.
 func (o *Object) noteVersion(ctx context.Context, records []*host.UndoRecord, sealed map[string]host.Fingerprint, found host.Fingerprint) error {
 	if len(records) == 0 {
 		return nil
@@ -145,8 +147,9 @@ func (o *Object) noteVersion(ctx context.Context, records []*host.UndoRecord, se
 	return o.save(ctx)
 }
 
-// Record implements host.Recorder. If the same file is changed again, or the same undo command is recorded again, only
-// the first record is kept, because it leads back to the original.
+// Record saves what is needed to revert a change that a handler is making, so that pruning can do
+// so later. If a file is changed repeatedly, only the backup of the original is kept. It implements
+// host.Recorder.
 func (c *Change) Record(ctx context.Context, change host.Change) error {
 	// Redo commands are stored in the history and not in the records, because an Undoer has no records.
 	if redo := change.Redo; redo != nil {
@@ -189,9 +192,9 @@ func (c *Change) Record(ctx context.Context, change host.Change) error {
 	}
 }
 
-// needsUndo reports whether pruning must ask the handler, a handler.Undoer, to undo this change. That is always so for
-// a script, because every run may have a new effect. For other objects, a repair of drift needs no undo, because it
-// only brings back what was there.
+// needsUndo reports whether pruning must call the handler's own undo code (see handler.Undoer) to
+// revert this change. A mere repair of drift needs no undo, unless it runs a script, which may have
+// a new effect each time.
 func (c *Change) needsUndo() bool {
 	_, isUndoer := c.handler.(handler.Undoer)
 
@@ -270,10 +273,10 @@ func (c *Change) recordFile(ctx context.Context, change host.Change) error {
 	return c.append(ctx, change)
 }
 
-// announceRewrite stores in advance that Keel is about to rewrite a file, so that after a crash the new content is not
-// mistaken for someone else's. If the resulting state is known, announceRewrite stores that state at once, which saves
-// Seal a write. Otherwise it only stores that a rewrite is in progress.
+// announceRewrite saves a note that Keel is about to rewrite a file, so that after a crash the new
+// content is not mistaken for someone else's edit.
 func (c *Change) announceRewrite(ctx context.Context, change host.Change) error {
+	// If the resulting state is known, store it now, which saves Seal a write.
 	at := slices.IndexFunc(c.Files, func(f sealedFile) bool { return string(f.Path) == change.Path() })
 
 	if isFirst := len(c.rewritten) == 1 && !c.announced; isFirst && at >= 0 && change.After != nil {
@@ -340,9 +343,10 @@ func (c *Change) noteParams() {
 	}
 }
 
-// Seal ends the change and stores the object's current state, so that later changes by others can be told apart from
-// Keel's. The two flags say whether the handler changed the host, and whether it succeeded. After a failure, Seal does
-// not update the state of anything that the handler has not touched.
+// Seal finishes recording a handler's change. It stores the current state of the file, package or
+// other object, so that later changes by others can be told apart from Keel's. changed says whether
+// the handler modified the host. If succeeded is false, Seal updates only what the handler has
+// touched.
 func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
 	unrecorded := !c.Repair && !c.Changed() && !handler.HasStates(c.handler)
 
@@ -385,7 +389,8 @@ func (c *Change) Seal(ctx context.Context, changed, succeeded bool) error {
 	return c.save(ctx)
 }
 
-// isAnotherScript reports whether the declared script has only its name in common with the one that has run.
+// isAnotherScript reports whether the NodeConfig now declares an entirely different script under
+// the name of one that ran earlier, rather than an edited version of it.
 func (c *Change) isAnotherScript() bool {
 	if c.Declared.Script == nil {
 		return false

@@ -11,9 +11,10 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// Merge combines two versions of a stored inventory list when keel undo reverts a change. It starts from the current
-// version. It adds the entries of the earlier version that have since been dropped or pruned, because the undo brings
-// their objects back. It returns nil if the file is not an inventory list, or cannot be decoded.
+// Merge returns the content that keel undo should write to file, which lists what one NodeConfig
+// has applied to the host. The result is the current list (now), plus the items of the earlier list
+// that have since been removed, because the undo brings those back. It is nil if file is not such a
+// list, or cannot be decoded.
 func Merge(file string, earlier, now []byte) []byte {
 	var before, list List
 
@@ -38,9 +39,9 @@ func Merge(file string, earlier, now []byte) []byte {
 	return merged
 }
 
-// NoteOverwritten marks the saved original of a file as obsolete. Call it after keel undo has overwritten someone
-// else's later version, and pass that version's fingerprint. The undo leaves the file as Keel had written it. Without
-// the mark, pruning could therefore not detect that a package upgrade had replaced the file.
+// NoteOverwritten records that keel undo has overwritten someone else's version of file; the lost
+// argument is its fingerprint. That version, perhaps from a package upgrade, was newer than Keel's
+// backup of the original, so pruning must no longer restore the backup.
 func NoteOverwritten(ctx context.Context, tree *host.Tree, file string, lost host.Fingerprint) error {
 	s := Open(tree, new(handler.Executor))
 
@@ -65,9 +66,9 @@ func NoteOverwritten(ctx context.Context, tree *host.Tree, file string, lost hos
 	return err
 }
 
-// NeededByOthers returns a function that keel undo calls for each record when it reverts the named NodeConfigs. The
-// function returns the reason why the record's object must be kept, or "". An object is kept if another NodeConfig
-// declares it too, as happens after a rename.
+// NeededByOthers keeps keel undo from removing something that another NodeConfig declares too, as
+// happens after a rename. undone names the NodeConfigs that are being reverted. The returned
+// function gives the reason why a change must not be reverted, or "".
 func NeededByOthers(tree *host.Tree, undone []string) func(*host.UndoRecord) string {
 	lists, err := Open(tree, nil).Lists()
 	holders := map[string]string{} // by path, subject or trait
@@ -99,9 +100,9 @@ func NeededByOthers(tree *host.Tree, undone []string) func(*host.UndoRecord) str
 	}
 }
 
-// keysOf returns the keys under which NeededByOthers looks up the object of an undo record. For a file, the key is the
-// path. Otherwise the keys are the record's subject and the strings that identify its undo script (see
-// handler.Script.Traits).
+// keysOf returns strings that identify what the undo record r would change, for matching against
+// what other NodeConfigs declare. For a file, that is the path. Otherwise it is r.Subject and
+// fingerprints of the undo script.
 func keysOf(r *host.UndoRecord) []string {
 	if r.File != nil {
 		return []string{r.Path()}

@@ -77,8 +77,8 @@ func (c *compiler) fail(n parse.Node, format string, args ...any) {
 	}
 }
 
-// template walks the named template, unless it has been walked before. It returns false if the template is still being
-// walked, which means that it calls itself.
+// template checks and rewrites the named template, unless that was done before. It returns false if
+// the template calls itself, directly or through others.
 func (c *compiler) template(name string) bool {
 	if done, known := c.walked[name]; known {
 		return done
@@ -252,8 +252,8 @@ func (c *compiler) arg(n parse.Node) parse.Node {
 	return pipe(&parse.CommandNode{NodeType: parse.NodeCommand, Pos: n.Position(), Args: path})
 }
 
-// path translates a lookup such as .A.B, $x.A or (…).A into a call of Run.field, and returns the arguments of that
-// command. It returns nil if the node is not a lookup.
+// path rewrites a field access in a template, such as .A.B or $x.A, as a function call, such as
+// `field . "A" "B"`. It returns the nodes of that call, or nil if n is not a field access.
 func (c *compiler) path(n parse.Node) (args []parse.Node) {
 	var base parse.Node
 	var names []string

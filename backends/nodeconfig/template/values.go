@@ -107,8 +107,8 @@ func orThis(path string) string {
 	return path
 }
 
-// size returns the approximate number of bytes to charge for a lookup that returned v. Only maps are charged, because a
-// lookup may copy them.
+// size estimates how many bytes a template's field access has copied to return v, for the limit on
+// a template's work. It returns 0 for anything but a map.
 func size(v any) int {
 	if m, ok := v.(map[string]string); ok {
 		return 64 * len(m)

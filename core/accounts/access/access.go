@@ -121,7 +121,8 @@ func (p LoginPolicy) isEnabled(a Account) bool {
 	return accounts.IsShell(a.Shell) && p.sshd.CheckAccount(a.Name, a.Password, p.now) == nil
 }
 
-// hasCredentials reports whether an account has a key or password that leads to its shell.
+// hasCredentials reports whether the account has an SSH key or a password with which it can get a
+// shell over SSH.
 func (p LoginPolicy) hasCredentials(a Account) bool {
 	hasPassword := a.Usable && p.sshd.ForGroups(a.AllGroups()).AcceptsPassword(a.Name, a.UID)
 	return hasPassword || slices.ContainsFunc(a.Keys, p.opensShell)

@@ -36,8 +36,9 @@ func (p LoginPolicy) Administrators() (all []Account) {
 	return all
 }
 
-// CheckTransition compares p with a later state of the host. It returns a *LockoutError if an administrator loses
-// access, and no other account is certain to have that access afterwards.
+// CheckTransition checks that a change does not lock the administrators out. p says who can log in
+// before the change, and after says who can afterwards. It returns a *LockoutError if an
+// administrator loses access and no other administrator is certain to remain.
 func (p LoginPolicy) CheckTransition(after LoginPolicy) error {
 	after.lost = map[string]bool{}
 	for name, works := range after.programs {

@@ -15,7 +15,7 @@ import (
 // maxKeyFile limits an authorized_keys file, in bytes.
 const maxKeyFile = 1 << 20
 
-// Files is the part of host.View that this package needs.
+// Files gives read access to the files and directories of a host. A *host.View implements it.
 type Files interface {
 	accounts.DirFiles
 	Stat(name string) (host.Info, error)

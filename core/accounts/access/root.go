@@ -17,8 +17,9 @@ const (
 	localDoasProgram = "/usr/local/bin/doas"
 )
 
-// ProgramOf returns the path of the program that administrators may need from the package pkg, such as /usr/bin/sudo
-// for sudo. It returns "" for any other package.
+// ProgramOf returns the path of the program in package pkg that administrators may need to log in
+// or become root, such as /usr/bin/sudo for "sudo". It returns "" if pkg is not known to contain
+// such a program.
 func ProgramOf(files accounts.Files, pkg string) string {
 	switch {
 	case pkg == "":
@@ -55,9 +56,9 @@ func (p LoginPolicy) readRootRules(files Files) (map[string]accounts.Sudoers, er
 	return map[string]accounts.Sudoers{localSudoProgram: sudo, localDoasProgram: doas}, cmp.Or(sudoErr, doasErr)
 }
 
-// lacks reports whether a program that a login needs cannot run. Usually only a program that the planned change removes
-// is treated as missing. FreeBSD is stricter, because it ships without sudo and bash: if the machine has sshd, a
-// program that is not installed is missing too.
+// lacks reports whether a program that a login needs, such as sudo or a shell, is unavailable
+// because the planned change removes it. On a FreeBSD host with sshd, a program that was never
+// installed counts too, because FreeBSD ships without sudo and bash.
 func (p LoginPolicy) lacks(program string) bool {
 	works, isKnown := p.programs[program]
 

@@ -35,8 +35,8 @@ func (r *Reversal) FindOwned(ctx context.Context, run command.Runner) string {
 	}
 }
 
-// Users returns the members of a group, and the users whose primary group it is. If the reversal is for a user instead
-// of a group, it returns nil.
+// Users returns the users who belong to the group that r reverts, as members or by their primary
+// group. It returns nil if r reverts a user.
 func (r *Reversal) Users(files accounts.Files) ([]string, error) {
 	if r.Kind != Group {
 		return nil, nil

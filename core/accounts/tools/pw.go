@@ -86,8 +86,8 @@ func translate(files *host.View, account Account, argv []string) ([]command.Cmd,
 
 func (t translation) has(option string) bool { return slices.Contains(t.options, option) }
 
-// shared picks the named options from the command, and returns each with its value. Use it for options that mean the
-// same to pw as to useradd and the related Linux tools.
+// shared returns the named options, with their values, from the Linux command that is being
+// translated to FreeBSD's pw. Use it for options that pw accepts unchanged.
 func (t translation) shared(names ...string) (options []string) {
 	for _, name := range names {
 		if at := slices.Index(t.options, name); at >= 0 {
@@ -209,10 +209,11 @@ func (t translation) otherUserOfGroup() string {
 	return ""
 }
 
-// idOption returns the option that sets the ID of a new account, if one is needed. A system account without an explicit
-// ID gets the highest free number below the range for people, as with useradd. The low numbers are reserved for
-// packages.
+// idOption returns the pw arguments that set the UID or GID of a new account, or nil to let pw
+// choose. A system account without an explicit ID gets the highest free ID below those of regular
+// users, as it would from useradd.
 func (t translation) idOption(option string) ([]string, error) {
+	// The low numbers are reserved for packages.
 	const lowest = 100
 
 	if t.has(option) || !t.has("-r") {

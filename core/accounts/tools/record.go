@@ -75,9 +75,10 @@ func Predict(files accounts.Files, argv []string) (*host.AccountState, error) {
 	return &host.AccountState{Kind: a.Kind, Name: a.Name, Before: before, After: after, Predicted: true}, err
 }
 
-// lockOf returns the prefix that disables a password hash on this machine. On FreeBSD, this is not the prefix that pw
-// lock uses, because that would also disable the user's keys.
+// lockOf returns the prefix that Keel puts before a password hash to disable the password: "*" on
+// FreeBSD, and otherwise "!".
 func lockOf(files accounts.Files) string {
+	// Do not use the prefix of pw lock on FreeBSD: that would also disable the user's SSH keys.
 	if accounts.UsesPW(files) {
 		return "*"
 	}
@@ -122,8 +123,9 @@ func (s State) applyOptions(files accounts.Files, options []string) error {
 	return err
 }
 
-// Recording returns a runner that records each change that useradd and the related tools make, as Record does. It also
-// records the home directory that useradd creates. Other commands run without a record.
+// Recording wraps run so that commands such as useradd can be undone. The wrapper reports each
+// account change, and any new home directory, to the given recorder. Other commands pass through
+// unrecorded.
 func Recording(run command.Runner, tree *host.Tree, to host.Recorder) command.Runner {
 	return command.RunnerFunc(func(ctx context.Context, c command.Cmd) (out []byte, err error) {
 		change, err := Predict(tree, c.Argv)

@@ -112,8 +112,9 @@ func (r *Reversal) planFields(before, after State) {
 	}
 }
 
-// fitToOthers adjusts r.Want to the other accounts that exist now. It drops memberships whose user or group no longer
-// exists, and fails if another account has taken the UID or GID to restore.
+// fitToOthers checks that the account's earlier state (r.Want) can still be restored, given the
+// host's current users and groups. It fails if another account has taken the UID or GID, and drops
+// memberships whose user or group is gone.
 func (r *Reversal) fitToOthers(files accounts.Files) error {
 	peers, err := readTable(files, r.files(files)[0])
 	if err != nil {
@@ -148,8 +149,8 @@ func (r *Reversal) fitToOthers(files accounts.Files) error {
 	return err
 }
 
-// Keep excludes fields from the reversal, so that they keep their current values. If the reversal would remove the
-// account, keeping any field keeps the whole account.
+// Keep tells the undo to leave the named account fields, such as "shell", at their current values.
+// If the undo was going to delete the account, it now leaves the whole account unchanged.
 func (r *Reversal) Keep(fields ...string) {
 	if !r.Want.Exists() && len(fields) > 0 {
 		r.Want = r.Now
@@ -172,8 +173,8 @@ func (r *Reversal) Lock() {
 	}
 }
 
-// Grants returns the fields that would give a user more access if they were restored. Such a field is a primary group
-// other than the user's own, a password that is not locked, or a login shell.
+// Grants returns the account fields in which the undo could give a user more access: by restoring
+// an unlocked password, a login shell, or a primary group other than the user's personal one.
 func (r *Reversal) Grants() []string {
 	grants := map[string]bool{
 		gidKey:      r.Want[gidKey] != r.Now[ownGroupKey],
@@ -243,8 +244,8 @@ func (r *Reversal) removeUser() (all []command.Cmd) {
 	return slices.Concat(all, []command.Cmd{tool(r.Name, "userdel")}, r.ownGroup())
 }
 
-// ownGroup returns the command that creates the group named after the user, if the state to restore has such a group.
-// The command does nothing if the group exists.
+// ownGroup returns the groupadd command that recreates the user's personal group, such as group
+// alice for user alice. It returns nil if the user had no such group.
 func (r *Reversal) ownGroup() []command.Cmd {
 	if r.Want[ownGroupKey] == "" {
 		return nil
@@ -308,8 +309,8 @@ func (r *Reversal) shadowCommands() (all []command.Cmd) {
 	return append(all, tool(r.Name, chage...))
 }
 
-// Combine merges several changes to the same account into one change with the same effect. The changes must be given
-// oldest first. The result leaves out what someone else changed between them.
+// Combine merges Keel's changes to one account, given oldest first, into a single change with the
+// same effect. Edits that others made to the account in between are not included.
 func Combine(changes []*host.AccountState) (sum *host.AccountState) {
 	for i, next := range changes {
 		hasResult := next.Predicted && i+1 < len(changes) && !changes[i+1].Predicted

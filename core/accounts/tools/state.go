@@ -49,18 +49,19 @@ type Account struct {
 	Name string
 }
 
-// AccountOf returns the account of an undo record.
+// AccountOf returns the user or group that change affects.
 func AccountOf(change *host.AccountState) Account {
 	return Account{Kind: change.Kind, Name: change.Name}
 }
 
 func (a Account) String() string { return a.Kind + " " + a.Name }
 
-// A State holds the non-empty fields of one account, by name. A user has the fields of passwd(5) and shadow(5), and a
-// group its GID. Memberships are fields too.
+// A State describes one user or group as a map from field name to value, such as "shell" to
+// "/bin/sh". It holds the account's non-empty fields from passwd(5), shadow(5) or group(5), and one
+// key for each group membership.
 type State map[string]string
 
-// Some keys of a State.
+// Names of account fields, used as keys in a State.
 const (
 	uidKey      = "uid"
 	gidKey      = "gid"
@@ -81,8 +82,8 @@ const (
 	ownGroupKey = "own group"
 )
 
-// columns returns the names of the colon-separated fields of an account file such as passwd, starting after the
-// account's name. They serve as the keys of a State. A field that a State does not store has the name "".
+// columns returns the names of the colon-separated columns of an account file such as /etc/passwd,
+// starting with the second column. A column that Keel ignores has the name "".
 func columns(file string) []string {
 	switch file {
 	case passwdFile:
@@ -221,8 +222,8 @@ func (a Account) Read(files accounts.Files) (State, error) {
 	return s, err
 }
 
-// noteGroup adds to s what one line of group(5) says about the account: its memberships, and the GID of the group that
-// is named after the user.
+// noteGroup reads one line of /etc/group, and adds to s the memberships that involve the account.
+// If the group is a user's personal group, it also adds the GID.
 func (a Account) noteGroup(s State, group []string) {
 	members := accounts.Members(group)
 

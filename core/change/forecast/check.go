@@ -16,9 +16,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// Try checks whether a step of a dry run would succeed after the earlier steps, and adds its changes to the predicted
-// state of the host. It returns the error with which the real run would refuse the step, or nil if a refusal is not
-// certain. The step is added in either case.
+// Try simulates step s of a dry run, on top of the steps simulated so far. It returns an error only
+// if the real run is certain to refuse s. Either way, later steps see the changes of s.
 func (f *Forecast) Try(ctx context.Context, s Step) error {
 	found := s.observe(ctx, f.draft)
 	effects, isKnown := s.effects(ctx, f.draft)
@@ -33,8 +32,8 @@ func (f *Forecast) Try(ctx context.Context, s Step) error {
 	return f.checkEarlier(ctx, s)
 }
 
-// checkEarlier returns an error if the step removes a user or a group that an earlier step needs. The real run would
-// fail when it verifies that earlier step.
+// checkEarlier returns an error if step s of a dry run removes a user or group that an earlier step
+// needs, for example as the owner of a file.
 func (f *Forecast) checkEarlier(ctx context.Context, s Step) error {
 	earlier := f.passed
 	f.passed = append(f.passed, s)
@@ -43,6 +42,7 @@ func (f *Forecast) checkEarlier(ctx context.Context, s Step) error {
 		return nil
 	}
 
+	// The real run would fail when it verifies that earlier step.
 	for _, other := range earlier {
 		if other.needs(s.Objects[0].ID.Name) && f.lasting(ctx, other, other.observe(ctx, f.draft)) != nil {
 			return fmt.Errorf("%s needs %s: change that resource too", other.Objects[0].ID, s.Objects[0].ID)
@@ -78,9 +78,9 @@ func (f *Forecast) check(ctx context.Context, s Step, found observation, effects
 	return nil
 }
 
-// Recheck finds out whether the earlier steps of a dry run would disturb a resource that has no drift on the real host.
-// If they would make one of its fields drift, Recheck replaces that field's observed value with "changed by an earlier
-// step". If they would make the real run refuse the resource, Recheck returns the reason instead.
+// Recheck detects that the earlier steps of a dry run would break a resource that is correct now.
+// In observed, it marks each field that would drift as "changed by an earlier step". It returns an
+// error instead if the real run would refuse the resource.
 func (f *Forecast) Recheck(ctx context.Context, s Step, observed drift.State) error {
 	found := s.observe(ctx, f.draft)
 	if found.obstacle != nil {
@@ -96,9 +96,9 @@ func (f *Forecast) Recheck(ctx context.Context, s Step, observed drift.State) er
 	return nil
 }
 
-// lasting returns the error that a step met in the simulated files of a dry run, if the real run is certain to fail
-// with it too. The earlier steps may provide something that the simulation lacks, as a package may create a user. In
-// that case lasting ignores errors about missing things, and returns only conflicts with what exists.
+// lasting returns the error that step s hit in a dry run, but only if the real run is certain to
+// hit it too. For example, it returns nil for a missing user if an earlier step installs a package,
+// because the package may create that user.
 func (f *Forecast) lasting(ctx context.Context, s Step, found observation) error {
 	if found.obstacle == nil || f.did.anyOf(ranScript) {
 		return nil
@@ -119,8 +119,9 @@ func (f *Forecast) lasting(ctx context.Context, s Step, found observation) error
 	}
 }
 
-// mayResolve reports whether the earlier steps may provide what a step lacks, even though the simulated files of the
-// dry run do not show it. For example, a newly installed package may bring a unit or a user.
+// mayResolve reports whether an earlier step of a dry run may provide what step s is missing, in a
+// way that Keel cannot simulate. For example, installing a package may create a missing unit or
+// user.
 func (f *Forecast) mayResolve(s Step, found observation) bool {
 	switch {
 	case f.did.anyOf(installed):
@@ -134,9 +135,9 @@ func (f *Forecast) mayResolve(s Step, found observation) bool {
 	}
 }
 
-// Revise edits an observation of the real host, and removes the problems that the earlier steps would solve. Otherwise
-// the dry run would advise the user to do something that the document already declares, such as creating a group. If a
-// package or a script may solve a problem, Revise only says that the real run decides.
+// Revise removes from observed the problems that the earlier steps of a dry run would solve. For
+// example, the dry run must not ask the user to create a group that an earlier step creates. If an
+// earlier package or script might solve a problem, its message becomes "decided in the real run".
 func (f *Forecast) Revise(ctx context.Context, s Step, observed drift.State) {
 	later := s.observe(ctx, f.draft).report
 	isUnit := s.manages(handler.KindUnit)
@@ -161,11 +162,12 @@ func (f *Forecast) Revise(ctx context.Context, s Step, observed drift.State) {
 	}
 }
 
-// undecided replaces the advice about an obstacle that an earlier package or script may remove.
+// undecided is the message that a dry run shows for a problem that an earlier package or script
+// might solve.
 const undecided = "decided in the real run, after the earlier package or script"
 
-// isOpenEnded reports whether a step has installed a package or run a script, which may provide anything that a later
-// step lacks.
+// isOpenEnded reports whether the dry run so far includes a script or a package installation, whose
+// effects Keel cannot predict.
 func (f *Forecast) isOpenEnded() bool { return f.did.anyOf(ranScript | installed) }
 
 // checkOwners returns an error if the real run is certain to refuse a planned file change because an untrusted user
@@ -186,9 +188,9 @@ func (f *Forecast) checkOwners(s Step, e drift.Effect) error {
 	return fmt.Errorf("change %s: %w", e.Path, err)
 }
 
-// Validate runs a file's validate command on the content that a step plans to write. The command sees the real host,
-// without the changes of the earlier steps. If those changes could alter its verdict, Validate reports a rejection only
-// as a note, and returns nil.
+// Validate runs a file's validate command during a dry run, on the content that e would write, and
+// returns an error if the command rejects it. The command cannot see the changes of earlier steps.
+// If those might fix the rejection, Validate only shows a warning.
 func (f *Forecast) Validate(ctx context.Context, s Step, e drift.Effect) error {
 	if e.Validator == "" || e.Absent || e.Content == nil {
 		return nil
@@ -227,8 +229,9 @@ func (f *Forecast) mayChangeVerdict(e drift.Effect, verdict error) bool {
 	return f.did != 0 || probe.IsUncertain() || slices.ContainsFunc(f.written, isNamed)
 }
 
-// askHandler lets the step's handler predict a failure with its own slow checks, if it implements handler.DryRunner.
-// Those checks see the real host, so askHandler skips them if the earlier steps may change the answer.
+// askHandler runs the handler's own dry-run check for s, such as a simulated package installation
+// (see handler.DryRunner). The check sees only the unchanged host, so it is skipped if earlier
+// steps could change its result.
 func (f *Forecast) askHandler(ctx context.Context, s Step) error {
 	dryRunner, ok := s.Handler.(handler.DryRunner)
 	if !ok || f.did.anyOf(ranScript|uninstalled) || slices.ContainsFunc(f.written, s.isConfiguredBy) {

@@ -34,7 +34,8 @@ type Forecast struct {
 	did     activity
 }
 
-// An activity is a bit set of the things that the steps have done besides changing files.
+// An activity is a bit set of what the steps of a dry run would do besides changing files, such as
+// running a script or installing a package.
 type activity uint
 
 const (
@@ -70,15 +71,16 @@ func (f *Forecast) Clone() *Forecast {
 // IsEmpty reports whether no step has been added.
 func (f *Forecast) IsEmpty() bool { return f.steps == 0 }
 
-// Add adds a step without checking it.
+// Add applies the changes of step s to the simulated host of a dry run. Unlike Try, it does not
+// check whether the step would succeed.
 func (f *Forecast) Add(ctx context.Context, s Step) {
 	effects, isKnown := s.effects(ctx, f.draft)
 	f.add(s, effects, isKnown && s.observe(ctx, f.draft).obstacle == nil)
 }
 
-// add updates the predicted state of the host with the changes that a step would make. Pass false for isExact if those
-// changes are unknown, or if the step fails in the simulation. The content of the step's paths is then treated as
-// unknown, because the step can only succeed on a host that differs from the prediction.
+// add applies the effects of step s to the simulated host of a dry run. Pass false for isExact if
+// the effects are unknown or the step fails in the simulation. The step's files are then marked as
+// having unknown content.
 func (f *Forecast) add(s Step, effects []drift.Effect, isExact bool) {
 	f.steps++
 
@@ -103,8 +105,9 @@ func (f *Forecast) add(s Step, effects []drift.Effect, isExact bool) {
 	}
 }
 
-// AddPruning adds a step that prunes an object which is no longer declared. Pass the object's last declaration, the
-// paths that the pruning may change, and the known effects of the pruning.
+// AddPruning simulates, for a dry run, the pruning of o: a file, package or other item that is no
+// longer declared. files lists the paths that may change, and effects lists the changes that are
+// known in detail.
 func (f *Forecast) AddPruning(o handler.Object, files []string, effects []drift.Effect) {
 	f.steps++
 
@@ -189,8 +192,8 @@ func activityOf(o handler.Object) activity {
 	}
 }
 
-// pathsOf returns the paths that an object names, such as its file or its mount point. For a pattern, it returns the
-// directory above the first wildcard.
+// pathsOf returns the host paths that o manages, such as a file or a mount point. For a pattern
+// such as /etc/ssl/*.key, it returns /etc/ssl.
 func pathsOf(o handler.Object) (paths []string) {
 	for _, claim := range append([]handler.Claim{o.ID}, o.Also...) {
 		name := claim.Location()

@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A Step is one resource of a dry run. Errors about a step may quote the resource's parameters.
+// A Step is one resource, such as a file or a package, whose change a dry run simulates. Errors
+// about a step may quote the resource's parameters.
 type Step struct {
 	// Resource is the handler's description of the step's parameters.
 	handler.Resource
@@ -35,14 +36,14 @@ func isAccount(o handler.Object) bool {
 	return slices.Contains([]handler.Kind{tools.User, tools.Group, handler.KindMembership, handler.KindKeys}, o.ID.Kind)
 }
 
-// canObserveDraft reports whether the step's handler can read the state of its resource from the simulated files of a
-// dry run. It cannot if it asks a script or a package manager instead of reading files.
+// canObserveDraft reports whether a dry run can determine the state of this resource from simulated
+// files alone. That is not possible for a script or a package, for example.
 func (s Step) canObserveDraft() bool {
 	return len(s.Objects) > 0 && s.Objects[0].Script == nil && !s.manages(handler.KindPackage) && !handler.IsPlain(s.Handler)
 }
 
-// An observation is the state in which a handler finds a step's resource in the simulated files of a dry run, with any
-// error that blocks the step.
+// An observation is the result of comparing one resource with the simulated files of a dry run: the
+// drift, and any error that would prevent its correction.
 type observation struct {
 	report drift.Report
 	// obstacle is the reason why the step would be refused, or nil. conflict is the same reason, limited to the fields
@@ -110,8 +111,8 @@ func (s Step) lacksAccount(draft *host.Draft) bool {
 	return lacks(accounts.Users(), s.Users) || lacks(accounts.Groups(), s.Groups)
 }
 
-// isConfiguredBy reports whether a file is in a configuration directory that influences the dry run of the step's
-// handler, such as that of a package manager.
+// isConfiguredBy reports whether file is in one of s.ConfigDirs, the directories that configure the
+// tool behind this step, such as a package manager.
 func (s Step) isConfiguredBy(file string) bool {
 	return slices.ContainsFunc(s.ConfigDirs, func(dir string) bool { return strings.HasPrefix(file, dir+"/") })
 }

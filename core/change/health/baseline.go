@@ -18,12 +18,12 @@ type Baseline struct {
 	Deferred []string `json:"deferred,omitempty"`
 }
 
-// TakeBaseline runs the checks before a change, and records which of them fail. A check that fails BaselineAttempts
-// times is skipped for this change. A check whose command is not found must pass only once the change is complete,
-// because the change may install it.
+// TakeBaseline runs the health checks before a change, so that the change is not blamed for checks
+// that already fail. A check that fails BaselineAttempts times is listed as Skipped.
 //
-// The isOwed callback reports whether an earlier change broke the named check. Such a check is not skipped, and must
-// also pass once this change is complete. The callback may be nil.
+// A failing check that the change is expected to fix is listed as Deferred, and must pass once the
+// change is complete. That applies if the check's command is not installed yet, or if isOwed
+// reports that an earlier change broke the check. isOwed may be nil.
 func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) bool, log *slog.Logger) (b Baseline) {
 	checks = slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.PassedBefore })
 
@@ -54,8 +54,9 @@ func TakeBaseline(ctx context.Context, checks []Check, isOwed func(name string) 
 	return b
 }
 
-// Select returns the checks that a change must pass. It omits those that were already failing before the change. A
-// check that only has to pass afterwards (b.Deferred) reports success until the change is complete.
+// Select returns the health checks that a change must pass, omitting those in b.Skipped, which
+// failed before the change. Checks that the change is expected to fix (b.Deferred) are wrapped so
+// that they run only once the change is complete.
 func (b Baseline) Select(checks []Check) (selected []Check) {
 	for _, c := range checks {
 		if run := c.Run; slices.Contains(b.Deferred, c.Name) {

@@ -62,17 +62,19 @@ type DecisiveError struct{ Err error }
 
 func (e *DecisiveError) Error() string { return e.Err.Error() }
 
-// IsDecisive reports whether the failure of a check causes a rollback at once. That is the case for a DecisiveError,
-// and for a crashed unit: such a unit looks healthy between its crashes, and would keep resetting the watchdog's timer.
+// IsDecisive reports whether a health check's error requires an immediate rollback, without waiting
+// for recovery. That is true for a DecisiveError and for a crashed systemd unit.
 func IsDecisive(err error) bool {
+	// A crashing unit looks healthy between its crashes, so it would keep resetting the watchdog's
+	// timer and never time out.
 	return errors.As(err, new(*DecisiveError)) || errors.As(err, new(*systemd.UnitError))
 }
 
 // ScriptPrefix is the prefix of the names of the checks from spec.rollout.healthChecks, as in "healthChecks[0]".
 const ScriptPrefix = "healthChecks["
 
-// ErrUnconfirmed is returned by a Check that cannot tell yet whether the host is healthy. It delays the commit, but is
-// not treated as a failure.
+// ErrUnconfirmed is returned by a Check that cannot tell yet whether the host is healthy. It does
+// not count as a failure, but Keel waits for a clear result before it makes the change permanent.
 var ErrUnconfirmed = errors.New("not confirmed yet")
 
 // ErrUnusable is returned by a Slow check that cannot work on this host. The check is then skipped without a retry.

@@ -15,10 +15,9 @@ type Watchdog interface {
 	Heartbeat(ctx context.Context, failure error) error
 }
 
-// Probe runs the checks once and passes the result to the watchdog. It returns true if every check passed and none is
-// still unable to tell (ErrUnconfirmed). If several checks fail, the error is the first failure that requires an
-// immediate rollback (see IsDecisive), or else the first failure. If no check fails, Probe returns the watchdog's
-// error, if any.
+// Probe runs the health checks once, and sends the result to the watchdog w. confirmed is true if
+// all checks passed. failure is the most serious failure (see IsDecisive), or else the error from
+// notifying w. A check that cannot tell yet (ErrUnconfirmed) has neither passed nor failed.
 func Probe(ctx context.Context, w Watchdog, checks []Check, applied bool) (confirmed bool, failure error) {
 	errs := RunAll(ctx, checks, applied)
 	for _, err := range errs {
@@ -78,9 +77,10 @@ func (w Watch) Until(ctx context.Context, checks []Check) error {
 	}
 }
 
-// AwaitRecovery verifies a rollback by repeating the checks until they pass. It gives up after one minute, or after the
-// given limit if that is shorter, and returns the last failure. The timeout starts again while a check reports an
-// expected restart. The progress callback is called before each round.
+// AwaitRecovery repeats the health checks after a rollback until they pass, and calls progress
+// before each round. After one minute, or after limit if that is shorter, it returns the last
+// failure. The wait is extended for as long as a check reports that an expected restart is under
+// way.
 func AwaitRecovery(
 	ctx context.Context,
 	checks []Check,

@@ -30,15 +30,16 @@ func (s *Store) NoteAttempt(ctx context.Context, continues int) error {
 	return s.editIndex(ctx, func(i *index) { i.Attempt = Attempt{After: newest, Continues: continues} })
 }
 
-// NoteUnchanged records that a command changed nothing because the host already matched the named documents. A
-// following keel undo then does not revert an unrelated earlier change. NoteUnchanged records nothing if one of the
-// documents is part of the newest entry, because the command then only repeated that change.
+// NoteUnchanged records that a command applied the named documents but had nothing to change. This
+// keeps a following keel undo from reverting an older, unrelated change.
 func (s *Store) NoteUnchanged(ctx context.Context, documents []string) error {
 	if len(documents) == 0 || s.Newest() == 0 {
 		return nil
 	}
 
 	newest, err := s.Load(s.Newest())
+	// If the newest entry contains one of the documents, the command only repeated that change, so
+	// nothing is recorded.
 	if err != nil || slices.ContainsFunc(documents, func(name string) bool { return newest.Document(name) != nil }) {
 		return err
 	}
@@ -53,16 +54,17 @@ func (s *Store) LastAttempt() (Attempt, error) {
 	return i.Attempt, err
 }
 
-// Unresolved returns the names of the documents whose change went wrong (see Result.WentWrong), and that have had no
-// successful run since. Changes by agents, and undos, are not included.
+// Unresolved returns the names of the documents, such as NodeConfigs, whose change failed or was
+// rolled back, and that have not been applied successfully since. Failures of agents are not
+// included. See Result.WentWrong.
 func (s *Store) Unresolved() ([]string, error) {
 	i, err := s.loadIndex()
 	return i.Unresolved, err
 }
 
-// Resolve records that the host now matches the named documents, and removes them from the list of documents whose last
-// change went wrong. This needs its own call because a successful run may have changed nothing, and then has no entry.
-// If the newest change of such a document was interrupted, Resolve marks that change as Applied.
+// Resolve clears the recorded failures of the named documents (see Unresolved), and marks their
+// interrupted changes in the newest history entry as Applied. Call it after the documents were
+// applied successfully, even if nothing had to change.
 func (s *Store) Resolve(ctx context.Context, documents []string) error {
 	if completed := s.interrupted(documents); len(completed) > 0 {
 		if err := s.SetResults(ctx, completed); err != nil {
@@ -75,8 +77,8 @@ func (s *Store) Resolve(ctx context.Context, documents []string) error {
 	})
 }
 
-// NoteLeft records what an incomplete undo could not revert. The map holds a description for each affected document of
-// an entry. NoteLeft also adds those documents to the list of those whose last change went wrong.
+// NoteLeft stores in the history what an incomplete undo has left on the host. left has one
+// description for each affected document. Store.Unresolved lists those documents from then on.
 func (s *Store) NoteLeft(ctx context.Context, left map[Part]string) error {
 	if len(left) == 0 {
 		return nil
@@ -102,8 +104,9 @@ func (s *Store) NoteLeft(ctx context.Context, left map[Part]string) error {
 	}))
 }
 
-// interrupted finds the named documents whose change in the newest entry was interrupted. It returns a map that gives
-// each of them the result Applied. It skips documents that a watchdog still supervises.
+// interrupted finds which of the named documents Keel was applying when its latest change was
+// interrupted. It maps each to Applied, ready for SetResults. Changes that a watchdog may still
+// roll back are left out.
 func (s *Store) interrupted(documents []string) map[Part]Result {
 	newest := s.Newest()
 	if i, err := s.loadIndex(); err != nil || i.Last == newest { // the newest entry was closed normally
@@ -122,8 +125,8 @@ func (s *Store) interrupted(documents []string) map[Part]Result {
 	return results
 }
 
-// noteUnresolved adds the entry's documents whose change went wrong to the stored list that Store.Unresolved returns.
-// The caller must hold the history's lock.
+// noteUnresolved saves the names of the documents in e that failed or were rolled back, for
+// Store.Unresolved to report. The caller must hold the history's lock.
 func (s *Store) noteUnresolved(ctx context.Context, e *Entry) error {
 	i, changed, err := s.editedIndex(func(i *index) {
 		for _, d := range e.Documents {

@@ -43,8 +43,9 @@ type Entry struct {
 	Documents []*Document `json:"documents,omitempty"`
 }
 
-// A Document is the part of an Entry that concerns one NodeConfig, or one part of an instance spec. It holds the result
-// of the change and the information that an undo needs, such as the units to restart.
+// A Document records how one NodeConfig, or one section of an appliance's instance spec, was
+// applied within a history Entry. It holds the result, and what an undo needs to know, such as the
+// units to restart.
 type Document struct {
 	Name   string `json:"name"`
 	Source string `json:"source,omitempty"` // where the document came from, such as a file name
@@ -127,7 +128,7 @@ func (r Result) Unfinished() bool { return r == Failed || r == Interrupted }
 // WentWrong reports whether the change has failed, was rolled back, or could not be undone completely.
 func (r Result) WentWrong() bool { return r.Unfinished() || r == RolledBack || r == PartlyUndone }
 
-// UndoneByHand is the cause of a rollback that keel undo has asked for.
+// UndoneByHand is the reason recorded for a rollback that the user requested with keel undo.
 const UndoneByHand = "keel undo was run"
 
 // HidesOutput reports whether errors about this document must not quote a command or the log of a unit.
@@ -143,7 +144,8 @@ func (d *Document) State() Result {
 	return d.Result
 }
 
-// Problem returns the description of what an incomplete undo could not revert. If there is none, it returns d.Error.
+// Problem returns the error text to show for this change: what a partial undo has left on the host,
+// or otherwise d.Error.
 func (d *Document) Problem() string {
 	if d.Result == PartlyUndone && d.Left != "" {
 		return d.Left
@@ -163,17 +165,17 @@ func (e *Entry) Document(name string) *Document {
 	return nil
 }
 
-// repairs reports whether the undo record belongs to one of the entry's documents that only corrected drift.
+// repairs reports whether the change in r only corrected drift, as opposed to applying a new
+// version of its document.
 func (e *Entry) repairs(r *host.UndoRecord) bool {
 	d := e.Document(r.Document)
 	return d != nil && d.Repair
 }
 
-// Follow works out whether this change corrects drift (d.Repair) or retries an earlier change (d.RetryOf). Pass the
-// previous change of the same document, or nil, and the number of its history entry.
-//
-// Either requires that the declaration is unchanged. This change then corrects drift if the previous one was applied,
-// and is a retry if the previous one stopped halfway.
+// Follow classifies this change by comparing it with latest, the previous change of the same
+// document, which has the given history number and may be nil. If both declare the same state, this
+// change is a drift correction (d.Repair) when latest succeeded, and a retry (d.RetryOf) when
+// latest stopped halfway.
 func (d *Document) Follow(latest *Document, number int) {
 	if latest == nil || d.Digest == "" || d.Digest != latest.Digest {
 		return
@@ -188,8 +190,8 @@ func (d *Document) Follow(latest *Document, number int) {
 	}
 }
 
-// isRoutine reports whether every document of the entry is a correction of drift, a retry that failed again, or a
-// change that was rolled back. Such entries have their own limit; see Limits.
+// isRoutine reports whether this history entry contains only drift corrections, failed retries and
+// rolled-back changes. Such entries have a separate retention limit; see Limits.
 func (e *Entry) isRoutine() bool {
 	return !slices.ContainsFunc(e.Documents, func(d *Document) bool {
 		failedAgain := d.RetryOf != 0 && d.Result != Applied
@@ -197,9 +199,9 @@ func (e *Entry) isRoutine() bool {
 	})
 }
 
-// DocumentsOf returns the documents that are described in the records of an undo log. Each description was stored
-// before the document's first change, so it has no result. A document whose description is unreadable is treated as
-// sensitive.
+// DocumentsOf decodes the document descriptions that are embedded in an undo log, to tell which
+// documents made its changes. Their Result is not set. A document that cannot be decoded is
+// returned with only its name, and is assumed to contain secrets.
 func DocumentsOf(records []*host.UndoRecord) (all []*Document) {
 	for _, r := range records {
 		if r.Source == nil {

@@ -22,7 +22,7 @@ type Limits struct {
 	Bytes int64
 }
 
-// A candidate is an entry that may be removed.
+// A candidate is a history entry that may be deleted to keep the history within its limits.
 type candidate struct {
 	number   int
 	size     int64
@@ -99,8 +99,9 @@ func (s *Store) sizeOf(number int) (size int64) {
 	return size
 }
 
-// oldestOfMostFrequent finds the document that has the most candidates, and returns the index of its oldest candidate.
-// That way, a document that is repaired all the time displaces only its own entries.
+// oldestOfMostFrequent chooses the history entry to delete next, and returns its index in all. It
+// picks the oldest entry of the document with the most entries, so that one busy document cannot
+// push the others out of the history.
 func oldestOfMostFrequent(all []candidate) (at int) {
 	counts := map[string]int{}
 	for _, c := range all {
@@ -116,12 +117,9 @@ func oldestOfMostFrequent(all []candidate) (at int) {
 	return at
 }
 
-// eraseSecrets erases outdated copies of Secrets from the history, after a new entry has changed files that hold a
-// Secret. It keeps only the latest copy of each such file, and no copy if the new entry removed the file. If the entry
-// only repaired the file, the copy from the Secret's last rotation is kept too, because an undo of that rotation needs
-// it.
-//
-// eraseSecrets also updates i.Secrets, the list of paths that hold a Secret.
+// eraseSecrets keeps old Secret values from piling up in the history. For each secret file that the
+// new entry e changed, it erases the backups in older entries. If e removed the file, it erases all
+// backups. It also updates i.Secrets, the list of secret files.
 func (s *Store) eraseSecrets(ctx context.Context, e *Entry, records []*host.UndoRecord, i *index) (err error) {
 	isSensitive := map[string]bool{}
 	for _, d := range DocumentsOf(records) {
@@ -161,6 +159,8 @@ func (s *Store) eraseSecrets(ctx context.Context, e *Entry, records []*host.Undo
 
 		for _, r := range copies {
 			removed, changed := isRemoved[r.Path()]
+			// If e only corrected drift in a file, the backup from the Secret's last rotation is
+			// kept, because an undo of that rotation needs it.
 			isSuperseded := isRotated[r.Path()] || (changed && other.repairs(r))
 			isObsolete := removed || (isSuperseded && other.Number < e.Number)
 

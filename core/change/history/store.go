@@ -99,8 +99,8 @@ func (s *Store) loadIndex() (i index, err error) {
 	return i, err
 }
 
-// numbers returns the numbers of the changes, newest first. The result includes the last number that was used, even if
-// the directory of that entry is missing.
+// numbers returns the numbers of the history entries, newest first. The most recently assigned
+// number is included even if its entry is missing on disk.
 func (s *Store) numbers() (numbers []int, err error) {
 	names, err := s.tree.List(Dir)
 	if err != nil && !host.IsMissing(err) {
@@ -168,8 +168,9 @@ func (s *Store) Load(number int) (*Entry, error) {
 	return e, nil
 }
 
-// completeUnfinished fills in the documents of an entry that was never closed, by reading them from its undo log. Their
-// result is Running if a process still holds the entry's lock, and otherwise Interrupted.
+// completeUnfinished rebuilds e.Documents from the undo log, for a history entry whose command has
+// not finished writing it. The documents are marked Running if the command is still alive, and
+// otherwise Interrupted.
 func (s *Store) completeUnfinished(e *Entry) error {
 	result := Interrupted
 	if s.isRunning(e.Number) {
@@ -228,10 +229,9 @@ func (s *Store) update(ctx context.Context, edit func(*Entry) (changed bool)) er
 	})
 }
 
-// Settle records the outcome of the changes that the named watchdog supervised, and clears their Document.Watchdog. If
-// the result argument is empty, the changes keep their results. Otherwise Settle stores the given result, and the cause
-// as their error. If one of those changes was an undo, Settle then also marks the change that it had undone as in
-// effect again.
+// Settle records in the history that the named watchdog no longer supervises its changes. After a
+// rollback, pass the result and the cause to store for those changes. Pass an empty result to keep
+// their current results.
 func (s *Store) Settle(ctx context.Context, watchdog string, result Result, cause string) error {
 	undone := 0
 
@@ -254,6 +254,7 @@ func (s *Store) Settle(ctx context.Context, watchdog string, result Result, caus
 		return changed
 	})
 
+	// If a rolled-back change was itself an undo, the change that it had undone is in effect again.
 	return errors.Join(err, s.Reopen(ctx, undone))
 }
 
@@ -277,8 +278,8 @@ func (s *Store) SetResults(ctx context.Context, results map[Part]Result) error {
 	})
 }
 
-// Reopen records that a change and its retries are in effect again, because their undo was itself reverted. It does
-// nothing if number is 0.
+// Reopen marks an undone change, and its retries, as applied again. Call it when the undo has
+// itself been reverted. number is the change's history number; 0 does nothing.
 func (s *Store) Reopen(ctx context.Context, number int) (errs error) {
 	if number == 0 {
 		return nil

@@ -75,8 +75,8 @@ func (w *Writer) open(ctx context.Context) error {
 	})
 }
 
-// Seal adds to the recent undo records the state in which each change left its file. Call it as soon as the changes are
-// made; see host.UndoLog.Seal.
+// Seal saves the current state of each file that was just changed, so that an undo can detect later
+// edits by others. Call it as soon as the changes are made.
 func (w *Writer) Seal(ctx context.Context) error {
 	if w.log == nil {
 		return nil
@@ -94,9 +94,9 @@ func (w *Writer) Records() ([]*host.UndoRecord, error) {
 	return w.log.Records()
 }
 
-// Close completes the entry. It stores the given documents that changed something, and removes old entries that exceed
-// the history's limits. If no document changed anything, or if the documents only repeated an earlier failure, Close
-// removes the entry and sets Number to 0.
+// Close finishes the history entry with the results of the given documents, and deletes old entries
+// that exceed the history's limits. If nothing changed, or the run only repeated an earlier
+// failure, Close discards the entry and sets Number to 0.
 func (w *Writer) Close(ctx context.Context, documents ...*Document) error {
 	if w.log == nil {
 		return nil
@@ -126,9 +126,8 @@ func (w *Writer) Close(ctx context.Context, documents ...*Document) error {
 	}))
 }
 
-// addFailures adds the documents that failed before they changed anything, if other documents of the same command did
-// change the host. The command is then half done, and the next attempt at a failed document is recorded as a retry of
-// this change.
+// addFailures adds to the history entry of a partly successful command the documents that failed
+// without changing anything. This lets Keel recognize the next attempt to apply them as a retry.
 func (w *Writer) addFailures(documents []*Document, effects map[string][]*host.UndoRecord) {
 	if w.Agent || !slices.ContainsFunc(w.Documents, func(d *Document) bool { return d.Result.InEffect() }) {
 		return
@@ -162,9 +161,9 @@ func (w *Writer) keep(ctx context.Context, records []*host.UndoRecord) error {
 	return errors.Join(eraseErr, format().Save(ctx, s.tree, indexFile, i, host.Attr{}), s.trim())
 }
 
-// countAsRetry reports whether the entry only repeats an earlier failure, and if so increments Retries of the earlier
-// entry. That is the case if all documents failed again, changed no file or account, and only ran commands that the
-// earlier attempt had run too.
+// countAsRetry keeps identical failures from filling the history. If this run failed like an
+// earlier attempt and made no new changes, countAsRetry increments the earlier entry's Retries and
+// returns true.
 func (w *Writer) countAsRetry(ctx context.Context, effects map[string][]*host.UndoRecord) bool {
 	first, err := w.store.Load(w.Documents[0].RetryOf)
 	if err != nil {
@@ -191,9 +190,9 @@ func (w *Writer) countAsRetry(ctx context.Context, effects map[string][]*host.Un
 	return w.store.save(ctx, first) == nil
 }
 
-// Effects returns the records that describe a real change to the host, grouped by the name of their document. It omits
-// changes that were recorded but never made, and changes to Keel's own bookkeeping files. It also omits files and
-// accounts that ended in the state in which they began.
+// Effects filters undo records down to those that really changed the host, and groups them by
+// document name. It drops changes that were never carried out, changes to Keel's bookkeeping files,
+// and changes that cancelled each other out.
 func Effects(records []*host.UndoRecord) map[string][]*host.UndoRecord {
 	first := map[string]*host.UndoRecord{}
 	last := map[string]*host.UndoRecord{}

@@ -42,7 +42,8 @@ type version struct {
 	text []byte
 }
 
-// file returns the lines that show how the path of a record changes: its metadata, and a diff of its text.
+// file formats the change to one file for display: its metadata, if that changed, and a diff of its
+// text.
 func (d display) file(doc *history.Document, r *host.UndoRecord, before, after version) string {
 	var lines strings.Builder
 

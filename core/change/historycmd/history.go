@@ -220,8 +220,8 @@ func (q query) show(d display, e *history.Entry, effects map[string][]*host.Undo
 	return c
 }
 
-// steps describes the records of a document as steps for display. All changes to one account are combined into one
-// step.
+// steps converts the undo records of doc to the list of changes that keel history shows. All
+// changes to one account appear as one item.
 func (d display) steps(doc *history.Document, records []*host.UndoRecord) (steps []shownStep) {
 	accounts := map[string][]*host.AccountState{}
 
@@ -251,7 +251,8 @@ func (d display) steps(doc *history.Document, records []*host.UndoRecord) (steps
 	return slices.Compact(steps)
 }
 
-// objectSteps names the objects that a handler has changed, such as packages.
+// objectSteps returns a line such as "add package curl" for each package, or similar item, that r
+// records as changed.
 func (d display) objectSteps(r *host.UndoRecord) (steps []shownStep) {
 	h, _ := d.handlers.Lookup(r.Reversal.Handler) // an unknown handler yields no steps
 

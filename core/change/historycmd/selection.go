@@ -11,13 +11,11 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// newestAttempt returns the number of the change that keel undo reverts if no number is given. That is the change that
-// the most recent command made, continued or began to undo. For a retry, it is the first attempt, unless other changes
-// were made in between.
-//
-// If there is nothing to undo, newestAttempt returns 0 and the reason.
+// newestAttempt chooses the change that keel undo reverts when the user gives no number: the one
+// that the most recent command worked on. If there is nothing to undo, it returns 0 and the reason.
 func newestAttempt(store *history.Store) (number int, reason string, _ error) {
 	attempt, _ := store.LastAttempt() // store.All reports the same error
+	// For a retry, choose the first attempt, unless other changes were made in between.
 	firstAttempt := 0
 
 	for e, err := range store.All() {
@@ -72,7 +70,8 @@ func inEffect(e *history.Entry, only []string) []*history.Document {
 	})
 }
 
-// A selection is what one keel undo reverts: some or all documents of a change, together with their retries.
+// A selection lists what one keel undo reverts: the chosen documents of a history entry, and any
+// later attempts to finish applying them.
 type selection struct {
 	store *history.Store
 	entry *history.Entry
@@ -83,8 +82,9 @@ type selection struct {
 	superseded map[string]string
 }
 
-// selectChange selects the documents of a change that are still in effect, and their retries. If any document names are
-// given, it selects only those documents. With the again flag, it also selects documents that are already undone.
+// selectChange collects what keel undo must revert for the history entry with the given number,
+// including later retries of it. If only is not empty, it names the documents to revert. Documents
+// that are already undone are skipped unless again is set.
 func selectChange(store *history.Store, number int, only []string, again bool) (*selection, error) {
 	entry, err := store.Load(number)
 	if err != nil {
@@ -117,9 +117,9 @@ func selectChange(store *history.Store, number int, only []string, again bool) (
 	return s, nil
 }
 
-// add adds an entry's documents to the selection, if they belong to the selected change or retry it. For a later
-// change, it also notes the settings that this change has set again, in s.superseded. Call add with the newest entry
-// first.
+// add includes history entry e in the undo if e is the chosen change or a retry of it. If e is some
+// other later change, add notes in s.superseded the settings, such as sysctls, that e has set
+// since. Call it with the newest entry first.
 func (s *selection) add(e *history.Entry, only []string) {
 	var versions []history.Version
 
@@ -172,8 +172,8 @@ func (s *selection) records() (selected []*host.UndoRecord, errs error) {
 	return selected, errs
 }
 
-// Document implements transaction.Documented. It returns one document for the undo itself, which combines the units and
-// the health checks of all selected documents.
+// Document describes the undo itself for the history. It merges the units to restart and the health
+// checks of all documents being undone. It implements transaction.Documented.
 func (s *selection) Document() *history.Document {
 	sum := new(history.Document)
 

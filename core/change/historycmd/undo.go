@@ -116,8 +116,8 @@ func parseNumber(args []string) (int, error) {
 	return number, nil
 }
 
-// meansUndecided reports whether the user wants to undo a change that a watchdog still supervises. Such a change is
-// rolled back from the watchdog's own log, which does not need the history.
+// meansUndecided reports whether keel undo targets a change that still awaits its health checks or
+// keel confirm. Such a change is rolled back through its watchdog, instead of from the history.
 func (s *undoSettings) meansUndecided(env plugin.Env, tree *host.Tree, number int) bool {
 	if transaction.CheckIdle(env, tree) == nil || len(s.Only) > 0 || !transaction.Booted(&tree.View) || !s.mayRunPrograms(env) {
 		return false

@@ -20,8 +20,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// An undo is the drift.Target of keel undo, so that an undo runs in a transaction like any other change. The target has
-// one field, "undone", and one step, which applies a revert.Plan.
+// An undo is one run of keel undo. It implements drift.Target, so that it runs in a transaction
+// like any other change. Its only step applies a revert.Plan.
 type undo struct {
 	*undoSettings
 	*selection
@@ -197,9 +197,9 @@ func errUntrusted(root string) error {
 	return fmt.Errorf("this would run programs from %s as root: if you trust that tree, add --run-root-tools", root)
 }
 
-// checkPrograms returns an error in three cases. The undo would run programs from an untrusted root directory. Or it
-// would run a command that --confirm-within could not revert. Or it must restart units on a host without systemd or
-// rc.d.
+// checkPrograms returns an error if the undo needs commands that it cannot safely run: programs
+// from an untrusted root directory, commands that --confirm-within could not revert, or service
+// restarts on a host without systemd or rc.d.
 func (u *undo) checkPrograms() error {
 	runsPrograms := u.units != nil
 
@@ -257,8 +257,8 @@ func (u *undo) effects(context.Context) (effects []drift.Effect) {
 	return effects
 }
 
-// do applies the plan. Objects that are kept or cannot be undone cause no error here, because an error could roll back
-// the rest of the undo. The summarize method reports them later.
+// do carries out the undo. It does not fail if a single file or package cannot be reverted, because
+// a failure could roll back the whole undo. summarize reports those cases afterwards.
 func (u *undo) do(ctx context.Context) error {
 	u.ran = true
 	errs := u.plan.Apply(ctx, u.units)
@@ -278,8 +278,9 @@ func (u *undo) mayForce() bool {
 	})
 }
 
-// recordOutcome marks the selected changes in the history as Undone or PartlyUndone. If the undo was itself rolled
-// back, it marks them as in effect again instead. The number argument identifies the undo's own history entry.
+// recordOutcome updates the history after keel undo. It marks the reverted changes as Undone or
+// PartlyUndone, or as applied again if the undo was rolled back. number is the history number of
+// the undo itself.
 func (u *undo) recordOutcome(ctx context.Context, res drift.Result, number int) (err error) {
 	own, _ := u.store.Load(number) // has no documents if the undo changed nothing
 	isPartlyBack := len(own.Documents) > 0 && own.Documents[0].Result == history.PartlyUndone

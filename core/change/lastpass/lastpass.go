@@ -23,7 +23,8 @@ const (
 	maxAge = time.Hour + 2*Renewal
 )
 
-// A Record describes the outcome of the latest pass over a host's documents, by an agent or by a one-off command.
+// A Record stores when an agent or keel apply last processed the host's documents, and which of
+// them were unreadable or failed.
 type Record struct {
 	Time   time.Time `json:"time"`
 	Folder string    `json:"folder"`
@@ -36,7 +37,7 @@ type Record struct {
 	Failed map[string]string `json:"failed,omitempty"`
 }
 
-// An AgentState says whether the agent that wrote a Record meant to continue.
+// An AgentState says whether an agent was still running, or was stopping, when it saved a Record.
 type AgentState string
 
 // The states of an agent.
@@ -45,7 +46,8 @@ const (
 	Stopped AgentState = "stopped"
 )
 
-// HasLiveAgent reports whether an agent has written the record, and has neither stopped nor become overdue.
+// HasLiveAgent reports whether an agent seems to be running: it saved r less than maxAge ago, and
+// has not reported that it stopped.
 func (r Record) HasLiveAgent(now time.Time) bool {
 	return r.Agent == Running && now.Sub(r.Time) < maxAge
 }
@@ -61,12 +63,13 @@ func Load(tree *host.Tree) (r Record, _ error) {
 	return Record{}, nil
 }
 
-// Save stores a record. The record of a one-off run, such as keel apply, does not replace the record of a live agent.
-// If a one-off run had no problem, Save only removes the earlier record, so that an apply without changes writes
-// nothing.
+// Save stores r as the outcome of the host's latest run. The outcome of a one-off command, such as
+// keel apply, is stored only if it has errors and no agent is running.
 func Save(ctx context.Context, tree *host.Tree, r Record) error {
 	stored, loadErr := Load(tree) // a corrupt record is replaced
 
+	// A one-off run without problems only removes the earlier record, so that an apply without
+	// changes writes nothing.
 	switch {
 	case r.Agent == "" && stored.HasLiveAgent(r.Time):
 		return nil

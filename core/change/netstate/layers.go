@@ -53,11 +53,13 @@ func networkLayers() []layer {
 	}
 }
 
-// readFirewall returns the tables of nftables and iptables, by the name of their layer. A table that belongs to
-// iptables appears only in the iptables layer, because nft lists such a table but cannot load it again.
+// readFirewall returns the kernel's firewall tables, grouped by the tool that manages them:
+// nftables or iptables.
 func readFirewall(ctx context.Context, run command.Runner) (map[string]settings, error) {
 	all, err := readAll(ctx, run, firewallLayers())
 
+	// nft also lists the tables of iptables, but cannot load them again, so keep those only under
+	// iptables.
 	for key, table := range all["nftables"] {
 		family, name, _ := strings.Cut(key, " ")
 

@@ -29,11 +29,12 @@ type Snapshot struct {
 	Left map[string]settings `json:"left,omitempty"`
 }
 
-// settings are the tables, addresses or routes of one layer. Each key is a text that identifies the setting.
+// settings holds kernel network settings of one kind, such as all IPv4 routes. Each key is a text
+// that identifies one setting.
 type settings map[string]setting
 
-// A setting is one table, address or route. Add is the input that makes the layer's load command create the setting,
-// and Remove is the input that deletes it. Either may be empty.
+// A setting is one firewall table, IP address or route. Add and Remove hold the input for a tool
+// such as nft or ip that creates or deletes it. Either may be empty.
 type setting struct {
 	Add    string `json:"add,omitempty"`
 	Remove string `json:"remove,omitempty"`
@@ -66,8 +67,8 @@ func (s *Snapshot) SaveNetwork(ctx context.Context, run command.Runner) (err err
 	return err
 }
 
-// Or returns a copy of s. If s has no network settings, the copy gets them from the later snapshot. If s is nil, Or
-// returns a copy of later.
+// Or merges two snapshots, preferring the earlier one, s. It returns a copy of s that takes the
+// network settings from later if s has none. If s is nil, it returns a copy of later.
 func (s *Snapshot) Or(later *Snapshot) *Snapshot {
 	both := *cmp.Or(s, later)
 	if both.Network == nil {
@@ -77,14 +78,15 @@ func (s *Snapshot) Or(later *Snapshot) *Snapshot {
 	return &both
 }
 
-// Seal records the firewall as the change left it. A rollback can then tell which tables the change did not touch, and
-// keeps the rules that programs such as Docker add to those tables later.
+// Seal saves the firewall tables as they are right after a change. A rollback uses them to restore
+// only the tables that the change modified, so rules that programs such as Docker add to other
+// tables survive.
 func (s *Snapshot) Seal(ctx context.Context, run command.Runner) {
 	s.Left, _ = readFirewall(ctx, run) // if a layer is unreadable, a rollback restores all its tables
 }
 
-// Around runs the given rollback function, which restores files, packages and units. Around itself restores the
-// kernel's firewall and network state from the snapshot. If the snapshot is nil, it only runs the function.
+// Around calls rollBack, and also restores the kernel's firewall and network state from the
+// snapshot. If s is nil, it only calls rollBack.
 func (s *Snapshot) Around(ctx context.Context, run command.Runner, rollBack func()) error {
 	if s == nil {
 		rollBack()
@@ -124,13 +126,15 @@ func (s *Snapshot) restoreFirewall(ctx context.Context, run command.Runner) erro
 	return err
 }
 
-// restoreNetwork restores the network layers in order. It reads each layer only after the previous layer is restored,
-// because removing an address also removes the routes that use it.
+// restoreNetwork returns the kernel's network settings, such as addresses and routes, to their
+// state in the snapshot.
 func (s *Snapshot) restoreNetwork(ctx context.Context, run command.Runner) (errs error) {
 	// Without ip(8), all layers were read as empty. If the change has installed ip, the settings that appear now are not
 	// new. With ip, there is always a link, and an empty layer such as the IPv6 routes really was empty.
 	hadIP := len(s.Network["links"]) > 0
 
+	// Read each layer only after the previous one is restored, because removing an address also
+	// removes the routes that use it.
 	for _, l := range networkLayers() {
 		before, wasRead := s.Network[l.name]
 		if !wasRead || (len(before) == 0 && !hadIP) {
@@ -221,9 +225,9 @@ var (
 	networkCommand  = regexp.MustCompile(`(/usr)?(/s?bin/)?ip( -[46])? (address|addr|route|rule)` + plainArguments)
 )
 
-// Covers reports whether restoring the snapshot reverts the whole effect of a shell script. The script may only run
-// commands such as nft -f or ip route add, and the snapshot must include every layer that those commands can change.
-// The snapshot may be nil.
+// Covers reports whether restoring the snapshot would completely undo a shell script. That is true
+// if the script only changes firewall or network state that the snapshot contains, with commands
+// such as nft -f or ip route add. s may be nil.
 func (s *Snapshot) Covers(script string) bool {
 	if s == nil || script == "" {
 		return false

@@ -82,8 +82,8 @@ func (d *decider) decideRemoval() error {
 	return nil
 }
 
-// hasReservedHome reports whether the user owns a directory of the same name in /home. The user handler never assigns
-// the UID of such a directory to another user, so the account can be removed safely.
+// hasReservedHome reports whether the user owns /home/NAME. Keel never gives a new user the UID of
+// a directory in /home, so this user can be deleted without a later user inheriting the files.
 func (d *decider) hasReservedHome() bool {
 	home, err := d.files.Fingerprint("/home/" + d.Account.Name)
 

@@ -41,9 +41,10 @@ type FileCopy struct {
 	Content []byte         `json:"content,omitempty"`
 }
 
-// NewCheckpoint copies the administrators' accounts, and the files that decide whether they can log in. Those are the
-// files that access.Read has read through the given draft. Only files in /etc, /usr/local/etc and the administrators'
-// homes are copied. Unreadable files are omitted, because they cannot have granted access.
+// NewCheckpoint backs up the administrators' accounts and the files that their logins depend on, so
+// that a rollback can restore access. consulted must be the draft that was passed to access.Read,
+// which remembers the files that were read. Only readable files in /etc, /usr/local/etc and the
+// administrators' homes are copied.
 func NewCheckpoint(ctx context.Context, tree *host.Tree, administrators []access.Account, consulted *host.Draft) *Checkpoint {
 	c := new(Checkpoint)
 	places := []string{"/etc/", "/usr/local/etc/"}
@@ -92,8 +93,9 @@ func (c *Checkpoint) addFile(_ context.Context, change host.Change) error {
 	return err
 }
 
-// Unrecorded returns the changes to accounts and files that were made since the checkpoint, but are missing from the
-// given undo records. The caller adds them to the undo log, so that a Plan reverts them too.
+// Unrecorded finds changes to the administrators' accounts and login files that bypassed the undo
+// log, such as those made by a script. It compares the host with the backup c, and omits file
+// changes that records already covers. Add the result to the undo log to have it reverted.
 func (c *Checkpoint) Unrecorded(tree *host.Tree, records []*host.UndoRecord, now time.Time) []host.Change {
 	files := slices.Concat(c.Files, c.newFiles(tree, now))
 
@@ -115,9 +117,10 @@ func (c *Checkpoint) newFiles(tree *host.Tree, now time.Time) (absent []FileCopy
 	return absent
 }
 
-// changedFiles returns a change for each file that differs from its saved copy, unless an undo record explains the
-// difference. The result lists the files in reverse order, because a Plan reverts the last change first.
+// changedFiles compares the host with the backups in files, and returns the changes that records
+// does not already cover.
 func changedFiles(tree *host.Tree, files []FileCopy, records []*host.UndoRecord) (changes []host.Change) {
+	// List the files in reverse order, because a Plan reverts the last change first.
 	for _, file := range slices.Backward(files) {
 		change := file.change()
 		now, err := tree.Fingerprint(change.Path())
@@ -155,8 +158,8 @@ func (c *Checkpoint) changedAccounts(tree *host.Tree) (changes []host.Change) {
 	return changes
 }
 
-// ServerCommands returns records with the commands that make the SSH servers read the restored files, and start at the
-// next boot. The caller adds the records to the undo log.
+// ServerCommands returns the commands that a rollback must run to reload the SSH servers and enable
+// them at boot again. They have the form of undo records, for the caller to add to the undo log.
 func (c *Checkpoint) ServerCommands(files *host.View) (changes []host.Change) {
 	// With rc.d, the restored files also decide which services start at boot, so a reload is enough.
 	if usesRC, _ := rcd.Installed(files); usesRC {

@@ -12,8 +12,8 @@ import (
 
 const changedSince = "it has changed since"
 
-// A Change describes what Keel has done to one path or account. The history has one Change for each write, whereas the
-// inventory, which lists the managed objects for pruning, has one for all writes together.
+// A Change describes what Keel has done to one file or account, as the input for Decide. For an
+// undo it covers a single write. For pruning it covers all of Keel's writes together.
 type Change struct {
 	// Record holds the states in which Keel found and left the object. Older are the earlier records of the same
 	// object, oldest first.
@@ -107,8 +107,9 @@ type decider struct {
 	files *host.Draft
 }
 
-// decide works out what an action must do, such as restore or keep a file, and stores that in the action's Decision,
-// Object and Err. It reads the state of the host from the given draft, and discards any earlier decision.
+// decide works out how to undo the change recorded in a, for example by restoring or removing a
+// file, and stores the answer in a. It reads the host's state from files, and changes nothing on
+// the host.
 func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 	*a = Action{Record: a.Record, later: a.later, older: a.older, blocked: a.blocked}
 
@@ -155,10 +156,9 @@ func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 	}
 }
 
-// decideOwnFile decides how to revert one of Keel's own state files, such as the inventory of managed objects, when a
-// later change prevents a plain restore. The file must describe both the objects that are kept and those that are
-// restored, so its earlier and current versions are merged. If the file is missing now, the earlier version is
-// restored.
+// decideOwnFile plans the undo for one of Keel's own state files that has changed again since, such
+// as the inventory of managed resources. It merges the old and the current content, so that the
+// file lists both what is restored and what stays. A missing file is simply restored.
 func (p *Plan) decideOwnFile(a *Action) {
 	f := a.File
 

@@ -11,17 +11,18 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// maxText is the size of the largest file that is merged or previewed. MaxShared is the limit for a shared file of
-// which only an Edit is known. Both are in bytes.
+// Size limits in bytes. maxText applies to files whose text an undo merges or previews. MaxShared
+// applies when Keel removes its Edit from a file that others edit too.
 const (
 	maxText   = 4 << 20
 	MaxShared = 64 << 20
 )
 
-// checkOrigin returns an error if the path now leads to a different file than the one that Keel changed. The write
-// checks that again on the open file. Checking here too lets a dry run show the refusal, and lets pruning continue with
-// other objects.
+// checkOrigin returns an error if the file to revert has been swapped for another since Keel
+// changed it.
 func (d *decider) checkOrigin() error {
+	// The write checks this again on the open file. Checking here too lets a dry run show the
+	// refusal, and lets pruning continue with other objects.
 	switch {
 	case !d.Acts():
 		return nil
@@ -173,8 +174,9 @@ func (d *decider) decideContent() error {
 	return nil
 }
 
-// recordedEdit returns Keel's change to a shared text file as an Edit. It returns an error if that change cannot be
-// separated from the rest of the file, for example because the file is binary or the log lacks one of its texts.
+// recordedEdit reconstructs from the undo log what Keel changed in a file that others edit too, so
+// that only this edit is reverted. It fails if, for example, the file is binary or the log lacks
+// the old or the new content.
 func (d *decider) recordedEdit() (Edit, error) {
 	r := d.Record
 	f := d.File
@@ -240,9 +242,9 @@ func (d *decider) decideEdit(edit Edit) {
 	}
 }
 
-// decideConflict decides whether to keep or overwrite a path that someone has changed after Keel did, when the two
-// changes cannot be merged. If the mode keeps later edits, the path stays as it is. Otherwise it is restored as a
-// whole, except that mode Overwrite keeps Keel's own files.
+// decideConflict plans the undo of a file that someone else has edited since, when the edits cannot
+// be merged. Depending on the Mode, the file is either kept, with the given reason, or overwritten
+// with its old state.
 func (d *decider) decideConflict(reason string) {
 	r := d.Record
 	d.Condition = Modified
@@ -255,7 +257,8 @@ func (d *decider) decideConflict(reason string) {
 	d.Overwrites = !r.IsOwn() && (d.mode == Overwrite || !r.File.OnlyMetadata())
 }
 
-// merge decides to write the given text, which is the file without Keel's edit but with the later edits of others.
+// merge plans to revert a file by writing text, from which Keel's edit has been removed while later
+// edits by others remain.
 func (d *decider) merge(text []byte) {
 	d.Verb = Restore
 	d.Reason = "lines that were edited later are kept"

@@ -29,8 +29,9 @@ func errNoHandler(r *host.UndoRecord) error {
 	return fmt.Errorf("this build of Keel cannot revert a change of the handler %s", r.Reversal.Handler)
 }
 
-// ValidateFirst lets a dry run validate the plan's first action. If that action restores a file, it runs the file's
-// validate command. Later files are not validated, because their commands may depend on the actions before them.
+// ValidateFirst runs, for a dry run, the validate command of the file that the plan's first action
+// restores, if any. Later files cannot be validated in a dry run, because they may be valid only
+// after the earlier actions.
 func (p *Plan) ValidateFirst(ctx context.Context) error {
 	actions := p.Actions()
 	if at := slices.IndexFunc(actions, (*Action).Acts); at >= 0 && actions[at].File != nil {
@@ -47,13 +48,14 @@ func (p *Plan) call(ctx context.Context, a *Action) handler.Call {
 	return handler.NewExecutor(p.Root, p.Tree.Foreign(), p.Run).WithUndo(p.recorder(a)).Call(ctx, spec)
 }
 
-// validate runs a file's validate command on the text that is about to be restored. It does so only for an undo that
-// keeps later edits (mode KeepLater), because a rollback must not depend on a program. It also skips the original
-// configuration of a package that the plan removes, which does not have to work.
+// validate runs a file's validate command on the content that an undo is about to restore. It does
+// so only in mode KeepLater, so a broken validator cannot block a rollback.
 func (p *Plan) validate(ctx context.Context, a *Action) error {
 	r := a.Record
 
 	hasValidator := r.Reversal != nil && r.Reversal.Validator != "" && a.File.WantText != nil
+	// The original configuration of a package that the plan removes is skipped, because it does not
+	// have to work.
 	losesProgram := !a.File.merges && slices.ContainsFunc(p.actions, func(other *Action) bool {
 		return other.Record.Document == r.Document && other.Verb == Remove && other.objects != nil
 	})
@@ -80,7 +82,8 @@ type restorer interface {
 	handler.Restorer
 }
 
-// An object is something that a restorer manages, such as a package, together with the state to restore.
+// An object is an item that only its handler can revert, such as a package, together with the state
+// to restore.
 type object struct {
 	id    handler.Claim
 	state handler.ObjectState
@@ -106,8 +109,8 @@ func labelOf(objects []object) string {
 	return handler.Listed(labels)
 }
 
-// decideObjects decides an action on the objects of a handler, such as packages. It selects the objects that may be
-// reverted, and then asks the handler whether it can revert them, in the same way as pruning does.
+// decideObjects plans the undo of items that only their handler can revert, such as packages. It
+// stores in a which of them to restore or remove, and why any others must stay.
 func (p *Plan) decideObjects(ctx context.Context, a *Action) error {
 	a.Object = a.Record.Subject
 
@@ -157,7 +160,8 @@ func (p *Plan) decideObjects(ctx context.Context, a *Action) error {
 	return err
 }
 
-// objection returns the reason why an object must not be reverted, or "".
+// objection returns why o, such as a package, must not be reverted, or "" if it may be. One reason
+// is that someone has changed it since Keel did.
 func (p *Plan) objection(o object) string {
 	switch {
 	case o.condition == Modified && p.Mode.keepsLater():
@@ -171,7 +175,8 @@ func (p *Plan) objection(o object) string {
 	}
 }
 
-// changedObjects returns the objects of an action that differ from their oldest recorded state.
+// changedObjects returns the packages, or similar items, that the action still has to revert
+// because they are not in their original state.
 func (a *Action) changedObjects(ctx context.Context, h restorer, request handler.Request) (changed []object, _ error) {
 	seen := map[handler.Claim]bool{}
 	left := map[string]string{}
@@ -228,8 +233,8 @@ func (a *Action) RemovedPackages() (names []string) {
 	return names
 }
 
-// leavesNewPackage reports whether a package that the change installed is still there, because the action has not
-// removed it yet or cannot remove it.
+// leavesNewPackage reports whether this undo action concerns a newly installed package that it has
+// not removed yet, or cannot remove.
 func (a *Action) leavesNewPackage() bool {
 	wasAbsent := func(state map[string]string) bool { return handler.ObjectState(state).Absent() }
 	installs := func(r *host.UndoRecord) bool {

@@ -110,7 +110,8 @@ type Action struct {
 	finished bool
 }
 
-// Stays reports whether the action leaves a part of the change in place that a later attempt could still undo.
+// Stays reports whether the action leaves its change at least partly unreverted, because it was
+// declined, is partial or failed. A later undo may still succeed.
 func (a *Action) Stays() bool { return a.Verb == Keep || a.Partial || a.Err != nil }
 
 // A Plan is the list of actions that undo recorded changes. It can be interrupted at any point: a new Plan for the
@@ -136,9 +137,9 @@ func New(ctx context.Context, o Options, records []*host.UndoRecord) *Plan {
 	return p
 }
 
-// actionsFor turns undo records into actions, without deciding yet what each will do. It returns them in the order in
-// which they run. First come the ordinary actions, newest first. Then come the commands that must wait until all else
-// is reverted, newest first. Last come the commands that the undo runs again, oldest first.
+// actionsFor creates the actions that revert records, in the order in which they must run: ordinary
+// changes newest first, then commands marked Deferred newest first, then commands marked Repeat
+// oldest first. Plan.decide works out later what each action does.
 func actionsFor(records []*host.UndoRecord) []*Action {
 	var immediate, deferred, repeated []*Action
 
@@ -225,10 +226,9 @@ func (p *Plan) simulate(ctx context.Context) {
 	}
 }
 
-// holdDependents blocks the actions that depend on a change which is not reverted, and reports whether it blocked any.
-// For example, if the file of a setting is kept, the command that undoes the setting must not run. Likewise, a new home
-// directory stays if its user stays, and a configuration file stays if its package stays. Keel's own files stay if the
-// objects that they describe stay.
+// holdDependents blocks the undo actions that are unsafe because another change is not being
+// reverted, and reports whether it blocked any. For example, a new home directory must stay if its
+// user stays, and a configuration file must stay if its package stays.
 func (p *Plan) holdDependents() (found bool) {
 	if p.Mode == Rollback {
 		return false
@@ -255,7 +255,8 @@ func (p *Plan) holdDependents() (found bool) {
 	return found
 }
 
-// mayProtect reports whether an action may remove configuration that protects a service, such as its password.
+// mayProtect reports whether the undo action might remove configuration that secures a service,
+// such as a password setting.
 func (p *Plan) mayProtect(a *Action) bool {
 	return p.Mode == KeepLater && (p.HasUnits || a.Verb == Restore)
 }

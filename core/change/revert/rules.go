@@ -14,7 +14,8 @@ import (
 // or was modified by someone else.
 type Condition int
 
-// The conditions, in ascending order. An object with several parts has the highest condition of its parts.
+// The values of Condition, in ascending order. If Keel changed several keys of a file, for example,
+// the file has the highest Condition of those keys.
 const (
 	// Reverted objects are as they were before.
 	Reverted Condition = iota
@@ -24,13 +25,12 @@ const (
 	Modified
 )
 
-// isIntact reports whether a path can safely be restored to the state in which Keel found it. Normally the path must
-// still be exactly as Keel's change left it.
-//
-// If Keel changed only the attributes, the content may have changed since. In that case the earlier attributes must
-// have the same owner and group, and must add no permissions. Otherwise the restore could expose the new content, or
-// make it look as if another owner had written it.
+// isIntact reports whether a file is still as Keel left it, so that Keel's change can be reverted
+// safely. found, left and now are its states before the change, after the change, and at present.
 func isIntact(found *host.FileState, left, now host.Fingerprint) bool {
+	// If Keel changed only attributes, newer content is acceptable, provided that the restore keeps
+	// the owner and group and adds no permissions. Otherwise the restore could expose the new
+	// content, or make it look as if another owner had written it.
 	onlyRestricts := found.UID == now.UID && found.GID == now.GID && found.Mode&^now.Mode == 0
 
 	if found.OnlyMetadata() && onlyRestricts {
@@ -40,7 +40,8 @@ func isIntact(found *host.FileState, left, now host.Fingerprint) bool {
 	return now.Equal(left)
 }
 
-// An Object is something whose state only its handler can interpret, such as a key in a file or a package.
+// An Object holds the states of one item, such as a package or a key in a file, before and after
+// Keel changed it. Only the item's handler can interpret the states.
 type Object struct {
 	// Before is the state in which Keel found the object. Left is the digest of the state in which Keel left it.
 	Before handler.ObjectState
@@ -76,8 +77,8 @@ type Edit struct {
 	Origin *host.Origin
 }
 
-// An EditReversal is the result of removing an Edit from a file. Both of its texts keep what others have changed
-// elsewhere in the file.
+// An EditReversal holds a file's content after Keel's Edit has been removed from it. What others
+// have changed elsewhere in the file is preserved.
 type EditReversal struct {
 	Condition Condition
 	// Text keeps the parts of the edit that someone has modified since. Forced reverts those parts too.
@@ -112,7 +113,8 @@ func (e Edit) Revert(current []byte) (r EditReversal, err error) {
 	return r, structured.CheckMerge(e.Path, e.Before, current, r.Forced)
 }
 
-// onlyAdds reports whether the edit consists of parts that did not exist before.
+// onlyAdds reports whether the edit only added new keys, blocks or words to the file, and modified
+// no existing ones.
 func (e Edit) onlyAdds() bool {
 	return e.Editor != nil && !slices.ContainsFunc(e.Parts, func(part Object) bool { return !part.Before.Absent() })
 }
@@ -153,8 +155,8 @@ func (e Edit) revertParts(current []byte) (EditReversal, error) {
 	return r, nil
 }
 
-// withParts returns a copy of e with Parts filled in. It adds each of the identified parts that differs between
-// e.Before and e.After.
+// withParts returns a copy of e whose Parts lists the keys, blocks or words that the edit changed.
+// identities names the candidates, each of which is compared between e.Before and e.After.
 func (e Edit) withParts(identities []map[string]string) (Edit, error) {
 	for _, identity := range identities {
 		before, err := e.Editor.PartIn(identity, e.Before)

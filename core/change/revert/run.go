@@ -29,9 +29,9 @@ func (p *Plan) ApplyEarly(ctx context.Context) {
 	p.pass(ctx, func(a *Action) bool { return a.File != nil || a.Account != nil })
 }
 
-// Apply performs the actions, and then restarts or reloads the given units. Pass nil for the units if no init system is
-// running. Apply returns only the errors of the units, and ErrUnconfigured if a package remains whose configuration was
-// removed. Call Problems for the errors of the actions.
+// Apply carries out the undo, and then restarts or reloads units, which is nil if no init system is
+// running. It returns the errors from the units, or ErrUnconfigured. To learn which changes could
+// not be undone, call Problems afterwards.
 func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	p.pass(ctx, func(a *Action) bool { return !a.Record.Deferred })
 
@@ -57,11 +57,11 @@ func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	return errs
 }
 
-// pass attempts each unfinished action that the given filter accepts.
-//
-// If the action on a file fails, pass skips the actions on the file's parent directories and on its older records. If
-// an older record were restored, a retry of the failed action would overwrite it with newer content.
+// pass runs each unfinished undo action for which selected returns true. Once a file fails to be
+// restored, the remaining actions for that file and its parent directories are skipped.
 func (p *Plan) pass(ctx context.Context, selected func(*Action) bool) {
+	// If an older version of a failed file were restored, a retry of the failed action would
+	// overwrite it with newer content.
 	failed := map[string]bool{}
 
 	for _, a := range p.actions {
@@ -121,8 +121,8 @@ func (p *Plan) attempt(ctx context.Context, a *Action) {
 	}
 }
 
-// recorder returns the host.Recorder for the changes that an action makes. It labels each change like the record that
-// is being reverted, and passes it on to Options.Recorder.
+// recorder returns a host.Recorder that reports the undo's own changes to Options.Recorder. It
+// attributes them to the same document and resource as the change that a reverts.
 func (p *Plan) recorder(a *Action) host.Recorder {
 	return host.RecorderFunc(func(ctx context.Context, c host.Change) error {
 		if p.Recorder == nil || (p.OnlyOverwritten && !a.Overwrites) {

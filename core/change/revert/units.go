@@ -141,9 +141,9 @@ func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
 	return touched
 }
 
-// startActiveUnits starts each unit that must be running (u.Active) but is down or crash-looping. It returns the starts
-// that the caller must verify. Those include the units of u.Active that the caller has just restarted or reloaded,
-// which it passes as the last argument.
+// startActiveUnits starts each unit in u.Active that is down or crash-looping. It returns the units
+// that the caller must watch to see that they stay up: those it started, and those of u.Active that
+// the caller has just restarted or reloaded (touched).
 func (u *Units) startActiveUnits(ctx context.Context, touched []string) (started []*systemd.Invocation) {
 	client := u.manager()
 	verifier := u.Verifier

@@ -98,9 +98,9 @@ func (b *baseline) sudoAgrees(ctx context.Context, who access.LoginPolicy) bool 
 	})
 }
 
-// recordDifferences finds changes to accounts and login files that are missing from the history entry, such as those
-// that a script made. It compares the host with the copy of those accounts and files from before the change, and passes
-// each such change to the recorder. A rollback then restores the administrators' access too.
+// recordDifferences lets a rollback restore the administrators' access after a script, for example,
+// has changed accounts or login files. It compares the host with the backup in b, and reports to
+// the recorder each change that entry does not contain yet.
 func (b *baseline) recordDifferences(ctx context.Context, entry *history.Writer, to host.Recorder) error {
 	records, err := entry.Records()
 	errs := []error{err}

@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// HasHealthChecks reports whether the target's document has health checks that --skip-rollout has not turned off. Such
-// a target must run alone through Ensure, and not together with other targets in a pass.
+// HasHealthChecks reports whether target has health checks that --skip-rollout has not turned off.
+// Apply such a target on its own with Ensure, not in a batch with other targets.
 func (t *Transaction) HasHealthChecks(target drift.Target) bool {
 	// Avoid DocumentOf if possible. It reads files, which is too slow for hundreds of documents without a rollout.
 	if document, ok := target.(interface{ HasRollout() bool }); ok && !document.HasRollout() {
@@ -185,8 +185,8 @@ func (a *checkedApply) prepare(ctx context.Context) (err error) {
 	return nil
 }
 
-// takeBaseline runs the health check scripts before the change, and selects those that the change must pass. The
-// history stores only the scripts that pass now, because they must also pass after an undo.
+// takeBaseline runs the health check scripts before the change, and drops those that already fail,
+// so that the change is not blamed for them.
 func (a *checkedApply) takeBaseline(ctx context.Context) {
 	spec := a.change.HealthChecks
 	scripts := health.Scripts(a.env.Run, spec.Checks, a.change.HidesOutput())
@@ -197,6 +197,7 @@ func (a *checkedApply) takeBaseline(ctx context.Context) {
 	}
 
 	a.checks = before.Select(scripts)
+	// The history stores only the scripts that pass now, because they must also pass after an undo.
 	spec.Checks = before.PassedScripts(spec.Checks)
 }
 

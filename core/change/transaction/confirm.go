@@ -53,8 +53,8 @@ func checkDecided(w *watchdog.Watchdog) error {
 	}
 }
 
-// arm starts the watchdog w for a new update. It returns an error if the previous update of w is still pending or being
-// rolled back. The caller must hold the host lock.
+// arm starts the watchdog w, which rolls back update u unless u is committed in time. It fails if w
+// is still busy with an earlier update. The caller must hold the host lock.
 func arm(ctx context.Context, w *watchdog.Watchdog, u watchdog.Update) error {
 	if err := errors.Join(w.CheckFormat(), checkDecided(w)); err != nil {
 		return err
@@ -126,9 +126,10 @@ func armConfirmation(ctx context.Context, env plugin.Env, tree *host.Tree, withi
 	return c, nil
 }
 
-// beat restarts the time that the user has to run keel confirm. It sends the watchdog two heartbeats. The first resets
-// the timer, and the second stores the message to report if the time runs out.
+// beat restarts the countdown within which the user must run keel confirm.
 func (c *confirmation) beat(ctx context.Context) error {
+	// The first heartbeat resets the timer. The second stores the message to report if the time
+	// runs out.
 	if err := c.watchdog.Heartbeat(ctx, nil); err != nil {
 		return err
 	}
@@ -144,8 +145,8 @@ func (c *confirmation) checkPending() error {
 	return nil
 }
 
-// start is called when the command has finished. It stops the heartbeats, so that the time allowed for the confirmation
-// begins to run.
+// start begins the countdown within which the user must run keel confirm. Call it when the command
+// has made all its changes.
 func (c *confirmation) start(ctx context.Context) error {
 	c.stopHeartbeat()
 

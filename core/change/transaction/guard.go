@@ -20,12 +20,13 @@ import (
 // maxPolicyFile is the size limit, in bytes, for a file that decides who can log in.
 const maxPolicyFile = 16 << 20
 
-// errForGood marks a lockout that is caused by removing a package. A watchdog cannot revert that, because a rollback
-// installs nothing.
+// errForGood says that removing a package would lock the administrators out permanently. A rollback
+// could not help, because it never installs packages.
 var errForGood = errors.New("the removal of a package cannot be reverted")
 
-// errPossibleLockout marks a predicted lockout that an earlier step with unknown effects, such as a script, may
-// prevent. The plan is not refused: guard.check decides when the change is made.
+// errPossibleLockout says that a plan seems to lock the administrators out, but an earlier script
+// or package might give them another way in. Such a plan may start, and is checked again just
+// before the risky change.
 var errPossibleLockout = errors.New("this will be refused, unless an earlier command or package provides an " +
 	"administrator who can log in")
 
@@ -53,8 +54,8 @@ func newGuard(env plugin.Env, tree *host.Tree) *guard {
 
 func (g *guard) forget() { g.consulted = nil }
 
-// read returns who can log in, according to the files of a draft. If the files cannot be evaluated, it returns an empty
-// policy, so the guard refuses nothing: the change may be what repairs them.
+// read determines from files who can log in to the host. If the files cannot be evaluated, it
+// returns an empty policy, which blocks no change. That lets a change repair broken files.
 func (g *guard) read(files *host.Draft) access.LoginPolicy {
 	g.consulted = files.Clone()
 
@@ -88,8 +89,9 @@ func (g *guard) try(files *host.Draft, stage func() error) error {
 	return before.CheckFiles(files)
 }
 
-// foresee returns an error if the known effects of a plan would lock the administrators out at any point. In a dry run,
-// the effects are kept in g.planned, so that later plans are checked on top of them.
+// foresee simulates the planned effects in order, and returns an error if any of them would lock
+// the administrators out. If dryRun is set, the simulation builds on the effects from earlier
+// calls.
 func (g *guard) foresee(ctx context.Context, effects []drift.Effect, dryRun bool) error {
 	files := g.planned
 	if !dryRun {
@@ -150,8 +152,8 @@ func (g *guard) foreseeServers(ctx context.Context, files *host.Draft, commands 
 	return now.checkBecoming(now.after(commands), false)
 }
 
-// foreseeSyntax asks sshd to check each of its configuration files as a dry run would leave it. It is only for a dry
-// run: the real run asks sshd after the change.
+// foreseeSyntax has sshd check the syntax of the configuration files that a dry run would write. A
+// real run does not need it, because it checks the files after writing them.
 func (g *guard) foreseeSyntax(ctx context.Context, effects []drift.Effect, sensitive bool) error {
 	var files []string
 
@@ -259,9 +261,9 @@ func (g *guard) recheck() error {
 	return g.before.checkFiles()
 }
 
-// review returns an error if the administrators have lost the access that guard.remember recorded before the changes.
-// It also returns that record, which is nil if no change could affect access, and resets the guard for the next
-// changes.
+// review checks, after a set of changes, that the administrators can still log in, and resets the
+// guard for the next set. It also returns the login state from before the changes, or nil if none
+// of them could affect logins.
 func (g *guard) review(ctx context.Context, sensitive bool) (before *baseline, err error) {
 	before = g.before
 	if before == nil {

@@ -18,9 +18,9 @@ var storesSettings = regexp.MustCompile(`\b(ufw (--force )?(enable|default|deny|
 	`|firewall-cmd [^;&|\n]*--(remove|set|change|panic|add-rich)[\w-]*|nmcli c\w* (add|mod|del)\w*|netplan set|netfilter-persistent save` +
 	`|systemctl (--now )?(enable (--now )?(` + firewalls + `|` + networkServices + `)|(disable|mask) (--now )?(` + networkServices + `)))\b`)
 
-// checkRevertible refuses a change that will wait for keel confirm but could not be reverted. That is the case if the
-// change has a script that stores settings (see storesSettings) and has no undo. Keel would promise an automatic
-// rollback, but could not end a lockout that the script causes.
+// checkRevertible rejects a script such as "ufw enable" that has no undo script, if the change is
+// going to wait for keel confirm. The user would count on an automatic rollback, but Keel could not
+// revert a lockout that this script causes.
 func (t *Transaction) checkRevertible(c *change, effects []drift.Effect) error {
 	waits := t.ConfirmWithin > 0 || (t.DryRun && t.ConfirmAtTerminal && t.atRemoteTerminal())
 
@@ -41,10 +41,12 @@ func (t *Transaction) checkRevertible(c *change, effects []drift.Effect) error {
 	return nil
 }
 
-// saveKernel takes a snapshot of the running firewall and network if the effects may change them. It keeps one snapshot
-// for a rollback of the document, and one for a rollback of the whole command. An agent takes no snapshots, because on
-// its host programs such as kube-proxy change rules and routes all the time.
+// saveKernel takes a snapshot of the running firewall and network if effects may change them, so
+// that a rollback can restore them. It does nothing in an agent.
 func (t *Transaction) saveKernel(ctx context.Context, c *change, effects []drift.Effect) error {
+	// On an agent's host, programs such as kube-proxy change rules and routes all the time. A
+	// command keeps two snapshots: c.kernel to roll back the document, and t.kernel to roll back
+	// the whole command.
 	isNeedless := t.DryRun && t.ConfirmWithin == 0
 	if t.Agent || isNeedless || t.env.Root != "/" || !Booted(&t.tree.View) {
 		return nil

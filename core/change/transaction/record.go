@@ -70,9 +70,9 @@ func (t *Transaction) setCheckpoint(ctx context.Context, c *revert.Checkpoint) (
 	return err
 }
 
-// guardChange checks whether the previous command has caused a lockout, and whether the next change would. If lockouts
-// are allowed it refuses nothing, but still records what the command has changed, so that a watchdog can restore
-// access.
+// guardChange returns an error if the administrators were locked out by the last program that Keel
+// ran, or would be by change. If lockouts are allowed, it instead records what that program
+// changed, so that a watchdog can restore access.
 func (t *Transaction) guardChange(ctx context.Context, change host.Change) error {
 	c := t.current
 	past := t.guard.recheck()

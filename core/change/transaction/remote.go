@@ -106,8 +106,9 @@ func touchesAccess(c host.Change) bool {
 	return !c.IsOwn() && isRemoteEffect(effect)
 }
 
-// Anticipate examines the plans of all targets of a command before the first target runs. If any plan needs keel
-// confirm, all changes of the command then wait for that confirmation.
+// Anticipate checks, before anything is changed, whether one of the targets could cut off the
+// user's SSH access. If so, all changes of the command will be rolled back unless the user runs
+// keel confirm.
 func (t *Transaction) Anticipate(ctx context.Context, targets ...drift.Target) {
 	if !t.mayAskForConfirmation() {
 		return

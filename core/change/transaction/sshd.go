@@ -128,9 +128,9 @@ func readServerUnits(ctx context.Context, run command.Runner) (s servers) {
 	return s
 }
 
-// checkBecoming compares the state of the SSH servers before a change (the receiver) with their state after it. It
-// returns an *access.LockoutError if SSH worked before but no longer does, or would not work after the next boot. For a
-// sensitive document, the error omits the output of sshd.
+// checkBecoming returns an *access.LockoutError if a change breaks SSH, now or at the next boot. s
+// and after are the states of the SSH servers before and after the change. If sensitive is set, the
+// error omits the output of sshd.
 func (s servers) checkBecoming(after servers, sensitive bool) error {
 	rejects := s.invalid == "" && after.invalid != ""
 

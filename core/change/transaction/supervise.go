@@ -79,7 +79,8 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	return nil
 }
 
-// restartsAtOnce reports whether a step restarts units between the resources, and not after all of them.
+// restartsAtOnce reports whether s restarts services in the middle of a run, instead of after all
+// resources are applied.
 func restartsAtOnce(s drift.Step) bool {
 	return !s.Deferred && !s.Internal && slices.ContainsFunc(s.Writes, drift.Path{restart.Field}.Covers)
 }
@@ -132,9 +133,10 @@ func (t *Transaction) warnOfFinalSteps(ctx context.Context, c *change, steps []d
 	}
 }
 
-// warnOfLoss warns that a file is too large to copy. The change is not refused, because users could otherwise block a
-// change, such as the removal of a key, by enlarging their own files.
+// warnOfLoss warns that the file at path is too large to back up, so its change cannot be undone.
 func (t *Transaction) warnOfLoss(c *change, path string) {
+	// This is only a warning. If it were an error, users could block a change, such as the removal
+	// of a key, by enlarging their own files.
 	t.env.Note(c.Name, path+" is too large to copy, so neither a rollback nor keel undo can restore it")
 }
 
@@ -241,8 +243,9 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 	return reverted, err
 }
 
-// mustNotStayHalfway reports whether a failed change must be rolled back at once, even though its document does not ask
-// for rollbacks. The main case is a change that affects logins and is not a repair of drift.
+// mustNotStayHalfway reports whether a failed change is too dangerous to leave half applied, and
+// must be rolled back even if no rollback was requested. The main case is a new change to how
+// administrators log in.
 func (t *Transaction) mustNotStayHalfway(c *change, failure error) bool {
 	waits := errors.As(failure, new(*drift.Wait)) || errors.As(failure, new(*handler.RebootRequiredError))
 	resumes := t.Agent && errors.Is(failure, context.Canceled)
@@ -311,8 +314,9 @@ func verifier(sensitive bool) systemd.Verifier {
 	return systemd.Verifier{Window: time.Second, Sensitive: func(string) bool { return sensitive }}
 }
 
-// RemoveJournals removes the files in which a rolled-back change had noted unfinished work, such as pending restarts,
-// so that no later run resumes that work. It ignores paths that are not among Keel's own files.
+// RemoveJournals deletes the given journals, the files in which Keel lists unfinished work such as
+// pending restarts. Call it after a rollback, so that no later run resumes that work. Paths outside
+// Keel's own directories are ignored.
 func RemoveJournals(tree *host.Tree, journals []string) (errs error) {
 	for _, journal := range journals {
 		if host.OwnPath(path.Clean(journal)) {

@@ -142,8 +142,8 @@ func (t *Transaction) watchWith(w *watchdog.Watchdog) {
 	}
 }
 
-// Env returns a copy of the environment in which handlers record their changes in this transaction. Build the targets
-// from that copy.
+// Env returns a copy of env that makes handlers record their changes in this transaction. Use the
+// copy to create the targets that the transaction will apply.
 func (t *Transaction) Env(env plugin.Env) plugin.Env {
 	env.Recorder = t
 	env.AllowLockout = t.AllowLockout
@@ -222,8 +222,8 @@ func (t *Transaction) changeOf(target drift.Target) *change {
 
 func (t *Transaction) guards(c *change) bool { return !t.AllowLockout && !c.AllowLockout }
 
-// UndoHint returns a sentence with the keel undo command that reverts the changes so far. If they continue an earlier
-// attempt, the command reverts that attempt too. The result is empty if there is nothing to undo.
+// UndoHint returns a sentence that tells the user which keel undo command reverts this transaction,
+// or "" if there is nothing to undo. For a retry, the command also reverts the first attempt.
 func (t *Transaction) UndoHint() string {
 	if t.writer == nil || t.DryRun {
 		return ""

@@ -12,8 +12,9 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// checkpointFile holds a revert.Checkpoint from the start of a script until the lockout guard has reviewed the script's
-// effects.
+// checkpointFile is the file that holds a backup of the administrators' accounts and login files (a
+// revert.Checkpoint) while a script runs. It is removed once Keel has checked the script's effect
+// on logins.
 const checkpointFile = "checkpoint"
 
 // SetCheckpoint stores a copy of the accounts and files that let the administrators log in. If Keel dies before it has
@@ -32,10 +33,10 @@ func (w *Watchdog) isAdministered() bool {
 	return err == nil && len(who.Administrators()) > 0
 }
 
-// completeLog adds the records that are missing from the undo log if Keel died during a script. It compares the host
-// with the stored copy of the administrators' accounts and login files (the checkpoint), and records any changes that
-// have locked the administrators out. It also records the commands that make the SSH servers read the restored files.
-// Without a checkpoint, it does nothing.
+// completeLog prepares a rollback after Keel died while running a script, whose changes are
+// therefore missing from log. If the administrators are locked out, it adds records that restore
+// their accounts and login files from the backup that SetCheckpoint stored. It also adds commands
+// that reload the SSH servers. Without a backup, it does nothing.
 func (w *Watchdog) completeLog(ctx context.Context, log *host.UndoLog) error {
 	var checkpoint revert.Checkpoint
 

@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// A group is the set of watchdogs that share the outcome of one update. The first is the watchdog that supervises the
-// update, and the others are named in Update.With.
+// A group is a set of watchdogs whose changes are committed or rolled back together. The first one
+// supervises the update, and the others are named in Update.With.
 type group []*Watchdog
 
 func (w *Watchdog) group(u Update) group {
@@ -23,8 +23,8 @@ func (w *Watchdog) group(u Update) group {
 	return members
 }
 
-// storedGroup returns the watchdogs that share the outcome of the stored update. If that update is neither committed
-// nor aborted, the group contains only this watchdog.
+// storedGroup returns w and the other watchdogs whose changes are committed or rolled back together
+// with it, according to w's files. While the update is still pending, it returns only w.
 func (w *Watchdog) storedGroup() group {
 	var u Update
 	if file, _ := w.first(string(Committed), string(Aborted)); file != "" {
@@ -34,8 +34,8 @@ func (w *Watchdog) storedGroup() group {
 	return w.group(u)
 }
 
-// records returns the readable undo records of all watchdogs in the group. It first adds to each log any lockout that a
-// script caused before Keel could record it (see completeLog).
+// records returns the readable undo records of all watchdogs in the group. It first calls
+// completeLog, in case Keel died before it could record what a script changed.
 func (g group) records(ctx context.Context) (all []*host.UndoRecord, errs []error) {
 	for _, w := range g {
 		log := w.Log()
@@ -58,8 +58,8 @@ func (g group) dropCheckpoints() (err error) {
 	return err
 }
 
-// shareReboot copies the marker of a completed reboot from the first watchdog to the other members. A later undo of any
-// member then knows that it must reboot too.
+// shareReboot records for every watchdog in the group that their shared update rebooted the host,
+// if it did. A later undo of any of their changes then reboots the host too.
 func (g group) shareReboot(ctx context.Context) error {
 	rebooted, err := g[0].Rebooted()
 	if !rebooted {

@@ -10,14 +10,16 @@ import (
 // The watchdog records its work in the history, but a rollback must never depend on the history. So this file ignores
 // all errors.
 
-// settle records the result of a rollback for the group's changes in the history.
+// settle writes the rollback result r to the history, for all changes that these watchdogs
+// supervised.
 func (g group) settle(ctx context.Context, r Result) {
 	for _, w := range g {
 		_ = history.Open(w.tree).Settle(ctx, w.name, r.InHistory(), r.Cause)
 	}
 }
 
-// release records in the history that no watchdog supervises the group's changes any longer.
+// release records in the history that these watchdogs will no longer roll back the changes that
+// they supervised.
 func (g group) release(ctx context.Context) {
 	for _, w := range g {
 		_ = history.Open(w.tree).Settle(ctx, w.name, "", "")

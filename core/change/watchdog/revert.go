@@ -32,9 +32,9 @@ const (
 	rebootTimeout = 10 * time.Minute
 )
 
-// noteRunningState saves facts in the update that a rollback needs, but that the undo log does not record: which units
-// are running, and whether an administrator can log in. It also drops from u.Journals the files of unfinished work that
-// already exist, so that a rollback does not delete them.
+// noteRunningState stores in u what a rollback needs to know about the host before the update:
+// which units are running, and whether an administrator can log in. It also removes files that
+// already exist from u.Journals, the list of files that a rollback deletes.
 func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 	const properties = "ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires"
 
@@ -113,9 +113,9 @@ func (w *Watchdog) RevertAndClose(ctx context.Context) (Result, error) {
 	return result, errors.Join(w.Close(ctx), w.Delete())
 }
 
-// revert rolls back an aborted update as far as it can, and stores the Result. It can be interrupted and repeated at
-// any point. The early flag is for the start of a boot: revert then only restores files and accounts, and skips the
-// steps that need a booted system.
+// revert rolls back an aborted update as far as it can, and stores the Result. It is safe to
+// interrupt and repeat. Set early while the host is still booting, to restore only files and
+// accounts.
 func (w *Watchdog) revert(ctx context.Context, early bool) error {
 	unlock, err := w.lock(ctx)
 	if err != nil {
@@ -151,8 +151,8 @@ func (w *Watchdog) revert(ctx context.Context, early bool) error {
 	return w.tree.Rename(w.path(string(Aborted)), w.path(string(Reverted)))
 }
 
-// lock takes the host lock. If the update is aborted and the agent still holds the lock after agentGracePeriod, lock
-// kills the agent. The Apply watchdog kills the supervised command instead.
+// lock takes the host lock for a rollback. If the agent or command whose update was aborted still
+// holds the lock after agentGracePeriod, lock kills that process.
 func (w *Watchdog) lock(ctx context.Context) (unlock func(), err error) {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, agentGracePeriod)
@@ -211,8 +211,8 @@ func (r *reverter) note(errs ...error) {
 	}
 }
 
-// revertLog reverts the records in the undo logs of all watchdogs that share the update, and returns the result. With
-// the early flag, it only restores files and accounts.
+// revertLog undoes all recorded changes of the update, and returns the result. If early is set, the
+// host is still booting, and only files and accounts are restored.
 func (r *reverter) revertLog(ctx context.Context, early bool) Result {
 	records, errs := r.Watchdog.group(r.update).records(ctx)
 	r.note(errs...)

@@ -95,8 +95,9 @@ func (w *Watchdog) Check(ctx context.Context) (Phase, error) {
 	return w.Phase()
 }
 
-// expired returns the reason to abort the pending update, or nil. An error from reading the watchdog's files is such a
-// reason too, because the update can then no longer be supervised. After a planned boot, expired restarts the timer.
+// expired returns why the pending update must be rolled back, or nil if it may continue. The
+// reasons are a missed deadline, health checks that failed for too long, an unexpected reboot, and
+// unreadable watchdog files. After a reboot that the update requested, expired restarts the timer.
 func (w *Watchdog) expired(ctx context.Context) error {
 	var u Update
 	var h heartbeat
@@ -157,8 +158,8 @@ func (u Update) lists(unit string) bool {
 	})
 }
 
-// verifier returns a Verifier whose errors quote only the logs of the update's own units. Any other unit may log the
-// Secrets of another NodeConfig.
+// verifier returns the Verifier that checks whether units stay up. Its errors quote logs only for
+// units in u.Units, because the logs of other units could reveal another NodeConfig's Secrets.
 func (u Update) verifier() systemd.Verifier {
 	return systemd.Verifier{
 		Window:    u.Window,

@@ -59,7 +59,8 @@ func Format() statefile.Format {
 	return statefile.Format{Version: 1, MaxSize: maxFileSize}
 }
 
-// Phase is the state of a Watchdog. Each value is the name of the file that signals it.
+// Phase is the state of a Watchdog, such as Pending or Aborted. It is stored on disk as a file of
+// that name in the watchdog's directory.
 type Phase string
 
 // The phases of a Watchdog.
@@ -112,9 +113,9 @@ type Update struct {
 	With []string `json:"with,omitempty"`
 }
 
-// include extends the update to cover the given documents. It adds their units, and marks the update as sensitive if a
-// document hides its output. It also adds their files of unfinished work (journals) for the rollback to delete, unless
-// the update is being undone after its commit.
+// include adds to u what a rollback must know about documents: the units to restart, whether output
+// may contain secrets, and the files of pending work to delete. Those files are left out if u
+// undoes an update that was already committed.
 func (u *Update) include(documents []*history.Document) {
 	for _, d := range documents {
 		u.Units = u.Units.With(d.Units)
@@ -126,7 +127,7 @@ func (u *Update) include(documents []*history.Document) {
 	}
 }
 
-// causeRecord is the content of causeFile.
+// causeRecord is the stored reason why an update is rolled back.
 type causeRecord struct {
 	Cause string `json:"cause"`
 }
@@ -324,8 +325,8 @@ func (w *Watchdog) reset() error {
 	return w.Log().Create()
 }
 
-// BeginRevert starts to undo the previous update after it was committed, by putting the watchdog into phase Aborted.
-// Such an undo keeps what others have changed since the commit.
+// BeginRevert starts a rollback of an update that was already committed. Edits that others have
+// made since the commit are preserved.
 func (w *Watchdog) BeginRevert(ctx context.Context, u Update, cause string) error {
 	u.Late = true
 
@@ -344,7 +345,8 @@ func (w *Watchdog) Commit() error {
 	return w.tree.Rename(w.path(string(Pending)), w.path(string(Committed)))
 }
 
-// Abort makes the watchdog roll back. It does nothing if the outcome is already decided.
+// Abort makes the watchdog roll back the pending update, and records cause as the reason. It does
+// nothing if the update is already committed or aborted.
 func (w *Watchdog) Abort(ctx context.Context, cause string) error {
 	if phase, err := w.Phase(); err != nil || phase != Pending {
 		return err

@@ -43,7 +43,8 @@ type Client struct {
 	Timeout time.Duration
 }
 
-// The values of systemd.State.SubState for an active service that has no InvocationID.
+// The values of systemd.State.SubState for an rc.d service that counts as active although it has no
+// known process.
 const (
 	// NoProcess means that the service is in effect without a process, as pf is.
 	NoProcess = "no-process"
@@ -197,7 +198,7 @@ func (Client) ResetFailed(context.Context, string) error { return nil }
 // DaemonReload does nothing, because scripts are read each time that they run.
 func (Client) DaemonReload(context.Context) error { return nil }
 
-// UnitsLoadedAt returns "", like a systemd that does not record the time.
+// UnitsLoadedAt always returns "", because rc.d has no daemon-reload whose time it could report.
 func (Client) UnitsLoadedAt(context.Context) (string, error) { return "", nil }
 
 // SocketService returns "", because rc.d has no socket units.

@@ -13,8 +13,9 @@ import (
 // units of early boot.
 const maxDependents = 64
 
-// recordDependents saves in the journal which active units systemd will stop along with the unit that is restarted. If
-// the restart fails, systemd leaves those dependents stopped even after the unit recovers, so Keel must start them.
+// recordDependents saves the list of active units that systemd will stop along with the unit s when
+// s is restarted. If the restart fails, systemd leaves them stopped, so Keel needs the list to
+// start them later.
 func (r *restarter) recordDependents(ctx context.Context, s systemd.State) error {
 	if r.Plain {
 		return nil
@@ -48,8 +49,9 @@ func (r *restarter) recordDependents(ctx context.Context, s systemd.State) error
 	return r.save(ctx)
 }
 
-// startDependents starts and verifies the recorded dependents that are down. It also
-// verifies those that are active but have crashed recently.
+// startDependents starts the units that were left stopped by the restart of a unit they depend on,
+// and checks that they stay up. It also checks dependents that are running but have crashed
+// recently.
 func (r *restarter) startDependents(ctx context.Context) error {
 	var started []*systemd.Invocation
 	for _, name := range r.rec.Dependents {

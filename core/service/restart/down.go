@@ -20,9 +20,11 @@ func (r *Record) setDown(name string, down bool) {
 	}
 }
 
-// recordDown saves with the pending restarts whether a unit is down, given its state after its restart or reload. A
-// crash-looping unit is not recorded as down, because it becomes inactive only if an operator stops it.
+// recordDown saves whether Keel's restart or reload has left the named unit down, given its state
+// s. Later runs can then tell it apart from a unit that an operator stopped on purpose.
 func (r *restarter) recordDown(ctx context.Context, name string, s systemd.State) error {
+	// A crash-looping unit is not recorded as down, because it becomes inactive only if an operator
+	// stops it.
 	failed := s.ActiveState == "failed"
 	inactive := s.ActiveState == "inactive" && s.LoadState != "not-found"
 	down := failed || (inactive && !s.HasJob && !s.Succeeded())
@@ -49,9 +51,9 @@ func (r *restarter) checkDown(ctx context.Context, name string) error {
 	return r.recordDown(ctx, name, s)
 }
 
-// unloaded decides whether a restart has failed when systemd has unloaded the unit right afterwards, which loses the
-// result of the start. If the unit has no start conditions, it must have exited, which is a failure. Otherwise a
-// condition may have prevented the start, so the unit is removed from the pending restarts with a note.
+// unloaded handles a unit that systemd dropped from memory right after its restart, so that the
+// result is unknown. If the unit has start conditions, Keel assumes that they prevented the start,
+// and only tells the user. Otherwise the unit must have exited, which is a failure.
 func (r *restarter) unloaded(ctx context.Context, name string, s systemd.State) error {
 	if !r.Plain {
 		conditional, err := r.manager().HasConditions(ctx, name)

@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// FileFormat returns the format of a File. Unknown keys are errors, because a key that Keel does not understand may
-// describe a pending restart.
+// FileFormat returns the format of the file that lists pending restarts. Unknown keys are errors,
+// because ignoring one could lose a restart.
 func FileFormat() statefile.Format {
 	return statefile.Format{Version: 1, Strict: true, Indent: true}
 }
@@ -29,8 +29,8 @@ func NewFile(tree *host.Tree, path string) *File {
 	return &File{tree: tree.Own(), path: path}
 }
 
-// Load reads the record, and reports whether the file exists. If the file is unreadable, invalid or from a later
-// release, a restart may be pending, so Load returns an error that says what to do.
+// Load reads the pending restarts from the file, and reports whether the file exists. If the file
+// is unreadable, invalid or from a newer Keel, the error tells the user what to do.
 func (f *File) Load(context.Context) (Record, bool, error) {
 	var record Record
 

@@ -9,9 +9,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// HealthField is the parent of one field for each listed unit that is failed or
-// crash-looping. Such a unit is reported but never restarted, because nothing has changed
-// that could make another start succeed.
+// HealthField is the field name under which drift reports list failed or crash-looping units. Keel
+// only reports these units, because without a configuration change a restart would fail again.
 const HealthField = "units"
 
 // health reports each failed or crash-looping unit as drift, with one field below HealthField. It skips the units that
@@ -47,9 +46,9 @@ func (p Pending) health(ctx context.Context, units Units) (declared, observed dr
 	return declared, observed
 }
 
-// healthSteps returns one step for each unit that the drift report lists as unhealthy. The step changes nothing, and
-// fails if the unit is still unhealthy at the end of the pass. It waits until then because another target may be about
-// to repair the unit.
+// healthSteps returns a step for each unit that r lists as unhealthy. The step changes nothing, and
+// fails if the unit is still unhealthy. It runs after the changes of all other targets, because one
+// of them may repair the unit.
 func (p Pending) healthSteps(r drift.Report) (steps []drift.Step) {
 	for _, f := range r {
 		if !isHealthField(f) || f.Verdict != drift.Drift {

@@ -16,9 +16,8 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// Field is the name of the drift field that lists the units with a pending restart. Its declared value is nil, so a
-// pending restart is drift. Reload and ReloadUnits are its subfields for steps that restart nothing, and only run a
-// daemon-reload or reload units.
+// Field is the name under which drift reports list pending restarts. Reload and ReloadUnits are its
+// subfields, for a daemon-reload and for reloads of units.
 const (
 	Field       = "restart"
 	Reload      = "daemon-reload"
@@ -76,9 +75,9 @@ type Pending struct {
 	ordered bool
 }
 
-// resuming returns a copy of p for completing the restarts that an earlier run left in the journal. The copy enforces
-// the order of the units only if none of them is recorded as down. In that case the earlier run was only interrupted,
-// and did not fail.
+// resuming returns a copy of p for finishing the restarts in rec, which an earlier run left
+// pending. The copy enforces the restart order if that run was merely interrupted, but not if it
+// left a unit down.
 func (p Pending) resuming(rec Record) Pending {
 	p.ordered = len(rec.Down) == 0
 	return p
@@ -188,8 +187,8 @@ func (p Pending) field(ctx context.Context) (declared, observed drift.Field) {
 	return declared, observed
 }
 
-// step returns the step that restarts and reloads the units, and then verifies them. The step first calls the given
-// function, which adjusts the stored record to what is still required.
+// step returns the plan step that restarts or reloads units, and checks that they stay up. The step
+// first calls update to bring the stored list of pending restarts up to date.
 func (p Pending) step(units Units, update func(context.Context, *Record) error) drift.Step {
 	step := drift.Step{
 		Text:     units.String(),
@@ -216,7 +215,8 @@ func (p Pending) step(units Units, update func(context.Context, *Record) error) 
 	return step
 }
 
-// A restartRun carries the state of a restart step from its Do to its Verify.
+// A restartRun holds the state that the two halves of a restart step share: restarting the units,
+// and later checking that they stayed up.
 type restartRun struct {
 	pending          Pending
 	update           func(context.Context, *Record) error
@@ -368,8 +368,8 @@ func (p Pending) noteNotBooted() {
 	}
 }
 
-// refuse returns a step that refuses the whole change. It is used if the journal is unreadable, because the pending
-// restarts are then unknown.
+// refuse returns a plan step that blocks the whole change, because reading the list of pending
+// restarts failed with err.
 func (p Pending) refuse(report drift.Report, err error) drift.Step {
 	step := drift.Step{
 		Field:  StepField,

@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// StepField is the drift.Step.Field of the steps of a change, and of the steps that Plan adds around them. Because the
-// steps share this field, the engine skips the restarts if the change has failed.
+// StepField is the drift.Step.Field that puts the steps of a change and its service restarts in one
+// group, so that the restarts are skipped if the change fails.
 const StepField = "change and restarts"
 
 // A Change describes a change to a host that requires restarts, such as the resources of a NodeConfig. The caller
@@ -55,7 +55,8 @@ func (c *Change) WithUnits(ctx context.Context, declared, observed drift.State) 
 	return slices.Concat(declared, drift.State{none}, healthy), slices.Concat(observed, drift.State{units}, health), nil
 }
 
-// A Plan says what one run must do about a Change, given the drift and the state of the journal.
+// A Plan says whether a run must apply a Change and which services it must restart, given the
+// current drift and any restarts that an earlier run left pending.
 type Plan struct {
 	// MustApply is set if the caller must apply the change, because there is drift or an earlier attempt was
 	// interrupted.
@@ -73,8 +74,9 @@ type Plan struct {
 	made     bool // a tracked step has changed something
 }
 
-// Plan reads the journal, and returns the Plan for this run. The report must be the comparison of the fields that
-// WithUnits returns.
+// Plan decides whether this run must apply the change and restart services, from the drift in found
+// and the stored pending restarts. found must come from comparing the states that WithUnits
+// returns.
 func (c *Change) Plan(ctx context.Context, found drift.Report) *Plan {
 	p := &Plan{change: c, found: found}
 
@@ -108,8 +110,9 @@ func (c *Change) Plan(ctx context.Context, found drift.Report) *Plan {
 	return p
 }
 
-// Around returns the steps that must run before and after the given steps of the change. If units must be restarted,
-// the last step restarts them, and is deferred to the end of the pass.
+// Around returns the steps to run before and after the change's own steps, to keep track of and
+// perform its service restarts. The restart step comes last, and waits until all other targets in
+// the batch have made their changes.
 func (p *Plan) Around(steps []drift.Step) (before, after []drift.Step) {
 	switch {
 	case p.loadErr != nil:
@@ -127,8 +130,9 @@ func (p *Plan) Around(steps []drift.Step) (before, after []drift.Step) {
 	}
 }
 
-// journaled returns the step that writes the journal before a change, and the steps that update the journal and
-// restart the units after it.
+// journaled returns the steps that make sure that services are restarted after a change, even if
+// Keel is killed. before saves the list of units to restart. after updates that list and restarts
+// them.
 func (p *Plan) journaled(steps []drift.Step) (before, after []drift.Step) {
 	c := p.change
 	rec := c.newRecord(p.before)
@@ -188,9 +192,8 @@ func (p *Plan) journaled(steps []drift.Step) (before, after []drift.Step) {
 	return []drift.Step{save}, []drift.Step{settle, restart}
 }
 
-// Track wraps a step so that the plan learns whether the step changed anything. Every step of the change must be
-// wrapped. If a step has to wait before anything was changed, the wrapper restores the journal, because the new record
-// would cause a needless restart.
+// Track wraps step so that the plan learns whether it changed anything, and thus whether restarts
+// are needed. Wrap every step of the change.
 func (p *Plan) Track(step drift.Step) drift.Step {
 	do := step.Do
 	if do == nil || !p.restarts {
@@ -201,6 +204,8 @@ func (p *Plan) Track(step drift.Step) drift.Step {
 		changed, err := do(ctx)
 		p.made = p.made || changed
 
+		// If a step has to wait before anything was changed, the wrapper restores the journal,
+		// because the new record would cause a needless restart.
 		wait, mustWait := errors.AsType[*drift.Wait](err)
 		if mustWait && !p.made {
 			if err := p.restore(ctx); err != nil {
@@ -241,8 +246,8 @@ func (c *Change) resume(rec Record) drift.Step {
 	return c.Pending.resuming(rec).step(rec.units(), c.syncRecord)
 }
 
-// newRecord returns the record to save in the journal before a change. It keeps what the existing record says about the
-// units.
+// newRecord returns the list of pending restarts to save before the change is made. It carries over
+// the unit states from before, the list that an earlier run left.
 func (c *Change) newRecord(before Record) Record {
 	rec := Record{
 		Phase:      Ensuring,
@@ -262,8 +267,9 @@ func (c *Change) newRecord(before Record) Record {
 	return rec
 }
 
-// syncRecord updates the stored pending restarts to the units that are declared now. If the change was already made, it
-// also saves the InvocationID of each added unit, by which a later restart is recognized.
+// syncRecord updates the pending restarts in rec to match the units that are declared now. If the
+// change is already made, it also saves the systemd InvocationID of each added unit, to tell later
+// whether the unit has restarted.
 func (c *Change) syncRecord(ctx context.Context, rec *Record) error {
 	if added := c.syncUnits(rec); len(added) > 0 && rec.Phase == Restarting {
 		return c.Pending.recordChange(ctx, rec, added)
@@ -271,14 +277,15 @@ func (c *Change) syncRecord(ctx context.Context, rec *Record) error {
 	return nil
 }
 
-// syncUnits updates the record to the units that are declared now. It drops units that are no longer declared. It adds
-// and returns the newly declared units, because they too still run with the old configuration. It does not add a unit
-// again whose restart is already done.
+// syncUnits updates the pending restarts in rec to match the units that are declared now, and
+// returns the units that it added. A unit that has already been restarted is not added again.
 func (c *Change) syncUnits(rec *Record) (added []string) {
 	units := map[string]string{}
 	for _, unit := range c.Units.All() {
 		was, known := rec.name(unit)
 		id, pending := rec.Units[was]
+		// Newly declared units need a restart too, because they still run with the old
+		// configuration.
 		if pending || !known {
 			units[unit] = id
 		}

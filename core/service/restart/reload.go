@@ -12,8 +12,8 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// reload runs the daemon-reload if the record still requires one, and then marks it as done. It reports whether the
-// record required one.
+// reload runs systemctl daemon-reload if one is pending, saves that it is done, and reports whether
+// one was pending.
 func (r *restarter) reload(ctx context.Context) (bool, error) {
 	if !r.rec.Reload {
 		return false, nil
@@ -33,16 +33,15 @@ func (r *restarter) reload(ctx context.Context) (bool, error) {
 	return true, r.save(ctx)
 }
 
-// readUnits runs a daemon-reload and verifies that it happened. It does nothing if systemd has reloaded since the
-// record was saved, for example in a run that was killed, or for another record of the same pass.
-//
-// It compares the times of the reloads, because NeedDaemonReload is not reliable: systemd 252 reports "no" after a
-// unit's first drop-in was added.
+// readUnits makes systemd reread its unit files, and verifies that it did. It does nothing if
+// systemd has already reloaded them since the change.
 func (r *restarter) readUnits(ctx context.Context) error {
 	before, err := r.manager().UnitsLoadedAt(ctx)
 	if err != nil {
 		return err
 	}
+	// Compare the times of the reloads, because NeedDaemonReload is not reliable: systemd 252
+	// reports "no" after a unit's first drop-in was added.
 	if before != "" && r.rec.Loaded != "" && before != r.rec.Loaded {
 		return nil
 	}

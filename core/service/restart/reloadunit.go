@@ -49,8 +49,8 @@ func (p Pending) check(ctx context.Context, units Units) error {
 	return errors.Join(errs...)
 }
 
-// reloadUnit reloads a unit, unless the unit was already started or reloaded since the change. A killed run, another
-// record of the same pass, or an operator may have done that. A failed reload remains pending.
+// reloadUnit reloads the named unit after a configuration change, unless someone has already
+// restarted or reloaded it since. A failed reload remains pending for the next run.
 func (r *restarter) reloadUnit(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()

@@ -92,7 +92,8 @@ func (p Pending) Verify(ctx context.Context) error {
 	return run.finish(ctx)
 }
 
-// start restarts and reloads the units of a record. To verify them, call the finish method of the result.
+// start performs the pending restarts and reloads in rec. Call finish on the result to check that
+// the units stay up.
 func (p Pending) start(ctx context.Context, rec Record) (run *restarter, err error) {
 	if rec.Phase == Ensuring {
 		if err := p.recordChange(ctx, &rec, rec.Names()); err != nil {
@@ -170,8 +171,8 @@ func (r *restarter) finish(ctx context.Context) error {
 	return r.close(ctx, err)
 }
 
-// close clears the journal. It keeps the journal if an error is given and the record still has work to retry. It
-// returns the given error, joined with any error from clearing.
+// close deletes the stored list of pending restarts, unless err is set and the list still has work
+// to retry. It returns err, joined with any error from the deletion.
 func (r *restarter) close(ctx context.Context, err error) error {
 	if err == nil || r.rec.empty() {
 		return errors.Join(err, r.Journal.Clear(ctx))
@@ -216,8 +217,8 @@ func (r Record) Names() []string {
 	return names
 }
 
-// name returns the spelling under which the record lists a unit, or listed it before the unit was handled. For example,
-// it may return "ssh" for "ssh.service".
+// name returns the name under which r lists unit, which may be spelled differently, such as "ssh"
+// for "ssh.service". It also finds units whose restart is already done.
 func (r Record) name(unit string) (name string, ok bool) {
 	for _, name := range append(r.Names(), r.Order...) {
 		if systemd.FullName(name) == systemd.FullName(unit) {
@@ -264,22 +265,24 @@ func (r Record) valid() error {
 	return nil
 }
 
-// readable returns an error if a record that was loaded from a file is invalid. It applies the checks of Record.valid.
-// It also rejects a record in phase "restarting" that has neither a "units" key nor a pending daemon-reload. An empty
-// map of units is valid, because the last unit may have been removed from the record.
+// readable returns an error if r, a list of pending restarts that was just loaded from a file, is
+// invalid.
 func (r Record) readable() error {
+	// A missing "units" key is suspect, but an empty map is valid: the last unit may have been
+	// removed from the record.
 	if r.Phase == Restarting && !r.Reload && r.Units == nil {
 		return errors.New("phase restarting without units")
 	}
 	return r.valid()
 }
 
-// recordChange records that the change was made. It reads the InvocationIDs of the named units, and saves the record in
-// phase "restarting". It saves nothing if a read fails, because a missing ID would look like a stopped unit. Stopped
-// units are dropped from the record, unless Keel's own restart may have stopped them.
+// recordChange saves in rec that the configuration change is made, and that the named units now
+// need a restart. It stores each unit's systemd InvocationID, to tell later whether the unit has
+// restarted. Stopped units are left out, unless Keel's own restart may have stopped them.
 func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) error {
 	var stopped []string
 	for _, name := range names {
+		// Save nothing if a read fails, because a missing ID would look like a stopped unit.
 		s, err := p.manager().State(ctx, name)
 		if err != nil {
 			return p.withRemedy(fmt.Errorf("restart %s: %w", name, err))

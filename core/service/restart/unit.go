@@ -44,7 +44,7 @@ func notRunning(reload bool) string {
 
 const inactiveAfterRestart = "is inactive after its restart: a start condition was not met, or it exited; see journalctl"
 
-// restarter completes the restarts of one record.
+// A restarter works through one stored list of pending restarts, and checks that the units stay up.
 type restarter struct {
 	Pending
 	rec     *Record
@@ -56,7 +56,8 @@ type restarter struct {
 	count      int // the number of restarted and reloaded units
 }
 
-// unit verifies the restart of one unit, and restarts it if that is still required.
+// unit restarts the named unit, unless it has already restarted since the change, and begins to
+// watch whether it stays up.
 func (r *restarter) unit(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, unitTimeout)
 	defer cancel()
@@ -106,11 +107,11 @@ func (r *restarter) unit(ctx context.Context, name string) error {
 	return r.track(ctx, name, s, nil)
 }
 
-// outOfOrder reports whether a unit must be restarted again, because its state shows that it was last started before
-// the unit that precedes it in the record. It returns false if systemd restarts that predecessor along with the unit,
-// because the wrong order is then unavoidable.
+// outOfOrder reports whether the unit with state s must be restarted again to respect the declared
+// order, because it started before a unit that is listed ahead of it.
 func (r *restarter) outOfOrder(s systemd.State) bool {
 	startedEarlier := 0 < s.StartedAt && s.StartedAt < r.previousAt
+	// If restarting this unit also restarts its predecessor, the wrong order is unavoidable.
 	restartsPrevious := slices.Contains(s.Dependents, systemd.FullName(r.previous))
 
 	return r.ordered && s.Active() && startedEarlier && !restartsPrevious
@@ -215,10 +216,11 @@ func (r *restarter) afterFailedRestart(ctx context.Context, name, service string
 	return r.withDropHint(errors.New(refusal + ", or " + r.removeHint()))
 }
 
-// requestRestart makes systemd restart a unit. For a socket, the service argument names the service that must be
-// restarted with it, and may be empty. Unless Pending.Plain is set, the unit's start counter is reset first. Otherwise
-// systemd would stop a unit that has hit its start limit, and not start it again.
+// requestRestart makes systemd restart the named unit. If the unit is a socket, service may name a
+// service to restart with it.
 func (r *restarter) requestRestart(ctx context.Context, name, service string) error {
+	// Reset the start counter first. Otherwise systemd would stop a unit that has hit its start
+	// limit, and not start it again.
 	if !r.Plain {
 		if err := r.manager().ResetFailed(ctx, name); err != nil {
 			return err
@@ -239,9 +241,8 @@ func (r *restarter) requestRestart(ctx context.Context, name, service string) er
 	return err
 }
 
-// activated returns the service that must be restarted together with a socket unit, or "". That is the service which
-// the socket activates, if it is running or has failed. A failed service is included because the previous restart of
-// both may have caused the failure.
+// activated returns the service that the named socket unit activates, because the two must be
+// restarted together. It returns "" if name is not a socket, or if the service is inactive.
 func (r *restarter) activated(ctx context.Context, name string) (service string, err error) {
 	if !strings.HasSuffix(name, ".socket") {
 		return "", nil
@@ -253,6 +254,8 @@ func (r *restarter) activated(ctx context.Context, name string) (service string,
 	}
 
 	s, err := r.manager().State(ctx, service)
+	// A failed service is included, because the previous restart of both may have caused the
+	// failure.
 	switch {
 	case err != nil || s.ActiveState == "inactive":
 		return "", err
@@ -335,8 +338,8 @@ func refused(failed error) string {
 	return ""
 }
 
-// drop removes a unit from the record, and saves the record. If saving fails, it returns that error. Otherwise it
-// returns the error that it was given.
+// drop removes the named unit from the stored list of pending restarts. It returns the error from
+// saving the list, or else err.
 func (r *restarter) drop(ctx context.Context, name string, err error) error {
 	delete(r.rec.Units, name)
 	delete(r.rec.ReloadUnits, name)

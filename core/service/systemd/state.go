@@ -43,12 +43,10 @@ func (s State) AutoRestarting() bool {
 	return strings.Contains(s.SubState, "auto-restart")
 }
 
-// StartedSince reports whether the unit was started again after the invocation with the given ID.
-//
-// For an rc.d service, the ID is a list of process IDs, separated by commas. That list also changes without a restart,
-// as workers and supervised programs come and go. So the service has been restarted only if none of the earlier
-// processes is left.
+// StartedSince reports whether the unit has been restarted since it had the given InvocationID.
 func (s State) StartedSince(invocationID string) bool {
+	// For an rc.d service, the ID is a list of process IDs, which also changes as workers come and
+	// go. So the service has been restarted only if none of the earlier processes is left.
 	return s.InvocationID != "" && len(s.LeftOver(invocationID)) == 0
 }
 

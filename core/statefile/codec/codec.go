@@ -16,7 +16,7 @@ import (
 // VersionKey is the key that holds the version of a record's format.
 const VersionKey = "formatVersion"
 
-// versionPrefix is how an encoded record begins.
+// versionPrefix is the JSON text with which the output of Encode begins, up to the version number.
 const versionPrefix = `{"` + VersionKey + `":`
 
 // A NewerError reports a record that a later release of Keel wrote.

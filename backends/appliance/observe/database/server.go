@@ -137,8 +137,9 @@ func roleWarning(declared, observed string) string {
 	return ""
 }
 
-// readOnlyReading returns the reading of MariaDB's read_only variable, which should be on for a replica and off
-// otherwise. The expected value follows the observed role, not the declared role.
+// readOnlyReading returns the value of MariaDB's read_only variable for keel diff. The variable is
+// expected to be on if the server really is a replica, whatever role the spec declares, and off
+// otherwise.
 func (s server) readOnlyReading() observe.Reading {
 	r := observe.Found(!strings.EqualFold(s.readOnly, "off"), s.source, "database", "server", "read_only")
 	r.Unlisted = true
@@ -158,8 +159,9 @@ func (s server) readOnlyReading() observe.Reading {
 	return r
 }
 
-// portReading returns the reading of a database's configured port. If no port is configured, the reading has the
-// engine's default port, and is shown only if the spec declares the field.
+// portReading parses a database's configured port, and returns it as the host's value for the spec
+// field at path. If port is "", it uses the engine's default, which is shown only if the spec
+// declares the field.
 func portReading(port, engineName, source string, path ...string) observe.Reading {
 	known := engines()
 	i := slices.IndexFunc(known, func(e engine) bool { return e.name == engineName })
@@ -174,9 +176,9 @@ func portReading(port, engineName, source string, path ...string) observe.Readin
 	return r
 }
 
-// replication returns the readings below database.server.replication. Fields that do not apply to the observed role are
-// reported as unknown instead of absent. A wrong role then appears as one drifted field, instead of also making the
-// replication fields drift.
+// replication returns the server's actual values for database.server.replication: a replica's
+// primary, or the clients that may replicate from a primary. The field for the other role is
+// reported as unknown, so that a wrong role shows up as one difference and not as several.
 func (s server) replication(e engine) []observe.Reading {
 	at := func(names ...string) []string {
 		return append([]string{"database", "server", "replication"}, names...)

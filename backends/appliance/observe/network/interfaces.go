@@ -76,7 +76,8 @@ func ReadInterfaces(ctx context.Context, insp observe.Inspector) []observe.Readi
 	return all
 }
 
-// interfaceReadings returns the readings for one address family of one interface.
+// interfaceReadings returns the host's values for the IPv4 or IPv6 settings of one interface in the
+// spec, such as its method, address and gateway.
 func interfaceReadings(ctx context.Context, insp observe.Inspector, i conf.Interface) []observe.Reading {
 	at := []string{"network", "interfaces"}
 	if i.Name != "" {
@@ -288,9 +289,9 @@ func managedInterfaces(insp observe.Inspector) ([]conf.Interface, *drift.Unknown
 	return append(found, besides(legacy, found)...), cmp.Or(networkdProblem, profileProblem, legacyProblem)
 }
 
-// startsAtBoot checks that the service that configures the interface, such as networking.service, is enabled. The last
-// argument holds the interface's configured method, such as "dhcp", and is returned. If the service is disabled, the
-// result says so in its Running field, so that keel diff reports drift.
+// startsAtBoot checks that the service that configures the interface i, such as networking.service,
+// is enabled. It returns method, the interface's configured method (such as "dhcp"). If the service
+// is disabled, it sets method.Running, so that keel diff reports drift.
 func startsAtBoot(ctx context.Context, insp observe.Inspector, i conf.Interface, method observe.Reading) observe.Reading {
 	if !insp.Booted() || i.Method == "manual" {
 		return method

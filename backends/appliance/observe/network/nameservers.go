@@ -121,8 +121,9 @@ func findNameservers(insp observe.Inspector) (nameservers, *drift.Unknown) {
 		file.Source, addressStrings(local)[0])
 }
 
-// upstream reads the servers that systemd-resolved forwards queries to. Two arguments serve only for messages: the path
-// of resolv.conf, and the local address of systemd-resolved that this file lists.
+// upstream returns the name servers to which systemd-resolved forwards queries. source (the path of
+// resolv.conf) and stub (the address of systemd-resolved in that file) are used only in error
+// messages.
 func upstream(insp observe.Inspector, source string, stub netip.Addr) (nameservers, *drift.Unknown) {
 	file := insp.ReadFile(upstreams)
 	switch {

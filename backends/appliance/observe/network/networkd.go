@@ -18,8 +18,9 @@ type networkFile struct {
 	source string
 }
 
-// networkdInterfaces returns the interfaces configured by systemd-networkd, and a problem
-// if the list may be incomplete. Vendor files under /usr contribute only drop-ins.
+// networkdInterfaces returns the interfaces that systemd-networkd configures. If the list may be
+// incomplete, the second result says why. It ignores the distribution's .network files under /usr,
+// but does read drop-ins there.
 func networkdInterfaces(insp observe.Inspector) ([]conf.Interface, *drift.Unknown) {
 	files, problem := networkFiles(insp)
 	if problem != nil {
@@ -62,9 +63,9 @@ func networkdInterfaces(insp observe.Inspector) ([]conf.Interface, *drift.Unknow
 
 const otherConditions = " has [Match] conditions other than Name=, which keel does not evaluate"
 
-// matchedNames returns the interface names that the files list literally in Name=. If the files may also match other
-// interfaces, the second result says why. A pattern such as eth* makes the list incomplete only on an offline root. On
-// the live system, the caller tests the patterns against the kernel's list of interfaces.
+// matchedNames returns the interface names that the .network files list literally in Name=. If the
+// files may match further interfaces, incomplete says why. A pattern such as eth* does not count if
+// live is true, because the caller then tests it against the kernel's interfaces.
 func matchedNames(files []networkFile, live bool) (names []string, incomplete *drift.Unknown) {
 	for _, f := range files {
 		for _, name := range f.Names {
@@ -135,9 +136,9 @@ func networkFiles(insp observe.Inspector) ([]networkFile, *drift.Unknown) {
 	return files, nil
 }
 
-// layeredFiles returns the paths of the files with the given suffix, sorted by file name. It searches the given
-// subdirectory of each directory, or the directories themselves if no subdirectory is given. As in systemd, a file
-// hides the files with the same name in later directories.
+// layeredFiles returns the paths that match DIR/below/*suffix for each DIR in dirs, sorted by file
+// name. below may be empty. As in systemd, a file hides those with the same name in later
+// directories.
 func layeredFiles(insp observe.Inspector, dirs []string, below, suffix string) ([]string, *drift.Unknown) {
 	pathOf := map[string]string{}
 	for _, dir := range dirs {

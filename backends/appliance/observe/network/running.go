@@ -13,8 +13,9 @@ import (
 	"github.com/tlspu/keel/core/drift"
 )
 
-// runningAddress checks on the live system that the interface really has its configured address, which the reading
-// holds. If not, it stores the current addresses in the reading's Running field, so that keel diff reports drift.
+// runningAddress checks on the live system that the interface i really has r.Value, its configured
+// address. If not, it returns r with the actual addresses in r.Running, so that keel diff reports
+// drift.
 func runningAddress(ctx context.Context, insp observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
 	if !insp.Live {
 		return r
@@ -47,9 +48,9 @@ func runningAddress(ctx context.Context, insp observe.Inspector, i conf.Interfac
 	return requireRunning(r, running, out)
 }
 
-// runningGateway checks on the live system that the interface really uses its configured default gateway, which the
-// reading holds. If not, it stores the current gateways in the reading's Running field, so that keel diff reports
-// drift.
+// runningGateway checks on the live system that the interface i really uses r.Value, its configured
+// default gateway. If not, it returns r with the actual gateways in r.Running, so that keel diff
+// reports drift.
 func runningGateway(ctx context.Context, insp observe.Inspector, i conf.Interface, r observe.Reading) observe.Reading {
 	if !insp.Live {
 		return r
@@ -72,9 +73,9 @@ func runningGateway(ctx context.Context, insp observe.Inspector, i conf.Interfac
 	return requireRunning(r, running, out)
 }
 
-// requireRunning checks that a reading's configured value is among the values of the running system. The caller has
-// parsed those from the given command output. If so, the reading is returned unchanged. Otherwise its Running field
-// gets the running values, or the problem if the command failed.
+// requireRunning checks that the configured value in r is in effect: it must be one of running,
+// which the caller has parsed from the command output out. If not, it returns r with r.Running set
+// to the actual values, or to the command's failure.
 func requireRunning(r observe.Reading, running []string, out observe.Content) observe.Reading {
 	switch {
 	case !out.OK():
@@ -95,9 +96,12 @@ func wordAfter(words []string, key string) string {
 	return ""
 }
 
-// runningWireGuard adds the kernel's state of a WireGuard device to the readings from its wg-quick file. It reports
-// whether the interface is down, and the age of each peer's latest handshake. A spec can declare neither, so neither
-// counts as drift. Endpoints are not compared with the kernel's, because a peer's endpoint changes when the peer roams.
+// runningWireGuard adds the live state of a WireGuard device, such as its addresses and peers, to
+// the settings from its wg-quick file in all. For information only, it also adds whether the device
+// is down, and the age of each peer's last handshake.
+//
+// Endpoints are not compared with the kernel's, because a peer's endpoint changes when the peer
+// roams.
 func runningWireGuard(
 	ctx context.Context,
 	insp observe.Inspector,
@@ -150,7 +154,8 @@ func runningWireGuard(
 	return all
 }
 
-// wireGuardStatus returns a reading that diff lists for information, but never compares with the spec.
+// wireGuardStatus returns a piece of WireGuard status, such as "down", that keel diff shows for
+// information and never reports as drift. keys is its path below network.overlay.wireguard.
 func wireGuardStatus(value string, keys ...string) observe.Reading {
 	r := observe.Found(value, "wg show", wireGuardPath(keys...)...)
 	r.Status = true

@@ -147,8 +147,9 @@ func isRecipient(insp observe.Inspector, name string) bool {
 	return err == nil
 }
 
-// deliverableAlerts checks that the host can deliver mail to the address in the reading of security.alerts. If not, it
-// sets the reading's Running value, so that keel diff reports drift. A list of several addresses is not checked.
+// deliverableAlerts checks that the host can deliver mail to r.Value, the address that receives
+// root's mail. If not, it returns r with r.Running set, so that keel diff reports drift. A list of
+// several addresses is not checked.
 func deliverableAlerts(ctx context.Context, insp observe.Inspector, r observe.Reading) observe.Reading {
 	address, _ := r.Value.(string)
 	if !strings.Contains(address, "@") || strings.Contains(address, ",") {

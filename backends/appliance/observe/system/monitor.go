@@ -73,8 +73,9 @@ func ReadMonitor(ctx context.Context, insp observe.Inspector) []observe.Reading 
 	return c.all
 }
 
-// monitStatus returns the reading of monitor.status, which drifts if the running Monit has not loaded one of Keel's
-// checks or has stopped monitoring one.
+// monitStatus returns the value that keel diff shows as monitor.status. It is "all checks run", or
+// else names those of Keel's checks that the running Monit has not loaded or has stopped, which
+// counts as drift.
 func monitStatus(ctx context.Context, insp observe.Inspector) observe.Reading {
 	const want = "all checks run"
 
@@ -95,9 +96,9 @@ func monitStatus(ctx context.Context, insp observe.Inspector) observe.Reading {
 	return r
 }
 
-// runningMonit checks that Monit is running, starts at boot, and was reloaded after the last apply. If not, it says so
-// in the returned reading of monitor.enabled, so that keel diff reports drift. It returns a problem if Monit rejects
-// its configuration.
+// runningMonit checks that Monit is running, starts at boot, and was reloaded after the last apply.
+// It returns enabled, the configured value of monitor.enabled, with Running set if not, so that
+// keel diff reports drift. The second result is set if Monit rejects its configuration.
 func runningMonit(ctx context.Context, insp observe.Inspector, enabled observe.Reading) (observe.Reading, *drift.Unknown) {
 	running, err := monit.Running(ctx, insp)
 	if err != nil {
@@ -138,8 +139,8 @@ type checks struct {
 	all      []observe.Reading
 }
 
-// service records the thresholds of one Monit service. The spec has one set of thresholds for all file systems, so the
-// services of different file systems contribute to the same fields.
+// service converts the thresholds of one of Keel's "check" entries in Monit's configuration back
+// into spec fields below monitor.checks. The entries of all file systems map to the same fields.
 func (c *checks) service(s conf.MonitService) {
 	name, ok := strings.CutPrefix(s.Name, "keel_")
 	if !ok {
@@ -170,9 +171,9 @@ func (c *checks) service(s conf.MonitService) {
 	}
 }
 
-// threshold records the upper limit that a Monit service sets for a resource, divided by the given unit. If the test is
-// missing or uses an operator other than ">", it records a description instead. A description never equals the declared
-// number, so the field drifts.
+// threshold finds the limit for resource in the Monit check s, such as 80 in "space usage > 80%",
+// and records it, divided by unit, for the spec field at path. If there is no such ">" test, it
+// records a description instead, which shows up as drift.
 func (c *checks) threshold(s conf.MonitService, resource string, unit float64, path ...string) {
 	tests := slices.DeleteFunc(slices.Clone(s.Tests), func(t conf.MonitTest) bool {
 		return t.Resource != resource
@@ -208,10 +209,10 @@ func (c *checks) add(value any, path ...string) {
 	}
 }
 
-// minutes records for_minutes, the time for which a test must fail before Monit alerts. Monit counts whole cycles, so
-// Keel writes the declared minutes in a comment above the test. That value is reported if it still converts to the
-// test's number of cycles. For example, with a cycle of 120 seconds, 5 declared minutes become 3 cycles, and are
-// reported as 5 instead of 6.
+// minutes converts the number of poll cycles for which the Monit test t must fail back into the
+// spec's for_minutes. Cycles are rounded up, so it prefers the original minutes, which Keel writes
+// in a comment, if they still fit. For example, 5 minutes become 3 cycles of 120 seconds, and are
+// reported as 5 and not 6.
 func (c *checks) minutes(t conf.MonitTest, path ...string) {
 	path = append(slices.Clone(path), "for_minutes")
 	if c.problem != nil {

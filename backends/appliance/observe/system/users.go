@@ -114,8 +114,8 @@ func (g groupFile) account(entry []string) access.Account {
 	return user
 }
 
-// membership returns the reading of a user's supplementary groups. The ID of the user's primary group is needed only
-// for the reading's hint.
+// membership returns a user's supplementary groups, as the host's value for users.NAME.groups in
+// the spec. gid is the user's primary group, which is only mentioned in a hint.
 func (g groupFile) membership(user, gid string) observe.Reading {
 	r := observe.Found(nil, g.source, "users", user, "groups")
 	switch {

@@ -38,8 +38,9 @@ func ReadACME(_ context.Context, insp observe.Inspector) []observe.Reading {
 	return found
 }
 
-// readDehydrated returns the readings below tls.acme according to dehydrated's configuration. The result is never
-// empty. The first reading is either tls.acme.enabled, or an unknown value for the whole section.
+// readDehydrated reads the spec's tls.acme fields from the configuration of the ACME client
+// dehydrated. The result always begins with tls.acme.enabled or, if the configuration is
+// unreadable, with an unknown value for all of tls.acme.
 func readDehydrated(insp observe.Inspector) []observe.Reading {
 	at := func(name string) []string { return []string{"tls", "acme", name} }
 	off := func(source, remark string) observe.Reading {
@@ -152,8 +153,9 @@ func challenge(insp observe.Inspector) observe.Reading {
 	return r
 }
 
-// certificate returns the reading of tls.acme.enabled. The value is true if the served certificate is not self-signed,
-// is currently valid, and covers all the domains. The chain of trust is not verified.
+// certificate returns the host's value for tls.acme.enabled. It is true if the served certificate
+// is not self-signed, is currently valid, and covers all the domains. The chain of trust is not
+// verified.
 func certificate(insp observe.Inspector, domains []string) observe.Reading {
 	file := insp.ReadFile(servedCertificate)
 	r := observe.Found(false, file.Source, "tls", "acme", "enabled")

@@ -17,8 +17,8 @@ import (
 //go:embed nginx.conf.tmpl
 var configTemplate string
 
-// A site is a valid Ingress as the template of nginx.conf needs it, with its certificate and the addresses of its
-// backends.
+// A site holds the data from which one Ingress's part of nginx.conf is generated: the host names,
+// the certificate and the addresses of the backends.
 type site struct {
 	rules
 
@@ -67,8 +67,9 @@ func limitsOf(spec *apijail.IngressSpec) limits {
 	}
 }
 
-// newSite returns a site without routes. It divides the host names into those that the certificate covers and the rest.
-// The certificate is nil if none has been issued yet.
+// newSite returns the nginx settings for an HTTPS Ingress, to which the caller must still add the
+// routes. The host names that the certificate in pair does not cover are listed as Unserved. Pass a
+// nil pair if no certificate has been issued yet.
 func newSite(name string, hosts []string, pair *acme.Pair) site {
 	s := site{Name: name}
 	for _, host := range hosts {
@@ -87,7 +88,8 @@ func newSite(name string, hosts []string, pair *acme.Pair) site {
 	return s
 }
 
-// newPlainSite returns a site without routes, which is served over HTTP.
+// newPlainSite returns the nginx settings for an Ingress that uses plain HTTP. The caller must
+// still add the routes.
 func newPlainSite(name string, hosts []string) site {
 	return site{Name: name, IsPlain: true, Hosts: hosts, File: name + plainSuffix}
 }

@@ -69,7 +69,7 @@ type Controller struct {
 	kept func() (*desired, error)
 }
 
-// desired is the input of one pass of the Controller: the Ingresses to serve, and their backends.
+// desired describes what nginx should serve: the Ingresses and their backends.
 type desired struct {
 	*clusterapi.Assignments
 	services map[string]clusterapi.Endpoints
@@ -165,7 +165,8 @@ func (c *Controller) CheckPorts() error {
 	return nil
 }
 
-// Report returns the result of the last pass. It is safe for concurrent use.
+// Report returns the state of the Ingresses after the last attempt to configure nginx. It is safe
+// for concurrent use.
 func (c *Controller) Report() clusterapi.IngressReport { return *c.report.Load() }
 
 // Run reconciles nginx and the certificates until ctx is done. It calls the given function whenever the state of an
@@ -223,10 +224,11 @@ func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
 	return waiting
 }
 
-// confirmTraffic records which backends nginx uses after an attempt to configure it, so that the other jails can be
-// stopped without losing requests. If the attempt has failed while nginx is running, nothing is recorded, because nginx
-// may still have its earlier configuration.
+// confirmTraffic records which jails nginx now sends requests to, so that the former backends can
+// be stopped without losing requests. passErr is the result of the attempt to configure nginx.
 func (c *Controller) confirmTraffic(want *desired, passErr error) {
+	// If the attempt has failed while nginx is running, record nothing, because nginx may still
+	// have its earlier configuration.
 	switch status := c.nginx.server.status(); {
 	case !status.Running && status.Phase != jailapi.Unknown:
 		c.options.Traffic.confirm(want.jails, 0)
@@ -410,8 +412,9 @@ func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingr
 	})
 }
 
-// addJailWarning copies the warning of the nginx jail to the state of every Ingress, because a cluster does not list
-// that jail. If another firewall drops the jail's traffic, all Ingresses are marked as not ready.
+// addJailWarning copies any warning about the jail that runs nginx into the state of every Ingress.
+// Users would not see the warning otherwise, because a cluster hides that jail. If a firewall
+// blocks nginx's traffic, the Ingresses are also marked as not ready.
 func (c *Controller) addJailWarning(states map[string]clusterapi.IngressState) {
 	status := c.nginx.server.status()
 
@@ -473,8 +476,8 @@ func validate(
 	return valid, states
 }
 
-// offer returns a certificate that this node has ordered, with its key, for the report to the control plane. It returns
-// nil if there is no such certificate, or if the control plane already has it.
+// offer returns the ACME certificate and key, in PEM, that this node has obtained for an Ingress
+// and should send to the control plane. It returns nil if there is nothing new to send.
 func offer(assignment clusterapi.IngressAssignment, cert acme.Status) []byte {
 	orders := assignment.Ingress.Spec.TLS.Email != "" && !assignment.Passive
 	if !orders || !cert.Current || bytes.Equal(cert.Pair.PEM, assignment.Certificate) {
@@ -505,9 +508,9 @@ func certificateRequests(
 	return requests
 }
 
-// certificate returns the certificate that an Ingress should use. An Ingress with ACME uses the given certificate, and
-// any other uses the certificate in its spec. If the certificate cannot be parsed or nginx has rejected it, the result
-// contains only the error.
+// certificate returns the TLS certificate for the Ingress doc: cert if the Ingress uses ACME, and
+// otherwise the certificate in its spec. If the certificate cannot be parsed or nginx has rejected
+// it, the result contains only the error.
 func (c *Controller) certificate(doc *apijail.Ingress, cert acme.Status) acme.Status {
 	if doc.Spec.Protocol == apijail.HTTP {
 		return acme.Status{Current: true}
@@ -576,8 +579,9 @@ func (c *Controller) resolve(
 	return routes, first
 }
 
-// describe returns the state that an Ingress will have once nginx serves the site. The problem argument is the error
-// from resolving the site's backends and passwords, or nil.
+// describe returns the status to report for the Ingress s once nginx serves it: whether it is
+// ready, when its certificate expires, and any errors. problem is the error from looking up its
+// backends and passwords, or nil.
 func describe(s site, cert acme.Status, problem error, now time.Time) (state clusterapi.IngressState) {
 	if s.pair != nil {
 		leaf := s.pair.Leaf

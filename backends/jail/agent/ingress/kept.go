@@ -70,7 +70,8 @@ func (c *Controller) withKept(cluster *desired) (*desired, error) {
 	return kept, nil
 }
 
-// redirectsOf returns the redirects that still apply to an Ingress which serves only these hosts.
+// redirectsOf filters a list of redirects. It keeps all redirects from a path, but keeps a redirect
+// from a host name only if that name is in hosts.
 func redirectsOf(hosts []string, all []apijail.Redirect) []apijail.Redirect {
 	return slices.DeleteFunc(slices.Clone(all), func(r apijail.Redirect) bool {
 		return !r.MatchesPath() && !slices.Contains(hosts, strings.ToLower(r.From))
@@ -139,9 +140,9 @@ func (d *desired) isLocal(name string) bool {
 	return d.jails != nil && !isAssigned
 }
 
-// enterSubnet removes an nginx jail that was created before the host joined the cluster, as soon as the cluster assigns
-// an Ingress to the node. The address of the old jail is outside the node's subnet, so nginx could not reach other
-// nodes. A later pass creates the jail again with a new address.
+// enterSubnet removes the nginx jail if it has to serve an Ingress of the cluster, but still has an
+// IP address from before the host joined. From that address nginx cannot reach other nodes. The
+// Controller later creates the jail again, with an address in the node's subnet.
 func (c *Controller) enterSubnet(ctx context.Context, want *desired) error {
 	address, _ := netip.ParseAddr(c.nginx.server.status().Address) // invalid if the jail does not exist
 	isOutside := c.options.Subnet.IsValid() && address.IsValid() && !c.options.Subnet.Contains(address)

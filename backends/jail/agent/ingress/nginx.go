@@ -91,9 +91,10 @@ func (n *nginx) shutDown(ctx context.Context) error {
 	return n.files.prune(nil)
 }
 
-// prepareStart makes sure that a stopped nginx can start. It writes a configuration without sites if nginx.conf is
-// missing, if nginx has failed to load it, or if it would serve a deleted Ingress. The real configuration follows after
-// the start, because it can only be tested in the running jail.
+// prepareStart makes sure that a stopped nginx can start. If nginx.conf is missing, has failed to
+// load, or contains a deleted Ingress, prepareStart replaces it with a minimal configuration that
+// serves no Ingress. The full configuration is installed later, because testing it requires the
+// running jail.
 func (n *nginx) prepareStart(ctx context.Context, sites []site) error {
 	status := n.server.status()
 	if status.Running || status.Phase == jailapi.Unknown {
@@ -187,13 +188,12 @@ func (n *nginx) test(ctx context.Context, sites []site) error {
 // the sites again without that certificate.
 var errIsolated = errors.New("nginx rejected a certificate")
 
-// isolate looks for the certificates that made a configuration test fail. It tests each site with a new certificate on
-// its own, and records the certificates that nginx rejects. It returns errIsolated if it has found one, and otherwise
-// the original error.
-//
-// Only certificates are suspected, because validation rules out other problems of a single Ingress. A certificate that
-// nginx already serves is never blamed.
+// isolate finds out whether bad certificates made nginx reject a configuration, by testing each
+// site with a new certificate on its own. It adds the bad certificates to n.rejected and returns
+// errIsolated. If it finds none, it returns cause, the error of the original test.
 func (n *nginx) isolate(ctx context.Context, sites []site, cause error) error {
+	// Only certificates are suspected, because validation rules out other problems of a single
+	// Ingress.
 	current, err := n.files.config()
 	if err != nil || !errors.Is(cause, errRejected) || n.test(ctx, nil) != nil {
 		return cause

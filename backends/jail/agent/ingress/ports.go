@@ -14,7 +14,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/manager/probe"
 )
 
-// portCheckTimeout limits the total time for all test connections of one pass.
+// portCheckTimeout limits the total time for one round of test connections to the backends of all
+// Ingresses.
 const portCheckTimeout = time.Second
 
 // A portCheck finds backends that pass their own readiness probe, but refuse connections on the port that their Ingress

@@ -315,10 +315,11 @@ func (s *Standalone) Run(ctx context.Context, manager *manager.Manager, c *Contr
 // A backendLookup is [manager.Manager.BackendOf].
 type backendLookup func(jail string) (manager.Backend, bool)
 
-// desired loads the stored Ingresses and looks up their backends. It returns nil if the file is unreadable, or if the
-// host has never stored an Ingress. The Controller must then leave nginx and the certificates alone, because they may
-// belong to a cluster whose credentials are missing.
+// desired loads the Ingresses that are stored on this host, and looks up their backends. It returns
+// nil, which means "leave nginx as it is", if they are unreadable or none was ever stored.
 func (s *Standalone) desired(backendOf backendLookup) *desired {
+	// A nil result protects an nginx and certificates that belong to a cluster whose credentials
+	// are missing.
 	record, err := s.load() // List reports the error
 	if err != nil || record.Generation == 0 {
 		return nil
@@ -376,10 +377,11 @@ func (d *desired) withPasswords(lookup secret.Lookup) *desired {
 	return d
 }
 
-// portOf returns the port on which a jail receives the requests of a route. If the jail's spec declares a port for the
-// same host and path, that port takes precedence over the port in the Ingress. The two can differ during a release that
-// changes the port, because the jail and its Ingress are not updated at the same moment.
+// portOf returns the port of a jail to which nginx should send requests like the given one. That is
+// request.Port, unless the jail's spec.update.httpGet names a port for the same host and path.
 func portOf(status jailapi.JailStatus, request apijail.HTTPGetAction) int {
+	// The two ports can differ during a deployment that changes the port, because the jail and its
+	// Ingress are not updated at the same moment.
 	declared := status.Record.Spec.Spec.Update.Request()
 	if declared != nil && declared.Host == request.Host && declared.Path == request.Path {
 		return declared.Port
@@ -388,8 +390,8 @@ func portOf(status jailapi.JailStatus, request apijail.HTTPGetAction) int {
 	return request.Port
 }
 
-// A jailBackend is the jail that receives the requests for a backend on a single host. It receives them even if it is
-// not ready, because there is no other replica.
+// A jailBackend is a jail to which an Ingress sends requests on a single host. nginx uses the jail
+// even if it is not ready, because there is no other replica to use.
 type jailBackend struct {
 	name    string // the jail that the Ingress names, or that jail's surge replica
 	address netip.Addr

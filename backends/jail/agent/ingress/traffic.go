@@ -93,8 +93,8 @@ func (t *Traffic) IsDrained(jail string, address netip.Addr, grace time.Duration
 	return err == nil && !isConnected
 }
 
-// expect records that nginx is about to be reloaded with these backends. Until confirm is called, both these and the
-// earlier backends are considered active.
+// expect marks the given backends as receiving requests, just before nginx is reloaded to use them.
+// The previous backends also remain marked until [Traffic.confirm] is called.
 func (t *Traffic) expect(backends map[string]jailBackend) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -102,8 +102,9 @@ func (t *Traffic) expect(backends map[string]jailBackend) {
 	maps.Copy(t.active, activeJails(backends))
 }
 
-// confirm records that nginx now sends new requests only to these backends. The drain time of all earlier backends
-// starts at this moment. nginxPID is 0 if nginx is not running.
+// confirm records that nginx now sends new requests only to the given backends. For each backend
+// that was dropped, it starts the grace period in which open requests may finish. nginxPID is 0 if
+// nginx is not running.
 func (t *Traffic) confirm(backends map[string]jailBackend, nginxPID int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

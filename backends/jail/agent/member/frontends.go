@@ -17,10 +17,11 @@ func (o Options) runs(system string) bool {
 	return strings.HasPrefix(o.Platform, system+"/")
 }
 
-// relayPort returns the single port on which the proxy accepts the connections to all services. It returns 0 on systems
-// where the proxy listens on each service's own ports instead. FreeBSD allows that even if another program listens on
-// the same port on all addresses.
+// relayPort returns the port on which the service proxy accepts the connections to all Services on
+// Linux. It returns 0 on other systems, where the proxy listens on each Service's own ports.
 func (o Options) relayPort() uint16 {
+	// FreeBSD lets the proxy listen on a Service's port even if another program listens on that
+	// port on all addresses.
 	if o.runs("linux") {
 		return driver.RelayPort
 	}
@@ -28,9 +29,11 @@ func (o Options) relayPort() uint16 {
 	return 0
 }
 
-// gateway returns the node's gateway address on FreeBSD, and the zero value elsewhere. The proxy and the probes set it
-// explicitly as their source address. Linux nodes require that source address, and on FreeBSD a route cannot select it.
+// gateway returns the source address for a FreeBSD node's connections to replicas, which is the
+// gateway address of the node's jail subnet. On other systems it returns the zero value.
 func (o Options) gateway() netip.Prefix {
+	// Linux nodes require this source address. FreeBSD cannot select it with a route, so the proxy
+	// and the probes set it explicitly.
 	if o.runs("freebsd") {
 		return apijail.Gateway(o.Subnet)
 	}
@@ -38,8 +41,9 @@ func (o Options) gateway() netip.Prefix {
 	return netip.Prefix{}
 }
 
-// frontends returns a Frontend for each port of each virtual IP, including the DNS address. A Frontend only lists
-// replicas if its traffic bypasses the proxy.
+// frontends lists the addresses that the host's network must be set up to serve: each port of each
+// Service's virtual IP, and the cluster's DNS address. Where the kernel forwards traffic directly,
+// without the proxy, the item also lists the replicas to forward to.
 func (m *Member) frontends(network clusterapi.Network) []driver.Frontend {
 	if m.runs("memory") {
 		return nil // the address of a simulated replica may belong to a real machine

@@ -15,7 +15,8 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// A heartbeatState is what one heartbeat passes on to the next.
+// A heartbeatState holds what a node remembers between heartbeats, such as the interval and the
+// last status report that the control plane has acknowledged.
 type heartbeatState struct {
 	interval time.Duration
 	hurried  int // how many more heartbeats are sent at the shorter interval; see pause
@@ -128,8 +129,9 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *heartbeatState) error 
 	return nil
 }
 
-// stopServing withdraws all assignments of a node that was removed from its cluster. The node then deletes the
-// cluster's jails and Ingresses, and keeps their volumes. It would otherwise accept writes that production never sees.
+// stopServing makes a node that was removed from its cluster delete the cluster's jails and
+// Ingresses. Their volumes are kept. If the jails kept running, clients could write data to them
+// that the rest of the cluster would never see.
 func (m *Member) stopServing(current state) {
 	if assigned := current.Assignments; assigned == nil || len(assigned.Jails)+len(assigned.Ingresses) == 0 {
 		return
@@ -154,9 +156,9 @@ func (m *Member) renewCertificate(ctx context.Context) {
 	}
 }
 
-// pause returns the time until the next heartbeat. The interval is shorter during a rolling update, because each step
-// of the update waits for a heartbeat. It is shortened while a new replica still has to prove itself by passing its
-// probes, and remains short for a while afterwards, when the old replica stops.
+// pause returns the time until the next heartbeat. While a new replica on this node is being
+// checked during an update, and shortly afterwards, that is a quarter of the usual interval. This
+// speeds up the update, each step of which waits for a heartbeat.
 func (s *heartbeatState) pause() time.Duration {
 	const speedUp = 4
 

@@ -79,8 +79,9 @@ func (m *Member) checkOriginal(network clusterapi.Network) error {
 	return m.refusal
 }
 
-// noteAnswer records whether the control plane accepted a heartbeat or refused it with a conflict. Other errors change
-// nothing, so a refusal remains in effect while the control plane is unreachable.
+// noteAnswer remembers whether the control plane refuses this node's heartbeats, given the error of
+// the latest one. A Conflict error sets m.refusal, and nil clears it. Other errors, such as
+// timeouts, leave it unchanged.
 func (m *Member) noteAnswer(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -90,10 +91,11 @@ func (m *Member) noteAnswer(err error) {
 	}
 }
 
-// applyFencing removes the routes to the subnets of nodes that were revoked, removed or declared lost. It is used while
-// the node ignores other updates, because the control plane was restored from an older backup. The removal lasts until
-// the control plane sends the cluster's network again.
+// applyFencing stops routing to the given subnets, which belong to nodes that were revoked, removed
+// or declared lost. They remain blocked until the control plane next sends the cluster's routes.
 func (m *Member) applyFencing(fenced []netip.Prefix) {
+	// This is needed after the control plane was restored from an older backup, because the node
+	// then gets no regular updates.
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

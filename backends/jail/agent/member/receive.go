@@ -29,9 +29,11 @@ const (
 	stallTimeout = 2 * time.Minute
 )
 
-// receive fetches the volumes of a move from the source node. It fetches them in parallel, because the jails are
-// stopped once for all volumes.
+// receive downloads the volumes that are being moved to this node from their current node, all in
+// parallel.
 func (t *transfers) receive(task *transferTask, transfer clusterapi.Transfer) error {
+	// The downloads must overlap, because the jails are stopped only once for the last changes of
+	// all volumes.
 	for _, follower := range transfer.Jails {
 		if err := t.Manager.CheckArrival(follower); err != nil {
 			return err

@@ -76,7 +76,8 @@ func anyWithheld(assignments *clusterapi.Assignments) bool {
 	return false
 }
 
-// with returns the state after an update.
+// with returns a copy of the node's state that includes the workloads and routes in an update from
+// the control plane.
 func (s state) with(update clusterapi.Update) state {
 	s.Store = update.Store
 
@@ -98,10 +99,11 @@ func (s state) with(update clusterapi.Update) state {
 	return s
 }
 
-// keepWithheldIngresses keeps the previous document of each Ingress whose new document the control plane has withheld
-// from this node. This is needed because nginx is configured from the assignments alone. Jails do not need it, because
-// the Manager stores a record for each jail.
+// keepWithheldIngresses copies an Ingress's document from previous to next if the control plane has
+// not sent the new version, for example because this agent is too old for it. nginx then keeps
+// serving the old version.
 func keepWithheldIngresses(next, previous *clusterapi.Assignments) {
+	// Jails need no such treatment, because the Manager stores their documents itself.
 	for name, assignment := range next.Ingresses {
 		if assignment.Withheld != "" {
 			assignment.Ingress = previous.Ingresses[name].Ingress
@@ -111,10 +113,12 @@ func keepWithheldIngresses(next, previous *clusterapi.Assignments) {
 	}
 }
 
-// receive merges an update into the state and wakes the workers. It never waits for the disk. Routes and endpoints take
-// effect at once. Assignments only take effect after they are saved, together with their position in the control
-// plane's store. That saved position protects the jails from a control plane whose store is older.
+// receive merges an update from the control plane into the node's state, and wakes the goroutines
+// that save and apply it. Routes and endpoints take effect at once. Changes to the assigned
+// workloads take effect only after they have been saved to disk.
 func (m *Member) receive(update clusterapi.Update) {
+	// Assignments are saved first, with their position in the control plane's store, because that
+	// position protects the jails from a control plane whose store is older.
 	if update.Assignments == nil && update.Network == nil {
 		return
 	}
@@ -180,7 +184,8 @@ func (m *Member) save(ctx context.Context) {
 	}
 }
 
-// assignments returns the last assignments that were saved to disk, or nil.
+// assignments returns the jails and Ingresses that the control plane has assigned to this node, as
+// last saved to disk, or nil.
 func (m *Member) assignments() *clusterapi.Assignments {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -12,13 +12,14 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// submitTimeout is how long a pass waits for the Manager to accept a change. It is longer than the time for which the
-// Manager waits for a run, so changes normally take effect in the order in which the pass submits them.
+// submitTimeout is how long the node waits for the Manager to accept a change to one jail, before
+// it goes on to the next jail. It exceeds the Manager's own wait for a change to finish, so jails
+// normally change in order.
 const submitTimeout = 2 * time.Second
 
-// A submitter hands assignments to the Manager, and tracks the results across the passes of syncJails. A change may
-// have to wait for a busy jail or a slow registry. Such a change continues in the background, so that it does not block
-// the other jails.
+// A submitter asks the jail Manager to apply or delete jails on behalf of the control plane, and
+// remembers the results. A slow change, such as one that waits for a registry, continues in the
+// background so that it does not block the other jails.
 type submitter struct {
 	running sync.WaitGroup
 
@@ -50,8 +51,9 @@ func newSubmitter() *submitter {
 	return &submitter{applied: map[string]clusterapi.Assignment{}, pending: map[string]*submission{}}
 }
 
-// beginPass starts a new round of handing the assigned jails to the Manager. It forgets the applied assignments that
-// have changed or were removed, and collects the results of changes that have finished in the background.
+// beginPass prepares a new round of applying the jails that are assigned to this node. It makes
+// sure that jails whose assignment has changed are applied again, and collects the results of
+// changes that have finished in the background.
 func (s *submitter) beginPass(assigned map[string]clusterapi.Assignment) {
 	maps.DeleteFunc(s.applied, func(name string, assignment clusterapi.Assignment) bool {
 		return !reflect.DeepEqual(assignment, assigned[name])
@@ -84,9 +86,9 @@ func (s *submitter) endPass() map[string]string {
 // complete reports whether the Manager has accepted or rejected every change to a jail that was submitted to it.
 func (s *submitter) complete() bool { return len(s.pending) == 0 }
 
-// submit runs the given change to a jail, and waits up to submitTimeout for the result. It reports whether the Manager
-// is known to have accepted the change. It does not run the change while an earlier one for the jail is still pending.
-// If an earlier call with the same assignment has finished since the previous pass, submit uses that call's result.
+// submit calls change, which applies or deletes the named jail, and reports whether it succeeded
+// within submitTimeout. A slower change continues in the background, and a later submit with the
+// same assignment picks up its result. Only one change runs for a jail at a time.
 func (s *submitter) submit(ctx context.Context, name string, assignment clusterapi.Assignment, change func() error) bool {
 	if s.pending[name] != nil {
 		return false

@@ -109,8 +109,8 @@ func rounded(bytes int64) int64 {
 	return bytes >> shift << shift
 }
 
-// usable identifies the images that new jails can use. It returns each image's digest, or its name if it has no digest.
-// Images that have lost their tag are left out.
+// usable returns the IDs of the images that still have a name, and so can be used for new jails.
+// The ID is the image's digest, or its name if it has no digest.
 func usable(images []jailapi.Image) (ids []string) {
 	for _, image := range images {
 		if image.Name != "" {
@@ -121,13 +121,15 @@ func usable(images []jailapi.Image) (ids []string) {
 	return ids
 }
 
-// converge deletes the cluster's jails that are no longer assigned, and applies new assignments. It returns the errors
-// by jail name. An accepted change is not submitted again, because the Manager retries by itself.
+// converge makes this node run the jails that the control plane has assigned to it. It applies new
+// and changed jails, and deletes the cluster's jails that are no longer assigned. It returns the
+// errors by jail name.
 func (m *Member) converge(
 	ctx context.Context,
 	assigned map[string]clusterapi.Assignment,
 	changes *submitter,
 ) map[string]string {
+	// An accepted change is not submitted again, because the Manager retries by itself.
 	changes.beginPass(assigned)
 	existing := map[string]*apijail.Jail{}
 

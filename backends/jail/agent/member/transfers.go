@@ -17,13 +17,16 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// keepTimeout is how long a pass waits for volumes to be unfenced, so that their jails can start in the same pass.
+// keepTimeout is how long the node waits for volumes to be unlocked at the end of a move between
+// nodes, so that it can start their jails right away.
 const keepTimeout = time.Second
 
-// ErrNoPermission is returned for a request to send a volume that no assignment covers.
+// ErrNoPermission is returned if another node asks for a volume that the control plane has not told
+// this node to send to it.
 var ErrNoPermission = errors.New("the control plane has not permitted this transfer")
 
-// transfers runs this node's steps of volume moves in the background.
+// transfers does this node's share of moving volumes between nodes, such as sending or receiving
+// their data, in the background.
 type transfers struct {
 	Options
 
@@ -34,8 +37,9 @@ type transfers struct {
 	tasks map[string]*transferTask // by the ID of the move
 }
 
-// A transferTask performs one step of moving volumes to another node. The task that sends the volumes (clusterapi.Send)
-// also sends their last changes (clusterapi.Finish), because the same streams remain open during both steps.
+// A transferTask is a background job that performs one step of moving volumes to another node, such
+// as sending or receiving the data. The steps clusterapi.Send and clusterapi.Finish share one task,
+// because they use the same connections.
 type transferTask struct {
 	move   volume.Move
 	ctx    context.Context
@@ -73,8 +77,9 @@ func (t *transfers) sync(ctx context.Context, wanted map[string]clusterapi.Trans
 	return states
 }
 
-// assign starts and cancels tasks to match the wanted steps of volume moves. It returns the newly started tasks for the
-// step clusterapi.Keep, which unlocks the volumes so that jails can start on them on this node.
+// assign starts a background task for each step of a volume move that the control plane wants from
+// this node, and cancels the tasks that are no longer wanted. It returns the new tasks that unlock
+// volumes (clusterapi.Keep), so that the caller can wait for them before starting jails.
 func (t *transfers) assign(ctx context.Context, wanted map[string]clusterapi.Transfer) (lifting []*transferTask) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -116,8 +121,9 @@ func (t *transfers) assign(ctx context.Context, wanted map[string]clusterapi.Tra
 	return lifting
 }
 
-// continuesWith reports whether an existing task also performs the given step of a volume move, so that no new task is
-// needed. That holds for the task's own step, and for Finish if the task performs Send. The receiver may be nil.
+// continuesWith reports whether this task can perform the given step of a volume move, so that no
+// new task is needed. A task can continue its current step, or go on from Send to Finish. The
+// result is false for a nil or cancelled task.
 func (task *transferTask) continuesWith(step clusterapi.TransferStep) bool {
 	if task == nil || task.ctx.Err() != nil {
 		return false
@@ -201,8 +207,8 @@ func (t *transfers) conclude(task *transferTask, err error) {
 	t.changed()
 }
 
-// repeat retries a step until it succeeds or the task is cancelled. It is used for the steps without which a move
-// cannot end.
+// repeat retries one step of moving volumes between nodes, until the step succeeds or the task is
+// cancelled. It records the result of each attempt for the control plane.
 func (t *transfers) repeat(task *transferTask, step func(context.Context, volume.Move) error) {
 	for {
 		err := step(task.ctx, task.move)

@@ -75,9 +75,9 @@ func (k *KernelPath) Route(services []clusterapi.Endpoints) map[netip.Addr]drive
 	return frontends
 }
 
-// track updates the set of probed replicas to match the given services. It returns a map with an entry for each replica
-// of those services. The value is false for a standby replica, such as one on an unreachable node, which is only used
-// as a last resort.
+// track updates the set of replicas to health-check, so that it matches the given services. The
+// result says for each of their replicas whether it gets regular traffic (true), or is only used as
+// a last resort (false).
 func (k *KernelPath) track(services []clusterapi.Endpoints) (inRotation map[driver.Flow]bool) {
 	inRotation = map[driver.Flow]bool{}
 

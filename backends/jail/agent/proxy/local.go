@@ -11,15 +11,15 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 )
 
-// localServers runs the parts of a [driver.Local]: the jails' resolvers, the port relays, and the task that keeps the
-// firewall rules loaded.
+// localServers runs the background services that the jails of this host need: a DNS resolver for
+// each jail, the relays for published ports, and a task that keeps the firewall rules loaded.
 type localServers struct {
 	stop map[string]func() // stops a running part; the key contains all settings of the part
 }
 
-// update starts and stops parts to match the given configuration, and returns the errors of the parts that failed to
-// start. Unchanged parts keep running. Established TCP connections continue even if their part stops, and the WaitGroup
-// tracks them until they end.
+// update starts and stops DNS resolvers, port relays and the firewall task to match local, and
+// returns the errors of those that failed to start. Stopping a relay does not close its established
+// TCP connections; relays tracks them until they end.
 func (s *localServers) update(ctx context.Context, local driver.Local, relays *sync.WaitGroup) Problems {
 	type part struct {
 		key   string

@@ -148,9 +148,9 @@ func call(ctx context.Context, socket string, message request) (response, error)
 	return exchange(ctx, socket, message, &unwanted)
 }
 
-// exchange sends a request to the proxy process and returns the response. Unlike the call function, it keeps the
-// listening sockets that arrive with the response, by adding them to the given set. A new process uses this to take
-// over from the old one.
+// exchange sends message to the proxy process at the given Unix socket, and returns the response.
+// Listening sockets that arrive with the response are added to sockets, which is how a new proxy
+// process takes over from the old one.
 func exchange(ctx context.Context, socket string, message request, sockets *inheritedSockets) (res response, err error) {
 	conn, err := net.DialTimeout("unix", socket, controlTimeout)
 	if err != nil {

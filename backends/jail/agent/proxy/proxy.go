@@ -104,8 +104,8 @@ func (l *listener) targetOf(client *net.TCPConn) *target {
 	return nil
 }
 
-// retarget replaces the replicas to which the listener relays, given the endpoints of each port. Replicas that are
-// still listed keep their probe results, and the list of connections to reset if they become unreachable.
+// retarget sets the replicas to which the listener forwards new connections, for each port. A
+// replica that was already in use keeps its health status and its tracked connections.
 func (l *listener) retarget(ports []clusterapi.Endpoints, gateway netip.Prefix) {
 	var previous []*target
 	if stored := l.targets.Load(); stored != nil {
@@ -248,8 +248,8 @@ func (p *Proxy) Update(ctx context.Context, config Config) (Problems, error) {
 	return problems, nil
 }
 
-// retire marks all replicas of a closed listener as removed, so that each is no longer probed once its connections have
-// ended.
+// retire ends the health checks of the replicas behind a closed listener. Each replica is still
+// checked until its open connections have ended.
 func (l *listener) retire() {
 	for _, gone := range replicasOf(*l.targets.Load()) {
 		gone.removed.Store(true)

@@ -183,9 +183,9 @@ func (l *listener) connect(ctx context.Context, client *net.TCPConn, sequence in
 	return nil, nil
 }
 
-// choose returns the next replica to try for a connection, or nil if all replicas have already failed for it. It
-// prefers healthy replicas on nodes where no attempt has failed, then other healthy replicas, and finally the unhealthy
-// ones. Within each group, standby replicas come last. The sequence argument gives the round-robin position.
+// choose picks the replica to try next for a client's connection, skipping those in failed. It
+// returns nil if none is left. It prefers healthy replicas, especially on other nodes than the
+// failed ones. sequence rotates the choice among equally good replicas.
 func (t *target) choose(sequence int, failed []*replica) *replica {
 	untried := func(r *replica) bool { return !slices.Contains(failed, r) }
 	accepting := func(r *replica) bool { return !r.avoided.Load() && untried(r) }

@@ -156,8 +156,8 @@ func (r *replica) watch(ctx context.Context, c *connection) {
 	r.startProbing(ctx)
 }
 
-// forget removes an ended connection from those that are reset if the replica becomes unreachable. It may run before
-// watch does, in which case watch will not register the connection.
+// forget stops tracking the connection c to this replica, because c has ended. It is safe to call
+// before [replica.watch] has registered c.
 func (r *replica) forget(c *connection) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -205,9 +205,9 @@ func (r *replica) probe(ctx context.Context) {
 	}
 }
 
-// answers reports whether the replica's jail is reachable. It normally probes only a closed port of the jail. If that
-// port does not answer, or the replica did not accept the last connection, it also connects to the application. The
-// proxy prefers other replicas until such a connection succeeds.
+// answers probes the replica, and reports whether its jail is reachable over the network. If there
+// is any sign of trouble, it also tests the application's port, and records whether the proxy
+// should avoid this replica.
 func (r *replica) answers(ctx context.Context) bool {
 	if !r.avoided.Load() && r.dialer.reaches(ctx, r.address.Addr()) {
 		return true

@@ -14,7 +14,8 @@ import (
 // records that come from a jail, or from a server that the jail has chosen. See RFC 1035, section 4.1, for the offsets
 // that this file uses.
 
-// A queryReader hides all records in a query from the DNS server, except for the OPT record of EDNS.
+// A queryReader reads DNS queries, and discards everything in them but the question and the EDNS
+// options. This keeps a malicious query from exhausting memory with compressed records.
 type queryReader struct{ dns.PacketConnReader }
 
 func newQueryReader(r dns.Reader) dns.Reader { return queryReader{r.(dns.PacketConnReader)} }
@@ -84,9 +85,9 @@ func exchangeUndecoded(ctx context.Context, conn *dns.Conn, query *dns.Msg) ([]b
 	}
 }
 
-// withAddressesOf builds a response to a query by copying the IPv4 addresses from the response to a query for a
-// different name. Other record types are dropped, because the cluster's zone has none. It returns nil if the other
-// response is missing or malformed.
+// withAddressesOf answers a DNS query with the IPv4 addresses from other, a response for a
+// different name. It is used to answer a query for a short name, such as "db", with the addresses
+// of the fully qualified name. It returns nil if other is empty or malformed.
 func withAddressesOf(query *dns.Msg, other []byte) []byte {
 	var parser dnsmessage.Parser
 

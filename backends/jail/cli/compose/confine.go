@@ -13,9 +13,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// A boundary lists the files and directories whose content an application may read. The first entry is the project's
-// directory. The restriction exists because keel compose usually runs as root, while someone else may have written the
-// Compose file.
+// A boundary lists the paths from which a Compose file may have Keel read files, beginning with the
+// project's directory. Keel restricts these paths because keel compose usually runs as root, while
+// someone else may have written the Compose file.
 type boundary []string
 
 // check fails unless a file lies in the project's directory, or at or below another path that the application may read,
@@ -53,9 +53,9 @@ func (b boundary) check(key, file string) error {
 	}
 }
 
-// checkNamed is like check, for files that the operator has named. Such files may lie anywhere, so a file is only
-// checked if its path passes through a symlink that a jail could have planted. That means a symlink in a subdirectory
-// of the project, or in a directory that a jail has mounted.
+// checkNamed checks the paths of files that the operator names with --env-file. They may
+// lie anywhere, but checkNamed fails if a symlink that a jail could have created redirects one of
+// them to a place outside the allowed paths in b.
 func (b boundary) checkNamed(key string, files []string) error {
 	for _, file := range files {
 		if !filepath.IsAbs(file) {
@@ -82,8 +82,9 @@ func (b boundary) checkNamed(key string, files []string) error {
 	return nil
 }
 
-// isPlainlyOutside reports whether a path lies outside the project as written, such as /etc/app.env. It is false for a
-// path that only gets there through the project's directory or through a symlink that a jail could have planted.
+// isPlainlyOutside reports whether file openly names a place outside the project directory, as
+// /etc/app.env does. It returns false if the path leads through that directory, or through a
+// symlink that a jail could have created.
 func isPlainlyOutside(file, project string) bool {
 	passesProject := slices.Contains(rootfs.Follow(file).Entries, realPath(project))
 

@@ -128,8 +128,9 @@ func (c *converter) secretName(name string) string {
 	return name
 }
 
-// protect records that an x-keel block names a volume or a bind directory, with the backup that the block declares. The
-// backup may be the zero value.
+// protect remembers the backup settings, possibly empty, that a Compose file's x-keel block gives
+// for source, a volume or a bind-mounted directory. It reports an error at the Compose key if the
+// settings conflict with earlier ones.
 func (c *converter) protect(key, source string, backup apijail.Backup) {
 	source = path.Clean(source)
 	backup.Secret = c.secretName(backup.Secret)
@@ -146,9 +147,9 @@ func (c *converter) protect(key, source string, backup apijail.Backup) {
 	c.protected[source] = cmp.Or(earlier, backup)
 }
 
-// withProtection returns the volume with the backup settings that the x-keel block of any service declares for the same
-// volume or directory. A bind-mounted directory that x-keel names also gets Managed set, so that Keel includes the
-// directory in snapshots.
+// withProtection returns volume with the backup settings that the Compose file's x-keel blocks give
+// for source, which is the volume's key or host path. If x-keel lists a host directory, snapshots
+// are enabled for that directory too.
 func (c *converter) withProtection(volume apijail.Volume, source string) apijail.Volume {
 	backup, isNamed := c.protected[path.Clean(source)]
 
@@ -208,9 +209,9 @@ func (s *service) convertTrial() {
 	}
 }
 
-// checkBindOnTrial checks a bind mount of a service with an update trial, a test of a new version after whose failure
-// Keel rolls back the jail and its data. checkBindOnTrial warns if a failed update would not roll the directory back.
-// It fails if the rollback would also revert the project's own files, or data that other jails use.
+// checkBindOnTrial checks a bind mount of a service whose data is to be rolled back after a failed
+// update (updateTrial). It warns if the rollback would miss the directory source. It reports an
+// error if the rollback would also revert the project's own files, or data that other jails use.
 func (s *service) checkBindOnTrial(key, source string, readOnly bool) {
 	_, isCovered := s.protected[source]
 

@@ -9,10 +9,10 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// CheckHandOver returns an error if a service would start in a cluster without the data that it has in a volume on a
-// single host. That happens with an anonymous volume, such as a VOLUME of the image: on a host the volume is named
-// after the jail, whereas each replica of a Service gets a new volume. The error shows how to mount the existing volume
-// by its name.
+// CheckHandOver returns an error if a service would no longer find the data in volume after moving
+// from a single host to a cluster. That happens with an anonymous volume, because the cluster would
+// create a new, empty one under another name. The error shows how to mount the existing volume by
+// name.
 func CheckHandOver(project *types.Project, service string, volume apijail.Volume) error {
 	c := newConverter(project, Cluster)
 	c.readExtensions()

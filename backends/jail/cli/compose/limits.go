@@ -80,10 +80,11 @@ func (c *nodeCounter) add(node *yaml.Node) error {
 	return nil
 }
 
-// limitPorts is a loader option that makes compose-go refuse large port ranges before it expands them. The check is
-// registered as a type cast for interpolated values. That is the only hook that sees the values of variables, and also
-// applies to included and extended files.
+// limitPorts is a loader option that makes compose-go refuse huge port ranges before it expands
+// them into single ports.
 func limitPorts(o *loader.Options) {
+	// The check is registered as a type cast, because that is the only hook that sees the values of
+	// variables, and also applies to included and extended files.
 	total := 0
 
 	count := func(ports string) (any, error) {
@@ -112,9 +113,9 @@ func rangeSize(ports string) int {
 	return max(1, int(last)-int(first)+1)
 }
 
-// A budget limits the time and memory for loading an application. It is the last line of defence, for cases that the
-// other checks miss. The compose-go library opens included files by name, so a jail can replace a file after it was
-// checked. Variables, includes and extends can also multiply each other in too many ways to check each of them.
+// A budget limits the time and memory that loading a Compose file may take. It stops malicious
+// files that the other checks miss, such as those whose variables and includes expand to a huge
+// size.
 type budget struct {
 	time   time.Duration
 	memory uint64 // bytes

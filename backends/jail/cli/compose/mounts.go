@@ -208,8 +208,9 @@ func (s *service) addHostPath(source string, mount types.ServiceVolumeConfig) {
 	s.addVolume(volume, mount.Source)
 }
 
-// realSource resolves the symlinks in a path inside the project. It stops resolving at the first place where one of the
-// project's services could have planted a symlink. The agent decides whether to follow the remaining symlinks.
+// realSource resolves the symlinks in source, the host path of a bind mount inside the project. For
+// safety, it stops at the first directory in which a jail could have created a symlink, and leaves
+// the rest of the path for the agent to check.
 func (c *converter) realSource(source string) string {
 	resolved := realPath(c.project.WorkingDir)
 	trusted := true
@@ -301,11 +302,12 @@ func (s *service) copyFile(source, target string) bool {
 	return true
 }
 
-// addVolume adds a volume to the spec. The source argument is the volume's key or host path in the Compose file. If the
-// service already mounts that volume, addVolume only adds a second mount path for it.
-//
-// In a cluster, a volume with data is shared: it has the same name in every replica, and all its users run on one node.
+// addVolume adds a volume mount to the spec of the service's jails. source is the volume's key or
+// host path in the Compose file. If the service already mounts that volume, only another mount path
+// is added.
 func (s *service) addVolume(volume apijail.Volume, source string) {
+	// In a cluster, a volume with data is shared: it has the same name in every replica, and all
+	// its users run on one node.
 	isSame := func(other apijail.Volume) bool {
 		return cmp.Or(other.HostPath, other.Name) == cmp.Or(volume.HostPath, volume.Name)
 	}
@@ -336,8 +338,9 @@ func (s *service) addVolume(volume apijail.Volume, source string) {
 	s.spec.ExtraMounts = append(s.spec.ExtraMounts, extra)
 }
 
-// isData reports whether a mount source holds data that ties its users to one node. That is false for a read-only bind
-// of a system file such as /etc/localtime, which every node has.
+// isData reports whether source, a volume or host path, holds data that exists on only one node, so
+// that the services which mount it must run there. That is false for a read-only bind of a system
+// file such as /etc/localtime, which every node has.
 func (c *converter) isData(source string, readOnlyBind bool) bool {
 	ofTheSystem := strings.HasPrefix(source, "/etc/") || strings.HasPrefix(source, "/usr/")
 	_, isProtected := c.protected[path.Clean(source)]

@@ -21,8 +21,8 @@ import (
 	"github.com/tlspu/keel/core/localfile"
 )
 
-// A reading is one attempt to read the files of an application. A jail may have written any of those files, so each
-// file is checked before it is read, and all reads pass through [reading.read].
+// A reading holds the state of one attempt to load a Compose file and the files that it refers to.
+// It checks each file before reading it, because an untrusted jail may have written the file.
 type reading struct {
 	Source
 
@@ -154,8 +154,9 @@ func firstOf(mappings ...types.Mapping) dotenv.LookupFn {
 	}
 }
 
-// admit fails unless the application may read a file. If [Source.TrustsPaths] is set, it also accepts a path that is
-// written as lying outside the project, such as /etc/app.env. The result isOutside is true in that case.
+// admit returns an error if the Compose file is not allowed to refer to file. With
+// [Source.TrustsPaths], an absolute path outside the project, such as /etc/app.env, is allowed too,
+// and isOutside is then true. key is the Compose key to name in the error.
 func (r *reading) admit(key, file string) (isOutside bool, err error) {
 	if r.Purpose == ToFind {
 		return false, nil
@@ -203,8 +204,9 @@ func (r *reading) readServiceFiles(ctx context.Context, project *types.Project) 
 	return errors.Join(errs...)
 }
 
-// admitFilesOf checks that the application may read every file that a service uses. For a conversion, it also lists the
-// admitted files outside the project in a label of the service.
+// admitFilesOf returns an error if a service refers to a file that it may not read, such as an
+// env_file outside the project. When the project is loaded with [ToConvert], the outside files that
+// are allowed are listed in the service's [apijail.HostFilesLabel].
 func (r *reading) admitFilesOf(project *types.Project, service *types.ServiceConfig) error {
 	var errs []error
 

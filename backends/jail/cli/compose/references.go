@@ -44,7 +44,8 @@ type reference struct {
 	workingDir string
 }
 
-// A visit identifies the check of one file. The same file may be accepted outside an include, and refused inside one.
+// A visit is the key under which an included or extended Compose file is remembered as checked. It
+// says whether the file was reached through an include, because stricter rules apply there.
 type visit struct {
 	reference
 
@@ -68,8 +69,9 @@ func (r *reading) checkReferences(ctx context.Context, details *types.ConfigDeta
 	return err
 }
 
-// follow visits the files that a Compose file includes or extends. The variables argument is nil within an included
-// file, because such a file has its own variables, which are not known here.
+// follow checks the files that the Compose file with the given content includes or extends.
+// variables is used to expand their paths. It is nil for a file that was itself included, whose
+// variables are not known here.
 func (r *references) follow(ctx context.Context, content []byte, from reference, variables types.Mapping) {
 	includes, bases, err := parseReferences(content)
 	r.errs = append(r.errs, err)

@@ -13,11 +13,13 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// escapingLink looks for a symlink in a file's path that points out of the symlink's own directory. It returns the
-// first such symlink, or "". A jail may have planted the symlink through a mount that the Compose file no longer has.
-// Symlinks directly in the project's directory are trusted, because whoever can write there can also change the Compose
-// file.
+// escapingLink returns the first suspicious symlink in the path of file, or "". A symlink is
+// suspicious if it points out of its own directory, as a jail's link from a mounted directory to a
+// host file would.
 func escapingLink(file, project string) string {
+	// Current mounts are not considered, because a jail may have planted the link through a mount
+	// that has since been removed. Links directly in the project's directory are trusted, because
+	// whoever can write there can also change the Compose file.
 	toProject := rootfs.Follow(project).Entries
 
 	for _, entry := range rootfs.Follow(file).Entries {
@@ -40,9 +42,9 @@ func fileClock() time.Time { return time.Now() } //nolint:forbidigo // must matc
 // errUnsettled is wrapped by the error for a file that may have changed while the application was being read.
 var errUnsettled = errors.New("was changed while it was read, perhaps by a service: stop that service, or try again")
 
-// checkSettled fails if any file that was read, or any element of its path, has changed since this attempt to load the
-// application began. A file is checked and then opened by name, so a jail could present a regular file to the check,
-// and swap in a symlink for the read. But such a swap updates a change time, which no jail can hide.
+// checkSettled fails if one of the application's files, or a directory on its path, has changed
+// while the application was being loaded. This detects a jail that swaps a file for a symlink after
+// Keel has checked the file, but before Keel reads it.
 func (r *reading) checkSettled(project string) error {
 	trusted := rootfs.Follow(project).Entries
 

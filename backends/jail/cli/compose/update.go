@@ -114,8 +114,9 @@ func (s *service) deadlineSeconds() int {
 	return min(startup, maxSeconds)
 }
 
-// rollsBackByDefault reports whether the services without a failure_action take part in automatic rollbacks. They do if
-// any service sets "failure_action: rollback". They also do if a service behind an Ingress sets no failure_action.
+// rollsBackByDefault reports whether a failed update is rolled back for the Compose services that
+// set no failure_action. That is the case if any service of the project sets "failure_action:
+// rollback", or is behind an Ingress and sets no failure_action.
 func (c *converter) rollsBackByDefault() bool {
 	for name, config := range c.project.Services {
 		action := updateConfigOf(config).FailureAction

@@ -24,8 +24,8 @@ func (c *converter) volumeName(key string) string {
 
 var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// pinnedName converts the value of a volume's "name" key to Keel's name. The file may give Keel's own name, such as
-// shop-data, or Docker's PROJECT_KEY, such as shop_data.
+// pinnedName converts a volume name that a Compose file sets explicitly to a valid Keel name. For
+// example, Docker's shop_data becomes shop-data. A name that is already valid is unchanged.
 func pinnedName(name string) string {
 	switch project, key, _ := strings.Cut(name, "_"); {
 	case validName.MatchString(name):
@@ -37,9 +37,9 @@ func pinnedName(name string) string {
 	}
 }
 
-// CheckPinnedVolumes fails if a volume's "name" key refers to an existing volume by Docker's name, and Keel would
-// create an empty volume instead. That can happen with a name such as my_shop_data, which does not say where the
-// project's name ends.
+// CheckPinnedVolumes fails if a volume's explicit name in the Compose file probably means one of
+// the existing volumes, but would be converted to another name, and so create an empty volume. For
+// example, Docker's name my_shop_data could belong to the project "my" or "my_shop".
 func CheckPinnedVolumes(project *types.Project, existing []string) error {
 	c := &converter{project: project}
 

@@ -148,10 +148,12 @@ type halt struct {
 	canUndo  bool // an earlier revision has worked
 }
 
-// findHalts fetches the revisions of Services whose update has failed, to distinguish an update that has stopped
-// partway (halted) from one that was rolled back. A halted update needs an undo, but after a rollback an undo would go
-// back one revision too far. If the revisions cannot be fetched, the pages suggest no undo.
+// findHalts finds out, for each Service whose update has failed, whether the update is stuck
+// partway or was rolled back, and stores the answer in f.halts. The overview suggests keel rollout
+// undo only for a stuck update.
 func (f *fleet) findHalts(ctx context.Context) {
+	// After a rollback, an undo would go back one revision too far. If the revisions cannot be
+	// fetched, no undo is suggested.
 	for _, s := range f.services {
 		// A Service that has converged despite a failure was rolled back, so do not spend a request on it.
 		if s.Failure == "" || s.Converged || len(f.halts) == maxHistories {

@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/core/ui"
 )
 
-// failedMoveAge is how long an aborted move is reported as a problem. Without this limit, only another move would clear
-// the problem.
+// failedMoveAge is how long the overview keeps showing a failed attempt to move a volume to another
+// node as a problem.
 const failedMoveAge = time.Hour
 
 func (f *fleet) indexMoves() {

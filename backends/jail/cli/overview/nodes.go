@@ -134,8 +134,9 @@ func (d diagnosis) addOutage(ps *ui.Problems) {
 	}
 }
 
-// approvalCause explains that a node awaits an operator's approval because its state is newer than the control plane's,
-// as after a restore. The text names the jails that approving the node would delete.
+// approvalCause returns the text that tells an operator why the node n needs approval: the control
+// plane has older data than the node, as after a restore from a backup. The text names the jails
+// that the approval would delete.
 func approvalCause(n clusterapi.Node) string {
 	cause := "The control plane's state is older than this node's, as after a restore. " +
 		"Approving the node changes its jails to match the stored documents"

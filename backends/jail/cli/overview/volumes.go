@@ -18,8 +18,8 @@ import (
 // KeelBackupOverdue.
 const maxBackupDelay = 2 * time.Hour
 
-// findVolumeUsers completes each volume's list of jails from the jails' specs. After a restart, the control plane has
-// no report from a dead node, so that node's volumes would otherwise appear to have neither jails nor backups.
+// findVolumeUsers adds to each volume's status the jails whose specs declare that volume. Nodes
+// normally report these jails, but the report of a dead node may be missing.
 func (f *fleet) findVolumeUsers() {
 	byName := map[string]*jailapi.Volume{}
 	for i := range f.volumes {
@@ -196,9 +196,9 @@ func (d diagnosis) lostVolumeProblem(v jailapi.Volume) ui.Problem {
 	return p
 }
 
-// blockedRemedies returns the commands for inspecting the copies of a volume and choosing one, when the cluster cannot
-// tell on which copy jails may start. It only suggests choosing the copy that is in use, because that changes nothing
-// for the volume's jails.
+// blockedRemedies returns the commands to suggest when jails cannot start because it is unclear
+// which node has the right copy of the volume v. The commands compare the copies, export the unused
+// ones for inspection, and select the copy that is in use.
 func (d diagnosis) blockedRemedies(v jailapi.Volume) []ui.Remedy {
 	remedies := []ui.Remedy{d.fleet.keel("Compare its copies", "volume", "copies", v.Name)}
 	if len(v.Copies) < 2 {

@@ -133,8 +133,9 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 	return nil
 }
 
-// confirm verifies that the control plane accepts the node's credentials. This needs its own request, because
-// clusterclient.Join does not send a token again that it has already redeemed.
+// confirm sends a test request to verify that the control plane accepts the credentials of a node
+// that has joined. A successful clusterclient.Join does not prove that, because a repeated Join
+// only returns the saved credentials.
 func confirm(ctx context.Context, joined clusterclient.Context, node candidate) error {
 	if joined.Name != node.NodeID {
 		return fmt.Errorf("this host has already joined as the node %s: leave out --node-id", joined.Name)

@@ -17,8 +17,9 @@ import (
 	"github.com/tlspu/keel/core/statefile"
 )
 
-// An Archive is the content of one backup of a control plane: its records, and optionally its settings and the key of
-// its Secrets. The records include the private key of the CA.
+// An Archive is the content of one backup of a control plane: everything in its database, including
+// the private key of the cluster's CA. It may also hold the control plane's settings and the key
+// that encrypts Secrets.
 type Archive struct {
 	Records map[string]json.RawMessage `json:"records"` // by key; each record has its own format version
 

@@ -36,8 +36,8 @@ type Version struct {
 	Revision uint64
 }
 
-// series returns the restic tags that all backups of a cluster share between two restores (one era). The result is the
-// comma-separated list that restic expects.
+// series returns the comma-separated restic tags for v's cluster and era. The era is a number that
+// increases each time the control plane is restored from a backup.
 func (v Version) series() string { return clusterTag + v.Cluster + "," + fmt.Sprintf(eraTag, v.Era) }
 
 // An Entry is one backup in a Repository.
@@ -170,9 +170,9 @@ func (r Repository) Save(ctx context.Context, stateDir string, archive Archive, 
 	return id, err
 }
 
-// Prune thins out the older backups that have the same cluster and era as the given version. Each restore begins a new
-// era. Backups of other eras are kept, because this control plane may only be a test of a restore. Those backups then
-// belong to the real control plane.
+// Prune deletes old backups of the control plane. It keeps the last 30, plus 24 hourly and 30 daily
+// ones. It only touches backups with the same cluster and restore counter (Era) as version, so that
+// a control plane which was restored as a test cannot delete the real one's backups.
 func (r Repository) Prune(ctx context.Context, version Version) error {
 	return r.keepOnly(ctx, version, "--keep-last=30", "--keep-hourly=24", "--keep-daily=30")
 }

@@ -12,10 +12,9 @@ import (
 // ErrNotEmpty means that a restore was refused because the store already holds a cluster.
 var ErrNotEmpty = errors.New("the store is not empty")
 
-// Restore writes the archive's records into an empty store. If it is interrupted, it can be repeated. The restored
-// store gets at least the given era, a number that increases with each restore: see [state.Meta].
-//
-// If a prepare function is given, Restore calls it once the store is known to be empty, and before anything is written.
+// Restore writes the backup into db, which must be empty. An interrupted Restore can be repeated.
+// era is the minimum value for the restore counter, [state.Meta.Era]. If prepare is not nil, it is
+// called once db is known to be empty, and before anything is written.
 func (a Archive) Restore(ctx context.Context, db store.Store, era int64, prepare func() error) error {
 	const electionTimeout = 15 * time.Second
 

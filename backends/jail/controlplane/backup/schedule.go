@@ -47,9 +47,8 @@ type storage interface {
 	Prune(ctx context.Context, version Version) error
 }
 
-// A Schedule backs up a control plane for as long as that control plane is the leader. It makes a backup soon after
-// each change. Restoring an outdated backup causes extra work, because an operator must approve every node that has
-// seen a later change.
+// A Schedule backs up the state of the leading control plane soon after each change, so that a
+// restore loses as little as possible.
 type Schedule struct {
 	Repository storage
 	Source     Source

@@ -8,9 +8,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// CheckAdoption protects the data of an application that ran on a host before the host joined the cluster. It refuses a
-// new service that would write to that data while the host's own jail still does, or that would start without the data.
-// The imageVolumes argument lists the paths that the service's image declares with VOLUME.
+// CheckAdoption checks that a new Service can safely take over the data of a jail that ran on a
+// host before the host joined the cluster. It returns an error if that jail still exists, or if the
+// Service might start without the data. imageVolumes lists the VOLUME paths of the Service's image.
 func (s Services) CheckAdoption(document *apijail.Service, imageVolumes []string) error {
 	name := document.Metadata.Name
 	if document.Metadata.Application() == "" || s.state.Services[name] != nil {
@@ -85,9 +85,9 @@ func (i Ingresses) checkLocalName(name string) error {
 	return nil
 }
 
-// LocateDirectories records that the spec's shared hostPath volumes are on the given node, unless they already have a
-// node. The caller passes a node that has agreed to mount these directories. The scheduler could not choose such a
-// node, because it knows neither the files nor the permissions of nodes.
+// LocateDirectories records that the shared host directories which spec mounts are on node, so that
+// the scheduler places their jails there. The node must have agreed to mount them. Directories
+// whose node is already known are skipped.
 func (s Services) LocateDirectories(spec *apijail.Spec, node string) {
 	for _, other := range s.state.Nodes {
 		if other.Restored && !other.Fenced() {

@@ -51,11 +51,10 @@ func (n Nodes) checkApproval(node *state.Node) error {
 	}
 }
 
-// afterApproval returns the version of a jail that its node will receive once an operator has approved the node, as is
-// necessary after a restore of the control plane. That is normally the stored version. The exception is a replica that
-// keeps data in a volume, and already runs the service's current image. For example, the service and the running
-// replica have postgres:17, but the replica's record still has postgres:16. Such a replica gets the current template at
-// once, so that it does not go back to the old image.
+// afterApproval returns the definition of jail that its node will get once an operator approves the
+// node after a restore of the control plane. That is normally jail itself. But if a replica with
+// data already runs its Service's current image, the result uses that image too, so that the
+// approval does not downgrade it from, say, postgres:17 to postgres:16.
 func (n Nodes) afterApproval(jail *state.Jail) *state.Jail {
 	service := n.state.Services[jail.Service]
 	if service == nil || !jail.HasData() || jail.Deleting || jail.Image == service.Image {

@@ -43,8 +43,8 @@ type Cluster struct {
 	nextPass time.Duration // when the next scheduling pass is due, even if nothing changes
 }
 
-// New loads the stored records, and returns the Cluster for a new period of leadership (a term). The name of the term
-// must be unique.
+// New builds a Cluster from the content of the store, when this control plane becomes the leader.
+// term is a unique name for this period of leadership.
 func New(config Config, term string, records *state.Records) (*Cluster, error) {
 	journal, err := state.BeginTerm(term, config.Ranges, records)
 	if err != nil {
@@ -176,6 +176,7 @@ func (c *Cluster) noteTimeouts(input scheduler.Input) {
 	}
 }
 
-// Stage prepares the workloads, routes and service endpoints that nodes get with their next heartbeats. Call the
-// returned function once all queued writes are durable, and before the next Stage.
+// Stage prepares the workloads, routes and service endpoints that nodes get with their next
+// heartbeats. Nothing is sent until publish is called. Call publish once the pending changes have
+// been committed to the store, and before the next Stage.
 func (c *Cluster) Stage() (publish func()) { return c.monitor.Stage() }

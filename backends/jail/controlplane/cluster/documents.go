@@ -30,7 +30,8 @@ func list[Object, Status any](objects map[string]Object, status func(Object) Sta
 	return all
 }
 
-// owner returns the service whose replica would have this name, or "".
+// owner returns the service name within the name of a replica, such as "web" for "web-0". It
+// returns "" if the name does not have that form.
 func owner(jail string) string {
 	service, _, _ := apijail.SplitReplicaName(jail)
 	return service

@@ -17,10 +17,12 @@ type Ingresses struct {
 	state *state.State
 }
 
-// Check returns an error if a valid document conflicts with the cluster. A missing backend service is not an error
-// here, because a dry run does not create the services. The replacing argument lists the IDs of objects that are about
-// to be replaced, such as "ingress/web". Conflicts with those objects are ignored too.
+// Check returns an error if an Ingress conflicts with the cluster's other objects, for example
+// because its host name is taken. It ignores conflicts with the objects in replacing, given as IDs
+// such as "ingress/web".
 func (i Ingresses) Check(document *apijail.Ingress, replacing ...string) error {
+	// A missing backend service is not an error here, because a dry run does not create the
+	// services.
 	if err := i.checkNode(document.Metadata.Name, document.Spec.Node); err != nil {
 		return err
 	}

@@ -112,8 +112,9 @@ func (j Jails) DryRun(document *apijail.Jail, node string, recreate bool) error 
 	return err
 }
 
-// nextGeneration checks the requested record of a jail, and returns the new version of the jail to store. The result is
-// assigned to a node if one is available. It is nil if the jail is unchanged.
+// nextGeneration validates a request to create or update a jail, and returns the jail to store,
+// with a node chosen if one is available. It returns nil if wanted does not differ from the stored
+// jail.
 func (j Jails) nextGeneration(wanted state.JailRecord) (*state.Jail, error) {
 	if err := j.Check(&wanted.Document, wanted.Requested, wanted.Recreate); err != nil {
 		return nil, err
@@ -295,8 +296,8 @@ func observedStatus(cluster *state.State, jail *state.Jail) jailapi.JailStatus {
 	return status
 }
 
-// dependenciesExist reports whether every dependency of a spec exists as a service or a jail. If one is missing, a
-// client should not wait for the jail, because the client may have yet to apply that dependency.
+// dependenciesExist reports whether every name in spec.DependsOn exists in the cluster as a service
+// or a jail.
 func dependenciesExist(cluster *state.State, spec *apijail.Spec) bool {
 	return !slices.ContainsFunc(spec.DependsOn, func(dependency apijail.Dependency) bool {
 		return cluster.Services[dependency.Name] == nil && cluster.Jails[dependency.Name] == nil

@@ -65,8 +65,8 @@ func (m Moves) Begin(volume string, request clusterapi.MoveRequest) (clusterapi.
 	return m.status(m.add(source.Name, target, volumes, jails, request.DiscardSnapshots)), nil
 }
 
-// underWay returns an unfinished move of one of the volumes, or nil. A move that only has to delete leftover copies is
-// ignored, because it has already decided which copy the jails use from now on.
+// underWay returns the operation that is currently moving one of the volumes to another node, or
+// nil. A move that is only cleaning up leftover data counts as finished.
 func (m Moves) underWay(volumes []string) *state.Move {
 	for _, volume := range volumes {
 		move := m.state.LastMove(volume)
@@ -244,8 +244,9 @@ func (m Moves) jailObstacle(move *state.Move) string {
 	return ""
 }
 
-// advanceMoves advances each move through as many phases as the reports of its nodes allow. It deletes the record of an
-// ended move once all of the move's volumes have been deleted or moved again.
+// advanceMoves takes each move of volumes between nodes to its next phases, as far as the progress
+// that the nodes report allows. It also forgets finished moves whose volumes have since been
+// deleted or moved again.
 func advanceMoves(input scheduler.Input) {
 	cluster := input.State
 

@@ -380,11 +380,12 @@ func (n Nodes) Resolvers(workload string, spec *apijail.Spec, tiedTo string) (na
 	return names
 }
 
-// possibleResolvers returns the reachable nodes that may resolve the image of a workload. The chosen node receives the
-// workload's registry logins. A spec with logins is therefore limited to the nodes that already run the workload, or
-// else to the nodes on which it may be placed. If a spec has no logins and no node matches its nodeSelector, all
-// reachable nodes are returned, so that the workload can be stored and its status can say why it is pending.
+// possibleResolvers returns the reachable nodes that may be asked to look up the digest of a
+// workload's image. If the lookup needs registry credentials, only the nodes that run the workload
+// qualify, or else those that could run it, so that no other node sees the credentials.
 func (n Nodes) possibleResolvers(workload string, spec *apijail.Spec) []*state.Node {
+	// If there are no credentials and no node matches the nodeSelector, any reachable node will do.
+	// The workload can then be stored, and its status can say why it is pending.
 	var reachable, eligible, own []*state.Node
 
 	hasLogins := len(spec.ImagePullSecrets) > 0

@@ -137,8 +137,8 @@ func recordMove(cluster *state.State, old, next *state.Jail) {
 	}
 }
 
-// evict unassigns a jail from its node, which makes the jail pending. It must only be used if the node has never
-// created the jail's volumes. It deletes the records of those volumes, so that they do not tie the jail to that node.
+// evict takes a jail off its node, so that the scheduler can place it elsewhere. It also forgets
+// where the jail's volumes are, so it must only be called if the node has never created them.
 func evict(cluster *state.State, jail *state.Jail) {
 	pending := jail.Next()
 	pending.Node = ""

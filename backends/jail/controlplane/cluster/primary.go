@@ -12,9 +12,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// reviewVolumes decides again which node's copy of a volume is the primary, the only copy on which jails may start. It
-// does so for each volume that has changed, or on which no jail may start at present. It updates the volume's record
-// according to the copies that the nodes report.
+// reviewVolumes decides which node has the authoritative copy of each volume, based on the copies
+// that the nodes report, and stores the result. It only examines the volumes that have changed or
+// are blocked from use.
 func reviewVolumes(cluster *state.State, nodeTimeout time.Duration) {
 	unsettled := cluster.Volumes.TakeUnsettled()
 	if len(unsettled) == 0 {
@@ -63,9 +63,9 @@ func checkNoSplitBrain(cluster *state.State, volumes ...string) error {
 	return nil
 }
 
-// CheckPromotion checks whether an operator may make the copy of a volume on a node the primary, the only copy on which
-// jails may start. It returns that node, and the lowest epoch that the promoted copy may get. The copy with the highest
-// epoch counts as the newest. The node's name may be omitted if the volume has only one copy.
+// CheckPromotion checks whether an operator may make node's copy of the named volume the
+// authoritative one, which jails use. node may be empty if there is only one copy. It returns the
+// chosen node, and the counter value (epoch) that the copy needs in order to rank as the newest.
 func (v Volumes) CheckPromotion(name, node string) (chosen string, epoch uint64, err error) {
 	copies := v.state.Volumes.Copies(name)
 	if node == "" && len(copies) == 1 {
@@ -96,8 +96,8 @@ func errMayWrite(home *state.Node, volume string) error {
 		"run keel cluster declare-lost %[1]s", home.Name, home.Status, volume)
 }
 
-// Promote makes the copy on a node the only copy on which jails may start (the primary), and assigns the volume's jails
-// to that node. Call it after [Volumes.CheckPromotion], with the new ID and takeover counter (epoch) that the node has
+// Promote makes node's copy of the named volume the authoritative one, and moves the volume's jails
+// to that node. Call it after [Volumes.CheckPromotion], with the identity that the node has since
 // given its copy.
 func (v Volumes) Promote(name, node string, identity jailapi.VolumeIdentity) error {
 	if _, _, err := v.CheckPromotion(name, node); err != nil {
@@ -149,8 +149,9 @@ func (v Volumes) PromoteEmpty(name string) (jailapi.VolumeIdentity, error) {
 	return record.VolumeIdentity, nil
 }
 
-// newIdentity returns the identity of the empty volume that replaces a discarded one. The identity has a higher
-// takeover counter (epoch) than all old copies, which marks those copies as replaced.
+// newIdentity returns the ID and epoch for an empty volume that replaces a discarded one. The
+// epoch, a counter, is higher than that of any old copy, so that the empty volume counts as the
+// newest.
 func newIdentity(cluster *state.State, volume string) jailapi.VolumeIdentity {
 	sum := sha256.Sum256(fmt.Append(nil, volume, cluster.Position()))
 

@@ -64,9 +64,9 @@ type BackupSource struct {
 	optional bool                   // the volume was never created, and is only restored if it has backups
 }
 
-// Choose selects a backup for each of the plan's Sources with [backup.Select]. It first removes the sources of volumes
-// that were never created and have no backups. The caller passes the available backups, keyed by [BackupSource.From],
-// and the IDs of any backups that the operator has asked for.
+// Choose selects the backup to restore for each volume in p.Sources. available holds the existing
+// backups by volume name ([BackupSource.From]), and ids lists any backups that the operator has
+// asked for. A volume that was never created and has no backups is dropped from the plan.
 func (p *RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []string) ([]jailapi.Backup, error) {
 	p.Sources = slices.DeleteFunc(p.Sources, func(s BackupSource) bool { return s.optional && len(available[s.From]) == 0 })
 
@@ -86,9 +86,9 @@ func (p *RecoveryPlan) Choose(available map[string][]jailapi.Backup, ids []strin
 	return chosen, err
 }
 
-// Options returns the options with which the node must restore the chosen backup. If the backup comes from the very
-// volume that the cluster has lost, the restored copy counts as the same volume and supersedes its older copies. Any
-// other backup becomes a new, independent volume, unless the operator has passed --take-over.
+// Options returns the options with which a node must restore the chosen backup. They make the
+// restored volume replace the original if the backup is of the volume that was lost, or if the
+// operator has passed --take-over. Otherwise the restore creates an independent volume.
 func (p *RecoveryPlan) Options(source BackupSource, chosen jailapi.Backup) jailapi.RestoreOptions {
 	return jailapi.RestoreOptions{
 		TakeOver:         p.request.TakeOver || chosen.Series == source.lostID,
@@ -96,9 +96,9 @@ func (p *RecoveryPlan) Options(source BackupSource, chosen jailapi.Backup) jaila
 	}
 }
 
-// InPlace checks whether a request only replaces the content of an existing volume on a live node, which requires no
-// change to the cluster's state. If so, InPlace returns that node. The node is empty if the request needs a
-// [Recoveries.Plan] instead.
+// InPlace checks whether a restore request merely overwrites an existing volume on a live node. If
+// so, it returns that node and where the backups are. Otherwise node is "", and the caller must use
+// [Recoveries.Plan].
 func (r Recoveries) InPlace(request RecoveryRequest) (node string, source BackupSource, err error) {
 	volumes := Volumes{r.state}
 	name := request.Volume
@@ -231,16 +231,18 @@ func (r Recoveries) Plan(request RecoveryRequest) (RecoveryPlan, error) {
 	return plan, err
 }
 
-// awaitsPromotion reports whether a volume with backup settings has not been created on its live node yet. The node may
-// be refusing to create the volume because the repository already contains backups of that name.
+// awaitsPromotion reports whether a volume may be waiting for a restore: it has backup settings and
+// is assigned to a live node, but that node has not created it. A node refuses to create an empty
+// volume if backups with the same name exist.
 func (r Recoveries) awaitsPromotion(volume string) bool {
 	record := r.state.Volumes.Record(volume)
 
 	return record.Empty && record.Backup.Secret != "" && r.state.Nodes[record.Node].Alive()
 }
 
-// findMissing returns the volumes that have to be restored, and stores the node on which they were lost in plan.From.
-// If one of the given volumes is recorded on a live node, that node becomes the destination.
+// findMissing returns those of the given volumes that have to be restored from backups, and sets
+// plan.From to the node that has lost them. The volumes must stay together, so if one belongs on a
+// live node, that node becomes the plan's destination.
 func (r Recoveries) findMissing(plan *RecoveryPlan, volumes []string) (missing []string, err error) {
 	for _, volume := range volumes {
 		home := r.state.Nodes[r.state.Volumes.Recorded[volume]]
@@ -312,8 +314,9 @@ func (r Recoveries) checkStartEmpty(plan RecoveryPlan, missing []string) error {
 	return nil
 }
 
-// checkVersions refuses to recover a jail whose stored version was rolled back after a failed test (an update trial).
-// The new node would start that version directly, without testing it again.
+// checkVersions returns an error if one of the jails is on a lost node, and its last update was
+// rolled back there. The control plane still stores the version that failed, so recovering the jail
+// on another node would start that broken version.
 func (r Recoveries) checkVersions(jails []*state.Jail) error {
 	for _, jail := range jails {
 		node := r.state.Nodes[jail.Node]
@@ -336,8 +339,8 @@ func (r Recoveries) checkVersions(jails []*state.Jail) error {
 	return nil
 }
 
-// confineTo makes the node the destination of the recovery, because the named volume is already recorded there. It
-// fails if another destination is already set.
+// confineTo sets node as the node on which the backups are restored, because the named volume
+// already belongs there. It fails if the plan has another destination.
 func (p *RecoveryPlan) confineTo(node, volume string) error {
 	if p.request.Node != "" && p.request.Node != node {
 		return jailapi.Conflict.Errorf("volume %s belongs on node %s, which is Alive: leave out --node", volume, node)
@@ -370,8 +373,9 @@ func (r Recoveries) requireNoOtherCopy(request RecoveryRequest) error {
 	return err
 }
 
-// sourceOf returns the repository from which a volume is restored. Values or a Secret in the request take precedence.
-// Otherwise sourceOf uses the Secret that a jail declares for the volume, or else the Secret in the volume's record.
+// sourceOf returns the backup repository from which to restore volume. It uses the credentials
+// given in request, or else the backup Secret that one of the jails declares for the volume, or
+// else the Secret that was last stored for the volume.
 func (r Recoveries) sourceOf(volume string, jails []*state.Jail, request RecoveryRequest) (BackupSource, error) {
 	record := r.state.Volumes.Record(volume)
 	record.Backup = state.BackupOf(r.state, volume)

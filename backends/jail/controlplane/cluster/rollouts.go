@@ -14,10 +14,12 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// templateID returns a hash that identifies a service's template with its image, port and Secrets, and the value that
-// keel rollout restart changes to force new replicas. The ID depends only on that content, so after a rollback the
-// replicas that were never updated match again, and keep running.
+// templateID returns a hash of everything whose change requires new replicas of a service: the
+// template, the image, the port, the Secret values, and the counter that keel rollout restart
+// changes.
 func templateID(record *state.ServiceRecord) uint64 {
+	// The ID depends only on content, so after a rollback the replicas that were never updated
+	// match again, and keep running.
 	content := []any{new(record.Document.Spec.Template.WithoutBackups()), record.Image, record.Port}
 	if record.Restart != 0 {
 		content = append(content, record.Restart)
@@ -222,8 +224,9 @@ func (s Services) Undo(name string, number int) (changed bool, err error) {
 	return true, nil
 }
 
-// tryAgain stores a service's record without creating a revision, so the record must have the current template. It
-// resumes a halted update, and clears the failure of an update that was rolled back.
+// tryAgain stores next as the service's definition, resumes a halted update, and clears any
+// recorded failure. It is for a service that is applied again or scaled: next must have the same
+// template as before.
 func (s Services) tryAgain(service *state.Service, next state.ServiceRecord) (changed bool) {
 	resumes := service.Rollout.State == clusterapi.Halted
 	if resumes {

@@ -91,8 +91,8 @@ func (s Secrets) serviceUser(service *state.Service, secretName string) secretUs
 	}
 }
 
-// affectedBy returns the workloads whose values would change if the document were stored. The sealed field of each
-// result holds the new values.
+// affectedBy returns the workloads that would get different Secret values if the given Secret were
+// stored. Each result holds its new values, encrypted, in the field sealed.
 func (s Secrets) affectedBy(document *apijail.Secret, replacing []string) (affected []secretUser, err error) {
 	if !s.state.Secrets.HasKey() {
 		return nil, jailapi.Conflict.Errorf("%v: create a key with openssl rand -base64 32, "+
@@ -122,8 +122,9 @@ func (s Secrets) affectedBy(document *apijail.Secret, replacing []string) (affec
 	return affected, nil
 }
 
-// Apply stores a Secret, and begins to update every workload that runs with different values. Applying the same Secret
-// again therefore repeats an update that was rolled back. For the replacing argument, see [jailapi.Replacing].
+// Apply stores a Secret, and begins to update every workload that still runs with other values of
+// that Secret. It skips the workloads whose IDs are in replacing, which the caller is about to
+// replace or delete.
 func (s Secrets) Apply(document *apijail.Secret, replacing ...string) (change jailapi.SecretChange, err error) {
 	affected, err := s.affectedBy(document, replacing)
 	if err != nil {

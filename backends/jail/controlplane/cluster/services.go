@@ -329,8 +329,9 @@ func addressText(address netip.AddrPort) string {
 	return address.String()
 }
 
-// serviceObstacle returns what a service is waiting for, or "". A problem of a replica with the current template takes
-// precedence, because those replicas decide whether an update succeeds.
+// serviceObstacle returns a message that says which replica a service is waiting for and why, or
+// "". It reports the problems of up-to-date replicas before those of replicas that are due to be
+// replaced.
 func serviceObstacle(cluster *state.State, service *state.Service) string {
 	var ofOutdated, proving string
 

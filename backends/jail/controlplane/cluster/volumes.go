@@ -128,8 +128,9 @@ func (v Volumes) IsListed(name, nodeName string) bool {
 	return node != nil && node.Alive() && node.Lists(name)
 }
 
-// Forget deletes the record of a volume that was deleted on a node, and reports whether it did so. It does nothing if
-// the volume is not recorded on that node, or if a jail there still declares the volume.
+// Forget removes the named volume from the cluster's state after node has deleted it, and reports
+// whether it did so. It does nothing if the volume belongs on another node, or if a jail on node
+// still declares it.
 func (v Volumes) Forget(name, node string) bool {
 	if v.state.Volumes.Recorded[name] != node || v.CheckUnused(name, node) != nil {
 		return false
@@ -140,9 +141,9 @@ func (v Volumes) Forget(name, node string) bool {
 	return true
 }
 
-// Lost reports whether a volume that contained data is missing from its recorded node, although the node is alive. A
-// copy on which no jail may start is treated as missing, unless the reason is that another copy competes with it (a
-// split brain).
+// Lost reports whether a live node should have the data of the named volume, but its copy is
+// missing or unusable. A copy that merely conflicts with another node's copy does not count as
+// lost.
 func (v Volumes) Lost(name, nodeName string) bool {
 	node := v.state.Nodes[nodeName]
 	hadData := v.state.Volumes.Recorded[name] == nodeName && v.state.Volumes.HasData(name)

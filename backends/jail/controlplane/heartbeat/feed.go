@@ -23,8 +23,7 @@ type version struct {
 	routes  digest
 }
 
-// since returns the changes from an older version of the routes and service endpoints to this version. If the digests
-// of the routes match, it skips comparing the routes.
+// since returns the routes and service endpoints that have changed between base and v.
 func (v version) since(base version) *clusterapi.Network {
 	from := *base.network
 	to := *v.network
@@ -50,8 +49,9 @@ func newSection(network *clusterapi.Network) section {
 	}
 }
 
-// next returns a new feed that serves the given version of the network. The new feed keeps this feed's recent versions,
-// so that it can compute deltas from them. The receiver may be nil.
+// next returns a new feed that serves latest as the cluster's current routes and service endpoints.
+// The new feed keeps the recent versions from f, which may be nil, so that nodes can be sent only
+// what has changed.
 func (f *networkFeed) next(latest version) *networkFeed {
 	var recent []version
 	if f != nil {
@@ -64,8 +64,9 @@ func (f *networkFeed) next(latest version) *networkFeed {
 	}
 }
 
-// since returns the delta for a node whose network has the given hash, or the whole network if that hash is unknown. It
-// is safe for concurrent use.
+// since returns the routes and service endpoints to send to a node that has the version with the
+// given hash: only the changes if that version is still known, and otherwise everything. It is safe
+// for concurrent use.
 func (f *networkFeed) since(hash string) section {
 	if cached, exists := f.sections.Load(hash); exists {
 		return cached.(func() section)()

@@ -62,10 +62,13 @@ type view struct {
 	fenced   []netip.Prefix
 }
 
-// pendingApproval returns the answer for a node that has seen writes which this store lacks. The answer lists the
-// subnets that the node must stop routing to. If the node follows a store that was restored later, this control plane
-// has been replaced and must not cut off any nodes. In that case, pendingApproval returns an error instead.
+// pendingApproval returns the heartbeat response for a node that has newer data than this control
+// plane, as after a restore from an old backup. The response says that an operator must approve the
+// node. It is an error if seen, the last write that the node knows, comes from a control plane that
+// has replaced this one.
 func (v *view) pendingApproval(node string, seen clusterapi.Position) (*clusterapi.PendingApproval, error) {
+	// The response lists subnets that the node must stop routing to. A replaced control plane must
+	// not cut off any nodes.
 	reason := ApprovalMessage(node, seen, v.position)
 
 	if state.EraOf(seen) > state.EraOf(v.position) {
@@ -75,11 +78,11 @@ func (v *view) pendingApproval(node string, seen clusterapi.Position) (*clustera
 	return &clusterapi.PendingApproval{Reason: reason, Fenced: v.fenced}, nil
 }
 
-// Pause returns the minimum time between the extra scheduling passes that requests trigger. Each pass may create a new
-// version of the routes and service endpoints, and only the recent versions are kept. With more passes, a node's
-// version could be forgotten before its next heartbeat, and the node would need all routes and endpoints instead of
-// only the changes.
+// Pause returns the minimum time between two runs of the scheduler that API requests trigger.
 func (h *Hub) Pause() time.Duration {
+	// Each run may create a new version of the routes and service endpoints, and only the recent
+	// versions are kept. With more runs, a node's version could be forgotten before its next
+	// heartbeat, and the node would need all routes and endpoints instead of only the changes.
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 
@@ -164,8 +167,9 @@ func (h *Hub) checkNewAddress(own *mailbox, address netip.AddrPort) error {
 	return nil
 }
 
-// ApprovalMessage returns a message that tells an operator why a node awaits approval, and what to do. The caller
-// passes the latest write to a store that the node has seen, and the latest write to this store.
+// ApprovalMessage tells an operator what to do about a node that has newer data than this control
+// plane, as after a restore. seen identifies the last write to the cluster's state that the node
+// knows, and own the last write of this control plane.
 func ApprovalMessage(node string, seen, own clusterapi.Position) string {
 	if state.EraOf(seen) > state.EraOf(own) {
 		return "this is a former control plane, and the node follows the restored one: stop this control plane, " +

@@ -79,8 +79,9 @@ func (m *mailbox) completeReport(beat clusterapi.Heartbeat) *clusterapi.Report {
 	return beat.Report.Merge(m.last.Report)
 }
 
-// assignmentsFor returns the assignments to send in response to a heartbeat. It returns nil if there is nothing to
-// send, a delta if the node has received the previous response, and otherwise all assignments.
+// assignmentsFor returns the list of assigned workloads to send in response to a node's heartbeat,
+// or nil if there is nothing to send. If the node has received the previous response, the result
+// holds only the changes.
 func (m *mailbox) assignmentsFor(beat clusterapi.Heartbeat) *clusterapi.Assignments {
 	// The agent was downgraded, and may not understand these assignments. The Monitor prepares new ones once it sees
 	// this heartbeat.

@@ -167,8 +167,8 @@ func (m *Monitor) Observe(elapsed time.Duration) {
 	m.watchForOutage()
 }
 
-// networkRevision returns the version number of the routes and service endpoints that the node uses. It returns 0 if
-// that version is from another period of leadership (term).
+// networkRevision returns the version number of the routes and service endpoints that the node
+// uses. It returns 0 unless the node got them during term, the given period of leadership.
 func (m *member) networkRevision(term string) uint64 {
 	if m.network.Term != term {
 		return 0
@@ -177,7 +177,8 @@ func (m *member) networkRevision(term string) uint64 {
 	return m.network.Revision
 }
 
-// nodeCounts holds the numbers from which adjustGracePeriod decides whether to keep waiting for nodes.
+// nodeCounts counts the nodes by whether they have sent heartbeats. The control plane uses the
+// counts to decide whether to wait for more nodes before it schedules jails.
 type nodeCounts struct {
 	alive   int
 	missing int // dead, or not heard from yet

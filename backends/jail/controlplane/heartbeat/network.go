@@ -15,7 +15,8 @@ import (
 // A digest identifies a set of routes and services, regardless of their order.
 type digest [sha256.Size]byte
 
-// toggle adds an entry to the set, or removes the entry if it is already there.
+// toggle XORs the hash of one route or service into d, the hash of a whole set. That adds the item
+// to the set, or removes it if it was added before.
 func (d *digest) toggle(entry digest) { subtle.XORBytes(d[:], d[:], entry[:]) }
 
 func digestService(name string, endpoints clusterapi.Endpoints) digest {
@@ -54,8 +55,8 @@ func digestRoute(subnet netip.Prefix, route clusterapi.NodeRoute) digest {
 	return sha256.Sum256(append(route.Address.AppendTo(entry), route.Key...))
 }
 
-// A routeTable holds the current route to each node's subnet. Published versions of the network share its map, so
-// update copies a shared map before changing it.
+// A routeTable holds the current route to each node's subnet. Its map is copied on write, because
+// heartbeat responses may still refer to it.
 type routeTable struct {
 	encrypted bool
 	gateways  map[netip.Prefix]clusterapi.NodeRoute
@@ -124,8 +125,8 @@ func newPublisher(encrypted bool) publisher {
 // Network returns the latest version of the routes and endpoints, or nil. It must not be modified.
 func (m *Monitor) Network() *clusterapi.Network { return m.network.current }
 
-// UpdateNetwork makes a new version of the network data for the nodes, if the routes, the service endpoints or the
-// firewall's groups of jails have changed. It skips the replicas of services that have no pending changes.
+// UpdateNetwork rebuilds the network configuration that is sent to the nodes, if any routes,
+// service endpoints or firewall data have changed.
 func (m *Monitor) UpdateNetwork() { m.network.update(m.state) }
 
 func (p *publisher) update(cluster *state.State) {

@@ -84,10 +84,12 @@ func (m *Monitor) announceOutage(unreachable, total int) {
 	}
 }
 
-// isGone reports whether the outage detection ignores a node. It ignores a node that is revoked, is declared lost, or
-// has been unreachable for OutageTimeout. It also ignores a node whose UnreachableSince lies far in the future. That
-// time was stored with a wrong clock, and would otherwise suspend rescheduling until then.
+// isGone reports whether a node is no longer expected to respond, and so is not counted when
+// looking for a mass outage. Such a node is revoked, is declared lost, or has been unreachable for
+// OutageTimeout.
 func (m *Monitor) isGone(node *state.Node, clock time.Time) bool {
+	// An UnreachableSince far in the future counts too. It was stored with a wrong clock, and would
+	// otherwise suspend rescheduling until then.
 	if node.Fenced() {
 		return true
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// addVolumes tells a node on which copy jails may start (the primary), for each volume that the node has or that its
-// jails need.
+// addVolumes fills in all.Volumes, which tells node where the authoritative copy of each volume is.
+// It covers the volumes that the node stores or that its jails need.
 func (m *Monitor) addVolumes(all *clusterapi.Assignments, node *state.Node) {
 	add := func(volume string) {
 		if m.state.Volumes.Recorded[volume] == "" {

@@ -92,10 +92,11 @@ func (r *Registry) Authenticate(peer pki.Peer) error {
 	}
 }
 
-// Remove revokes a node and remembers its key, so that the node is told to stop serving if it ever returns. A node only
-// stops for this explicit answer, and not merely because it is refused. A control plane with an outdated store may
-// refuse nodes that are still in production.
+// Remove revokes the named node and remembers its key, so that the node is told to stop the
+// cluster's jails if it ever connects again.
 func (r *Registry) Remove(name string) error {
+	// A node only stops for this explicit answer, and not merely because it is refused. A control
+	// plane with an outdated store may refuse nodes that are still in production.
 	if _, err := r.Revoke(name); err != nil {
 		return err
 	}

@@ -28,8 +28,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// Evidence holds the facts from which the primary copy of a volume is chosen. It lists the copies that nodes have
-// reported. It also says which nodes have not reported yet, and could have a newer copy.
+// Evidence holds the facts for deciding which node has the authoritative (primary) copy of a
+// volume: the copies that nodes have reported, and whether any node has yet to report.
 type Evidence struct {
 	state *state.State
 
@@ -37,10 +37,11 @@ type Evidence struct {
 	lost        string // a lost or revoked node that has not listed its volumes; or ""
 }
 
-// Gather collects which copies of volumes the nodes have reported, and which nodes have yet to report. During the first
-// nodeTimeout after this control plane became the leader, lost nodes are expected to report too, because a restored
-// store may not know that they have returned.
+// Gather collects the facts for choosing the authoritative copy of each volume: which copies the
+// nodes have reported, and whether any node has yet to report.
 func Gather(cluster *state.State, nodeTimeout time.Duration) Evidence {
+	// For the first nodeTimeout of this leadership, lost nodes are expected to report too, because
+	// a restored store may not know that they have returned.
 	e := Evidence{state: cluster}
 
 	for name, node := range cluster.Nodes {
@@ -58,9 +59,9 @@ func Gather(cluster *state.State, nodeTimeout time.Duration) Evidence {
 	return e
 }
 
-// Elect decides which of a volume's reported copies is the primary, the only copy on which jails may start. It returns
-// the record that the volume should have. The primary only moves to another node if the stored record may be out of
-// date (Unconfirmed), as after a restore.
+// Elect decides which node has the authoritative (primary) copy of a volume, and returns the
+// updated VolumeRecord to store. It only chooses a different node than before if the stored
+// information may be out of date, as after a restore of the control plane.
 func (e Evidence) Elect(volume string) state.VolumeRecord {
 	c := election{Evidence: e, volume: volume, record: e.state.Volumes.Record(volume)}
 
@@ -76,7 +77,8 @@ func (e Evidence) Elect(volume string) state.VolumeRecord {
 	return c.decide()
 }
 
-// An election decides on which copy of one volume jails may start. That copy is called the primary.
+// An election decides which of the nodes' copies of one volume is the authoritative (primary) copy,
+// which jails use.
 type election struct {
 	Evidence
 
@@ -95,10 +97,11 @@ func (e election) decide() state.VolumeRecord {
 	return e.record // each half of the table ends with a row that always applies
 }
 
-// home returns the node that the volume's record names, or nil.
+// home returns the node that has the volume according to the control plane's store, or nil.
 func (e election) home() *state.Node { return e.state.Nodes[e.record.Node] }
 
-// homeCopy returns the copy on the recorded node, or the zero value if that node reports none.
+// homeCopy returns the copy of the volume on the node where the control plane expects it, or the
+// zero value if that node reports none.
 func (e election) homeCopy() jailapi.NodeCopy {
 	for _, c := range e.copies {
 		if c.Node == e.record.Node {
@@ -109,8 +112,9 @@ func (e election) homeCopy() jailapi.NodeCopy {
 	return jailapi.NodeCopy{}
 }
 
-// candidates returns the copies that may be the newest: those that have the highest epoch known for their volume ID.
-// The epoch is a number that increases whenever another copy takes over.
+// candidates returns the copies of the volume that are not known to be outdated. A copy is outdated
+// if a higher epoch is known for the same volume ID. The epoch is a counter that increases each
+// time one copy replaces another.
 func (e election) candidates() []jailapi.NodeCopy {
 	highest := map[string]uint64{}
 
@@ -125,21 +129,21 @@ func (e election) candidates() []jailapi.NodeCopy {
 	return slices.DeleteFunc(slices.Clone(e.copies), func(c jailapi.NodeCopy) bool { return c.Epoch < highest[c.ID] })
 }
 
-// candidate returns the only copy that may be the newest, and its node. The caller must know from the earlier rules of
-// the decision table that there is exactly one such copy.
+// candidate returns the newest copy of the volume, and the node that has it. The caller must have
+// checked that [election.candidates] returns exactly one copy.
 func (e election) candidate() (jailapi.NodeCopy, *state.Node) {
 	only := e.candidates()[0]
 
 	return only, e.state.Nodes[only.Node]
 }
 
-// NextEpoch returns an epoch that is higher than the epoch of any copy of the volumes. The epoch is a number that
-// increases whenever another copy takes over, so the copy that gets the result counts as the newest.
-//
-// After a restore, a node that has not reported yet may have an epoch that the store does not know. The result is then
-// at least the current Unix time, which puts it above any such epoch. etcd bumps its revision at a restore for the same
-// reason.
+// NextEpoch returns an epoch that is higher than that of any copy of the given volumes. An epoch is
+// a counter that ranks the copies of a volume, so the copy that gets the result counts as the
+// newest.
 func NextEpoch(cluster *state.State, volumes ...string) uint64 {
+	// After a restore, a node that has not reported yet may have an epoch that the store does not
+	// know. The result is then at least the current Unix time, which puts it above any such epoch.
+	// etcd bumps its revision at a restore for the same reason.
 	highest := uint64(1)
 
 	for _, volume := range volumes {

@@ -17,14 +17,13 @@ type rule struct {
 	result      func(election) state.VolumeRecord
 }
 
-// rules returns the decision table that chooses the copy of a volume on which jails may start (the primary). The first
-// row that applies decides, so each row may assume that the rows above it do not apply.
-//
-// A record is unconfirmed while it may be older than the copies, for example after a restore of the control plane. Only
-// recordCandidate moves the primary to another node. That is dangerous, because any node can claim to have the newest
-// copy, and would then get the Secrets of the volume's jails. The rows above recordCandidate therefore leave every
-// doubtful case to an operator.
+// rules returns the decision table that chooses the authoritative (primary) copy of a volume. The
+// first matching row decides. The "unconfirmed" rows apply while the stored location of the volume
+// may be out of date, as after a restore of the control plane, and the "trusted" rows otherwise.
 func rules() []rule {
+	// Only recordCandidate moves the primary to another node. That is dangerous, because any node
+	// can claim to have the newest copy, and would then get the Secrets of the volume's jails. The
+	// rows above recordCandidate therefore leave every doubtful case to an operator.
 	const (
 		unconfirmed = true
 		trusted     = false
@@ -79,11 +78,12 @@ func candidateIsAnotherVolume(e election) bool {
 	return e.record.ID != "" && newest.ID != e.record.ID && !isNewStart
 }
 
-// aLostNodeMayHaveTakenOver reports whether a node that is now lost may have had a newer copy than the newest reported
-// one. The node with the reported copy may have been declared lost before the restore, without learning of it. Another
-// node may then have taken over the volume. The function suspects this if the reporting node's routes differ from those
-// of a node that awaits approval.
+// aLostNodeMayHaveTakenOver reports whether a node that is now lost may have had a newer copy of
+// the volume than any that the remaining nodes report.
 func aLostNodeMayHaveTakenOver(e election) bool {
+	// The node with the newest reported copy may have been declared lost before the restore,
+	// without learning of it, and another node may then have taken over the volume. The sign of
+	// this is that its routes differ from those of a node that awaits approval.
 	_, node := e.candidate()
 
 	for _, other := range e.state.Nodes {
@@ -118,8 +118,9 @@ func otherwise(election) bool { return true }
 
 func hasNoHome(e election) bool { return e.home() == nil }
 
-// splitBrainAwaitsAReport reports whether a volume is recorded as having competing copies (a split brain), and a node
-// has yet to report its copies. A new leader must not declare the conflict resolved before then.
+// splitBrainAwaitsAReport reports whether a volume is known to have conflicting copies on several
+// nodes, and some node has not yet listed its volumes. Until it has, the conflict must not be
+// considered resolved.
 func splitBrainAwaitsAReport(e election) bool { return e.record.SplitBrain && aNodeHasNotReported(e) }
 
 func homeReportsFirstIdentity(e election) bool {

@@ -27,8 +27,8 @@ func unschedulable(node *state.Node) string {
 	}
 }
 
-// misfit returns why a node cannot run a jail, or "" if it can. Each element of the homes argument lists the nodes that
-// have one of the jail's volumes, and the target must be in every list.
+// misfit returns why the node target cannot run jail, such as "insufficient memory", or "" if it
+// can. homes lists, for each of the jail's volumes, the nodes that have that volume.
 func misfit(target host, jail *state.Jail, homes [][]string) string {
 	node := target.node
 
@@ -98,9 +98,11 @@ func platformFits(node *state.Node, jail *state.Jail) bool {
 	return !needsFreeBSD || !strings.HasPrefix(platform, "linux/")
 }
 
-// hasImage reports whether the node can pull the jail's image or already has it. A jail may keep the image that its
-// older version uses on the node, even if the image has lost its tag and is no longer reported.
+// hasImage reports whether node can pull the image of jail, or already has it. older is the version
+// of the jail that is on the node now, or nil.
 func hasImage(node *state.Node, jail, older *state.Jail) bool {
+	// The older version's image is present even if it has lost its tag, and is therefore no longer
+	// reported.
 	canBePulled := jail.Image.Local == ""
 	inUse := older != nil && older.Image == jail.Image
 
@@ -140,8 +142,9 @@ type rejections struct {
 	tooOld []string       // the nodes that would fit if their agent were upgraded
 }
 
-// admit reports whether a node can be chosen, and otherwise records why not. The caller passes the reason for which its
-// own checks reject the node, or "". In addition, admit checks that the node's agent is new enough.
+// admit reports whether node can take the workload: reason, the caller's objection to the node,
+// must be empty, and the node's agent must be new enough. Otherwise it records the cause for the
+// "no node fits" message.
 func (r *rejections) admit(node *state.Node, reason string) bool {
 	switch {
 	case reason != "":

@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// A draft is a plan under construction, together with a view of the cluster as it will be after the steps planned so
-// far. The draft tracks those changes in its own fields, and never modifies the cluster's state.
+// A draft collects the scheduler's decisions during one run, and tracks their effects, such as the
+// capacity left on each node. It never modifies the cluster's real state.
 type draft struct {
 	cluster *state.State
 	plan    Plan
@@ -103,8 +103,9 @@ func (d *draft) explain(jail *state.Jail, reason string) {
 	}
 }
 
-// homes returns the nodes to which a jail's volumes tie the jail. The result has one list of nodes for each volume that
-// already exists, and one for each group of volumes that must be stored together and already has a node.
+// homes returns where a jail may run, given the location of its data. The result has a list of
+// nodes for each volume, or group of volumes, that already has a location. The jail's node must be
+// in every list.
 func (d *draft) homes(jail *state.Jail) (homes [][]string) {
 	for volume := range jail.BoundVolumes {
 		node := d.volumes[volume]
@@ -136,8 +137,9 @@ func (d *draft) pick(jail *state.Jail, siblings map[string]int) (best string, re
 	return d.pickAmong(d.homes(jail), jail, siblings)
 }
 
-// pickAmong is like pick, but the caller passes the nodes of the jail's volumes. With nil homes, the location of the
-// volumes is ignored.
+// pickAmong returns the best node for jail, or "" and the reasons why no node fits. The node must
+// be in every list in homes, which says where the jail's volumes are and may be nil. siblings
+// counts the replicas of the same service on each node.
 func (d *draft) pickAmong(
 	homes [][]string, jail *state.Jail, siblings map[string]int,
 ) (best string, rejected rejections) {

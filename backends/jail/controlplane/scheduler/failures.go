@@ -47,8 +47,9 @@ func startFailure(input Input, jail *state.Jail) string {
 	}
 }
 
-// relocate plans the next step for a jail that its node cannot start. The first call records the failure, and a call in
-// a later pass evicts the jail. relocate returns false if the jail cannot be moved or no other node is suitable.
+// relocate plans to move a jail off a node that cannot start it. This takes two runs of the
+// scheduler: the first marks the node as one to avoid, and the second unassigns the jail. It
+// returns false if the jail cannot be moved or no other node is suitable.
 func (d *draft) relocate(jail *state.Jail, cause string, siblings map[string]int) (hasAlternative bool) {
 	if !d.cluster.Nodes[jail.Node].Failed(jail) {
 		d.add(Step{

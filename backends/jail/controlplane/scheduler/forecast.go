@@ -22,8 +22,9 @@ type Placement struct {
 	Obstacle string
 }
 
-// Forecast predicts the Placement of each proposal. The leaving argument lists the IDs of workloads to treat as already
-// deleted. A jail that is tied to an unreachable node is skipped, so that the node does not block the other jails.
+// Forecast predicts on which nodes the proposed Jails and Services would run, without changing
+// anything. leaving lists the IDs of workloads to treat as already deleted. Jails that can only run
+// on a node that is unreachable are left out of the result.
 func Forecast(cluster *state.State, proposals []Proposal, leaving []string) []Placement {
 	d := newDraft(cluster)
 
@@ -79,9 +80,9 @@ func (d *draft) forecast(proposal Proposal, isNew bool) (placement Placement) {
 	return placement
 }
 
-// destination predicts the node of one jail, or returns why no node fits. It prefers the home node, which runs the
-// jail's current version and may be nil. If isTied is set, no other node is considered. Both results are then empty if
-// the home node is not alive.
+// destination predicts the node on which jail would run, or returns why no node fits. It prefers
+// home, the jail's current node, which may be nil. If isTied is set, the jail cannot leave home,
+// and both results are empty while home is down.
 func (d *draft) destination(jail *state.Jail, home *state.Node, isTied bool, siblings map[string]int) (node, obstacle string) {
 	if home != nil && home.Alive() {
 		obstacle = cmp.Or(d.refusal(home), misfit(d.host(home), jail, d.homes(jail)))

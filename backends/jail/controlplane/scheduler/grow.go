@@ -6,8 +6,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// grow creates a missing replica. If the current template is not yet known to work, the replica gets the template of
-// the last completed rollout where possible. The rolling update then replaces the replica later.
+// grow plans to create the missing replica with the given index. During an unfinished update, it
+// uses the last version of the service that rolled out successfully, where possible, because the
+// new version may be broken.
 func (d *serviceDraft) grow(index int) {
 	good := d.cluster.GoodReplica(&d.service, index)
 	if good != nil && d.mayStartGood(good) {
@@ -23,9 +24,9 @@ func (d *serviceDraft) grow(index int) {
 	d.setReplica(index, good)
 }
 
-// mayStartGood reports whether a new replica may start with the template of the last completed rollout. Another replica
-// with that template must still be ready. The new replica must not find existing volumes, because a later template may
-// have changed their data.
+// mayStartGood reports whether it is safe to start good, a new replica with the service's last
+// successfully deployed version. Another replica of that version must still be ready, and good must
+// have no existing volumes, whose data a newer version may have changed.
 func (d *serviceDraft) mayStartGood(good *state.Jail) bool {
 	isExtra := !d.service.Declares(good.Index)
 	hasData := slices.ContainsFunc(slices.Collect(good.BoundVolumes), func(volume string) bool {

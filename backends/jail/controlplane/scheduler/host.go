@@ -64,7 +64,7 @@ func (h *host) unassign(jail *state.Jail) {
 	h.jailCount--
 }
 
-// without returns a copy of h in which the jail is neither assigned nor reported by the node.
+// without returns a copy of the node h as it would be if jail had been deleted from it.
 func without(h host, jail *state.Jail) host {
 	h.added = slices.Clone(h.added)
 	h.removed = slices.Clone(h.removed)

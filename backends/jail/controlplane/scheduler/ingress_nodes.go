@@ -62,8 +62,8 @@ func SelectedNodes(cluster *state.State, spec *apijail.IngressSpec) (selected []
 // does not take over at once, because the cause may affect all nodes.
 const orderTimeout = time.Hour
 
-// fitnessToOrder rates how well a node is suited to order the certificate of an Ingress; higher is better. Each
-// criterion in the list below outweighs all later criteria together.
+// fitnessToOrder rates how well a node is suited to request the ACME certificate of an Ingress;
+// higher is better. What matters most is that the node is alive.
 func fitnessToOrder(node *state.Node, ingress *state.Ingress, now time.Duration) (fitness int) {
 	reported := node.Report.Ingress.States[ingress.Name()]
 	orderTimedOut := reported.OrderFailed && now-ingress.Since > orderTimeout

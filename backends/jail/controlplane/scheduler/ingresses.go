@@ -89,8 +89,9 @@ func suitsBetter(candidate, best host, spec *apijail.IngressSpec) bool {
 	return candidate.ingressCount > best.ingressCount
 }
 
-// UnapprovedNodeOfIngress returns the node that awaits approval and already serves the Ingress, or "". See
-// [UnapprovedNodeOf].
+// UnapprovedNodeOfIngress returns the node that already serves the Ingress, among the nodes that
+// await an operator's approval after a restore of the control plane. It returns "" if there is
+// none.
 func UnapprovedNodeOfIngress(cluster *state.State, ingress *state.Ingress) (name string) {
 	for _, node := range cluster.NodeSummary.AwaitingApproval {
 		_, served := node.Report.Ingress.States[ingress.Name()]

@@ -101,8 +101,9 @@ func (d *draft) remove(jail *state.Jail) *state.Jail {
 	return stopping
 }
 
-// canForget reports whether the record of a jail can be deleted. That is the case once the node has confirmed the
-// deletion, or if there is no node whose confirmation is needed.
+// canForget reports whether a jail that is being deleted can be removed from the control plane's
+// store. That is the case once its node has confirmed the deletion, or if no confirmation is
+// needed, for example because the node is lost.
 func (d *draft) canForget(jail *state.Jail) bool {
 	node := d.cluster.Nodes[jail.Node]
 	if node == nil || node.Lost {
@@ -121,8 +122,9 @@ func (d *draft) canForget(jail *state.Jail) bool {
 	return toldToDelete && reported.Generation == 0 && !unreadable
 }
 
-// UnapprovedNodeOf returns the node that awaits approval and already runs the jail, or "". There is such a node if the
-// store was restored from a backup that lacks the jail, and an operator applies the jail again.
+// UnapprovedNodeOf returns the node that already runs the jail, among the nodes that await an
+// operator's approval after a restore of the control plane, or "". It finds the right node when an
+// operator applies a jail again that was missing from the backup.
 func UnapprovedNodeOf(cluster *state.State, jail *state.Jail) string {
 	return newDraft(cluster).unapprovedNodeOf(jail)
 }
@@ -142,10 +144,12 @@ func (d *draft) unapprovedNodeOf(jail *state.Jail) (name string) {
 	return name
 }
 
-// mayAdopt reports whether a node that awaits approval may be assigned a workload which it claims to run already. This
-// is only allowed for a node that is in a restored backup of the store, and has not been Alive since the restore.
-// Otherwise a compromised node could pretend to await approval, claim to run any workload, and receive that workload's
-// Secrets.
+// mayAdopt reports whether to believe a node that says, after a restore of the control plane, that
+// it already runs a workload. The node must be known from the backup, must not be cordoned, and its
+// agent must meet needs.
 func mayAdopt(node *state.Node, needs state.Requirement) bool {
+	// Restored is only set until the node is first Alive again. Without that condition, a
+	// compromised node could pretend to await approval, claim to run any workload, and receive that
+	// workload's Secrets.
 	return node.Restored && !node.Cordoned && node.Understands(needs)
 }

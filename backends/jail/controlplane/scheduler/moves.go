@@ -11,8 +11,8 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 )
 
-// NextPhase returns the phase that a move should enter, or the current phase if the move has to wait. If the move has
-// to be aborted, the second result says why.
+// NextPhase returns the phase that a move of volumes between nodes should enter next, or the
+// current phase if the move has to wait. If the move has to be aborted, the second result says why.
 func NextPhase(input Input, move *state.Move) (phase clusterapi.MovePhase, failure string) {
 	cluster := input.State
 	source := cluster.Nodes[move.From]
@@ -81,7 +81,8 @@ func nextTransferPhase(input Input, move *state.Move) (phase clusterapi.MovePhas
 	}
 }
 
-// transferFailure returns why a move has to be aborted before the target takes over, or "".
+// transferFailure returns why copying volumes to another node has to be aborted, or "" if it can
+// continue.
 func transferFailure(input Input, move *state.Move) string {
 	cluster := input.State
 
@@ -153,9 +154,10 @@ func nodeFailure(input Input, move *state.Move, name string) string {
 	}
 }
 
-// nextTakeoverPhase is NextPhase for a move whose volumes and jails are already assigned to the target node. Such a
-// move is never reverted automatically, because the jails on the target may have acknowledged writes. It is only
-// reverted after an operator has removed the target or discarded the target's volumes.
+// nextTakeoverPhase returns the next phase of a volume move once the volumes and jails have been
+// assigned to the target node. From then on the jails may have written new data there, so the move
+// is only reverted if an operator removes that node or discards its volumes. failure then gives the
+// reason.
 func nextTakeoverPhase(cluster *state.State, move *state.Move) (phase clusterapi.MovePhase, failure string) {
 	target := cluster.Nodes[move.To]
 	if target == nil {
@@ -195,7 +197,8 @@ func blockReasonOf(cluster *state.State, volumes []string) (blockReason string) 
 	return blockReason
 }
 
-// Unready returns the first jail of a move that is not ready on the target, or nil.
+// Unready returns the first jail that has moved to another node with its volumes and is not ready
+// there, or nil.
 func Unready(cluster *state.State, move *state.Move) *state.Jail {
 	_, jails := cluster.Colocated(move.Volumes[0])
 
@@ -208,8 +211,8 @@ func Unready(cluster *state.State, move *state.Move) *state.Jail {
 	return nil
 }
 
-// keepsCopy reports whether the source may still have its old copy of one of the volumes. It returns false once an
-// operator has deleted all of these copies. The source is nil if that node was removed.
+// keepsCopy reports whether source, the node from which volumes were moved away, may still have an
+// old copy of any of them. source is nil if that node was removed.
 func keepsCopy(source *state.Node, move *state.Move) bool {
 	if source == nil {
 		return false

@@ -41,9 +41,8 @@ func (d *serviceDraft) checkNewReplicas() {
 	}
 }
 
-// lateFailure returns why a completed update has to be rolled back, or "". This applies during the soak period, in
-// which the new version is still watched. All declared replicas must be failing. If one replica still works, or if a
-// dependency is down, the new version may not be the cause.
+// lateFailure returns why a recently completed update has to be rolled back after all, or "". It
+// only blames the update if all replicas are failing while the service's dependencies work.
 func (d *serviceDraft) lateFailure() (failure string) {
 	if d.input.Now >= d.service.SoakEnd || d.input.Frozen || d.cluster.LacksData(&d.service) {
 		return ""
@@ -61,8 +60,8 @@ func (d *serviceDraft) lateFailure() (failure string) {
 	return failure
 }
 
-// lastProgress returns the time at which the update last made progress. It also counts the moment at which a replica
-// had been ready for long enough to be trusted. An interruption may have delayed that moment until after the deadline.
+// lastProgress returns the time at which a service's update last made progress. A new replica that
+// has stayed ready for minReadySeconds counts as progress.
 func (d *serviceDraft) lastProgress() time.Duration {
 	last := d.service.Progress
 
@@ -179,11 +178,12 @@ func (d *serviceDraft) allProven() bool {
 	return true
 }
 
-// conclude adds the step that fails or completes the update, once the result is known. A halted update also completes
-// if all replicas have the current template and turn out to work, for example because the database of a new service
-// came up late. An update of a service with zero replicas has tested nothing, so it remains open until the service is
-// scaled up.
+// conclude plans to mark a service's update as failed if a failure was found, or as complete once
+// all replicas run the new version and have stayed ready for long enough.
 func (d *serviceDraft) conclude() {
+	// A halted update can complete too, for example if the database of a new service came up late.
+	// An update with zero replicas has tested nothing, so it remains open until the service is
+	// scaled up.
 	hasReplicas := d.service.Document.Spec.Replicas > 0
 
 	switch {

@@ -31,15 +31,17 @@ func Settled(cluster *state.State, service *state.Service) bool {
 	return len(service.Replicas) == declared
 }
 
-// outdated reports whether a replica has to be replaced, because an update that is not halted has changed its template,
-// or because its node is being drained.
+// outdated reports whether a replica has to be replaced, because it runs an old version of its
+// service or its node is being drained. While an update is halted, an old version is no reason for
+// a replacement.
 func outdated(cluster *state.State, service *state.Service, replica *state.Jail) bool {
 	updated := replica.Template == service.Template || service.Rollout.State == clusterapi.Halted
 
 	return !updated || evicting(cluster, replica)
 }
 
-// A serviceDraft plans the steps for one service. It extends a draft with the service as it will be after the plan.
+// A serviceDraft collects the scheduler's decisions for one service, such as which replicas to
+// create or replace. It tracks their effects in its own copy of the service.
 type serviceDraft struct {
 	*draft
 
@@ -92,10 +94,11 @@ func (d *serviceDraft) decide() {
 	}
 }
 
-// checkDependencies delays an update while a dependency is not met, or while the volumes of a replica are being moved.
-// A template whose rollout is complete is never delayed, because a missing dependency must not prevent a replica from
-// being rescheduled, or a service from being rolled back.
+// checkDependencies pauses a service's update while something in its dependsOn is not met, or while
+// a replica's volumes are being moved to another node.
 func (d *serviceDraft) checkDependencies() {
+	// A template whose rollout is complete is never delayed, because a missing dependency must not
+	// prevent a replica from being rescheduled, or a service from being rolled back.
 	if d.service.Rollout.State == clusterapi.Complete {
 		return
 	}
@@ -107,7 +110,8 @@ func (d *serviceDraft) checkDependencies() {
 	}
 }
 
-// setReplica records what the replica at an index will be after the plan. Pass nil if the replica will be deleted.
+// setReplica replaces the replica at index with next in the scheduler's working copy of the
+// service, and updates the number of replicas on each node. A nil next removes the replica.
 func (d *serviceDraft) setReplica(index int, next *state.Jail) {
 	if previous := d.service.Replicas[index]; previous != nil {
 		d.siblings[previous.Node]--
@@ -133,9 +137,9 @@ func (d *serviceDraft) extra() *state.Jail {
 // possibly one extra replica.
 func (d *serviceDraft) wanted() iter.Seq[int] { return d.service.Indexes(d.surging) }
 
-// needsExtra reports whether the service needs an extra replica. It does while there are outdated replicas that may run
-// at the same time as their successors. An extra replica that may be serving is also kept until all declared replicas
-// are known to work.
+// needsExtra reports whether the service should run one replica more than it declares, to remain
+// available while replicas are replaced. Once that extra replica may be serving, it is needed until
+// all regular replicas are known to work.
 func (d *serviceDraft) needsExtra() bool {
 	// Even if the extra replica is on an unreachable node, it may be the only replica that works.
 	extraCovers := d.extra() != nil && d.canCover(d.extra())
@@ -157,8 +161,9 @@ func (d *serviceDraft) needsExtra() bool {
 	return false
 }
 
-// canCover reports whether a replica that is due to be deleted can keep serving in place of the declared replicas. It
-// returns false if a declared replica is pending and needs the capacity that this replica occupies.
+// canCover reports whether surplus, a replica that is due to be deleted, can keep serving until the
+// regular replicas work. It cannot if, for example, a regular replica is waiting for the capacity
+// that surplus occupies.
 func (d *serviceDraft) canCover(surplus *state.Jail) bool {
 	if !d.service.MayOverlap(&surplus.Document.Spec) || !d.cluster.MayServe(surplus) {
 		return false
@@ -253,10 +258,9 @@ func (d *serviceDraft) placeMissing() {
 	}
 }
 
-// placeOutdated places a pending replica that has an old template. Normally the replica is recreated with the current
-// template. It keeps the old template in two cases, provided that a node fits: its old jail may still be serving on its
-// former node, or its volumes contain data from the last revision whose rollout completed. The update then replaces the
-// replica in its turn, as if the replica had never moved.
+// placeOutdated finds a node for a replica that has none, and that still has an old version of its
+// service. Normally the replica is recreated with the current version. If it has data, or may still
+// be serving on its former node, it keeps the old version until the rolling update reaches it.
 func (d *serviceDraft) placeOutdated(replica *state.Jail) {
 	hasData := slices.ContainsFunc(slices.Collect(replica.BoundVolumes), d.cluster.Volumes.HasData)
 	hasGoodData := hasData && d.service.AbandonedRevision(replica) == 0
@@ -315,9 +319,10 @@ func (d *serviceDraft) create(index int) {
 	d.setReplica(index, replica)
 }
 
-// pickReplica returns the best node for a replica, or the reason why the replica has to wait. Pending replicas without
-// volumes are interchangeable. Once one of them fits nowhere, the others reuse that result instead of searching again.
+// pickReplica returns the best node for a replica, or the reason why the replica has to wait.
 func (d *serviceDraft) pickReplica(replica *state.Jail) (node, reason string) {
+	// Pending replicas without volumes are interchangeable. Once one of them fits nowhere, the
+	// others reuse that result instead of searching again.
 	if d.awaited != "" && replica.Node == "" {
 		return "", d.awaited
 	}
@@ -370,7 +375,8 @@ func (d *serviceDraft) withdraw(replica *state.Jail) (canStop bool) {
 	return waited >= d.input.MinWithdrawal && d.cluster.Propagated(&d.service)
 }
 
-// restoreExcept lets all needed replicas receive traffic again, apart from the given replica, which may be nil.
+// restoreExcept plans to resume the traffic to all replicas that the service still needs, other
+// than except, which may be nil.
 func (d *serviceDraft) restoreExcept(except *state.Jail) {
 	for index := range d.wanted() {
 		if replica := d.service.Replicas[index]; replica != except {

@@ -58,10 +58,12 @@ func (d *serviceDraft) replaceNext() {
 	}
 }
 
-// replace replaces a replica that no longer gets traffic with its new version. An extra replica that is left from an
-// abandoned update is deleted instead, and a later plan creates a new one. A successor with the same name and image
-// would keep the root file system, including whatever broke the abandoned version.
+// replace plans to replace the replica old, which no longer gets traffic, with its new version,
+// successor.
 func (d *serviceDraft) replace(old, successor *state.Jail) {
+	// An extra replica that is left from an abandoned update is deleted instead, and a later plan
+	// creates a new one. A successor with the same name and image would keep the root file system,
+	// including whatever broke the abandoned version.
 	if old.Index == d.service.SurgeIndex() && d.service.AbandonedRevision(old) != 0 {
 		d.setReplica(old.Index, d.remove(old))
 		return
@@ -98,8 +100,8 @@ func (d *serviceDraft) progress() (update progress) {
 	return update
 }
 
-// mayReplaceExtra reports whether the additional replica that an update starts with the current template may run at the
-// same time as all declared replicas.
+// mayReplaceExtra reports whether an update may run an additional replica of the new version
+// alongside all of the service's existing replicas.
 func (d *serviceDraft) mayReplaceExtra() bool {
 	for index := range d.service.Indexes(false) {
 		if replica := d.service.Replicas[index]; replica != nil && !d.service.Surges(&replica.Document.Spec) {
@@ -110,10 +112,11 @@ func (d *serviceDraft) mayReplaceExtra() bool {
 	return true
 }
 
-// toRetire returns the old replica to delete once the additional replica that an update has started is known to work,
-// or nil. It chooses the replica that is most likely to fail. Among equals it prefers a node with few updated replicas,
-// because the next new replica will start on the retired replica's node.
+// toRetire returns the old replica that a rolling update should delete once the newly added replica
+// works, or nil. It chooses the least reliable one.
 func (d *serviceDraft) toRetire() *state.Jail {
+	// Among equals, prefer a node with few updated replicas, because the next new replica will
+	// start on the retired replica's node.
 	extra := d.extra()
 	if !d.surging || d.outdated(extra) || extra.Template != d.service.Template {
 		return nil
@@ -140,9 +143,10 @@ func (d *serviceDraft) toRetire() *state.Jail {
 	})
 }
 
-// toWithdrawEarly returns the old replica that should stop getting new traffic already, or nil. There is such a replica
-// when the extra replica has almost been ready for long enough to replace it. The old replica can then finish its
-// requests during the rest of that wait. It keeps running, and the proxies fall back on it if no other replica answers.
+// toWithdrawEarly returns the old replica that a rolling update is about to delete, if its
+// replacement has been ready for almost minReadySeconds. Otherwise it returns nil. Stopping new
+// traffic to that replica now saves time, because its open requests can finish during the rest of
+// the wait.
 func (d *serviceDraft) toWithdrawEarly() *state.Jail {
 	spec := &d.service.Document.Spec
 	extra := d.extra()
@@ -167,10 +171,12 @@ func (d *serviceDraft) toWithdrawEarly() *state.Jail {
 	return d.toRetire()
 }
 
-// unreliability rates how likely a replica is to fail. The result is 0 for a replica that is known to work, and highest
-// for a replica that is not ready. A replica that has not been ready for long enough comes just below that. A ready
-// replica from an abandoned update gets that update's revision number, because a later revision has been tested less.
+// unreliability rates how likely a replica is to fail, so that an update can replace the worst
+// first. From highest to lowest, the order is: not ready, ready only briefly, left over from an
+// abandoned update, and known to work (0).
 func (d *serviceDraft) unreliability(replica *state.Jail) int {
+	// Abandoned updates rank by their revision number, because a later revision has been tested
+	// less.
 	switch {
 	case !d.cluster.Ready(replica):
 		return math.MaxInt
@@ -264,9 +270,9 @@ func (d *serviceDraft) pulled(node *state.Node, old *state.Jail) (done bool, fai
 	return false, pull.Error
 }
 
-// successorElsewhere chooses another node for the new version of a replica, because the replica's own node cannot pull
-// the new image. The first call records the failure, and a call in a later pass returns the successor on another node.
-// The update fails if the replica cannot be moved or no other node is suitable.
+// successorElsewhere assigns next, the replacement for the replica old, to another node, because
+// old's node cannot pull the new image. The first call only marks that node as one to avoid and
+// returns nil; a later call returns next. If no other node is possible, the update fails.
 func (d *serviceDraft) successorElsewhere(old, next *state.Jail, failure string) *state.Jail {
 	if !d.cluster.Nodes[old.Node].Failed(next) && old.Movable() {
 		d.add(Step{

@@ -7,9 +7,9 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// WithRepositories returns a jail's Secret values, extended by the current values of the Secrets that its backups use.
-// Backup Secrets are not part of a revision, so changing one restarts nothing, and undoing an update does not bring
-// back an old repository.
+// WithRepositories returns values, the Secret values of a jail, plus the credentials of the backup
+// repositories that spec uses. It always looks up the latest credentials, so that rolling a jail
+// back does not bring back an old repository.
 func (s Secrets) WithRepositories(spec *apijail.Spec, values apijail.SecretValues) apijail.SecretValues {
 	for _, volume := range spec.Volumes {
 		if !volume.Backup.IsSet() {

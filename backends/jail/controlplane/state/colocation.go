@@ -52,9 +52,9 @@ func (s *State) Colocated(volume string) (volumes []string, jails []*Jail) {
 	return SortedKeys(wanted), jails
 }
 
-// absentUsers returns the jails that may need a node's volumes later, although they may not be on the node now: pending
-// jails, and replicas that a service once had. Such a jail could never start again if a move split its volumes across
-// nodes.
+// absentUsers returns the jails that may need node's volumes in the future: jails that have no node
+// yet, and replicas that would return if their service were scaled up again. When volumes are
+// moved, those of such a jail must stay together too.
 func (s *State) absentUsers(node *Node) (jails []*Jail) {
 	for _, jail := range s.Standalone {
 		if jail.Node == "" {

@@ -36,8 +36,9 @@ func (s *State) Endpoints(service *Service) clusterapi.Endpoints {
 	return endpoints
 }
 
-// endpoint returns the address at which a replica receives the connections to its service's first TCP port. A replica
-// of an earlier revision uses the port of that revision.
+// endpoint returns ip together with the port on which replica accepts the connections to the
+// service's first TCP port. If an update changes that port, a replica that is not updated yet keeps
+// the old one.
 func (s *Service) endpoint(replica *Jail, ip netip.Addr) netip.AddrPort {
 	port := s.Port
 
@@ -50,9 +51,11 @@ func (s *Service) endpoint(replica *Jail, ip netip.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(ip, uint16(s.targetPort(port)))
 }
 
-// targetPort returns the port on which the replicas of a revision listen, given the revision's Port field. A service
-// can gain its first port or lose its last one without a new revision, so the document's port is used if either is 0.
+// targetPort returns the port on which the replicas of one revision of the service listen. That is
+// ofRevision, the port stored with the revision, unless it or the currently declared port is 0. The
+// declared port is used then.
 func (r *ServiceRecord) targetPort(ofRevision int) int {
+	// A service can gain its first port or lose its last one without a new revision.
 	declared := r.Document.Spec.MainPort()
 	if declared == 0 || ofRevision == 0 {
 		return declared
@@ -193,8 +196,9 @@ func (s *State) standbyEndpoints(service *Service) (addresses []netip.AddrPort) 
 	return addresses
 }
 
-// MayServe reports whether a replica, or an old jail that it has left on a former node, has been ready, and is not
-// known to have failed.
+// MayServe reports whether a replica may be answering requests: it has been ready, and is not known
+// to have failed since. For a replica that was moved, the instance that still runs on its former
+// node counts too.
 func (s *State) MayServe(replica *Jail) bool {
 	if replica.Deleting {
 		return false

@@ -8,9 +8,9 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// BeginEra raises the [Meta.Era] in the records of a backup that is about to be restored. That number lets nodes
-// distinguish the restored control plane from the former one. The new era is the given one, or the backup's era plus
-// one if that is higher.
+// BeginEra increases the restore counter, [Meta.Era], in stored, the content of a backup that is
+// about to be restored. The new value is at least era. Nodes use the counter to tell the restored
+// control plane from the former one.
 func BeginEra(stored map[string][]byte, era int64) error {
 	var meta Meta
 	if err := currentSchema().decode(MetaKey, stored[MetaKey], &meta); err != nil {
@@ -23,8 +23,9 @@ func BeginEra(stored map[string][]byte, era int64) error {
 	return nil
 }
 
-// NameTerm returns the name of a new term of leadership. The name is the given unique string, followed by "@ERA" if the
-// store has ever been restored. Nodes report the term in their position, so [EraOf] can tell which era a node follows.
+// NameTerm returns the name for a control plane's new period of leadership. The name is the string
+// unique, followed by "@" and the restore counter ([Meta.Era]) if the cluster has ever been
+// restored from a backup. [EraOf] reads the counter back.
 func NameTerm(records *Records, unique string) string {
 	if records.Meta == nil || records.Meta.Era == 0 {
 		return unique
@@ -33,8 +34,8 @@ func NameTerm(records *Records, unique string) string {
 	return fmt.Sprintf("%s@%d", unique, records.Meta.Era)
 }
 
-// EraOf returns the [Meta.Era] of the store that a position is from. The position identifies a write to a store, and
-// the era is a number that increases with each restore.
+// EraOf returns the restore counter ([Meta.Era]) of the control plane that issued position. The
+// counter is 0 at first, and increases each time the control plane is restored from a backup.
 func EraOf(position clusterapi.Position) int64 {
 	_, suffix, _ := strings.Cut(position.Term, "@")
 	era, _ := strconv.ParseInt(suffix, 10, 64) // the first era has no suffix

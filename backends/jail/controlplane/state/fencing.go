@@ -7,24 +7,28 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// FencedKey holds a [FencedRecord].
+// FencedKey is the key in the store for the list of subnets that nodes must stop routing to
+// ([FencedRecord]).
 const FencedKey = "fenced"
 
-// A FencedRecord is the stored form of [FencedSubnets].
+// A FencedRecord is the stored list of subnets that nodes must stop routing to. See
+// [FencedSubnets].
 type FencedRecord struct {
 	Subnets []netip.Prefix `json:"subnets"`
 }
 
-// FencedSubnets tracks the subnets of the nodes that were revoked, removed or declared lost since the store was
-// restored. A node that awaits approval gets no new routes, but it does get this list, and stops routing to these
-// subnets. Nodes that were fenced before the backup was made are left out, because they may have returned since.
+// FencedSubnets lists the subnets of the nodes that were revoked, removed or declared lost since
+// the control plane was restored from a backup. After a restore, a node may get no route updates
+// until an operator approves it. It gets this list instead, so that it still stops sending traffic
+// to those nodes.
 type FencedSubnets struct {
 	state  *State
 	record FencedRecord
 }
 
-// Add records the subnet of a node that is about to be revoked, removed or declared lost. It does nothing unless some
-// node awaits approval, or may yet turn out to need approval after a restore.
+// Add puts node's subnet on the list of subnets that other nodes must stop routing to. Call it
+// before the node is revoked, removed or declared lost. It does nothing if all nodes get regular
+// route updates, which make the list unnecessary.
 func (s *FencedSubnets) Add(node *Node) {
 	for _, other := range s.state.Nodes {
 		mayBeHeld := other.Restored || other.Status == clusterapi.AwaitingApproval

@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/core/statefile/codec"
 )
 
-// A migration converts a record from one version of the format to the next, by editing its
-// top-level members.
+// A migration upgrades the JSON object that is stored under key to the next version of the storage
+// format. It edits members, the object's top-level fields, in place.
 type migration func(key string, members map[string]json.RawMessage) error
 
 // A schema lists the migrations in order. The first one converts version 1 to version 2.

@@ -17,9 +17,9 @@ type AccessRecord struct {
 	Jails map[netip.Addr]apijail.Access `json:"jails"`
 }
 
-// Groups tracks the application and networks of each jail address in the cluster, from which nodes build their firewall
-// rules. It follows what nodes report, and not what is assigned to them, because a jail needs its connections until it
-// has stopped.
+// Groups tracks which application and networks the jail at each IP address belongs to. Nodes build
+// their firewall rules from this data. A jail remains listed for as long as its node reports it, so
+// that it keeps its connections while it shuts down.
 type Groups struct {
 	journal *Journal
 	byNode  map[string]AccessRecord

@@ -39,8 +39,8 @@ func (s *State) NewJail(record JailRecord) *Jail {
 	}
 }
 
-// loadJail is like NewJail, but a replica of the current template reuses the resources and the requirement of its
-// service, because computing them from the spec is costly.
+// loadJail builds a Jail from its stored form. For an up-to-date replica, it saves time by reusing
+// what was computed for its service, such as the CPU and memory to reserve.
 func (s *State) loadJail(record JailRecord) *Jail {
 	service := s.Services[record.Service]
 	if service == nil || service.Template != record.Template {
@@ -124,8 +124,8 @@ func (s *State) ForgetJail(jail *Jail) {
 	s.unindexJail(jail)
 }
 
-// Withdraw stops new traffic to a replica, if that has not happened yet. It always requests another scheduling pass,
-// because the next step depends on how much time has passed.
+// Withdraw marks a replica as getting no new traffic from now on, unless it is already marked. It
+// also requests another run of the scheduler, which checks whether the replica can be stopped yet.
 func (s *State) Withdraw(replica *Jail, now time.Duration) {
 	if replica.Withdrawn == 0 {
 		replica.Withdrawn = now

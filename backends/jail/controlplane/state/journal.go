@@ -16,9 +16,9 @@ type History []clusterapi.Position
 
 const maxHistory = 1000
 
-// Includes reports whether this store contains the write that a position identifies. The first argument is the store's
-// current position, and the second is the position to look for. The result is false if the store was restored from an
-// older backup, or if the position comes from another control plane that has taken over.
+// Includes reports whether the write at position is part of this store's history, given the store's
+// latest write, current. It is not if, for example, the store was restored from a backup that was
+// made before that write.
 func (h History) Includes(current, position clusterapi.Position) bool {
 	if position == (clusterapi.Position{}) {
 		return true
@@ -94,8 +94,8 @@ func (j *Journal) add(write store.Write) {
 	j.queue = append(j.queue, write)
 }
 
-// TakeWrites empties the queue, and returns the queued writes together with one more write, which stores the number of
-// the last of them.
+// TakeWrites empties the queue, and returns its writes for the caller to commit, or nil if there
+// are none. It adds a write that saves the journal's current sequence number.
 func (j *Journal) TakeWrites() []store.Write {
 	writes := j.queue
 	j.queue = nil
@@ -124,8 +124,8 @@ func (j *Journal) Revision() uint64 { return j.position.Revision }
 // plane is the leader.
 func (j *Journal) History() History { return j.history }
 
-// nextGeneration returns the version number (generation) for the object in the next write. The number is unique and
-// never 0.
+// nextGeneration returns a unique, non-zero version number for the object that is about to
+// be saved.
 func (j *Journal) nextGeneration() uint64 {
 	return j.firstGeneration + j.Revision() + 1
 }

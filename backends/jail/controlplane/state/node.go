@@ -213,8 +213,8 @@ func (s *State) SetReport(node *Node, report *clusterapi.Report) {
 	s.touched = true
 }
 
-// observeJails updates the state of a node's jails, and of the old copies of replicas that it still runs, from the
-// node's new report.
+// observeJails updates what the control plane knows about a node's jails, such as their readiness
+// and addresses, from the node's latest status report. previous is the report before that.
 func (s *State) observeJails(node *Node, previous *clusterapi.Report) {
 	newAddresses := false
 

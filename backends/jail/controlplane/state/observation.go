@@ -66,8 +66,9 @@ func (o *Observation) observe(status *jailapi.JailStatus, now time.Duration) {
 	o.restarts = status.Restarts
 }
 
-// interrupt forgets the readiness and the restart count when the node's status changes. Neither can be trusted across a
-// time in which the node was unreachable.
+// interrupt forgets since when a jail has been ready, and how often it has restarted. It is called
+// when the status of the jail's node changes, because the jail may have failed unnoticed while the
+// node was unreachable.
 func (o *Observation) interrupt() {
 	o.ready = false
 	o.counting = false
@@ -89,8 +90,8 @@ func DescribeExit(status *jailapi.JailStatus) string {
 	return document.Cut(status.LastExit.String(), maxMessage)
 }
 
-// Available reports whether a replica is ready. During an update, a new replica must also have been ready for
-// minReadySeconds. That time is measured up to the node's last heartbeat, because nothing later is confirmed.
+// Available reports whether a replica is ready. During an update, a new replica must also have been
+// ready for minReadySeconds, as of its node's last heartbeat.
 func (s *State) Available(service *Service, replica *Jail) bool {
 	if !s.Ready(replica) {
 		return false

@@ -28,8 +28,8 @@ func (s *State) defaultProbe(record *ServiceRecord) *apijail.Probe {
 	return nil
 }
 
-// PassedProbeOf returns the default readiness probe with which the template with the given ID has completed a rollout,
-// or nil. It searches the current and the earlier revisions.
+// PassedProbeOf returns the default readiness probe that was in use when the service's template
+// with the given ID was rolled out successfully, or nil if there is none.
 func (s *Service) PassedProbeOf(template uint64) *PassedProbe {
 	for _, revision := range append(slices.Clip(s.Revisions), s.Current()) {
 		if revision.ID == template && revision.PassedProbe != nil {
@@ -40,7 +40,8 @@ func (s *Service) PassedProbeOf(template uint64) *PassedProbe {
 	return nil
 }
 
-// NewPassedProbe returns the default probe that the replicas of a complete rollout have passed.
+// NewPassedProbe returns the readiness probe that the service's up-to-date replicas use, in the
+// form that is stored when a rollout completes.
 func (s *Service) NewPassedProbe() *PassedProbe {
 	for _, index := range SortedKeys(s.Replicas) {
 		replica := s.Replicas[index]
@@ -82,9 +83,9 @@ func (s *State) refreshBackends(ingress *Ingress) {
 	}
 }
 
-// ProbeNewBackends gives the default HTTP probe to the existing replicas of the new services behind an Ingress. A
-// service is stored just before its Ingress, so its first replicas may have been created without that probe. A service
-// is new until it has completed a rollout.
+// ProbeNewBackends gives the replicas behind ingress the HTTP readiness probe that the backends of
+// an Ingress get by default. It only changes services that are still in their first rollout, whose
+// replicas may have been created just before the Ingress existed.
 func (s *State) ProbeNewBackends(ingress *apijail.Ingress) {
 	for _, route := range ingress.Spec.Routes() {
 		service := s.Services[route.Backend.Service]

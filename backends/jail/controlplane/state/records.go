@@ -183,9 +183,9 @@ type ServiceRecord struct {
 	PassedProbe *PassedProbe `json:"passedProbe,omitempty"`
 }
 
-// A PassedProbe is the default readiness probe with which a revision of a service completed its rollout. The revision
-// keeps that probe even if an Ingress is added or changed later. A stricter probe could make a rollback to the revision
-// fail.
+// A PassedProbe remembers which default readiness probe a revision of a service passed when it was
+// rolled out. A rollback to that revision uses the same probe, because the revision might fail a
+// stricter default that has come into effect since.
 type PassedProbe struct {
 	Request *apijail.HTTPGetAction `json:"request,omitempty"` // nil unless it was an HTTP probe
 }
@@ -253,8 +253,8 @@ type VolumeRecord struct {
 	SplitBrain  bool   `json:"splitBrain,omitzero"`
 }
 
-// At returns a record in which the copy on node, with the given identity, is the one on which jails may start. It keeps
-// the group and the backup settings of r, and clears everything else.
+// At returns a new VolumeRecord which says that the volume is on node, and has the given identity.
+// Only Group and Backup are carried over from r.
 func (r VolumeRecord) At(node string, identity jailapi.VolumeIdentity) VolumeRecord {
 	return VolumeRecord{Node: node, VolumeIdentity: identity, Group: r.Group, Backup: r.Backup}
 }

@@ -10,7 +10,8 @@ import (
 // replicas no traffic.
 func (n *Node) Fenced() bool { return n.Revoked || n.Lost }
 
-// RelocationKey holds a [Relocation] while that relocation is being carried out.
+// RelocationKey is the key in the store for an unfinished reassignment of volumes to another node
+// (a [Relocation]).
 const RelocationKey = "relocation"
 
 // A Relocation says that jails must use one node's copies of some volumes from now on, for example after a recovery. It
@@ -28,9 +29,9 @@ type Relocation struct {
 	Assigns bool `json:"assigns,omitzero"`
 }
 
-// Relocate records a new node for some volumes, and removes the jails that use them from other nodes. A crash may store
-// only the first few of these writes. The Relocation itself is therefore written first, so that the next leader can
-// complete it.
+// Relocate assigns volumes to relocation.Node, and takes the jails that use them off all other
+// nodes. It stores the request itself first, so that the next leader can finish the work after a
+// crash.
 func (s *State) Relocate(relocation Relocation) {
 	s.journal.Put(RelocationKey, relocation)
 
@@ -52,10 +53,9 @@ func (s *State) Relocate(relocation Relocation) {
 	s.journal.Delete(RelocationKey)
 }
 
-// unassign removes a jail from its node, because its volumes now belong to another node. It also forgets the old jails
-// that a replica has left running on former nodes. The jail becomes pending, unless the relocation assigns it directly
-// to the volumes' new node. If an operator had requested a node for the jail, that request now names the relocation's
-// node.
+// unassign takes jail off its node, because its volumes now belong to another node (to.Node). If
+// to.Assigns is set, the jail is assigned to that node directly. Otherwise it waits for the
+// scheduler.
 func (s *State) unassign(jail *Jail, to Relocation) {
 	s.forgetServing(jail)
 

@@ -82,9 +82,9 @@ func (s *Service) LastGood() int {
 	return s.Rollout.Good
 }
 
-// AbandonedRevision returns the number of the revision that a replica runs, if the update to that revision was
-// abandoned before it completed. It returns 0 if the replica runs the current template or that of the last completed
-// rollout, and 1 if the replica's revision is no longer known.
+// AbandonedRevision returns the number of the revision that replica runs, if the replica is left
+// over from an update that never completed. It returns 0 if the replica runs the current version or
+// the last successful one. A revision that is no longer in the history is reported as 1.
 func (s *Service) AbandonedRevision(replica *Jail) int {
 	good, exists := s.Earlier(s.LastGood())
 

@@ -51,8 +51,9 @@ func (s Secrets) Lookup(name string) (apijail.SecretData, error) {
 	}
 }
 
-// Bind looks up the Secret values that a spec refers to, and returns them encrypted. It returns the zero value if the
-// spec needs none. The Secrets of backups are checked but not included: see [Secrets.WithRepositories].
+// Bind looks up the Secret values that a spec refers to, and returns them encrypted, or the zero
+// value if there are none. The credentials for backups must exist too, but are not part of the
+// result.
 func (s Secrets) Bind(spec *apijail.Spec, lookup secret.Lookup) (secret.Sealed, error) {
 	if _, err := secret.Bind(spec, lookup); err != nil {
 		return secret.Sealed{}, err

@@ -65,8 +65,8 @@ func (s *Service) Replica(index int) *Jail {
 	}
 }
 
-// MonitoredReplica is like [Service.Replica]. While the rollout is not complete, it also adds the labels that make the
-// agent monitor the new replica closely.
+// MonitoredReplica returns a new, unsaved replica of service with the given index. During a
+// rollout, the replica gets labels that tell its node's agent to watch it closely for failures.
 func (s *State) MonitoredReplica(service *Service, index int) *Jail {
 	replica := service.Replica(index)
 	if service.Rollout.State == clusterapi.Complete {
@@ -90,8 +90,9 @@ func (s *State) MonitoredReplica(service *Service, index int) *Jail {
 	return replica
 }
 
-// GoodReplica is like [Service.Replica], but uses the last revision whose rollout completed. It returns nil unless that
-// is an earlier revision with another template than the current one.
+// GoodReplica returns a new, unsaved replica with the given index, built from the last revision of
+// service that was rolled out successfully. It returns nil if there is no such revision, or if its
+// template is the current one.
 func (s *State) GoodReplica(service *Service, index int) *Jail {
 	good, exists := service.Earlier(service.LastGood())
 	if !exists || good.ID == service.Template {
@@ -137,8 +138,9 @@ func (s *State) SaveService(record ServiceRecord) {
 	}
 }
 
-// beginPhase is called when a service's Rollout changes. It restarts the progress deadline, forgets the earlier crashes
-// of the replicas, and sends new assignments to the nodes that may have to pull the new image.
+// beginPhase resets the tracking of a service's update when the update starts or changes state. It
+// restarts the progress deadline, forgets the replicas' earlier crashes, and notifies the nodes
+// that may have to pull a new image.
 func (s *State) beginPhase(service *Service) {
 	service.Progress = s.Now
 	service.SoakEnd = 0
@@ -189,9 +191,9 @@ func (s *State) indexService(record ServiceRecord) {
 	service.needs = s.requirements.ofJail(template)
 }
 
-// replicaTemplate returns the service's template as its replicas run it: with the default readiness probe if it
-// declares none, and with the environment variable that keel rollout restart changes to force new replicas
-// ([RestartVariable]), if the service has been restarted.
+// replicaTemplate returns the spec for a service's replicas. That is the declared template, plus a
+// default readiness probe if it has none, and plus [RestartVariable] if keel rollout restart has
+// been used.
 func (s *State) replicaTemplate(record *ServiceRecord) apijail.Template {
 	template := record.Document.Spec.Template
 	if template.ReadinessProbe == nil {

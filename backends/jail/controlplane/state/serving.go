@@ -7,8 +7,8 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 )
 
-// Copies returns the other nodes on which an old copy of a replica may still run, after the replica was assigned
-// elsewhere. Such a copy keeps running until its successor is ready. The caller must not modify the result.
+// Copies returns the former nodes of a rescheduled replica on which its old instance may still be
+// running. The old instance runs until the new one is ready. The caller must not modify the result.
 func (s *State) Copies(replica *Jail) []*Node { return s.copies[replica.Name()] }
 
 // DropCopy forgets the old jail that the named replica left running on a node when it was assigned elsewhere. The node
@@ -65,8 +65,9 @@ func (s *State) loadServing(records map[string]ServingRecord) {
 	}
 }
 
-// leaveCopy remembers in [State.Copies] that a replica may still be serving on the node that it is leaving. Call it
-// when a jail is assigned to a node. The destination is empty if the jail becomes pending.
+// leaveCopy remembers that the replica old, which is being reassigned to the node destination, may
+// still be serving on its previous node. destination is empty if no new node has been chosen. See
+// [State.Copies].
 func (s *State) leaveCopy(old *Jail, destination string) {
 	if old.Node == destination {
 		return
@@ -79,8 +80,8 @@ func (s *State) leaveCopy(old *Jail, destination string) {
 	}
 }
 
-// forgetServing forgets the addresses at which a replica has been ready, both on its own node and on the former nodes
-// where it left an old jail running.
+// forgetServing forgets all addresses at which a replica may still be answering requests, on its
+// current node and on the nodes that it was moved from.
 func (s *State) forgetServing(replica *Jail) {
 	for _, node := range s.Copies(replica) {
 		s.DropCopy(replica.Name(), node)

@@ -143,8 +143,9 @@ func New(
 // Position identifies the last write by its period of leadership and its number, even if that write is still queued.
 func (s *State) Position() clusterapi.Position { return s.journal.Position() }
 
-// Reached reports whether a node has seen the write with the given number (revision), judging by the position that the
-// node has reported. A position from another period of leadership does not count.
+// Reached reports whether a node that has reported position has seen this leader's writes up to the
+// sequence number revision. It returns false if position comes from an earlier period of
+// leadership.
 func (s *State) Reached(position clusterapi.Position, revision uint64) bool {
 	return position.Term == s.Position().Term && position.Revision >= revision
 }

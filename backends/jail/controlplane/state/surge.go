@@ -7,11 +7,9 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// SurgeIndex returns the index at which an update starts an extra replica. A service with N replicas uses the indexes
-// from 0 to N, except for this one.
-//
-// Once the extra replica is known to work, it becomes a regular replica, and the index of an old replica becomes the
-// SurgeIndex. No new replica therefore has to start twice. For example, a service with one replica alternates between
+// SurgeIndex returns the index for the additional replica that a rolling update starts before it
+// stops an old one. A service with N replicas has the indexes 0 to N, of which this one is spare.
+// The spare index changes as replicas are replaced: a service with one replica alternates between
 // web-0 and web-1.
 func (s *Service) SurgeIndex() int {
 	declared := s.Document.Spec.Replicas

@@ -64,8 +64,8 @@ func (v Volumes) Copies(volume string) []jailapi.NodeCopy {
 	return slices.SortedFunc(slices.Values(v.reported[volume]), byNode)
 }
 
-// TakeUnsettled returns the sorted names of the recorded volumes on which no jail may start, or that have changed since
-// the last call.
+// TakeUnsettled returns the sorted names of the volumes that need to be examined again: those that
+// have changed since the last call, and those that are still blocked from use.
 func (v Volumes) TakeUnsettled() []string {
 	maps.DeleteFunc(v.changed, func(name string, _ bool) bool { return v.Recorded[name] == "" })
 
@@ -120,8 +120,9 @@ func (v Volumes) HasData(volume string) bool {
 	return v.Recorded[volume] != "" && !v.empty[volume]
 }
 
-// Nodes returns the recorded node of a volume. If the volume has no record, it returns the sorted names of the nodes
-// that report a copy, except for copies that another copy has replaced.
+// Nodes returns the names of the nodes that have a volume. If the volume is assigned to a node,
+// that is the only result. Otherwise the result lists, sorted, all nodes that report a copy which
+// is not outdated.
 func (v Volumes) Nodes(volume string) (nodes []string) {
 	if node := v.Recorded[volume]; node != "" {
 		return []string{node}
@@ -193,8 +194,8 @@ func (s *State) locateVolumes(jail *Jail) {
 	}
 }
 
-// locateVolume updates the record of a volume that a jail is about to use. It stores the volume's group and backup
-// settings and, if the volume has no record yet, the jail's node.
+// locateVolume assigns a volume to the node of the jail that is about to use it, unless the volume
+// already has a node. It also stores the volume's group and backup settings.
 func (s *State) locateVolume(volume apijail.Volume, jail *Jail) {
 	record := s.Volumes.records[volume.Name]
 
@@ -236,7 +237,8 @@ func (s *State) SaveVolume(name string, record VolumeRecord) {
 	s.Volumes.notify(name, s.Nodes, s.journal.Revision())
 }
 
-// notify causes new assignments to be sent to the recorded node of a volume, and to every node that has a copy.
+// notify marks the nodes that have, or should have, a copy of the named volume as changed, so that
+// they are sent the volume's new state.
 func (v Volumes) notify(name string, nodes map[string]*Node, revision uint64) {
 	if node := nodes[v.Recorded[name]]; node != nil {
 		node.Changed = revision
@@ -247,9 +249,9 @@ func (v Volumes) notify(name string, nodes map[string]*Node, revision uint64) {
 	}
 }
 
-// noteVolumes records which volumes a node has created and so may contain data, by clearing [VolumeRecord.Empty]. The
-// node's list of volumes may be older than the states of its jails, so a running jail also proves that its volumes
-// exist.
+// noteVolumes clears [VolumeRecord.Empty] for the volumes that node has now created, because they
+// may contain data from here on. A volume counts as created if the node lists it, or runs a jail
+// that uses it.
 func (s *State) noteVolumes(node *Node) {
 	if len(s.Volumes.empty) == 0 {
 		return
@@ -277,9 +279,9 @@ func (s *State) noteVolumes(node *Node) {
 	}
 }
 
-// noteForgottenVolumes adds records for a node's volumes if the store may be older than the node, as after a restore.
-// The records are Unconfirmed, so the copies on all nodes are compared before one is chosen. An outdated store may lack
-// volumes that no jail currently uses, or may be about to create them on another node.
+// noteForgottenVolumes registers the volumes that node reports but the control plane does not know,
+// as after a restore from an old backup. It marks them as Unconfirmed, so that the copies on all
+// nodes are compared before one is used.
 func noteForgottenVolumes(s *State, node *Node) {
 	if !node.Restored && node.Status != clusterapi.AwaitingApproval {
 		return

@@ -15,9 +15,9 @@ import (
 
 const netstatPath = "/usr/bin/netstat"
 
-// configureCluster sets up the firewall rules, the tunnel, the virtual IPs and the routes of a cluster node. The
-// addresses argument lists the default bridge's current addresses. Routes that Keel adds get the flag PROTO1, and a
-// route without that flag is never removed.
+// configureCluster sets up the firewall rules, the tunnel, the virtual IPs and the routes of a
+// cluster node. addresses lists the current addresses of the default bridge. It only ever removes
+// routes that Keel has added, which it recognizes by the route flag PROTO1.
 func (n network) configureCluster(ctx context.Context, c driver.Cluster, addresses []netip.Prefix) error {
 	// Load the firewall rules first, because a new address or route would be unprotected without them.
 	if err := firewall(n).setCluster(ctx, c); err != nil {
@@ -77,9 +77,9 @@ func (n network) routes(ctx context.Context) ([]route, error) {
 	return parseRoutes(table), err
 }
 
-// addFallbackRoute adds a route that rejects packets for the cluster's jails, so that they do not follow the default
-// route. It does nothing if the range already has a route, or overlaps a network that the host uses. Such an overlap is
-// reported when the cluster is set up.
+// addFallbackRoute adds a reject route for jails, the address range of all jails in the cluster.
+// Packets that match no node's subnet are then rejected instead of following the default route. It
+// does nothing if the range already has a route, or overlaps a network that the host uses.
 func (n network) addFallbackRoute(ctx context.Context, jails netip.Prefix) error {
 	routes, err := n.routes(ctx)
 

@@ -116,8 +116,9 @@ func (d datasets) clone(ctx context.Context, snapshot, target string, quota int6
 	return errors.Join(err, d.releaseOrigin(ctx, snapshot))
 }
 
-// releaseOrigin tells ZFS to destroy a snapshot once it has no clone (zfs destroy -d). It also renames the snapshot,
-// because the next clone needs the old name. A ZFS hold or a replica could otherwise keep that name in use.
+// releaseOrigin tells ZFS to destroy an image's snapshot as soon as it has no clones (zfs destroy
+// -d). The snapshot may linger, so it also gets a random suffix, which frees its name for the next
+// clone.
 func (d datasets) releaseOrigin(ctx context.Context, snapshot string) error {
 	if err := pool(d).change(ctx, "destroy", "-d", snapshot); err != nil {
 		return err
@@ -150,8 +151,9 @@ func (d datasets) imageChanged(ctx context.Context, root string) (bool, error) {
 // with -p or -R.
 const serialProperty = "keel:serial"
 
-// serial mounts a dataset and returns its unique ID, which reveals when another dataset has taken over the name. The ID
-// is a random string that the first call stores in a ZFS property.
+// serial mounts a dataset and returns its unique ID, a random string that the first call stores in
+// a ZFS property. Callers compare IDs to detect that a dataset was replaced by another of the same
+// name.
 func (d datasets) serial(ctx context.Context, name string) (string, error) {
 	if err := pool(d).mount(ctx, name); err != nil {
 		return "", err

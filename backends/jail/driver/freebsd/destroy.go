@@ -16,8 +16,9 @@ import (
 // which no document can use.
 func isTemporary(name string) bool { return strings.HasPrefix(path.Base(name), "_") }
 
-// canWait reports whether the destruction of a dataset may be postponed, because its name is never needed again. This
-// is true for temporary datasets and for the roots of jails.
+// canWait reports whether destroying the named dataset may be put off until later. That is true for
+// temporary datasets and for the root file systems of jails, because a leftover of these kinds does
+// not block the creation of a new one.
 func (d datasets) canWait(name string) bool {
 	return isTemporary(name) || path.Dir(name) == pool(d).top()+"/jails"
 }
@@ -161,9 +162,10 @@ func (d datasets) Destroy(ctx context.Context, name string) error {
 	return nil
 }
 
-// release tries to free a jail's root file system that is busy. It unmounts /dev and the other runtime mounts, which
-// remain if the agent crashed just after removing the jail. It changes nothing if an active jail uses the root. It
-// returns ErrHeld if a removed jail that still exists in the kernel uses the root.
+// release prepares a jail's root file system for destruction by unmounting what a crashed agent may
+// have left in it, such as /dev. If an active jail still uses root, it changes nothing and returns
+// true. It returns ErrHeld if root belongs to a dying jail, one that was removed but that the
+// kernel has not freed yet.
 func (d datasets) release(ctx context.Context, root string) (hasJail bool, err error) {
 	out, err := d.query(ctx, jlsCommand("-d")...)
 	if err != nil {

@@ -74,8 +74,9 @@ func (m mounts) storeFile(ctx context.Context, source, root string, f driver.Fil
 	return err
 }
 
-// linkFile creates a hard link to an existing file. The driver mounts the link instead of the original, because
-// isRuntimeMount recognizes a jail's files by the path of the mount's source.
+// linkFile creates link as a hard link to existing, replacing whatever is at that path. The driver
+// links host files into its own directory before it mounts them in a jail, so that it can later
+// recognize its mounts by their source path.
 func linkFile(existing, link string) error {
 	if err := os.MkdirAll(path.Dir(link), 0o700); err != nil {
 		return err
@@ -142,8 +143,9 @@ func (s *system) unmountRuntime(ctx context.Context, root string) error {
 	return err
 }
 
-// isRuntimeMount reports whether unmountRuntime must remove a mount. That includes anything that an operator has
-// mounted below the jail's /dev, because it would keep /dev busy.
+// isRuntimeMount reports whether mount must be removed when the jail with this root directory
+// stops. Those mounts are /dev and everything below it, /proc, tmpfs mounts, and the single files
+// that Keel has mounted, such as /etc/resolv.conf.
 func (s *system) isRuntimeMount(mount storage.Mount, root string) bool {
 	isFile := strings.HasPrefix(mount.Source, s.jailDir("")) && strings.HasPrefix(mount.Target, root+"/")
 	inDev := strings.HasPrefix(mount.Target+"/", root+"/dev/")

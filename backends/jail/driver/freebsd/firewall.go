@@ -24,8 +24,8 @@ type firewall struct{ *system }
 
 func (f firewall) file() string { return cmp.Or(f.RunDir, f.Dir) + "/anchor.json" }
 
-// read returns the stored state of the anchor. The result exists is false if Keel has loaded nothing into the anchor
-// since the host booted.
+// read loads the saved settings from which Keel's pf rules are generated. exists is false if Keel
+// has loaded no rules since the host booted.
 func (f firewall) read() (r anchorState, exists bool, err error) {
 	err = stateFormat().LoadFile(f.file(), &r)
 	if err != nil || r.Links == nil {
@@ -123,8 +123,8 @@ func (f firewall) require(ctx context.Context) error {
 	return err
 }
 
-// list adds the state of the firewall to a listing of the network. It adds the isolation policy and the published ports
-// only if they are in effect.
+// list fills in the firewall fields of net. It sets the isolation policy and the published ports
+// only if pf is really applying Keel's rules, unmodified.
 func (f firewall) list(ctx context.Context, net *driver.Net) error {
 	f.anchorMu.Lock()
 	defer f.anchorMu.Unlock()
@@ -222,8 +222,8 @@ func (n network) Publish(ctx context.Context, l driver.Link, ports []apijail.Por
 	})
 }
 
-// update edits the stored state with the given function, and reloads the anchor. It skips the reload if the state is
-// unchanged and the kernel still has the rules of the last load.
+// update lets change edit the saved firewall settings, and loads the resulting rules into pf. It
+// skips the load if neither the settings nor the rules in the kernel have changed.
 func (f firewall) update(ctx context.Context, change func(*anchorState)) error {
 	f.anchorMu.Lock()
 	defer f.anchorMu.Unlock()

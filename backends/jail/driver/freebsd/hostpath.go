@@ -14,22 +14,23 @@ import (
 // instead, and the jail's writes are hidden from the host. The methods detect these cases.
 type mountSource string
 
-// contains reports whether the mount point dir is below the source. It ignores the ZFS snapshots under .zfs.
+// contains reports whether the mount point dir is strictly below the host path s. It returns false
+// for the ZFS snapshots under .zfs.
 func (s mountSource) contains(dir string) bool {
 	isBelow := dir != string(s) && strings.HasPrefix(dir, strings.TrimSuffix(string(s), "/")+"/")
 
 	return isBelow && !strings.Contains(dir, "/.zfs/")
 }
 
-// isOn reports whether the mount point dir is the source or one of its parent directories.
+// isOn reports whether the mount point dir is the host path s or one of its parent directories.
 func (s mountSource) isOn(dir string) bool { return dir == "/" || isWithin(string(s), dir) }
 
-// isAffectedBy reports whether a mount changes what the host sees at or below the source.
+// isAffectedBy reports whether the given mount is at, above or below the host path s.
 func (s mountSource) isAffectedBy(one mountEntry) bool {
 	return s.isOn(one.Target) || s.contains(one.Target)
 }
 
-// fileSystem returns the mount of the file system that holds the source.
+// fileSystem returns the line of the mount table for the file system that contains the host path s.
 func (s mountSource) fileSystem(table []mountEntry) (holder mountEntry) {
 	for _, one := range table {
 		if s.isOn(one.Target) {
@@ -40,15 +41,16 @@ func (s mountSource) fileSystem(table []mountEntry) (holder mountEntry) {
 	return holder
 }
 
-// restrictions returns noexec and nosuid if the source's file system is mounted with them. A nullfs mount would drop
-// these options unless they are repeated.
+// restrictions returns whichever of the mount options noexec and nosuid apply to the host path s. A
+// nullfs mount of that path must repeat these options, or it would lose them.
 func (s mountSource) restrictions(table []mountEntry) []string {
 	isHarmless := func(option string) bool { return option != "noexec" && option != "nosuid" }
 
 	return slices.DeleteFunc(strings.Split(s.fileSystem(table).options, ","), isHarmless)
 }
 
-// checkWhole returns ErrBusy if another file system is mounted below the source.
+// checkWhole returns ErrBusy if another file system is mounted below the host path s. A jail that
+// mounts s would see an empty directory in that place.
 func (s mountSource) checkWhole(table []mountEntry) error {
 	for _, one := range table {
 		if s.contains(one.Target) {

@@ -197,9 +197,10 @@ func (j jails) markNewer(list map[string]driver.Running) {
 	}
 }
 
-// running returns the state of the given jails. The result changing is true if some command neither runs in its jail
-// nor has an exit status. On the caller's last attempt, such an exit status is recorded as lost, so that later calls do
-// not wait for it again.
+// running returns the state of the main command of each given jail. changing is true if the caller
+// should ask again, because some command is not running in its jail but has no exit status yet.
+//
+// Set last on the final attempt. Later calls then no longer wait for those exit statuses.
 func (j jails) running(
 	ctx context.Context,
 	there map[string]jailInfo,
@@ -346,8 +347,8 @@ func (j jails) checkDevfs(ctx context.Context, ruleset string) error {
 		ruleset)
 }
 
-// prepareRoot mounts the root, the tmpfs file systems and the jail's files. It also creates the mount points that
-// jail(8) needs.
+// prepareRoot mounts a jail's root file system, and inside it the tmpfs file systems and single
+// files that c declares. It also creates the mount points that jail(8) needs, such as /dev.
 func (j jails) prepareRoot(ctx context.Context, c driver.Config) error {
 	if err := j.mountDataset(ctx, c.Root); err != nil {
 		return err
@@ -401,7 +402,8 @@ func (j jails) makeMountPoint(root, dir string) error {
 	})
 }
 
-// Destroy waits until the killed processes have exited, because they use the root until then.
+// Destroy kills the processes of a jail and removes the jail. It waits until the processes have
+// exited, because they keep the jail's root file system busy until then.
 func (j jails) Destroy(ctx context.Context, name string) error {
 	if err := j.destroy(ctx, name); err != nil {
 		return fmt.Errorf("destroy jail %s: %w", name, err)

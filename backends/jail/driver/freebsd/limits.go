@@ -14,12 +14,13 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// cpuLimitDelay is the value of driver.Driver.CPULimitDelay. It is long enough for a process that the rule pcpu:deny
-// pauses three times before it answers.
+// cpuLimitDelay is how much later than usual a jail may answer a health probe because of its CPU
+// limit. FreeBSD enforces that limit (pcpu:deny) by pausing the jail, and this value allows for
+// three pauses.
 //
-// The kernel lets a busy jail run for two seconds, and then stops the jail until its average CPU use has decayed; see
-// racctd in sys/kern/kern_racct.c. With one busy CPU, the pause lasts 3 seconds under a limit of 20%, and 6 seconds
-// under a limit of 1%. Each tripling of the number of busy CPUs adds about a second.
+// A busy jail runs for two seconds, and is then paused until its average CPU use has decayed; see
+// racctd in sys/kern/kern_racct.c. With one busy CPU, a pause lasts 3 seconds under a limit of 20%,
+// and 6 seconds under a limit of 1%. Each tripling of the number of busy CPUs adds about a second.
 const cpuLimitDelay = 30 * time.Second
 
 // The resources and actions of Keel's rctl(8) rules.

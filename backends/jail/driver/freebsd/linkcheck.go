@@ -215,7 +215,8 @@ func (c *checkedLinks) begin() linkCheck {
 	return linkCheck{began: now}
 }
 
-// end caches which network links the caller has found to work. The first argument must be the result of begin.
+// end caches the set of jail network links that the caller has found to work, so that the next
+// listing need not inspect them again. known must be the value that begin returned.
 func (c *checkedLinks) end(known linkCheck, working map[driver.Link]bool) {
 	const restFactor = 9
 

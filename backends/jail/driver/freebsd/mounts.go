@@ -211,8 +211,9 @@ func (m mounts) prepareSource(ctx context.Context, source string) (isFile bool, 
 	return isFile, err
 }
 
-// checkTarget resolves a path in a jail's root to the target of a mount, and reports whether the source is already
-// mounted there. It returns an error if the source cannot be mounted there.
+// checkTarget returns the host path at which source would be mounted, given the path inside a jail
+// and the jail's root directory. there is true if source is already mounted at that target. It
+// returns an error if the target is forbidden or is occupied by another mount.
 func (m mounts) checkTarget(ctx context.Context, source, root, path string) (target string, there bool, err error) {
 	target, err = m.Place(root, path)
 	if err != nil {
@@ -233,8 +234,9 @@ func (m mounts) checkTarget(ctx context.Context, source, root, path string) (tar
 	return target, there, err
 }
 
-// nullfs mounts the source on an existing mount point, unless it is already mounted there. A caller can forbid a new
-// mount by passing an error as the busy argument. If a mount is needed, nullfs then returns that error.
+// nullfs mounts source at path inside a jail's root directory, with nullfs(4). The mount point must
+// exist. It does nothing if source is already mounted there. Otherwise, if busy is not nil, it
+// returns busy instead of mounting.
 func (m mounts) nullfs(ctx context.Context, source, root, path, options string, busy error) error {
 	target, there, err := m.checkTarget(ctx, source, root, path)
 	if there || err != nil {

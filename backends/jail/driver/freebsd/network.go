@@ -351,7 +351,8 @@ func (n network) attach(ctx context.Context, l driver.Link) error {
 	return n.connect(ctx, l, h.on[outer] == l.Bridge, outside)
 }
 
-// lacksEnd reports whether the jail's end of a link is missing, because the jail has renamed it or given it away.
+// lacksEnd reports whether the jail's side of the interface pair l is missing. That happens if root
+// in the jail has renamed the interface or moved it elsewhere.
 func (n network) lacksEnd(ctx context.Context, l driver.Link) bool {
 	_, err := n.query(ctx, ifconfigPath, "-j", l.Jail, l.Name+"b")
 
@@ -378,8 +379,9 @@ func (n network) gateway(ctx context.Context, bridge *iface, address netip.Prefi
 	return n.set(ctx, bridge.name, "inet", address.String(), "alias")
 }
 
-// pair creates both ends of a link, or finishes the work of an interrupted call. It renames the host's end last, so
-// that this name shows that the pair is complete.
+// pair creates the two epair interfaces that connect a jail to the host, and sets their names and
+// MAC addresses. It can finish the work of an interrupted call. The host's interface is renamed
+// last, so its final name shows that the pair is complete.
 func (n network) pair(ctx context.Context, h *hostNet, l driver.Link) error {
 	outer, err := n.create(ctx, h, "epair", mark{name: l.Name, jail: l.Jail, mac: l.MACs[1]})
 	if err != nil {
@@ -528,7 +530,8 @@ func (n network) detach(ctx context.Context, link string) error {
 	return unless(n.set(ctx, i.name, "destroy"), noInterface)
 }
 
-// addressReused reports whether the jail address in one link's interface description also belongs to another link.
+// addressReused reports whether another jail's network link has the same IP address as the link
+// that m describes.
 func (h *hostNet) addressReused(m mark) bool {
 	for _, other := range h.marks {
 		if other.name != m.name && other.address.Addr() == m.address.Addr() {

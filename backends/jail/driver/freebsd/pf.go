@@ -111,8 +111,8 @@ func appendHairpin(text []byte, protocol string, jail netip.AddrPort) []byte {
 		protocol, jail.Addr(), jail.Port(), pf.HairpinSource)
 }
 
-// fingerprint hashes the rules that Keel would load together with the given rules from the kernel. The hash changes if
-// either set of rules changes.
+// fingerprint returns one hash over the pf rules that s generates and loaded, the rules that the
+// kernel currently has. Comparing it with a saved hash shows whether either has changed.
 func (s anchorState) fingerprint(loaded string) string {
 	return fmt.Sprintf("%x", sha256.Sum256(append(s.rules(), loaded...)))
 }

@@ -236,7 +236,7 @@ func (s *system) forwarding(ctx context.Context) (string, error) {
 // recipe is the path of the NodeConfig that prepares a host for jails. Keel's FreeBSD package installs it.
 const recipe = "/usr/local/share/examples/keel/jail-host.yaml"
 
-// enableLimits is the remedy for disabled resource limits. Its wording also fits a host that has applied the recipe but
-// has not rebooted yet.
+// enableLimits is the message that tells an operator how to turn on the FreeBSD kernel's resource
+// accounting, without which jails cannot have CPU or memory limits.
 const enableLimits = "only the boot loader can set kern.racct.enable=1: apply " + recipe + " if you have not done so " +
 	"yet, and reboot"

@@ -233,9 +233,9 @@ func (r restorer) cost(ctx context.Context, all inventory, snapshot, volume stri
 	return cost + cost/16 + margin, err
 }
 
-// mark records in a ZFS property of each volume that a restore is under way. It may replace the record of an earlier
-// restore that cannot complete, for example because its snapshot was destroyed. The new record then keeps the volume's
-// original size limit, and the fact that copying has begun.
+// mark writes wanted to a ZFS property of each volume, so that a restore can be resumed after a
+// crash. If the property still describes an earlier, unfinished restore, two facts are carried over
+// from it: the volume's original size limit, and whether files were already overwritten.
 func (r restorer) mark(ctx context.Context, volumes []string, wanted restoreMark) error {
 	all, err := pool(r).getMany(ctx, "refquota,"+restoreProperty, volumes)
 	if err != nil {
@@ -260,9 +260,10 @@ func (r restorer) mark(ctx context.Context, volumes []string, wanted restoreMark
 	return nil
 }
 
-// settle ends the unfinished restore of each volume, and removes its record. It completes the restore if copying has
-// begun, or if the snapshot that saves the volume's previous content exists. Otherwise it leaves the files unchanged.
-// The caller must have locked the volumes.
+// settle completes or cancels the unfinished snapshot restore of each volume, and clears the ZFS
+// property that tracks it. A restore is completed if it has already saved the old content in a
+// snapshot, or has begun to overwrite files. Otherwise the files are left unchanged. The caller
+// must have locked the volumes.
 func (r restorer) settle(ctx context.Context, volumes ...string) error {
 	all, err := snapshots(r).inventory(ctx)
 	if err != nil {

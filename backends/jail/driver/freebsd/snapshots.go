@@ -13,8 +13,9 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 )
 
-// snapshots implements driver.Snapshots with ZFS snapshots, whose names come from snapshotOf. A snapshot that Add
-// creates is different: it is a separate dataset _added.VOLUME.NAME, next to its volume.
+// snapshots implements driver.Snapshots with ZFS snapshots. The exception is the Add method, whose
+// content does not come from the volume. That content is stored in a separate dataset,
+// _added.VOLUME.NAME, next to the volume.
 type snapshots struct{ *system }
 
 const (
@@ -26,9 +27,12 @@ const (
 	copySnapshot = snapshotPrefix + "copy"
 )
 
-// snapshotOf returns the full ZFS name of a volume's snapshot, such as zroot/keel/volumes/db@keel:NAME:db. The name
-// repeats the volume, because a copy that the operator makes with zfs send has the same snapshots. Without the suffix,
-// the copy would appear to be part of the snapshot, and would be restored together with the original.
+// snapshotOf returns the full ZFS name of a volume's snapshot, such as
+// zroot/keel/volumes/db@keel:NAME:db.
+//
+// The final ":db" says which volume the snapshot was taken of. If an operator copies db to db2 with
+// zfs send, the snapshots are copied too, and the suffix keeps Keel from treating them as snapshots
+// of db2.
 func snapshotOf(volume, name string) string {
 	return volume + snapshotPrefix + name + ":" + path.Base(volume)
 }

@@ -86,12 +86,12 @@ func (s staging) createCopy(ctx context.Context, name, original string, fill fun
 	})
 }
 
-// discard tries to destroy a temporary dataset that build created. That fails while an operator's job holds or sends
-// one of the dataset's snapshots. In that case, a later call of collect tries again.
+// discard tries to destroy the temporary dataset staged. It ignores a failure, for example during a
+// zfs send of the dataset, because collect removes such leftovers later.
 func (s staging) discard(ctx context.Context, staged string) { _ = datasets(s).destroy(ctx, staged) }
 
-// collect tries to destroy those of the given datasets that build has left behind under a temporary name. It skips the
-// datasets that are still being filled.
+// collect tries to destroy the leftover temporary datasets among all. It skips those that are still
+// being filled.
 func (s staging) collect(ctx context.Context, all map[string]properties) {
 	for dataset := range all {
 		if _, inUse := s.filling.Load(dataset); isStaged(dataset) && !inUse {

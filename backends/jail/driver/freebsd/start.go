@@ -71,8 +71,9 @@ func (j jails) start(ctx context.Context, name string, c driver.Command) error {
 	return err
 }
 
-// killCommand kills the last command of a jail, even if that command has not begun or has not entered the jail yet.
-// pkill and jail(8) would miss such a command, which would then run alongside the next one.
+// killCommand kills the most recently started main command of a jail. Unlike pkill and jail(8), it
+// also catches a process that is still being launched and has not entered the jail yet. Such a
+// process would otherwise run alongside the next command.
 func (j jails) killCommand(ctx context.Context, name string) error {
 	if err := j.Runs.CancelStart(name); err != nil {
 		return err
@@ -121,8 +122,8 @@ func leftovers(processes map[int]process, jail, agent int) (pids []string) {
 	return pids
 }
 
-// commandFile is the file in jailDir that holds the processSpec of the last Start. Enter sets its modification time to
-// the moment at which the command enters the jail.
+// commandFile is the name of the per-jail file that describes the main command that was started
+// last. The file's modification time is set to the moment at which that command entered the jail.
 const commandFile = "/command.json"
 
 func (j jails) Exec(ctx context.Context, name string, c driver.Command, s command.Streams) (status int, err error) {

@@ -112,8 +112,8 @@ func checkStateLink(link, dir string) (exists bool, err error) {
 	return err == nil, nil
 }
 
-// replaceWithLink creates a symlink to a directory. If an empty directory is in the symlink's place, it is replaced. If
-// that directory still contains records, replaceWithLink fails.
+// replaceWithLink makes link a symlink to dir. An empty directory at link is replaced. If that
+// directory is not empty, the error tells the operator to move its files to dir.
 func replaceWithLink(link, dir string) error {
 	if err := os.Remove(link); err != nil && !host.IsMissing(err) {
 		return fmt.Errorf("%w: the agent's records must be stored on the ZFS pool: run mv %s/* %s", err, link, dir)

@@ -109,8 +109,9 @@ func (f firewall) endStaleFlows(ctx context.Context, before, after anchorState) 
 	return len(forbidden) <= maxEndedFlows, nil
 }
 
-// misdirected returns a function that reports whether a UDP flow to a port that is or was published has the wrong
-// target under the new rules. TCP needs no such check, because a TCP client opens a new connection by itself.
+// misdirected returns a predicate for the tracked UDP flows that must be dropped when the published
+// ports change from before to after. Such a flow would otherwise keep going to the port's old
+// destination. TCP needs no such check, because a TCP client opens a new connection by itself.
 func (f firewall) misdirected(ctx context.Context, before, after map[string]redirect) (func(flow) bool, error) {
 	if !publishesUDP(before) && !publishesUDP(after) {
 		return func(flow) bool { return false }, nil

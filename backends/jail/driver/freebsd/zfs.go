@@ -152,7 +152,7 @@ func (p pool) rename(ctx context.Context, from, to string) error {
 // because it is still "yes" when a later mount covers the dataset.
 func (p pool) isInPlace(dataset string) bool { return p.mountedAt(p.dir(dataset)) == dataset }
 
-// placement lists the properties that checkPlace needs.
+// placement lists the ZFS properties that show whether and where a dataset can be mounted.
 const placement = "mountpoint,mounted,canmount,keystatus,encryptionroot"
 
 // checkPlace returns ErrBusy if a dataset is locked, has the wrong mountpoint, or is covered by another mount. A

@@ -6,9 +6,9 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// Owners records which application last used each address. Another application gets such an address only if no other
-// address is free. The reason is that a client, an Ingress or the relay of an unreachable node may still send it
-// packets that are meant for the former owner.
+// Owners maps each jail IP address to the application that used it last. Keel avoids giving an
+// address to a different application, because clients with outdated information may still send it
+// traffic that is meant for the former owner.
 type Owners map[netip.Addr]string
 
 // Choose picks an address in subnet for a jail of the given application. It returns the lowest free address that was

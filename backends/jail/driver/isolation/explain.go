@@ -78,8 +78,9 @@ func remedy(client, server apijail.Access) string {
 	}
 }
 
-// find describes the jail or service that has the refused address, and returns its access rules. The description is
-// empty if the address belongs to neither a known jail nor a virtual IP.
+// find identifies the destination of a connection that the firewall has refused. It returns a
+// description such as "jail db", and that destination's access rules. The description is empty if
+// the address belongs to no known jail or Service.
 func (p *Policy) find(refusal Refusal) (description string, access apijail.Access) {
 	address := refusal.Address
 

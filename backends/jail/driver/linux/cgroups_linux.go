@@ -118,8 +118,9 @@ func (c cgroups) processes(group string) ([]string, error) {
 	return readFields(c.dir("pids", group) + "/cgroup.procs")
 }
 
-// kill sends SIGKILL to all processes in those containers of a jail whose names begin with prefix. It reports whether
-// it found any process.
+// kill sends SIGKILL to the processes of the named jail, and reports whether it found any. A jail
+// can consist of several runc containers, and only those whose names begin with prefix are
+// affected.
 func (c cgroups) kill(name, prefix string) (found bool, err error) {
 	entries, err := os.ReadDir(c.dir("pids", name))
 	if err != nil && !host.IsMissing(err) {
@@ -212,7 +213,8 @@ func (c cgroups) setLimits(group string, l driver.Limits) error {
 	return nil
 }
 
-// setContainerLimits sets the limits of all containers in a jail. See containerResources.
+// setContainerLimits writes the resource limits l to each child cgroup of the named jail. There is
+// one such cgroup for each of the jail's runc containers.
 func (c cgroups) setContainerLimits(name string, l driver.Limits) error {
 	entries, err := os.ReadDir(c.dir("pids", name))
 	if err != nil {
@@ -368,8 +370,8 @@ func (g *parentGuard) use() (release func()) {
 	}
 }
 
-// removeIfEmpty tries to remove cgroupParent in one hierarchy, unless it is in use. The kernel only allows the removal
-// once the cgroup of the last jail is gone.
+// removeIfEmpty removes dir, the parent cgroup of all jails, if it contains no jail's cgroup and
+// none is being created in it.
 func (g *parentGuard) removeIfEmpty(dir string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -67,8 +67,9 @@ func (d datasets) List(context.Context) (_ map[string]driver.Dataset, err error)
 	return list, err
 }
 
-// describe returns the state of an existing dataset. If meta.json is damaged, the data is still usable, so describe
-// reports a quota of 0 and no error. The difference in the quota then causes a SetQuota, which repairs the file.
+// describe returns the quota, the origin and the host path of an existing dataset. If the dataset's
+// meta.json is damaged, it reports a quota of 0 instead of an error. The agent then sets the
+// declared quota again, which rewrites the file.
 func (d datasets) describe(name string) driver.Dataset {
 	if err := snapshots(d).checkSettled(name); err != nil {
 		return driver.Dataset{Unknown: err.Error()}
@@ -102,8 +103,9 @@ func (d datasets) Free(context.Context) (int64, error) {
 	return int64(st.Bavail) * st.Bsize, err
 }
 
-// lacksInodes reports whether less than a twentieth of the inodes are left, and fewer than a large image needs. btrfs
-// reports no inodes at all.
+// lacksInodes reports whether the file system of the data directory is running out of inodes: fewer
+// than 5% and fewer than 100,000 are free. It is always false on btrfs, which does not report inode
+// counts.
 func (d datasets) lacksInodes() bool {
 	var st unix.Statfs_t
 

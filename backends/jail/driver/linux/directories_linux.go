@@ -15,9 +15,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// directories implements [driver.Directories]. A dataset that has adopted a directory of the host contains the symlink
-// hostLink instead of its own content. The driver reads that symlink but never follows it, because someone may have
-// replaced a part of the path with another symlink.
+// directories implements [driver.Directories], which lets an existing host directory serve as a
+// volume. The directory's path is stored as the target of a symlink. The driver reads that symlink
+// but never follows it, because someone may have replaced a part of the path with another symlink.
 type directories struct{ *system }
 
 const hostLink = "/host"
@@ -138,8 +138,9 @@ func (d directories) keepContent(ctx context.Context, dataset, member string) er
 	})
 }
 
-// refill restores a host directory that is registered as a dataset. It copies the files that are waiting in the
-// subdirectory "incoming" of the given directory into the host directory, and then deletes that subdirectory.
+// refill completes a restore for a volume that is an existing directory of the host. It replaces
+// that directory's content with the files that were prepared in the subdirectory "incoming" of
+// member, and then deletes the prepared files.
 func (d directories) refill(ctx context.Context, dataset, member string) error {
 	err := d.Open(dataset, func(live string) error {
 		if err := filework.Refill(ctx, live, member+incomingDir); err != nil {

@@ -17,8 +17,9 @@ func linkFilter(l driver.Link, bridge netlink.Link) firewall.Filter {
 	return firewall.LinkFilter(l.Address, l.MACs[1], gateway)
 }
 
-// filterBridge attaches the tc filter to a bridge. It also sets the bridge's MAC address explicitly, so that the kernel
-// does not change it, because the filters of the bridge's links match that address.
+// filterBridge attaches Keel's packet filter (tc) to a bridge. It also pins the bridge's MAC
+// address, which the kernel could otherwise change. Jails are only allowed to send frames to that
+// address, so a change would cut them off.
 func filterBridge(bridge netlink.Link) error {
 	filter := firewall.BridgeFilter()
 

@@ -153,9 +153,10 @@ func (j jails) checkFrozen(names []string) error {
 	return nil
 }
 
-// thawWatchdog is a shell script whose arguments are a number of seconds, a value, and control files. It prints an
-// empty line to signal that it has started. It then writes the value to the files when the time is up or its input is
-// closed, which also happens when the agent dies.
+// thawWatchdog is a shell script that resumes frozen jails after a timeout, or as soon as its input
+// is closed, which also happens when the agent dies. Its arguments are the timeout in seconds, the
+// value that means "resume", and the cgroup freezer files to write that value to. It prints an
+// empty line once it has started.
 const thawWatchdog = `seconds=$1 value=$2
 shift 2
 echo

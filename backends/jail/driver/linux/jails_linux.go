@@ -283,8 +283,9 @@ func (j jails) unmountRunc(name, prefix string) {
 	}
 }
 
-// kill deletes those containers of a jail whose names begin with prefix, and waits until their processes have exited.
-// It retries in a loop, because a slow runc may create its container in the meantime.
+// kill kills and deletes the runc containers of the named jail, and waits until their processes
+// have exited. Only containers whose names begin with prefix are affected. It repeats until none is
+// left, because a slow runc may still be creating one.
 func (j jails) kill(ctx context.Context, name, prefix string, b bundle) (err error) {
 	defer wrap(&err, "wait for", "the processes to exit")
 
@@ -525,11 +526,12 @@ func (j jails) Exec(ctx context.Context, name string, c driver.Command, s comman
 	return status, nil
 }
 
-// stopIfJailExits calls stop if the jail's command exits before runc exec has written a PID file to dir.
+// stopIfJailExits aborts a starting "runc exec", by calling stop, if the jail's main command exits
+// first. It returns once runc has written its PID file to dir.
 //
-// This breaks a deadlock. Until runc writes the PID, it waits for its child to set up the terminal, and does not reap
-// the child even if the child has died. The kernel does not let the jail's init finish exiting while that zombie
-// exists, so the dead jail would be reported as alive.
+// This prevents a deadlock. While it starts, runc does not reap its child, even if the child has
+// died. The jail's init cannot finish exiting while that zombie exists, so the dead jail would be
+// reported as alive.
 func (j jails) stopIfJailExits(ctx context.Context, name, dir string, stop context.CancelCauseFunc) {
 	poll := startStopPoll()
 	poll.Timeout = 0 // in a paused or throttled jail, the start may take a long time

@@ -80,8 +80,8 @@ func (l layers) Stack(ctx context.Context, image string, stacked []string) error
 	return err
 }
 
-// lowerDirs returns the directories that make up an image, the topmost first. The last directory is the Path of the
-// image's dataset.
+// lowerDirs returns the overlayfs lower directories of an image: its layers, topmost first,
+// followed by the image's own directory.
 func (l layers) lowerDirs(image string) (dirs []string, err error) {
 	var set datasetProperties
 

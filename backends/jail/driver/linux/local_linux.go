@@ -34,7 +34,8 @@ type localServer struct {
 	problems atomic.Pointer[map[string]string]
 }
 
-// reread refreshes the cached resolver of a jail. Call it after the jail is created or destroyed.
+// reread reloads the cached settings of the DNS server that the host runs for a jail. Call it after
+// the jail is created or destroyed.
 func (l *localServer) reread(jail string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -44,9 +45,10 @@ func (l *localServer) reread(jail string) {
 	}
 }
 
-// update brings the running resolvers and relays in line with the driver's state files. It returns an error if a
-// required one is not being served. A required resolver is named by its namespace path, and a required relay by its
-// key.
+// update starts and stops the jails' DNS servers and user-space port forwarders to match the
+// driver's state files. It returns an error if one of those in required is not running afterwards.
+// A DNS server is named by the path of its network namespace, and a forwarder by a key such as
+// "127.0.0.1:8080/tcp".
 func (l *localServer) update(ctx context.Context, required ...string) error {
 	if err := l.maintain(ctx); err != nil {
 		return err

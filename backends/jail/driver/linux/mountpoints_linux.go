@@ -23,9 +23,9 @@ import (
 // directories in the root, and no other mount may cover them.
 func runtimeDirs() []string { return []string{"/dev", "/proc", "/sys"} }
 
-// placeMounts prepares a mounted root for the start of a container, and resolves the symlinks in the destination of
-// each mount. It must run before every start, because a root may come from an image, a snapshot or a backup, and the
-// jail may have changed it since the last start.
+// placeMounts resolves the symlinks in the destination of each mount, within the jail's root
+// directory, and updates mounts in place. It fails if a symlink leads to a reserved path such as
+// /dev. Call it before every start of a container, because the jail may have changed its symlinks.
 func placeMounts(root string, mounts []specs.Mount) error {
 	if err := reserveRuntimeDirs(root); err != nil {
 		return err
@@ -50,8 +50,9 @@ func placeMounts(root string, mounts []specs.Mount) error {
 	return nil
 }
 
-// reserveRuntimeDirs removes anything that is not a directory from the paths in runtimeDirs. The runtime then creates
-// the missing directory. The root is an overlay, so both changes only affect the jail's own layer, and not the image.
+// reserveRuntimeDirs deletes any file or symlink in a jail's root that is in the place of a
+// directory which runc mounts, such as /dev. runc then creates a real directory there. The jail's
+// image is not modified.
 func reserveRuntimeDirs(root string) error {
 	for _, dir := range runtimeDirs() {
 		info, err := os.Lstat(root + dir)
@@ -67,7 +68,8 @@ func reserveRuntimeDirs(root string) error {
 	return nil
 }
 
-// A jailView is a [securejoin.VFS] that shows a root as the runtime will see it once some mounts are in place.
+// A jailView is a [securejoin.VFS] for resolving paths inside a jail before it starts. It shows the
+// jail's root file system as if the listed mounts were already in place.
 type jailView struct {
 	root   string
 	mounts []specs.Mount

@@ -70,8 +70,8 @@ func (t volumeTable) list() (list []storage.Mount) {
 	return list
 }
 
-// List returns the recorded volumes of all roots, and the host's real mounts below DataDir. The real mounts are the
-// overlays, and anything that an operator has mounted inside a dataset.
+// List returns the volume mounts of all jails, and the host's own mounts below DataDir. Volume
+// mounts are not visible on the host, so they are read from the driver's state files.
 func (m mounts) List(context.Context) (list []storage.Mount, err error) {
 	defer wrap(&err, "list", "mounts")
 

@@ -31,8 +31,9 @@ type mountStaging struct {
 
 const stagingDir = "/staging/"
 
-// newMountStaging returns the helper that temporarily mounts the volumes of one container in a private directory for
-// runc. If the container name is empty, the helper's end method removes those mounts for all containers of the jail.
+// newMountStaging returns a helper that temporarily mounts the volumes of the named jail in a
+// private directory, from where runc mounts them in container. To clean up those mounts for all
+// containers of the jail, pass an empty container name.
 func newMountStaging(s *system, name, container string) mountStaging {
 	if container != "" {
 		container += "+"

@@ -96,7 +96,8 @@ func (n narrowListings) network(ctx context.Context) (out driver.Net, err error)
 	return network{n.system}.withFirewall(ctx, out)
 }
 
-// withBridge fills in the bridge of a link, if both the link's interface and the bridge are up.
+// withBridge returns l with the name of the bridge to which outer, the host's end of the jail's
+// veth pair, is attached. It returns l unchanged unless both outer and the bridge are up.
 func withBridge(l driver.Link, outer netlink.Link) (driver.Link, error) {
 	a := outer.Attrs()
 	if a.MasterIndex == 0 || a.Flags&net.FlagUp == 0 {
@@ -111,8 +112,9 @@ func withBridge(l driver.Link, outer netlink.Link) (driver.Link, error) {
 	return onBridge(l, outer, master), nil
 }
 
-// addressesByInterface is a cheaper version of the interfaces function, which lists only the interfaces with an IPv4
-// address. The host's end of a jail's link has no address, so Links is empty.
+// addressesByInterface returns the IPv4 addresses of the host's bridges and other interfaces. To
+// stay fast on a host with many jails, it skips the jails' veth pairs, so Links is empty in the
+// result.
 func addressesByInterface() (driver.Net, error) {
 	out := driver.Net{
 		Bridges: map[string][]netip.Prefix{},

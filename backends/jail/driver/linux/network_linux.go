@@ -75,8 +75,9 @@ func prefixesByIndex() (map[int][]netip.Prefix, error) {
 	return prefixes, err
 }
 
-// describe returns the link that has the given interface as its host end, without filling in the bridge. The field Jail
-// is empty unless the interface is one of Keel's links and is completely set up.
+// describe builds a driver.Link from the attributes of the host's end of a jail's veth pair. It
+// does not fill in the bridge. It returns the zero Link if Keel did not create the interface, or
+// has not finished setting it up.
 func describe(a *netlink.LinkAttrs) (l driver.Link) {
 	if f := strings.Fields(a.Alias); a.Group == linkGroup && len(f) == 3 {
 		inner, _ := net.ParseMAC(f[1])

@@ -65,8 +65,9 @@ func readOtherFirewalls(ctx context.Context, run command.Runner) (o otherFirewal
 	return o
 }
 
-// newFirewall returns Keel's own firewall. When that firewall tests whether published ports are reachable, it also
-// sends test packets from the client addresses that appear in the rules of the host's other firewalls.
+// newFirewall returns the Firewall that manages Keel's own nftables table. It sets the NamedClients
+// callback, which finds client addresses in the rules of the host's other firewalls, for testing
+// whether published ports are reachable.
 func newFirewall(runDir string, run command.Runner) *firewall.Firewall {
 	own := firewall.New(runDir)
 
@@ -113,9 +114,10 @@ type otherFirewallsCache struct {
 	last   *otherFirewalls
 }
 
-// get returns the rules of the host's firewalls other than Keel's, from the cache if possible. The time argument says
-// when test packets were last sent through those firewalls. The rules are read again if that time is new or zero, or if
-// the rules that exempt jails from Docker's DROP policy must be added or removed.
+// get returns the rules of the host's firewalls other than Keel's. probed is when Keel last tested
+// those firewalls with packets, and the rules are cached for as long as that time is the same and
+// not zero. The cache is bypassed while Keel's workaround for Docker's DROP policy needs to be
+// added or removed.
 func (c *otherFirewallsCache) get(ctx context.Context, run command.Runner, probed time.Time) otherFirewalls {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -186,9 +188,9 @@ type opening struct {
 	nft      string
 }
 
-// openingsFor returns the rules that the host's other firewalls need to let the blocked connections through. The second
-// result describes the ports that these rules would open to everyone, or is "". If clients can already reach the
-// published ports, the rules preserve the operator's restrictions on those clients where possible.
+// openingsFor returns the allow rules that an operator should add to the host's other firewalls,
+// such as ufw, to unblock the connections in found. exposed is a phrase for a warning about what
+// the rules would open to everyone, such as "all published ports", or "".
 func openingsFor(found firewall.Findings, inCluster bool) (all []opening, exposed string) {
 	input := *nftables.ChainHookInput
 	forward := *nftables.ChainHookForward

@@ -187,8 +187,9 @@ func describeDevice(hostPath, jailPath string) (specs.LinuxDevice, error) {
 	return node, nil
 }
 
-// tmpfs returns the path on the host at which a jail's tmpfs with the given index is mounted. The driver mounts it,
-// because runc before version 1.1.8 would replace the declared mode with the mode of the image's directory.
+// tmpfs returns the host path at which the driver mounts the i-th tmpfs of the named jail. Mounting
+// is not left to runc, because runc before 1.1.8 overrides the declared permissions with those of
+// the image's directory.
 func (j jails) tmpfs(name string, i int) string {
 	return j.dir(name) + "/tmpfs" + strconv.Itoa(i)
 }

@@ -331,9 +331,9 @@ func (s snapshots) prepareRestore(ctx context.Context, r driver.Restoration, tmp
 	return syncPath(tmp, unix.Syncfs)
 }
 
-// finishRestore swaps the prepared content into each volume of a restore, and publishes the replaced content as the
-// snapshot that the keep argument names. It does nothing if the restore is already finished. The caller must hold the
-// restoring lock for that name.
+// finishRestore completes a restore whose files are already prepared: it swaps them into each
+// volume, and saves the replaced files as a snapshot named keep. It does nothing if the restore is
+// already finished. The caller must hold the restoring lock for keep.
 func (s snapshots) finishRestore(ctx context.Context, keep string) error {
 	dir := s.DataDir + restoringDir + "/" + keep
 	if errors.Is(checkPresent(dir), driver.ErrNotFound) {
@@ -354,9 +354,9 @@ func (s snapshots) finishRestore(ctx context.Context, keep string) error {
 	return moveDurably(dir, s.dir(keep))
 }
 
-// swapContent exchanges the content of a volume during a restore. It moves the live content into the volume's directory
-// in the new snapshot. It then moves the content to restore from that directory into the volume. If an earlier call was
-// interrupted, it continues from that point.
+// swapContent replaces the files of a volume with the restored files that were prepared under the
+// directory member. The volume's old files are kept under member, which later becomes part of a
+// snapshot. It can finish the work of an interrupted call.
 func (s snapshots) swapContent(ctx context.Context, volume, member string) error {
 	err := checkPresent(member + incomingDir)
 	if errors.Is(err, driver.ErrNotFound) {

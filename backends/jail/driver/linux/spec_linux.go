@@ -92,9 +92,10 @@ func process(accounts users, b bundle, c driver.Command, terminal bool) (*specs.
 	return p, nil
 }
 
-// unprotectedOOMScore returns the adjustment that keeps a jail from inheriting the agent's protection from the OOM
-// killer. It returns nil if the agent has no such protection, because lowering the score needs a privilege that an agent
-// in a container lacks.
+// unprotectedOOMScore returns the oom_score_adj for a jail's process. That is 0 if the agent's own
+// score is negative, so that jails do not inherit the agent's protection from the OOM killer.
+// Otherwise it is nil, which leaves the score alone, because the agent may lack the privilege to
+// lower it.
 func unprotectedOOMScore() *int {
 	if own, _ := os.ReadFile("/proc/self/oom_score_adj"); strings.HasPrefix(string(own), "-") {
 		return new(0)

@@ -156,7 +156,8 @@ func (u users) mountRootFor(ctx context.Context, root string, ids userns.Range) 
 	return ids.MountOverlay(ctx, overlay.Overlay{Lower: lower, Dir: dir}, root)
 }
 
-// release undoes prepare, except for the mount of the root.
+// release unmounts the user and network namespaces of the named jail, and frees its range of user
+// IDs. The jail's root file system remains mounted.
 func (u users) release(name string) error {
 	for _, pinned := range []string{u.namespace(name), jails(u).netns(name), jails(u).dir(name)} {
 		_ = unix.Unmount(pinned, unix.MNT_DETACH) // if this fails, removing the path reports an error

@@ -79,7 +79,8 @@ func (d *Disk) save(ctx context.Context, s *state) error {
 	return nil
 }
 
-// Crash makes the command of a jail exit with status 1. The agent notices this in its next pass.
+// Crash simulates a crash of the named jail's command, with exit status 1. The agent notices this
+// the next time that it checks its jails.
 func (d *Disk) Crash(name string) error {
 	s := New(d.Dir+filesDir, nil).state
 	if err := d.load(&s); err != nil {
@@ -104,7 +105,8 @@ func (d *Disk) Crash(name string) error {
 	return d.Files.Append(eventsFile, []byte("crash "+name+"\n"))
 }
 
-// Image creates an empty base image, such as base/15.0-web. The agent notices this in its next pass.
+// Image adds an empty base image, such as base/15.0-web, to the simulated host. The agent notices
+// this the next time that it checks its jails.
 func (d *Disk) Image(name string) error {
 	if err := apijail.CheckImage(name); err != nil {
 		return fmt.Errorf("image %q %w", name, err)

@@ -38,8 +38,9 @@ func (sim *Simulator) contentPath(serial int) string {
 	return sim.dir + contentDir + strconv.Itoa(serial)
 }
 
-// storedPath converts the real path of a volume to the form in which the state stores it, which does not depend on
-// Simulator.dir. It returns other paths unchanged.
+// storedPath converts the path of a simulated volume's directory to "/" followed by the volume's
+// dataset name, so that the saved state does not depend on where the simulator keeps its files. It
+// returns other paths unchanged.
 func (sim *Simulator) storedPath(path string) string {
 	if name, ok := strings.CutPrefix(path, sim.dir+volumesDir); ok {
 		return "/" + strings.ReplaceAll(name, "+", "/")
@@ -48,7 +49,8 @@ func (sim *Simulator) storedPath(path string) string {
 	return path
 }
 
-// realPath undoes storedPath.
+// realPath converts a volume's path from the simulator's saved state to the directory that holds
+// the volume's files. It returns other paths unchanged, and is the inverse of storedPath.
 func (sim *Simulator) realPath(stored string) string {
 	if isVolume(stored) {
 		return sim.volumePath(strings.TrimPrefix(stored, "/"))
@@ -57,8 +59,8 @@ func (sim *Simulator) realPath(stored string) string {
 	return stored
 }
 
-// stage creates a temporary directory, passes it to both functions in turn, and removes it afterwards. The first
-// function may be nil.
+// stage creates a temporary directory, calls fill and then use with it, and removes the directory.
+// fill may be nil.
 func (sim *Simulator) stage(fill, use func(dir string) error) error {
 	dir := sim.dir + stagingDir + rand.Text()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -75,9 +77,8 @@ func (sim *Simulator) stage(fill, use func(dir string) error) error {
 	return use(dir)
 }
 
-// adopt takes a temporary directory as the content of a volume or snapshot. It moves the directory into contentDir, and
-// returns the new serial number under which it is stored. The caller must hold sim.mu, as must the callers of duplicate
-// and settle.
+// adopt moves the temporary directory dir into the simulator's storage for volumes and snapshots,
+// and returns the new serial number that identifies it there. The caller must hold sim.mu.
 func (sim *Simulator) adopt(dir string) (serial int, err error) {
 	if err := os.MkdirAll(sim.dir+contentDir, 0o700); err != nil {
 		return 0, err
@@ -88,7 +89,8 @@ func (sim *Simulator) adopt(dir string) (serial int, err error) {
 	return sim.state.Serial, os.Rename(dir, sim.contentPath(sim.state.Serial))
 }
 
-// duplicate copies a directory into contentDir, and returns the serial number of the copy.
+// duplicate copies a directory into the simulator's storage for volumes and snapshots, and returns
+// the serial number that identifies the copy. The caller must hold sim.mu.
 func (sim *Simulator) duplicate(ctx context.Context, from string) (serial int, err error) {
 	fill := func(dir string) error {
 		archive, writer := io.Pipe()
@@ -107,8 +109,9 @@ func (sim *Simulator) duplicate(ctx context.Context, from string) (serial int, e
 	return serial, err
 }
 
-// settle makes the directories match the saved state. It moves new content into its volume, and removes the directories
-// that the state no longer refers to.
+// settle makes the directories on disk match the simulator's list of volumes and snapshots. It
+// moves newly prepared files into their volumes, and deletes the directories that are no longer
+// listed. The caller must hold sim.mu.
 func (sim *Simulator) settle() error {
 	volumes, volumesErr := sim.listFiles(volumesDir)
 	unused, contentErr := sim.listFiles(contentDir)

@@ -238,8 +238,9 @@ func (sim *Simulator) WithoutLimits(ctx context.Context, why string) error {
 	})
 }
 
-// SetDyingTime sets how long a destroyed jail keeps holding its root, as a dying jail does on FreeBSD. During that
-// time, destroying the root fails with ErrHeld.
+// SetDyingTime sets how long a jail's root file system remains in use after the jail is destroyed,
+// to simulate FreeBSD's dying jails. During that time, destroying the file system fails with
+// ErrHeld.
 func (sim *Simulator) SetDyingTime(ctx context.Context, d time.Duration) error {
 	return sim.change(ctx, "set", "dying time", func(s *state) error {
 		s.Dying = d

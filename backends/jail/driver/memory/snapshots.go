@@ -25,7 +25,8 @@ func (snap snapshots) List(ctx context.Context) (map[string][]string, error) {
 	return list, err
 }
 
-// Take calls options.Hold as the Linux driver does, but does not suspend any jail.
+// Take creates the named snapshot of simulated volumes. It runs inside the callback options.Hold,
+// if that is set, but never really pauses a jail.
 func (snap snapshots) Take(ctx context.Context, name string, volumes []string, options driver.TakeOptions) error {
 	capture := func([]string) error {
 		return snap.m.changeFiles(ctx, "take snapshot", "", func(s *state) error { return snap.capture(ctx, s, name, volumes) })

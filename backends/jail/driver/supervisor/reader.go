@@ -46,8 +46,9 @@ func (r *logReader) open(path string) (*openLog, error) {
 	return &openLog{file: file, id: logfile.FileID(info)}, nil
 }
 
-// openBoth adds the older and the current file to the queue, unless they are already queued. A rotation between opening
-// the two would skip a file, so openBoth starts over if the older file has changed in the meantime.
+// openBoth opens the rotated log file (NAME.1) and the current one, and queues them for reading
+// unless they are already queued. If the log is rotated between the two opens, it starts over, so
+// that no file is skipped.
 func (r *logReader) openBoth() error {
 	older := r.path + logfile.OlderSuffix
 

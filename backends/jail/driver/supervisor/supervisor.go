@@ -230,11 +230,13 @@ func (sup *Supervisor) start(ctx context.Context, name, writer string, argv []st
 	return err
 }
 
-// noProcess is the recorded process ID of a start that was cancelled.
+// noProcess is stored in place of a process ID if a command's start was cancelled before the
+// command ran.
 const noProcess = 0
 
-// CancelStart prevents an interrupted Start from running its command later. It does not affect a command that has
-// already begun. After CancelStart, the command that Last returns is the only one that the caller may have to kill.
+// CancelStart cancels a launch of the named jail's command that is still pending in the background
+// after an interrupted Start. It does not affect a command that is already running; use Last to
+// find that one.
 func (sup *Supervisor) CancelStart(name string) error {
 	// The script runs the command only if it can create the pid symlink itself, so create the link first. Last ignores
 	// the exit status of a start that was cancelled in this way.
@@ -256,8 +258,8 @@ func (sup *Supervisor) CancelStart(name string) error {
 	return nil
 }
 
-// removePipe removes the FIFO of the last Start. A command that has already begun is unaffected, because it has the
-// FIFO open.
+// removePipe removes the FIFO that Start created for the named jail, which makes a pending launch
+// fail. A command that is already running is unaffected, because it has the FIFO open.
 func (sup *Supervisor) removePipe(name string) error {
 	entries, err := os.ReadDir(sup.path + pathOf(name, ""))
 	if err != nil {

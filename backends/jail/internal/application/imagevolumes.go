@@ -70,8 +70,8 @@ func (o Object) ImageVolumes() (paths []string) {
 	return paths
 }
 
-// ImageVolumeName returns the name of the volume for the VOLUME at path. For a Service the name is short, because each
-// replica prefixes it with the replica's own name.
+// ImageVolumeName returns the name of the volume that Keel creates for a Dockerfile VOLUME at path.
+// For a Service, the result is only a suffix, to which each replica prepends its own name.
 func (o Object) ImageVolumeName(path string) string {
 	if o.Kind == apijail.Kind {
 		return o.Metadata.ImageVolumeName(path)
@@ -87,9 +87,10 @@ func IsImageVolume(jail, volume string) bool {
 	return apijail.IsImageVolume(jail, volume) || ofReplica.MatchString(volume)
 }
 
-// AbandonedVolumes warns about data that would be left behind in the image volumes of orphans. An orphan is a workload
-// whose service is no longer in the Compose file. There is one warning for each such volume that no declared workload
-// writes. For example, a renamed service gets new, empty image volumes, and its data remains in the old ones.
+// AbandonedVolumes returns warnings about data that is left behind when a service is removed from a
+// Compose file or renamed. orphans are the workloads of such services. There is one warning for
+// each of their automatically created volumes (Dockerfile VOLUME) that no workload in declared
+// writes to.
 func AbandonedVolumes(orphans, declared Objects) (warnings []string) {
 	for _, o := range orphans {
 		for _, v := range volumesOf(o) {

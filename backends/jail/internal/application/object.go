@@ -32,8 +32,8 @@ type Object struct {
 	Deleting bool
 }
 
-// Of returns the object that a document declares. It panics unless document is a pointer to a Jail, Service, Secret or
-// Ingress.
+// Of wraps a document in an Object. It panics unless document is a pointer to a Jail, Service,
+// Secret or Ingress.
 func Of(document any) Object {
 	switch doc := document.(type) {
 	case *apijail.Jail:
@@ -63,14 +63,15 @@ func (o Object) Component() string { return o.Labels[apijail.ComponentLabel] }
 // IsOneOff reports whether keel compose run has created the object.
 func (o Object) IsOneOff() bool { return o.Labels[apijail.OneOffLabel] != "" }
 
-// IsWorkload is true for a Jail or Service whose spec is known.
+// IsWorkload reports whether o is a Jail or a Service. It is false for a jail whose spec the server
+// could not read.
 func (o Object) IsWorkload() bool { return o.Spec != nil }
 
 // IsDeclared reports whether the object comes from a document, and not from a server's status.
 func (o Object) IsDeclared() bool { return o.Document != nil }
 
-// MayRun reports whether any jail of a reported object may be running. It is false only if all of the jails are known
-// to be stopped.
+// MayRun reports whether any jail of the deployed Jail or Service o may be running. It is false
+// only if all of them are known to be stopped.
 func (o Object) MayRun() bool {
 	return slices.ContainsFunc(o.Jails, func(j jailapi.JailStatus) bool { return j.Phase != jailapi.Stopped })
 }
@@ -115,8 +116,8 @@ func (all Objects) OfComponents(names ...string) Objects {
 	return all.Where(func(o Object) bool { return slices.Contains(names, o.Component()) })
 }
 
-// Needs returns the strictest condition that any of the objects requires of the workload o. It returns "" if none of
-// the objects depends on o.
+// Needs returns the furthest state that any workload in the list waits for o to reach through
+// dependsOn: Started, Ready or Completed. It returns "" if nothing depends on o.
 func (all Objects) Needs(o Object) apijail.Condition {
 	ascending := []apijail.Condition{"", apijail.Started, apijail.Ready, apijail.Completed}
 	most := 0
@@ -186,8 +187,9 @@ func (all Objects) Documents() (documents []any) {
 	return documents
 }
 
-// Members returns the reported objects that belong to an application. It fails if a jail has an unreadable record and a
-// name that suggests it belongs to the application, because that jail may still be running and writing data.
+// Members returns the Jails, Services, Secrets and Ingresses in the list that belong to
+// application. It fails if the answer is uncertain, because a jail whose name begins with the
+// application's name has an unreadable definition.
 func (all Objects) Members(application string) (Objects, error) {
 	prefix := strings.ReplaceAll(application, "_", "-") + "-"
 

@@ -100,9 +100,9 @@ func (p *Plan) keepDeployed(members Objects) {
 	p.Store = p.Store.InStartOrder()
 }
 
-// passesPortOn reports whether a Service releases a host port that another workload gets. Such a Service is stopped
-// first, because the two updates could otherwise wait for each other. A jail on a single host hands a port over while
-// it keeps running. See [Plan.PortHolders].
+// passesPortOn reports whether the deployment takes a host port from the existing Service old, and
+// gives it to another workload. Such a Service is stopped first, because the two updates could
+// otherwise wait for each other. For ports of plain jails, see [Plan.PortHolders].
 func (p *Plan) passesPortOn(old Object) bool {
 	next, _ := p.Store.Find(old)
 	if !next.IsDeclared() || old.Kind != apijail.ServiceKind || len(old.Jails) == 0 {
@@ -116,9 +116,10 @@ func (p *Plan) passesPortOn(old Object) bool {
 	})
 }
 
-// placeUndeclared decides what happens to the application's deployed objects for which the request has no document.
-// Secrets go into Prune. Other objects go into Remove if their service is being deployed. Objects of a service that has
-// left the Compose file go into Orphans, or into Remove if the request says so.
+// placeUndeclared decides what happens to the parts of a deployed application (members) for which
+// the new deployment has no document. Secrets are added to p.Prune, and the leftovers of a
+// redeployed Compose service to p.Remove. The parts of a service that is no longer in the Compose
+// file are added to p.Orphans, or to p.Remove with request.RemoveOrphans.
 func (p *Plan) placeUndeclared(request Request, members Objects) {
 	for _, o := range members {
 		isOrphan := o.Component() != "" && !slices.Contains(request.Declared, o.Component())
@@ -177,8 +178,10 @@ func (p *Plan) checkOrphans() (err error) {
 	return err
 }
 
-// checkChangedKinds refuses to replace a Service with a Jail that would lack the data in a VOLUME of its image. A small
-// edit can cause that, such as the removal of the last port of a service that has no restart policy.
+// checkChangedKinds returns an error if the deployment would turn a Service into a Jail, and so
+// leave behind the data in one of its automatically created volumes (Dockerfile VOLUME). A small
+// edit of a Compose file can cause that, such as removing the last port of a service that has no
+// restart policy.
 func (p *Plan) checkChangedKinds() (err error) {
 	for _, old := range p.Remove.OfKind(apijail.ServiceKind) {
 		successors := p.Store.OfComponents(old.Component()).OfKind(apijail.Kind)
@@ -196,9 +199,10 @@ func (p *Plan) checkChangedKinds() (err error) {
 	return err
 }
 
-// checkBystanders checks whether a workload of the plan would begin to write the same data as a workload that the
-// deployment does not touch. That is fine if the Compose file declares both as writers. Otherwise the result is an
-// error or a warning; see checkSecondWriter.
+// checkBystanders guards against two workloads accidentally writing to the same volume. It compares
+// each workload that is being deployed with the existing workloads that the deployment does not
+// touch. A newly shared volume causes an error or a warning, unless the Compose file declares both
+// workloads as writers.
 func (p *Plan) checkBystanders(active Objects) (err error) {
 	handled := slices.Concat(p.Store.Where(Object.IsDeclared), p.Remove, p.Orphans)
 	bystanders := p.existing.Where(func(o Object) bool { return !handled.Has(o) && !o.IsOneOff() })
@@ -287,8 +291,8 @@ func (p *Plan) passesDataOn(old Object) bool {
 	})
 }
 
-// newlyWritten returns the volumes that a declared object would write, and that no existing object of the same service
-// writes yet.
+// newlyWritten returns the volumes that the workload o mounts writable, except those that its
+// Compose service already writes to before the deployment.
 func (p *Plan) newlyWritten(o Object) []apijail.Volume {
 	siblings := p.existing.Where(func(old Object) bool {
 		return old.Application() == o.Application() && old.Component() == o.Component()
@@ -354,8 +358,8 @@ func backedUp(all Objects) (data []string) {
 // Existing returns an object as it was before the deployment.
 func (p *Plan) Existing(o Object) (Object, bool) { return p.existing.Find(o) }
 
-// PortHolders returns the other jails that the plan stores, and that currently publish a port which the workload o
-// needs.
+// PortHolders returns the other jails that currently publish a host port which the workload o
+// needs, and that the same deployment updates.
 func (p *Plan) PortHolders(o Object) Objects {
 	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(o.Spec.Ports, port.Conflicts) }
 

@@ -9,10 +9,9 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// Reported converts the jails and Services that a host or cluster reports to objects. A replica is not an object of its
-// own, but is listed in the Jails of its Service. The Spec of a Service holds only the volumes and dependencies. The
-// temporary jails that serve requests during an update (surge replicas) are left out, because only the agent creates
-// and removes them.
+// Reported converts the status of a host's or cluster's jails and Services to Objects. Replicas are
+// grouped under their Service, whose Spec holds only its volumes and dependencies. Temporary jails
+// that the agent runs during an update are left out.
 func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Objects) {
 	indexOf := map[string]int{}
 
@@ -56,12 +55,14 @@ func Reported(jails []jailapi.JailStatus, services []clusterapi.Service) (all Ob
 	return all
 }
 
-// IsUp reports whether any jail of a reported object is ready, or has exited successfully.
+// IsUp reports whether any jail of the deployed Jail or Service o is ready, or has exited
+// successfully.
 func (o Object) IsUp() bool {
 	return slices.ContainsFunc(o.Jails, func(j jailapi.JailStatus) bool { return j.Ready || j.HasSucceeded() })
 }
 
-// Jails returns the jails of all reported objects. It is never nil.
+// Jails returns the status of every jail in the list, including the replicas of Services. The
+// result is never nil.
 func (all Objects) Jails() []jailapi.JailStatus {
 	jails := []jailapi.JailStatus{}
 	for _, o := range all {

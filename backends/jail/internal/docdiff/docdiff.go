@@ -28,9 +28,9 @@ func asTree(doc any) (tree any) {
 	return tree
 }
 
-// Compare compares a document with its stored version. The stored version is ignored if the exists argument is false.
-// The result has an extra field "converged", which shows a difference if the workload has not converged. The conflict
-// argument is the reason why the document would be refused, or nil.
+// Compare returns a field-by-field diff between doc and its stored version, which is ignored if
+// exists is false. converged says whether the running workload matches the stored version, and is
+// added to the diff as an extra field. conflict is the reason why doc would be refused, or nil.
 func Compare(doc, stored any, exists bool, converged jailapi.Field, conflict error) jailapi.Comparison {
 	converged.Path = []string{"converged"}
 	comparison := jailapi.Comparison{

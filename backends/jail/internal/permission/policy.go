@@ -48,9 +48,9 @@ const (
 	RestrictNone    = "none"
 )
 
-// Binds reports whether the policy's lists of allowed capabilities, devices and paths apply to a jail. RestrictCluster
-// exempts jails that belong to no cluster, because those were applied through the agent's socket, which only root can
-// open.
+// Binds reports whether the policy's allow-lists for capabilities, devices and paths apply to j.
+// With RestrictCluster, they apply only to jails that a control plane has assigned. Other jails are
+// trusted then, because only the host's root user can create them.
 func (p Policy) Binds(j *apijail.Jail) bool {
 	switch p.Restrict {
 	case RestrictNone:

@@ -83,11 +83,12 @@ func plantedError(hostPath, link string) error {
 		"check it with ls -l, and name the real path", hostPath, link)
 }
 
-// partOfProject returns the directory of a Compose project in which a jail may have planted the given symlink. For
-// example, it returns /srv/app/data for the symlink /srv/app/data/a/link in the project /srv/app. It returns the
-// project itself for a symlink directly inside it, and "" for a symlink outside.
+// partOfProject returns the top-level directory of a Compose project that contains the symlink
+// link, such as /srv/app/data for /srv/app/data/a/link in the project /srv/app. It returns project
+// for a symlink directly inside it, and "" for one outside.
 //
-// WritableDirs alone is not enough here, because the project may have been moved, or may have run on another host.
+// The caller treats that directory as writable by jails, because the project may have run earlier
+// under another path or on another host.
 func partOfProject(project, link string) string {
 	below, isInside := strings.CutPrefix(link, project+"/")
 	top, _, isDeeper := strings.Cut(below, "/")
@@ -102,9 +103,9 @@ func partOfProject(project, link string) string {
 	}
 }
 
-// writableMountsAbove returns the directories above a symlink that the jail mounts writable. These need their own
-// check, because WritableDirs only records a directory when it is first mounted. Before that, the directory may already
-// contain symlinks that were copied from another directory to which the jail could write.
+// writableMountsAbove returns the host directories that j mounts writable and that contain the
+// symlink link. Such a symlink is suspect even before j first runs, because the directory may have
+// been copied from one that a jail could write to.
 func writableMountsAbove(j *apijail.Jail, link string) (dirs []string) {
 	for _, v := range j.Spec.Volumes {
 		if v.HostPath == "" || v.ReadOnly {
@@ -209,8 +210,9 @@ func (w *WritableDirs) Add(ctx context.Context, dir string) error {
 	return writableFormat().Save(ctx, w.Files, writableFile, record, host.Attr{Private: true})
 }
 
-// above returns the directories above a symlink that a jail could write to. It recognises a directory by its recorded
-// path, its recorded identity, or its extended attribute.
+// above returns those ancestor directories of link that some jail has been able to write to. It
+// also recognises such a directory after a rename, and a copy that has kept Keel's extended
+// attribute.
 func (w *WritableDirs) above(link string) (dirs []string, _ error) {
 	if w == nil {
 		return nil, nil

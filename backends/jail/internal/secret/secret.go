@@ -67,10 +67,10 @@ func IsAboutAnother(err error, name string) bool {
 	return ok && failure.name != name
 }
 
-// IsExpected reports whether an error from Bind can be ignored. That is the case if a key is missing, but the workload
-// that uses the key is about to get a new document. The user argument names that workload, such as jail/web. The
-// replacing argument lists all workloads that are about to get a new document. Without this exception a key could never
-// be renamed, because neither the Secret nor the workload could change first.
+// IsExpected reports whether err is a missing Secret or key that can be ignored, because the
+// workload that needs it is about to be updated too. user is that workload's ID, such as jail/web,
+// and replacing lists the IDs that are about to be updated. This lets one deployment rename a key
+// in both the Secret and the workload.
 func IsExpected(err error, user string, replacing []string) bool {
 	return errors.Is(err, ErrMissing) && slices.Contains(replacing, user)
 }

@@ -87,9 +87,9 @@ func declaredHosts(jail Jail) (lines []string) {
 
 func loopbackHosts() []string { return []string{"127.0.0.1 localhost", "::1 localhost"} }
 
-// lines returns the lines of a view's hosts file. If a name has several sources, the first of these wins: the jail's
-// own spec, the aliases in the same domain, the names of jails, and the aliases of jails in other domains that share a
-// network with this one.
+// lines returns the lines of the /etc/hosts file for the jails that have the network settings v. If
+// a name is defined more than once, the first of these wins: the jail's own spec, an alias in the
+// same domain, the name of a jail, an alias from another domain on a shared network.
 func (v hostsView) lines(jails []Jail) []string {
 	own := loopbackHosts()
 	if v.own != "" {

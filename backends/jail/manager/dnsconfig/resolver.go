@@ -109,12 +109,14 @@ type DNS struct {
 	Resolver   *driver.Resolver // nil if the jail needs no resolver
 }
 
-// DNS returns the jail's resolver configuration. Use it instead of ResolvConf on a host that can run a resolver for a
-// jail. A jail of an application always gets a resolver, because some programs do not read /etc/hosts. Any other jail
-// gets one if it cannot reach any of the host's name servers.
+// DNS returns the jail's resolv.conf, and the settings of the DNS server that the host must run for
+// the jail, if any. Use it instead of ResolvConf on a host that can run such servers.
 //
-// The hostsDir argument is the directory in which WriteHosts keeps its files. It is empty for a cluster's jail, whose
-// spec already names the cluster's DNS server.
+// A jail gets a server if it cannot reach the host's name servers, or if it belongs to an
+// application, whose programs may not read /etc/hosts.
+//
+// hostsDir is where WriteHosts keeps its files. Pass "" for a cluster's jail, which uses the
+// cluster's DNS server.
 func (j Jail) DNS(hostsDir string, hostFiles []string) (DNS, error) {
 	declared := cmp.Or(j.Spec.DNSConfig, &apijail.DNSConfig{})
 	inApplication := j.Spec.Network.Domain != ""

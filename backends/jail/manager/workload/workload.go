@@ -166,9 +166,12 @@ func (w Workload) ReadinessChecks() []*apijail.Probe {
 	return []*apijail.Probe{probe}
 }
 
-// withHealthcheck adds the command of the image's HEALTHCHECK to the declared probe, if that probe sets
-// withImageHealthcheck. Unlike Docker, the combined probe does not wait one period before its first check. The delay is
-// not needed, because a server that is still being initialized has its port closed, and so fails the declared action.
+// withHealthcheck returns a probe that runs both the declared probe and the image's HEALTHCHECK
+// command, if declared sets withImageHealthcheck. Otherwise it returns declared.
+//
+// Docker delays the first check, because a server may pass its HEALTHCHECK while it is still
+// initializing. This probe needs no delay, because the declared check fails until the server's port
+// is open.
 func withHealthcheck(declared, healthcheck *apijail.Probe) *apijail.Probe {
 	if healthcheck == nil || !declared.WithImageHealthcheck {
 		return declared

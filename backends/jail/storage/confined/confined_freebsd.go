@@ -50,8 +50,8 @@ func hostMemory() uint64 {
 // roots is the parent of all sandbox root directories. Each is named PID-RANDOM, after the process that created it.
 const roots = "/var/run/keel-sandboxes"
 
-// placeOf returns the path of a shared directory in the sandbox. It is the same as the host path, so it also works for
-// a privileged program, which runs without chroot.
+// placeOf returns the path at which a sandboxed program sees the host directory dir. On FreeBSD,
+// that is dir itself.
 func placeOf(dir string, _ int) string { return dir }
 
 // systemShares returns the files that programs need to start, resolve host names and verify certificates. It lists

@@ -19,8 +19,9 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// argument is the command-line argument that starts a child. Any program that imports this package then runs the job
-// from its standard input and exits, without reaching main.
+// argument is the command-line argument that turns any program which imports this package into a
+// worker process. The process reads one file operation from its standard input, performs it, and
+// exits without reaching main.
 const argument = "jail-file-worker"
 
 // exitFailed is the exit status of a child that has written a JSON-encoded failure to its standard error.
@@ -44,12 +45,14 @@ func init() { //nolint:gochecknoinits // the child skips other initializers, and
 // bufferSize is the capacity of a pipe.
 const bufferSize = 64 << 10
 
-// A job is the part of an operation that runs in the child. Only its exported fields are sent to the child.
+// A job is a file operation, such as an export, that runs in a sandboxed child process. Only its
+// exported fields are sent to that process.
 type job interface {
 	do(ctx context.Context, in io.Reader, out io.Writer) error
 }
 
-// A request is the first thing that the child reads from its standard input. The input of the job follows.
+// A request tells a child process which job to run, and with how much memory. It is sent on the
+// child's standard input, followed by any input data for the job.
 type request struct {
 	Job    job
 	Parent int

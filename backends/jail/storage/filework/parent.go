@@ -109,7 +109,8 @@ func reply(out io.Writer, result any, err error) error {
 	return gob.NewEncoder(out).Encode(result)
 }
 
-// An input wraps the reader for a child's standard input and records its error, because the child only sees an EOF.
+// An input wraps the reader that feeds a child process, and remembers its error. The child cannot
+// report that error, because a failed read looks like a normal EOF to it.
 type input struct {
 	from io.Reader
 	err  atomic.Pointer[error]
@@ -128,8 +129,8 @@ func (i *input) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// An output wraps the writer for a child's output and records its first error. The child does not notice the error if
-// its remaining output fits into the pipe.
+// An output wraps the writer that receives a child process's output, and remembers its first error.
+// The child only writes to a pipe, so it may exit successfully even though that writer has failed.
 type output struct {
 	mu  sync.Mutex
 	to  io.Writer
@@ -156,8 +157,8 @@ func (o *output) close() error {
 	return o.err
 }
 
-// signal sends one byte between a parent and a child. Closing the pipe would not do, because the other side could not
-// tell that from the death of the sender.
+// signal notifies the process at the other end of a pipe by writing one byte. Closing the pipe
+// would not work as a signal, because that also happens when the sender dies.
 func signal(to io.Writer) error {
 	_, err := to.Write([]byte{1})
 

@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// These constants add up to the CPU time that one archive may use. An ordinary entry takes 0.1 to 0.5 ms, and real
-// files earn far more time than they need through their compressed size. An archive that is small but expensive, such
-// as one with many deep paths, soon exceeds the limit.
+// These constants limit the CPU time for extracting one archive: a base amount, plus an allowance
+// for each entry and for each MiB read and written. Real images stay far below the limit; an
+// ordinary entry takes 0.1 to 0.5 ms. A small but expensive archive, such as one with many deep
+// paths, soon exceeds it.
 const (
 	baseTime          = 10 * time.Second
 	timePerEntry      = 2 * time.Millisecond
@@ -75,7 +76,8 @@ func (m *Meter) input(r io.Reader) io.Reader {
 	})
 }
 
-// awaited wraps r to set m.waiting while a read is blocked.
+// awaited wraps r so that the Meter knows when the extraction is blocked on input, and does not
+// mistake a slow download for a hang.
 func (m *Meter) awaited(r io.Reader) io.Reader {
 	return readerFunc(func(p []byte) (int, error) {
 		m.waiting.Store(true)

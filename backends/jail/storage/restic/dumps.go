@@ -11,12 +11,12 @@ import (
 // dumpFile is the name of the only file in the backup of a dump.
 const dumpFile = "/dump"
 
-// dumpLauncher is the variant of launcher for a backup of a dump. restic reads the dump from a pipe, whose read end is
-// descriptor 3 and whose write end is descriptor 4.
+// dumpLauncher is the shell script that runs restic to back up a dump, such as the output of
+// pg_dump. restic reads the dump from a pipe (descriptors 3 and 4), and would store even half a
+// dump once that pipe is closed.
 //
-// restic stores whatever it has read as soon as the pipe is closed, even half a dump. A background subshell therefore
-// holds the write end open until a line on standard input confirms that the dump is complete. If standard input ends
-// without that line, the subshell stops restic.
+// To prevent that, the script keeps the pipe open until a line on its standard input confirms that
+// the dump is complete. If the input ends without that line, the script stops restic.
 const dumpLauncher = `cd "$0" || exit
 exec 5<&0
 (exec 3<&- <&5; read -r complete || { kill -INT $$; sleep 10; kill -KILL 0; }; exec 4>&-; cat; kill -INT 0) >/dev/null 2>&1 &
@@ -52,8 +52,10 @@ type dumpProcess struct {
 	ended  chan error
 }
 
-// feed starts a dump in the background. When the dump ends, feed reports the result through the lifeline pipe to
-// dumpLauncher, the script that runs restic. It writes a line after a success, and closes the pipe after a failure.
+// feed runs dump in the background, and sends its output into a new pipe for restic to read.
+// lifeline is the standard input of the script that runs restic. If the dump succeeds, feed writes
+// a line to lifeline, which commits the backup. If the dump fails, feed closes lifeline, which
+// aborts the backup.
 func feed(ctx context.Context, dump Dump, lifeline io.WriteCloser) (*dumpProcess, error) {
 	reading, writing, err := os.Pipe()
 	if err != nil {

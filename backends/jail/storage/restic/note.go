@@ -18,9 +18,10 @@ import (
 // see. An empty volume also gets a note, because restic refuses to make an empty backup.
 const notePrefix = ".keel-note-"
 
-// addNote prepares a directory for a backup. If needed, it creates a temporary extra file, the note. The note holds the
-// directory's own extended attributes, and keeps the backup from being empty, which restic refuses. It then calls the
-// store function with the workDir to back up, and with the note's file name, or "" if there is no note.
+// addNote calls store to back up dir, and adds a temporary extra file to the backup if needed. That
+// file works around two limits of restic: it does not save the extended attributes of the top
+// directory, and it refuses to make an empty backup. store gets the file's name as note, or "" if
+// there is no such file.
 func addNote(ctx context.Context, dir string, store func(work workDir, note string) error) error {
 	empty, emptyErr := isEmpty(dir)
 	xattrs, xattrErr := volumefs.Xattrs(dir)

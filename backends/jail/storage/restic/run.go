@@ -133,8 +133,8 @@ func (e *errorOutput) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// A workDir describes the local input of one restic run, such as the directory in which restic runs. The repository is
-// not part of it. With the zero value, restic gets no local input.
+// A workDir describes the local data that one restic command may access, such as the directory to
+// back up or to restore into. The zero value is for commands that only need the repository.
 type workDir struct {
 	path     string
 	writable bool // restic may write to path; a local repository is then read-only
@@ -315,8 +315,10 @@ func (r Repository) run(ctx context.Context, dir workDir, args ...string) ([]byt
 	return out.data, err
 }
 
-// unlocking returns the restic command that removes stale locks. If the error shows an exclusive lock of a lost host,
-// the command removes all locks. That is safe, because no other lock can exist beside an exclusive lock.
+// unlocking returns the arguments of the "restic unlock" command to run after the error locked.
+// Normally that removes only stale locks. If the error names an exclusive lock of a host that was
+// declared permanently gone, it removes all locks. That is safe, because no other lock can exist
+// beside an exclusive one.
 func (r Repository) unlocking(locked error) []string {
 	for _, lost := range r.LostHosts {
 		if says(locked, "locked exclusively by") && says(locked, " on "+lost+" by ") {

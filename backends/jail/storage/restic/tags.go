@@ -85,7 +85,7 @@ func (b *Backup) flagTags() map[string]*bool {
 	}
 }
 
-// The formats of the tags with numbers.
+// Format strings for the restic tags that store numeric fields of a Backup.
 const (
 	epochTag = "keel-epoch=%d"
 	sizeTag  = "keel-size=%d:%d"

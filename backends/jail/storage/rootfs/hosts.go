@@ -89,9 +89,9 @@ func UpdateHosts(path string, lines []string) (err error) {
 	return nil
 }
 
-// removeOthers overwrites the unwanted lines of a hosts file with spaces, and returns the slots of all blank lines. It
-// also deletes each line that the file already has from the wanted set. Afterwards, the set contains only the lines
-// that must be added.
+// removeOthers blanks out each line of a hosts file that is not in wanted, and returns the
+// positions of all blank lines, for reuse. It deletes from wanted the lines that the file already
+// has, leaving those that must be added.
 func removeOthers(file *os.File, content string, wanted map[string]bool) (free []slot, err error) {
 	offset := 0
 	for line := range strings.Lines(content) {

@@ -121,10 +121,10 @@ func readAccountFile(root, path string, volumes []storage.Mount) ([]byte, error)
 	return view.Read(path, maxAccountFile)
 }
 
-// CopyDirectory copies a directory of a jail's root into the destination, which is the to argument. It resolves the
-// path safely inside the root, and passes the resulting host path to copyFrom, which does the copying. If the root has
-// no such directory, CopyDirectory only gives the destination to the owner, which has the form USER[:GROUP]. No process
-// may be running in the root.
+// CopyDirectory copies the directory at path in a jail's root file system into the host directory
+// named by to. It resolves path safely inside root, and calls copyFrom with the resulting host path
+// to do the copying. If path does not exist, it only makes owner (USER[:GROUP]) the owner of the
+// destination. No process may be running in root.
 func CopyDirectory(root, path, to, owner string, copyFrom func(dir string) error) error {
 	view, err := host.OpenView(root)
 	if err != nil {

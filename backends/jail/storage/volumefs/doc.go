@@ -9,7 +9,8 @@
 // a child process.
 package volumefs
 
-// entryCost is the space that is charged for each file, so that a limit in bytes also bounds inodes.
+// entryCost is the number of bytes that each file counts against a size limit, in addition to its
+// content. The limit then also bounds the number of empty files.
 const entryCost = 4096
 
 // A fileID identifies a file independently of its names, so that hard links can be recognized.

@@ -80,8 +80,9 @@ func (e dirEntry) list() (openDir, error) {
 
 func (d openDir) close() { _ = d.file.Close() } // read-only, or nil
 
-// child returns the entry with the given name. It treats a name that is not in the listing as missing, because a stat
-// on a case-insensitive file system could find a file with a different name.
+// child looks up the named file in the directory d. The name must match exactly, even on a
+// case-insensitive file system. If there is no such file, the result describes a missing file, and
+// the error is nil.
 func (d openDir) child(name string) (dirEntry, error) {
 	if _, exists := slices.BinarySearch(d.names, name); !exists {
 		return dirEntry{parent: int(d.file.Fd()), name: name}, nil

@@ -49,8 +49,9 @@ func (r *round) copyFile(ctx context.Context, parent int, name, to string, st *u
 	return copyAttributes(from, to, st)
 }
 
-// copyData copies a file up to the given size, and skips its holes. Seeking for the holes has a useful side effect: it
-// waits for any write that began before the file's size and change time were read.
+// copyData copies the first size bytes of a file, and skips its holes. Seeking for holes also waits
+// for a write in progress to finish, so the copy includes every write that began before the caller
+// read the file's metadata.
 func (r *round) copyData(ctx context.Context, from, to *os.File, size int64) error {
 	for offset := int64(0); offset < size; {
 		start, end, err := nextData(from, offset)

@@ -145,9 +145,9 @@ func (i *importer) extract(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// checkEnd verifies that the archive ends with an end marker, followed only by zeros. The argument is the number of
-// bytes read after the last entry. The check is needed because archive/tar accepts an archive that was truncated after
-// an entry, or after the extended header of the next entry.
+// checkEnd detects a truncated tar archive, which archive/tar accepts if the cut falls between two
+// entries. It verifies that the archive ends with an end marker, followed only by zeros. length is
+// the number of bytes that were read after the last entry.
 func (i *importer) checkEnd(length int64) error {
 	if min(length, i.input.zeros) < endMarkerSize {
 		return badArchive(errors.New("it is incomplete"))

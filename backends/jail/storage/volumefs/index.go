@@ -71,9 +71,10 @@ func BeginIndex(ctx context.Context, dir string, previous *Index) *Index {
 	return i.count(ctx, func(_, current uint64) uint64 { return current })
 }
 
-// End completes an index after the snapshot has been taken. It walks the directory again, and records that the
-// snapshot's state is unknown for each file that has changed since BeginIndex. It returns nil if the index is nil, or
-// if the walk fails.
+// End completes an index of file metadata that BeginIndex started before a snapshot. Call it after
+// the snapshot. Files that changed between the two calls are marked as unknown, because the
+// snapshot may have either state. End returns nil if i is nil, or if the directory cannot be
+// scanned.
 func (i *Index) End(ctx context.Context) *Index {
 	if i == nil {
 		return nil
@@ -88,8 +89,9 @@ func (i *Index) End(ctx context.Context) *Index {
 	})
 }
 
-// count walks the directory, and stores a hash of each file's metadata in the index. The merge function combines that
-// hash with the one from an earlier walk. It returns the index, or nil after an error.
+// count scans the indexed directory, and stores a hash of each file's metadata in i.Files. merge
+// gets the file's hashes from the previous scan and from this one, and returns the value to store.
+// count returns i, or nil after an error.
 func (i *Index) count(ctx context.Context, merge func(before, current uint64) uint64) *Index {
 	earliest := i.Began.Add(-settleTime).UnixNano()
 

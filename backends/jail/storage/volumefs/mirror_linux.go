@@ -179,15 +179,16 @@ func (m *Mirror) Approach(ctx context.Context) error {
 	return nil
 }
 
-// Finish runs the last round, which makes the copies exact. Nothing may change the originals meanwhile. Finish does not
-// sync the copies to the disk.
+// Finish copies all remaining changes, so that the destinations match the sources exactly. Nothing
+// may write to the sources meanwhile. Finish does not sync the files to the disk.
 func (m *Mirror) Finish(ctx context.Context) error {
 	_, err := m.round(ctx, false)
 
 	return err
 }
 
-// progress counts the bytes of the files that a round has found changed.
+// progress counts the bytes of changed files that one scan of the source directories has copied or
+// put off.
 type progress struct {
 	copied int64
 	young  int64 // postponed, because the files may still be changing
@@ -196,7 +197,8 @@ type progress struct {
 
 func (p progress) total() int64 { return p.copied + p.young }
 
-// round updates the copies once, and returns the size of the files that it has copied.
+// round scans the source directories once, copies what has changed, and returns the number of bytes
+// copied. live says whether jails may still be writing to the sources.
 func (m *Mirror) round(ctx context.Context, live bool) (copied int64, err error) {
 	m.progress = progress{}
 
@@ -211,9 +213,10 @@ func (m *Mirror) round(ctx context.Context, live bool) (copied int64, err error)
 	return m.copied, nil
 }
 
-// postpones reports whether to skip a large changed file while the jails still run. Copying early is meant to shorten
-// the jails' pause for the last round, but does not help if the file changes again. A file is therefore skipped if it
-// is still being written, or if it was copied before and the round's allowance for repeated copies is used up.
+// postpones reports whether to leave a large file for later while jails are still writing to the
+// source directory. Copying a file that will change again is wasted work. A file is therefore put
+// off if it was modified just now (isSettled is false), or if it was copied before and the budget
+// for repeated copies is used up.
 func (r *round) postpones(to string, st *unix.Stat_t, isSettled bool) bool {
 	size := st.Blocks * blockUnit
 	_, wasCopied := r.stamps[to]
@@ -233,8 +236,9 @@ func (r *round) postpones(to string, st *unix.Stat_t, isSettled bool) bool {
 	return false
 }
 
-// A round updates the copy of one directory. It reaches the originals only through the descriptors of their
-// parents, because a jail could replace any part of a path with a symlink.
+// A round is one scan of a source directory that copies its changes to the destination. It opens
+// each source file relative to its parent's file descriptor, because a jail could replace any part
+// of a path with a symlink.
 type round struct {
 	*Mirror
 
@@ -245,8 +249,8 @@ type round struct {
 	unchecked int64             // bytes written since the last check of the space
 }
 
-// update brings the copy of one directory entry up to date. The original is the named entry in the parent directory,
-// and the last argument is the path of the copy.
+// update brings the copy of one file or directory up to date. The source is name, in the directory
+// with the file descriptor parent. The argument to is the path of the copy.
 func (r *round) update(ctx context.Context, parent int, name, to string) error {
 	if err := ctx.Err(); err != nil {
 		return err

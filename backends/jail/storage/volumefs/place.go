@@ -7,8 +7,9 @@ import (
 	"slices"
 )
 
-// A Place identifies a directory without its device number, which a reboot may change. A different Place reveals, for
-// example, that the disk of a volume is not mounted. The zero value is unknown.
+// A Place is a fingerprint of a directory's location that remains the same across reboots. Keel
+// compares it with a saved Place to detect, for example, that a volume's disk is not mounted. The
+// zero value means that the location is unknown.
 type Place struct {
 	Inode  uint64 `json:"inode"`
 	Parent uint64 `json:"parent"` // the inode of the parent directory
@@ -42,7 +43,8 @@ func PlaceOf(dir string) (place Place, isBlank bool, err error) {
 	return place, len(names) == 0 || slices.Equal(names, []string{"lost+found"}), nil
 }
 
-// ancestry returns the IDs of a directory and its ancestors. The last element is the parent of the file system's root.
+// ancestry returns the device and inode numbers of dir and of each directory above it. The list
+// ends one level above the mount point of dir's file system.
 func ancestry(dir string) (chain []fileID, err error) {
 	for ; ; dir += "/.." {
 		info, err := os.Stat(dir)

@@ -109,7 +109,9 @@ func errBroken(cause error) error {
 	return fmt.Errorf("the transfer has broken off: %w", cause)
 }
 
-// endRound syncs the received data now, so that little remains to be synced while the jails are down.
+// endRound syncs the files received so far to the disk, and calls the CaughtUp callback if caughtUp
+// is set. Syncing early shortens the final part of a transfer, during which the volume's jails are
+// stopped.
 func (r *receiver) endRound(caughtUp bool) error {
 	if err := syncFileSystem(r.Dir); err != nil {
 		return err
@@ -258,7 +260,8 @@ func describe(action, name string, err error) error {
 	return fmt.Errorf("%s %.200q: %w", action, name, err)
 }
 
-// directoryOverhead is the memory that a directory needs apart from its name.
+// directoryOverhead is the estimated number of bytes of memory that Receive needs to keep track of
+// one directory, not counting its name.
 const directoryOverhead = 64
 
 // admit checks the limits on files, memory and disk space before an entry is created.

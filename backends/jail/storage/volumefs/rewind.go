@@ -86,8 +86,9 @@ func isUntouched(have, want dirEntry) bool {
 	return stampOf(&have.st) == stampOf(&want.st) && have.st.Mtim == want.st.Mtim && want.st.Ctim.Nsec != 0
 }
 
-// A rewinder makes one pass over two trees: the directory that is changed (have), and the model that it should equal
-// (want).
+// A rewinder holds the state of [Rewind], which makes one directory tree equal to another. In its
+// methods, have is a file in the tree that is being changed, and want is the file that it should
+// equal.
 type rewinder struct {
 	top  dirEntry
 	path []string // of the directory that is being updated
@@ -111,8 +112,9 @@ func newRewinder(top dirEntry) *rewinder {
 	}
 }
 
-// reuses reports whether an existing file can be kept, and updated in place to match its counterpart in the model. It
-// pairs each inode with at most one inode of the other tree, so that the hard links end up as in the model.
+// reuses reports whether the existing file have can be edited in place to match want, instead of
+// being deleted and created again. It returns false if keeping the file would result in different
+// hard links than the wanted tree has.
 func (r *rewinder) reuses(have, want dirEntry) bool {
 	canChange := have.kind() == unix.S_IFREG && want.kind() == unix.S_IFREG
 	if !canChange && !isUntouched(have, want) {
@@ -135,8 +137,9 @@ func (r *rewinder) reuses(have, want dirEntry) bool {
 	return true
 }
 
-// prune is the first pass. It removes the files that cannot be reused, truncates the files that are too long, and
-// clears flags such as immutable from the directories.
+// prune is the first half of making the tree have equal to want. It deletes the files that cannot
+// be updated in place, truncates the files that are too long, and clears flags such as immutable
+// from the directories.
 func (r *rewinder) prune(ctx context.Context, have, want dirEntry) error {
 	switch {
 	case have.kind() == unix.S_IFDIR && want.kind() == unix.S_IFDIR:
@@ -162,7 +165,8 @@ func (r *rewinder) prune(ctx context.Context, have, want dirEntry) error {
 	}
 }
 
-// update is the second pass, after prune. It creates or rewrites an entry to match the model, and sets its attributes.
+// update creates or rewrites the file or directory have, so that its content and attributes match
+// want. prune must have removed the unwanted files first.
 func (r *rewinder) update(ctx context.Context, have, want dirEntry) (err error) {
 	first, isLink := r.first[want.st.Ino]
 	if want.kind() != unix.S_IFDIR && want.st.Nlink > 1 && !isLink {
@@ -227,8 +231,8 @@ func (r *rewinder) updateDirectory(ctx context.Context, have, want dirEntry) (er
 	return eachPair(ctx, have, want, r.update)
 }
 
-// link creates a hard link. The first entry is a directory, and the path leads from there to the existing file. The
-// last argument is the new link.
+// link creates a hard link at to, replacing whatever is there. The file to link to is found by
+// following the components of path, starting in the directory from.
 func link(ctx context.Context, from dirEntry, path []string, to dirEntry) error {
 	if len(path) > 0 {
 		dir, err := from.open()
@@ -297,8 +301,8 @@ func (r *rewinder) updateFile(ctx context.Context, have, want dirEntry) error {
 	return errors.Join(r.eachDifference(ctx, file, want, file.WriteAt), file.Close())
 }
 
-// eachDifference compares a file with its model, and calls the write function with each block of the model that
-// differs.
+// eachDifference compares file with want block by block, and calls write with each block of want
+// that differs.
 func (r *rewinder) eachDifference(
 	ctx context.Context, file *os.File, want dirEntry, write func(block []byte, offset int64) (int, error),
 ) error {

@@ -21,8 +21,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A transfer is a series of operations, each framed as an entry of a tar archive. The standard types TypeDir,
-// TypeSymlink, TypeFifo and TypeLink create the entry that they describe. These constants are the additional types.
+// The stream from Send to Receive is a tar archive in which each entry is an instruction. The
+// standard types TypeDir, TypeSymlink, TypeFifo and TypeLink create the file that they describe.
+// These constants are the tar type flags of the other instructions.
 const (
 	opRemove     = 'R' // removes a file or an empty directory
 	opOpen       = 'O' // opens or creates a file, and sets its length to paxPosition
@@ -112,7 +113,8 @@ func newSender(dir string, to io.Writer, quiet <-chan struct{}) *sender {
 	return s
 }
 
-// A sentEntry is the sender's record of one entry in the receiver's copy.
+// A sentEntry remembers what [Send] has already transferred of one file or directory, so that only
+// later changes need to be sent.
 type sentEntry struct {
 	kind     uint32 // such as unix.S_IFDIR; 0 for a further hard link
 	name     string // the path; only set if the file has further hard links
@@ -183,7 +185,8 @@ func (s *sender) endRound(ctx context.Context, caughtUp bool) error {
 	return ctx.Err()
 }
 
-// signal sends an operation that has no arguments, and flushes the output.
+// signal sends a control message without data, such as opAlive, to the receiving side of the
+// transfer, and flushes the output.
 func (s *sender) signal(op byte) error {
 	if err := s.archive.WriteHeader(&tar.Header{Typeflag: op, Name: "."}); err != nil {
 		return err
@@ -192,7 +195,8 @@ func (s *sender) signal(op byte) error {
 	return s.output.Flush()
 }
 
-// round updates the copy once, and returns the number of bytes that it has read.
+// round scans the source directory once, sends what has changed since the last scan, and returns
+// the number of bytes read. live says whether jails may still be writing to the directory.
 func (s *sender) round(ctx context.Context, live bool) (read int64, err error) {
 	var st unix.Stat_t
 	if err := unix.Lstat(s.dir, &st); err != nil {
@@ -211,9 +215,10 @@ func (s *sender) round(ctx context.Context, live bool) (read int64, err error) {
 	return r.read, err
 }
 
-// A sendRound is one pass over the directory. It reaches the files only through the descriptors of their parents,
-// because a jail could replace any part of a path with a symlink. If the round skips a file, the file's sentEntry must
-// still describe the receiver's copy.
+// A sendRound is one scan in which [Send] transfers the changes of the source directory. It opens
+// each file relative to its parent's file descriptor, because a jail could replace any part of a
+// path with a symlink. Each sentEntry must always describe what the other side has, even if the
+// scan skips that file.
 type sendRound struct {
 	*sender
 
@@ -224,8 +229,8 @@ type sendRound struct {
 	read      int64
 }
 
-// A place is the location of one entry, both in the source directory and in the sender's record of what the receiver
-// has.
+// A place locates one file for [Send], both on disk and in the in-memory tree of the files that
+// were already sent.
 type place struct {
 	parent   int // the descriptor of the parent directory
 	base     string
@@ -235,8 +240,8 @@ type place struct {
 
 func (p place) sent() *sentEntry { return p.siblings[p.base] }
 
-// count is called for each file, and for each block that is read. It fails once there are too many (maxItems), and
-// regularly tells the receiver that the sender is still working.
+// count counts one more file or block in the current scan, and fails if there are more than
+// maxItems. At regular intervals, it also sends a keep-alive message to the receiving side.
 func (r *sendRound) count(ctx context.Context) error {
 	r.items++
 
@@ -296,8 +301,8 @@ func (r *sendRound) sendChildren(ctx context.Context, dir *os.File, name string,
 	return r.archive.WriteHeader(headerOf(opAttributes, name, st, xattrs))
 }
 
-// remove tells the receiver to delete the entry at the given place, with everything below it. It does nothing if no
-// entry was sent.
+// remove tells the receiving side to delete the file or directory tree at p. It does nothing if
+// that path was never sent.
 func (r *sendRound) remove(p place) error {
 	sent := p.sent()
 	if sent == nil {
@@ -316,7 +321,8 @@ func (r *sendRound) remove(p place) error {
 	return r.archive.WriteHeader(&tar.Header{Typeflag: opRemove, Name: p.name})
 }
 
-// replace removes the receiver's entry at the given place, and sends the tar header to create a new entry there.
+// replace tells the receiving side to delete whatever it has at p, and to create the file that
+// header describes. It remembers entry as what was sent for that path.
 func (r *sendRound) replace(p place, entry *sentEntry, header *tar.Header) error {
 	if err := r.remove(p); err != nil {
 		return err
@@ -613,7 +619,8 @@ func headerOf(op byte, name string, st *unix.Stat_t, xattrs map[string]string) *
 	}
 }
 
-// fileXattrRecords is xattrRecords for an open file.
+// fileXattrRecords returns the ACLs, file capabilities and user extended attributes of an open
+// file, as PAX records for a tar header.
 func fileXattrRecords(file *os.File) (map[string]string, error) {
 	names, err := listFileXattrs(file)
 	if err != nil {

@@ -14,11 +14,12 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 )
 
-// A History records which backups in a repository were made from this copy of a volume. The retention removes only
-// those backups. The history is stored with the data, so a cloned disk knows nothing of the backups that the original
-// makes later.
+// A History records which backups in a repository were made from this host's data of a volume, and
+// not from another instance of the volume, such as a cloned disk. Only those backups are deleted
+// when they expire.
 //
-// The methods never modify a map or a slice in place, so a shallow copy of a History is safe to use.
+// The methods never modify a map or a slice in place, so a shallow copy of a History is safe to
+// use.
 type History struct {
 	// Writers maps each writer of this copy or its ancestors to the time of the writer's last backup. A writer is one
 	// run of an agent, at one epoch of the volume.
@@ -40,8 +41,9 @@ type History struct {
 	Settings   string    `json:"settings,omitempty"` // a digest of the credentials and the dump command
 }
 
-// Inherit returns the history for a copy of a volume that is restored from the given backup. The list must contain all
-// backups with the volume's name.
+// Inherit returns the History for a volume that is restored from the given backup. That backup, and
+// the earlier backups of the same volume, count as the restored volume's own. listed must contain
+// all backups with the volume's name.
 func Inherit(from restic.Backup, listed []restic.Backup) History {
 	h := History{Last: from.Created, Bytes: from.Data, Trusted: []string{from.ShortID()}}
 
@@ -75,9 +77,11 @@ func (h *History) DateAfter(now time.Time) time.Time {
 	return now
 }
 
-// Add records that this copy of the volume is about to be backed up, at the given time. The writer ID identifies this
-// run of the agent, and is also stored with the backup. Save the history before storing the backup. After a crash, the
-// backup would otherwise seem to come from another copy.
+// Add registers the backups that writer has made up to the time dated as this volume's own. writer
+// is an ID of the running agent, with which its backups are tagged.
+//
+// Save the History before uploading a backup. After a crash, the backup would otherwise seem to
+// come from another host.
 func (h *History) Add(writer string, dated time.Time) {
 	if writer == "" || !dated.After(h.Writers[writer]) {
 		return
@@ -87,8 +91,9 @@ func (h *History) Add(writer string, dated time.Time) {
 	h.Writers[writer] = dated
 }
 
-// Own returns the backups of the volume with this ID that were made from this copy, or from a copy that it was moved or
-// restored from, oldest first.
+// Own filters listed down to the backups of the volume id that h knows, oldest first. Those were
+// made from this host's data, including before the data was moved or restored here. Backups from
+// other instances of the volume, such as a cloned disk, are left out.
 func (h *History) Own(id string, listed []restic.Backup) []restic.Backup {
 	own := slices.DeleteFunc(slices.Clone(listed), func(b restic.Backup) bool { return b.Series != id || !h.has(b) })
 	slices.SortStableFunc(own, compare)
@@ -98,9 +103,9 @@ func (h *History) Own(id string, listed []restic.Backup) []restic.Backup {
 
 func (h *History) has(b restic.Backup) bool { return !b.Created.After(h.Writers[b.Writer]) }
 
-// OtherWriter returns the latest backup that was made from another copy of the volume with the same or a higher epoch.
-// The epoch increases whenever one copy takes over from another. Such a backup shows that the other copy has been in
-// use.
+// OtherWriter detects that the same volume is also in use somewhere else. It returns the latest
+// backup in listed that comes from a clone of the volume, or from an instance that has taken over
+// from this one.
 func (h *History) OtherWriter(own jailapi.VolumeIdentity, listed []restic.Backup) (other restic.Backup, found bool) {
 	for _, b := range listed {
 		isClone := b.Epoch == own.Epoch && b.Writer != "" && !h.has(b)
@@ -114,9 +119,9 @@ func (h *History) OtherWriter(own jailapi.VolumeIdentity, listed []restic.Backup
 	return other, other.ID != ""
 }
 
-// ReturnedWriter looks for a backup from a copy of the volume that this copy has replaced. It returns the latest such
-// backup that was made after the takeover. The since argument is the time of the takeover. Such a backup shows that a
-// host which was given up for lost is running again.
+// ReturnedWriter detects that a host which was given up for lost is running again. since is when
+// this host took over the volume. It returns the latest backup in listed that a former host of the
+// volume has made after that time.
 func (h *History) ReturnedWriter(own jailapi.VolumeIdentity, since time.Time, listed []restic.Backup) (other restic.Backup, found bool) {
 	for _, b := range listed {
 		isSuperseded := b.Series == own.ID && b.Epoch < own.Epoch && !h.has(b)
@@ -129,9 +134,9 @@ func (h *History) ReturnedWriter(own jailapi.VolumeIdentity, since time.Time, li
 	return other, other.ID != ""
 }
 
-// Trim limits the size of the history. Once there are more than 500 writers, which are runs of an agent that have made
-// backups, it forgets those that have no backup in the given list. Until then it keeps them, because the volume may
-// return to an earlier repository.
+// Trim keeps h.Writers, which gains an ID for each agent process that makes backups, from growing
+// without limit. Once there are more than 500 IDs, it drops those that have no backup in listed. It
+// does not drop them sooner, because they may still have backups in another repository.
 func (h *History) Trim(listed []restic.Backup) {
 	const limit = 500
 

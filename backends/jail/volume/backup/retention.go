@@ -9,9 +9,10 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 )
 
-// Expired returns the backups of this copy that the given retention rules do not keep. Manual backups are neither
-// counted nor returned. The backups that are known to be restorable (History.Trusted) never expire, and neither does
-// the last backup that was made while the jail was ready. Without any rules, nothing expires.
+// Expired returns the backups of the volume id that should be deleted under the retention rules in
+// keep. Without rules, nothing expires. Only automatic backups that [History.Own] returns are
+// considered. Those in h.Trusted are always kept, and so is the last backup that was made while the
+// jail was ready.
 func (h *History) Expired(id string, listed []restic.Backup, keep apijail.Retention) []restic.Backup {
 	if keep == (apijail.Retention{}) {
 		return nil
@@ -42,8 +43,9 @@ func (h *History) Expired(id string, listed []restic.Backup, keep apijail.Retent
 	})
 }
 
-// periodOf returns the hour, day, week or month of a backup, depending on the rule. The periods are those of restic
-// forget's --keep options, in UTC. For any other rule, each backup is a period of its own.
+// periodOf returns a key for the hour, day, week or month (in UTC) in which b was made, for a
+// retention rule such as "daily". The rule keeps one backup for each key. For any other rule, the
+// key is the backup's ID.
 func periodOf(rule string, b restic.Backup) string {
 	created := b.Created.UTC()
 

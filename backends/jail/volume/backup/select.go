@@ -21,12 +21,12 @@ type Volume struct {
 	Schedule string
 }
 
-// Lineage picks the backups of one volume from all backups that have its name, because different volumes may have used
-// the same name. The result is sorted by epoch and time. The last element is the backup to recover.
+// Lineage returns the backups from which the volume v can be recovered, with the best choice last.
+// backups holds all backups with v's name, which may come from different volumes, such as a test
+// restore.
 //
-// Lineage fails if the choice is ambiguous, for example if two copies were in use at once, or if the name was reused
-// for an empty volume. If a copy was restored only to rehearse a recovery, its backups are never preferred to the
-// original's.
+// Lineage fails if the choice is ambiguous, for example if the volume was in use on two hosts at
+// once, or if its name was reused for a new volume.
 func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	outlived := outlivedCopies(backups)
 
@@ -70,9 +70,9 @@ func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	return line, nil
 }
 
-// outlivedCopies finds the series of backups whose volume was restored only to rehearse a recovery. The evidence is
-// that the original volume stayed in use: a ready jail has backed it up after the last backup of the restored copy.
-// Without that evidence, the restored copy may have become the production volume.
+// outlivedCopies reports, by volume ID, which volumes were only test restores. A restored volume
+// counts as a test if its original remained in use: the original was backed up, with its jail
+// ready, after the restored volume's last backup.
 func outlivedCopies(backups []jailapi.Backup) map[string]bool {
 	inUseUntil := map[string]time.Time{}
 
@@ -90,8 +90,8 @@ func outlivedCopies(backups []jailapi.Backup) map[string]bool {
 	return outlived
 }
 
-// describeLatest describes the last backup from each of the five most recent writers (runs of an agent), for an error
-// message. Originals come before restored copies.
+// describeLatest lists up to five backups for an error message: the latest one for each combination
+// of volume ID and machine. Backups of original volumes come before those of restored copies.
 func describeLatest(backups []jailapi.Backup) string {
 	const maxWriters = 5
 
@@ -181,7 +181,8 @@ func (c backupChoice) takeNamed(id string) error {
 	return jailapi.NotFound.Errorf("the repository has no backup %q of these volumes: keel volume backups lists them", id)
 }
 
-// complete chooses the backup for a volume, unless a backup has already been chosen.
+// complete chooses the backup from which to recover source, and stores it in c.chosen, unless one
+// is already chosen. Volumes that are backed up together get backups from the same instant.
 func (c backupChoice) complete(source Volume) error {
 	volume := source.Name
 	if _, done := c.chosen[volume]; done {
@@ -221,8 +222,9 @@ func (c backupChoice) complete(source Volume) error {
 	return c.checkRecent(append(companions, volume), latest)
 }
 
-// checkRecent fails if one of the volumes has more than one backup after the chosen instant. One later backup is
-// expected from an interrupted run, but skipping more would silently discard data.
+// checkRecent keeps a recovery from silently going back too far. It fails if one of the volumes has
+// two or more backups that are newer than instant, the chosen backup. One newer backup is
+// tolerated, because the host may have died after uploading only some of the volumes.
 func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) error {
 	for _, volume := range volumes {
 		later := slices.DeleteFunc(slices.Clone(c.available[volume]), func(backup jailapi.Backup) bool {

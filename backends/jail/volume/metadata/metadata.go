@@ -60,7 +60,7 @@ type Volume struct {
 	History backup.History `json:"history,omitzero"`
 }
 
-// An OtherCopy is another copy of the same volume.
+// An OtherCopy identifies another host that has, or had, data of the same volume.
 type OtherCopy struct {
 	Epoch    uint64    `json:"epoch"`
 	Host     string    `json:"host"`
@@ -82,7 +82,8 @@ func New(now time.Time) Volume {
 	return Volume{VolumeIdentity: jailapi.VolumeIdentity{ID: strings.ToLower(rand.Text()), Epoch: 1}, Since: now.UTC()}
 }
 
-// OwnerOrHost returns the owner of the copy. Unless the metadata names the cluster, the owner is the host.
+// OwnerOrHost returns whether the volume belongs to the cluster or to the host. The default is the
+// host.
 func (v Volume) OwnerOrHost() jailapi.Owner {
 	if v.Owner == jailapi.ClusterOwner {
 		return v.Owner
@@ -91,9 +92,9 @@ func (v Volume) OwnerOrHost() jailapi.Owner {
 	return jailapi.HostOwner
 }
 
-// Successor returns the metadata for a copy that takes over from this one. Copies are ranked by a number, the epoch.
-// The new epoch is higher than that of this copy, and of any copy that has replaced it. It is also no lower than the
-// given minimum.
+// Successor returns v changed so that it outranks the volume's copies on other hosts. The copy with
+// the highest Epoch is the authoritative one, so the result's Epoch is above both v.Epoch and
+// v.ReplacedBy.Epoch, and is at least lowest.
 func (v Volume) Successor(lowest uint64, now time.Time) Volume {
 	v.Epoch = max(lowest, jailapi.HigherEpoch(v.Epoch, v.ReplacedBy.Epoch)+1)
 	v.Since = now.UTC()
@@ -105,12 +106,12 @@ func (v Volume) Successor(lowest uint64, now time.Time) Volume {
 	return v
 }
 
-// Following returns the metadata after applying a control plane's assignment, which says which copy of the volume is
-// current. The node argument is the name of this host. If the assignment names this copy, jails may now use the copy.
-// If it names a later copy (a higher epoch), this copy is recorded as replaced. Otherwise the metadata is unchanged,
-// because the assignment may be out of date.
+// Following returns v updated with the control plane's decision on which node has the volume's
+// current data. node is the name of this host. If assigned names the local data, the volume becomes
+// usable. If it names newer data (a higher Epoch), the local volume is marked as replaced.
 //
-// A copy that a move has locked (fenced) is not recorded as replaced, because a failed move can still return to it.
+// Set fenced while the volume is moving to another node. It is then not marked as replaced, because
+// the move may still fail.
 func (v Volume) Following(assigned clusterapi.VolumeAssignment, node string, fenced bool) Volume {
 	current := assigned.Identity
 	isMeant := current.ID == v.ID || v.Cluster
@@ -128,7 +129,8 @@ func (v Volume) Following(assigned clusterapi.VolumeAssignment, node string, fen
 	return v
 }
 
-// CheckCurrent fails if a control plane has said that another copy has taken over.
+// CheckCurrent returns an error if this host's data of the volume is obsolete, because the control
+// plane has said that another host has taken the volume over.
 func (v Volume) CheckCurrent(volume string) error {
 	if v.ReplacedBy.Epoch == 0 {
 		return nil
@@ -140,7 +142,8 @@ func (v Volume) CheckCurrent(volume string) error {
 		volume, v.Epoch, v.ReplacedBy.Host, v.ReplacedBy.Epoch)
 }
 
-// Describe returns the description of the copy for a heartbeat. The caller has to set the Fenced field.
+// Describe converts v to the status that a node reports to the control plane. The caller has to set
+// the Fenced field.
 func (v Volume) Describe(volume string) jailapi.VolumeCopy {
 	return jailapi.VolumeCopy{
 		VolumeIdentity: v.VolumeIdentity,

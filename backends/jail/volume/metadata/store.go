@@ -23,7 +23,8 @@ const (
 
 func format() statefile.Format { return statefile.Format{Version: 1} }
 
-// A record is the host's duplicate of a volume's metadata, in the state directory.
+// A record is the second copy of a volume's metadata, which is kept in the agent's state directory.
+// The first copy is stored next to the volume's data.
 type record struct {
 	Metadata Volume `json:"metadata,omitzero"`
 
@@ -102,8 +103,9 @@ func damaged(volume, cause string) error {
 		"to use this data anyway, and lose any newer data in another copy, run keel volume promote %[2]s", cause, volume)
 }
 
-// Get returns the metadata of an existing volume, or the zero value if the volume has never had metadata. If the error
-// is ErrDamaged, Get also returns the host's duplicate.
+// Get returns the metadata of an existing volume, or the zero value if the volume has never had
+// metadata. If the error is ErrDamaged, Get still returns the spare copy of the metadata from the
+// agent's state directory.
 func (s *Store) Get(volume string) (Volume, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,8 +115,9 @@ func (s *Store) Get(volume string) (Volume, error) {
 	return meta, err
 }
 
-// read implements Get. The result isSaved is true if the stored files already match the returned metadata, so that
-// nothing needs to be written.
+// read loads a volume's metadata, and checks it against the spare copy in the agent's state
+// directory. isSaved is true if the files already match the result, so that nothing needs to be
+// written.
 func (s *Store) read(volume string) (meta Volume, isSaved bool, err error) {
 	defer func() {
 		if meta.ID != "" {
@@ -186,9 +189,9 @@ func (s *Store) Update(ctx context.Context, volume string, change func(*Volume))
 	return after, s.write(ctx, volume, after)
 }
 
-// Announce records the metadata of a volume whose dataset is about to be created. Without this record, a crash during
-// the creation could leave metadata that does not match the host's duplicate, and Get would report the volume as
-// damaged. The zero value withdraws the announcement.
+// Announce saves in advance the metadata that a volume is about to get. Metadata is stored in two
+// files, and Get normally reports a mismatch between them as damage. After Announce, Get accepts
+// the mismatch that a crash during the change could leave. Pass the zero Volume to cancel.
 func (s *Store) Announce(ctx context.Context, volume string, arriving Volume) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -206,9 +209,9 @@ func (s *Store) Announce(ctx context.Context, volume string, arriving Volume) er
 	return s.saveRecord(ctx, volume, stored)
 }
 
-// Put replaces the metadata of an existing volume, even if the old metadata is damaged. To change the ID or the epoch,
-// call Announce first. Otherwise a crash during Put could leave the metadata and the host's duplicate with different
-// identities, which Get reports as damage.
+// Put replaces the metadata of an existing volume, even if the old metadata is damaged. To change
+// the ID or the Epoch, call Announce first. Put writes two files, and a crash between them would
+// otherwise make Get report the volume as damaged.
 func (s *Store) Put(ctx context.Context, volume string, meta Volume) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -167,8 +167,9 @@ func (c *Client) RelistIf(stale func() bool) {
 	})
 }
 
-// Relist makes all watches start again from a new list, for example after etcd was restored from a backup. Further
-// calls are ignored until the primary Watch has received its new list.
+// Relist makes all watches fetch their objects again, for example after etcd was restored from a
+// backup. If a Watch is marked as primary, further calls do nothing until that Watch has fetched
+// its objects.
 func (c *Client) Relist() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -180,15 +181,15 @@ func (c *Client) Relist() {
 	}
 }
 
-// listed records that the primary Watch has received a new list, so that calls of Relist are no longer ignored.
+// listed marks the current Relist as finished, so that Relist can be called again.
 func (c *Client) listed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.listing = false
 }
 
-// Epoch returns a channel that the next Relist closes. Once the channel is closed, any state derived from earlier
-// responses is invalid.
+// Epoch returns a channel that is closed when Relist next restarts all watches, for example after
+// etcd was restored. The caller must then discard whatever it has cached from the API server.
 func (c *Client) Epoch() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()

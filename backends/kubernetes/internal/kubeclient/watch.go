@@ -122,8 +122,9 @@ func (w Watch) String() string {
 	return s
 }
 
-// listWatch returns the list and watch functions for a reflector. The list function uses the context given here,
-// because the context that the reflector passes to that function is never cancelled.
+// listWatch returns the functions with which a client-go reflector lists and watches w's resource.
+// Cancelling round aborts a list request; the context that the reflector itself passes for a list
+// is never cancelled.
 func (w watcher) listWatch(round context.Context) *cache.ListWatch {
 	request := func(options *metav1.ListOptions) *rest.Request {
 		if w.Name != "" {
@@ -176,10 +177,11 @@ func (w watcher) listWatch(round context.Context) *cache.ListWatch {
 	}
 }
 
-// retry runs a request. If the server is unreachable, it repeats the request as soon as the server is back, and honours
-// Retry-After. It does not return such an error, because the reflector would then relist after a backoff that grows
-// with the outage.
+// retry calls request, and repeats it after an outage as soon as the API server is back. It honours
+// Retry-After, and returns errors that no outage explains.
 func (w *watcher) retry(ctx context.Context, request func() error) error {
+	// Hide an outage from the reflector, which would relist after a backoff that grows with the
+	// outage.
 	for {
 		err := request()
 		w.notify(ctx, err)

@@ -124,9 +124,9 @@ func (checker Checker) Baseline(ctx context.Context, spec Update, formerPorts []
 	return b, ctx.Err()
 }
 
-// survey probes the name servers, the pod network and the registries, and stores the results and the controller's
-// observation in the baseline. Whatever fails here is not required after the update. The last argument is the reason
-// why the Node is not Ready, or nil.
+// survey tests which name servers, pod connections and registries work before an update, and has
+// the controller probe the node from outside. It stores the results in b. Whatever fails now need
+// not work after the update. notReady says why the Node is not Ready, or is nil.
 func (checker Checker) survey(ctx context.Context, b *Baseline, spec Update, ports []int, notReady error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -188,8 +188,9 @@ func always(f func(context.Context) error) func(context.Context, bool) error {
 	return func(ctx context.Context, _ bool) error { return f(ctx) }
 }
 
-// optional returns a slow check of something that even a healthy node may lack, such as a reachable registry. The
-// isUsable argument says whether that worked before the update. If not, the check always returns health.ErrUnusable.
+// optional returns a health check for something that even a healthy node may lack, such as a
+// reachable registry. isUsable says whether that worked before the update. If not, the check
+// returns health.ErrUnusable instead of calling run.
 func optional(name string, isUsable bool, run func(context.Context, bool) error) health.Check {
 	if !isUsable {
 		run = func(context.Context, bool) error { return health.ErrUnusable }
@@ -198,9 +199,9 @@ func optional(name string, isUsable bool, run func(context.Context, bool) error)
 	return health.Check{Name: name, Run: run, Slow: true, Optional: true, QuotesConfig: true}
 }
 
-// untilDisproved wraps a check so that a failure lasts until the check gives a new result. If the check returns
-// health.ErrUnconfirmed after a failure, the wrapper returns that failure again. Otherwise each unanswered check would
-// reset the watchdog's timer, because an unconfirmed result does not count as unhealthy.
+// untilDisproved wraps check so that, after a failure, "no answer" (health.ErrUnconfirmed) is
+// replaced by that failure. An update is rolled back only if the node stays unhealthy for some
+// time, and each unanswered check would otherwise restart that timer.
 func untilDisproved(check func(context.Context) error) func(context.Context) error {
 	var failure error
 

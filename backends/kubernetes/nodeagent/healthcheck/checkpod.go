@@ -16,9 +16,9 @@ type checkPods struct {
 	request v1alpha1.CheckPodRequest
 }
 
-// with requests a new check Pod, and passes the result to the callback while the Pod is still listening. It then has
-// the Pod deleted. If the controller does not answer in time, the error is health.ErrUnconfirmed, and the next call
-// waits for the same Pod.
+// with asks the controller to start a test Pod on this node, calls use with the Pod's results while
+// the Pod is still running, and then has the Pod deleted. If the controller does not answer in
+// time, it returns health.ErrUnconfirmed, and the next call waits for the same Pod.
 func (p *checkPods) with(ctx context.Context, use func(v1alpha1.CheckPodResult)) error {
 	if p.request.ID == 0 {
 		p.request.ID = p.now().UnixMicro()

@@ -121,8 +121,8 @@ func (checker Checker) network(before PodNetwork, spec Update) *network {
 	}
 }
 
-// results maps each probed path to its error, which is nil if the path works. A path has no entry if the pod from which
-// it is probed no longer runs.
+// results maps each tested network connection to its error, or to nil if it works. A connection is
+// missing if the pod from which it starts no longer runs.
 type results map[Path]error
 
 // firstBroken returns the error of the first broken connection, or nil. A connection is probed from several sample
@@ -142,7 +142,7 @@ func (r results) firstBroken(paths []Path) error {
 	return nil
 }
 
-// failingSamplePods returns the UIDs of the pods from which any of the paths fails.
+// failingSamplePods returns the UID of the source pod of each connection in paths that has failed.
 func (r results) failingSamplePods(paths []Path) (uids []string) {
 	for _, p := range paths {
 		if r[p] != nil {
@@ -153,8 +153,9 @@ func (r results) failingSamplePods(paths []Path) (uids []string) {
 	return uids
 }
 
-// record stores probe results in the baseline. It adds the working paths to n.Paths, with at most maxSamplePods source
-// pods for each connection. If every path of a check has failed, it adds the check to n.Broken.
+// record remembers which of the network connections in paths worked before an update, according to
+// r. It adds those to n.Paths, with at most maxSamplePods source pods for each destination. If all
+// connections of one health check failed, it adds that check's name to n.Broken.
 func (n *PodNetwork) record(paths []Path, r results) {
 	samplePods := map[Path]int{}
 	works := map[string]bool{}
@@ -176,8 +177,9 @@ func (n *PodNetwork) record(paths []Path, r results) {
 	}
 }
 
-// survey tests the connections to and from pods before an update, and returns a record of those that work. The last
-// argument is the reason why the Node is not Ready, or nil. If it is set, no check Pod is requested.
+// survey tests the connections to and from pods before an update, and returns those that work.
+// notReady says why the Node is not Ready, or is nil. On such a Node, survey uses only the running
+// pods, and starts no test Pod.
 func (n *network) survey(ctx context.Context, notReady error) PodNetwork {
 	pods, _ := n.runtime.Sandboxes(ctx, func(string) bool { return true }) // another check reports the error
 	pods = slices.DeleteFunc(pods, func(pod cri.Sandbox) bool { return pod.IP == "" })
@@ -306,8 +308,9 @@ func (n *network) samplePods(ctx context.Context, paths []Path) ([]cri.Sandbox, 
 	})
 }
 
-// probe tries each path once, in parallel. It skips a path whose source pod is not among the running pods. The last
-// argument is the result of the check Pod, if the paths need one.
+// probe tries each network connection in paths once, in parallel. It skips connections that start
+// in a pod that is not in running. fresh describes the newly started test Pod, if any connection
+// involves one.
 func (n *network) probe(ctx context.Context, paths []Path, running []cri.Sandbox, fresh v1alpha1.CheckPodResult) results {
 	byUID := map[string]cri.Sandbox{}
 	for _, pod := range running {
@@ -327,7 +330,7 @@ func (n *network) probe(ctx context.Context, paths []Path, running []cri.Sandbox
 	return outcomes
 }
 
-// errNoOtherNode is the result of a path from another node if no other node could try it. That happens if the
+// errNoOtherNode means that a connection from another node to this one could not be tested: the
 // controller runs on this node, and no other node is healthy.
 const errNoOtherNode = health.UnusableError("no other node could be asked to connect")
 
@@ -450,14 +453,15 @@ func (n *network) check(ctx context.Context, paths []Path) error {
 	}
 }
 
-// A round holds the results of probing a set of paths once, and the result of the check Pod if the paths needed one.
+// A round holds the results of testing a set of network connections once, and the report of the
+// test Pod if one was started for them.
 type round struct {
 	results
 	pod v1alpha1.CheckPodResult
 }
 
-// run probes the given paths. If any of them needs a check Pod, it also probes all other paths that need one.
-// Concurrent checks can then share one Pod and its results.
+// run tests the network connections in paths. If they need a newly started test Pod, it tests all
+// connections that need one, so that concurrent health checks can share a single Pod.
 func (n *network) run(ctx context.Context, paths []Path) (round, error) {
 	running, err := n.samplePods(ctx, n.before.Paths)
 	if err != nil {

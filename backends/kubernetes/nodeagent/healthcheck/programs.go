@@ -61,8 +61,9 @@ func usualFiles() map[string][]string {
 	}
 }
 
-// readFiles records the running programs, their files and the kernel arguments in the baseline. The checks from
-// effectChecks later compare the host with that record.
+// readFiles stores in b the running kubelet and container runtime, the state of their configuration
+// files, and the configured kernel arguments. After the update, the health checks use these to find
+// changes that still need a restart or a reboot.
 func (b *Baseline) readFiles(root string, spec *v1alpha1.Rollout) error {
 	view, err := host.OpenView(root)
 	if err != nil {
@@ -367,9 +368,10 @@ func (b Baseline) checkPrograms(root string, view *host.View, now func() time.Ti
 	return nil
 }
 
-// serverRestart returns the health.Check.Restarting function for k3s and k0s servers, which run the API server inside
-// their own service. Once that function notices that the server's original process is gone, it returns true for the
-// length of restartTimeout. On other nodes, serverRestart returns nil.
+// serverRestart returns a function that reports whether this node's k3s or k0s server is
+// restarting, which takes its built-in API server down too. The function returns true for
+// restartTimeout after it first sees that the original process is gone. On other nodes,
+// serverRestart returns nil.
 func (b Baseline) serverRestart(root string, now func() time.Time) func() bool {
 	i := slices.IndexFunc(b.Programs, func(p Program) bool { return p.Name == "k3s-server" || p.Unit == "k0scontroller.service" })
 	if i < 0 {

@@ -74,8 +74,8 @@ type snapshot struct {
 	pods      map[string]cri.StaticPod
 }
 
-// look takes a snapshot of the static pods whose manifests are in dir, and passes it to the callback. The snapshot's
-// view of the host is closed when the callback returns.
+// look reads the static pod manifests in dir and the state of their pods, and passes both to use.
+// The snapshot can read the host's files only until use returns.
 func (w *staticWatch) look(ctx context.Context, dir string, use func(snapshot) error) error {
 	view, err := host.OpenView(w.root)
 	if err != nil {
@@ -249,9 +249,10 @@ func (w *staticWatch) checkManifests(s snapshot) error {
 	return nil
 }
 
-// checkPod checks that a static pod works, and that the kubelet has had time to replace it after an edit of its
-// manifest. The error completes a sentence that begins with the pod's name. If the pod is down for an expected restart,
-// checkPod also updates the period in which failing checks are tolerated (the restartGrace).
+// checkPod returns an error if the static pod of m does not work, or if the kubelet may still
+// replace it after an edit of its manifest. The error text is meant to follow the pod's name, as in
+// "has not restarted". If the pod is down for an expected restart, checkPod notes that in
+// w.restart, so that failing checks are tolerated for a while.
 func (w *staticWatch) checkPod(ctx context.Context, s snapshot, m manifest) error {
 	pod := s.pods[m.nameOn(w.node)]
 	written := w.writtenAt(s, m.file)
@@ -399,8 +400,9 @@ func (g *restartGrace) noteDown(pod string, now time.Time) {
 	}
 }
 
-// extend gives a pod the full restartTimeout again to come back. It also keeps failing checks from counting against the
-// update for long enough that a leader election can finish.
+// extend allows more time for a restarting control-plane pod before the update counts as failed.
+// The pod gets the full restartTimeout again, and failing health checks are tolerated for half that
+// time, which is enough for a leader election.
 func (g *restartGrace) extend(pod string, now time.Time) {
 	g.downSince[pod] = now
 	g.until = now.Add(restartTimeout / 2)

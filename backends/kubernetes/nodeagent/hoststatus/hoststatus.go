@@ -91,8 +91,9 @@ func (s *survey) keel(purpose string, args ...string) ui.Remedy {
 	return ui.Remedy{Purpose: purpose, Command: "keel " + ui.Shell(args...)}
 }
 
-// changes adds a problem for each document whose latest change in the history needs attention. It skips the changes of
-// the node agent, because survey.agent reports those.
+// changes reads the host's change history, and adds a problem to the output of keel status for each
+// document whose latest change went wrong or needs attention. It skips changes made by the node
+// agent, which survey.agent reports.
 func (s *survey) changes() error {
 	store := history.Open(s.tree)
 
@@ -150,7 +151,8 @@ func (s *survey) change(number int, d *history.Document, isUnresolved bool) {
 	}
 }
 
-// lastPass adds the problems of the last pass over the host's folder of documents.
+// lastPass adds to the output of keel status what went wrong when a folder of documents was last
+// applied to this host: unreadable files, failed documents, or an agent that is no longer running.
 func (s *survey) lastPass() error {
 	pass, err := lastpass.Load(s.tree)
 	when := pass.Time.UTC().Format(time.DateTime) + " UTC"

@@ -251,8 +251,8 @@ func (m *Metrics) Forget(nodeConfig string) {
 	}
 }
 
-// Missing exports a NodeConfig as failed. The agent calls it for a NodeConfig that has a stored status but no document,
-// because the document may be in an unreadable file.
+// Missing sets a NodeConfig's success metric to 0. The agent calls it for a NodeConfig that ran
+// earlier but cannot be found now, for example because its file has become unreadable.
 func (m *Metrics) Missing(nodeConfig string) {
 	m.success.WithLabelValues(valid(nodeConfig)).Set(0)
 }

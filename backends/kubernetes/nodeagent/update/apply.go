@@ -112,7 +112,8 @@ func (m *Manager) describe(bt *batch, configs []*nodeconfig.Config) watchdog.Upd
 	return u
 }
 
-// beginUndo tells the watchdog to roll back a revision that the node has already committed.
+// beginUndo starts to roll back an update that had succeeded on this node, because the rollout
+// failed on another node or the user asked for an undo.
 func (m *Manager) beginUndo(ctx context.Context, bt *batch, u watchdog.Update) error {
 	s := bt.members[0]
 	if s.SlotID == 0 {
@@ -138,9 +139,9 @@ func (m *Manager) beginUndo(ctx context.Context, bt *batch, u watchdog.Update) e
 	return bt.watchdog.BeginRevert(ctx, u, "the rollout failed on another node, or was undone")
 }
 
-// complete applies or rolls back a batch, depending on the watchdog's phase, until the batch is committed or reverted.
-// It then records the outcome. If ctx is cancelled, complete returns early, and the watchdog or the next agent finishes
-// the batch.
+// complete drives the updates in bt to their end: it applies and verifies them, rolls them back if
+// that fails, and stores the outcome. If ctx is cancelled it returns early, and the rollback
+// watchdog or the next agent process finishes the work.
 func (m *Manager) complete(ctx context.Context, bt *batch) {
 	for _, s := range bt.open() {
 		m.publish(s.Name, new(s.updating()))
@@ -175,8 +176,9 @@ func (m *Manager) complete(ctx context.Context, bt *batch) {
 	}
 }
 
-// finish records the outcome of a batch that is committed or reverted, or that never began. After a rollback, it first
-// waits for the checks that passed before the update to pass again.
+// finish stores the outcome of the updates in bt and cleans up. phase says whether they succeeded,
+// were rolled back or never began. After a rollback, finish first waits for the node's health
+// checks to pass again.
 func (m *Manager) finish(ctx context.Context, bt *batch, phase watchdog.Phase) {
 	var after recovery
 
@@ -199,8 +201,9 @@ func (m *Manager) finish(ctx context.Context, bt *batch, phase watchdog.Phase) {
 	m.conclude(ctx, bt)
 }
 
-// record stores the outcome of a batch in the state of one of its NodeConfigs. The last argument is the error of a
-// health check that still fails after a rollback, or nil.
+// record notes in s, the state of one NodeConfig in bt, whether its update succeeded or was rolled
+// back, according to phase. unhealthy is the error of a health check that still fails after a
+// rollback, or nil.
 func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdog.Phase, unhealthy error) {
 	if phase == watchdog.Idle { // never begun
 		return
@@ -236,8 +239,9 @@ func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdo
 	m.Env.Log.Info("update committed", "target", s.Name, "revision", s.Current.ID)
 }
 
-// discardUndoLog clears the undo log of a committed update, because the log holds copies of files with Secret data. It
-// leaves one record, which tells a later undo that the update cannot be reverted.
+// discardUndoLog deletes the backups of a successful update that removed a file with Secret data,
+// so that no copy of that data is left in them. In their place, it leaves a note that tells a later
+// undo that the update cannot be reverted.
 func (m *Manager) discardUndoLog(ctx context.Context, watchdog *watchdog.Watchdog) {
 	err := watchdog.Log().Clear()
 	if err == nil {
@@ -266,8 +270,9 @@ func irreversibleChanges(watchdog *watchdog.Watchdog) (changes []string) {
 	return changes
 }
 
-// recordRollback records that s.Attempt was rolled back: as RolledBack if the rollback was complete, and otherwise as
-// Failed. The last argument is the error of a check that still fails, or nil.
+// recordRollback notes in s that the update in progress was rolled back. The outcome is RolledBack
+// if the node is fully restored, and otherwise Failed. unhealthy is the error of a health check
+// that still fails, or nil.
 func (s *state) recordRollback(now time.Time, result watchdog.Result, unhealthy error) {
 	if s.Attempt.Slot.Rollback {
 		s.Current = s.Previous
@@ -332,8 +337,9 @@ func (m *Manager) conclude(ctx context.Context, bt *batch) {
 	}
 }
 
-// newSoak returns the soak period of an update that is about to commit, or nil if it needs none. During that period,
-// the agent keeps checking the update's systemd units.
+// newSoak returns which systemd units the agent must keep checking after the update a has
+// succeeded, and until when. It returns nil if there are no units, or no controller to tell about a
+// late failure.
 func (m *Manager) newSoak(a *attempt, unitChecks []health.Check) *soakRecord {
 	if m.Coordinator == nil || len(unitChecks) == 0 {
 		return nil

@@ -79,12 +79,12 @@ func (b *backgroundCheck) run(ctx context.Context) {
 	}
 }
 
-// inBackground returns a list of checks in which each Slow check is replaced by a backgroundCheck, so that a round of
-// checks does not wait for them. A slow check runs again near the end of the minReady period, because some changes take
-// effect late.
+// inBackground returns checks with each Slow check replaced by one that runs in the background and
+// returns its latest result at once. A slow check is repeated shortly before minReady has passed,
+// because some changes take effect late.
 //
-// The returned function cancels the background checks and waits for them. It returns the checks whose last run gave no
-// usable result.
+// stop cancels the background checks, waits for them, and returns those that could not test
+// anything in their last run.
 func (h healthChecker) inBackground(
 	ctx context.Context,
 	checks []health.Check,

@@ -50,13 +50,13 @@ func (bt *batch) names() (names []string) {
 
 func (bt *batch) String() string { return strings.Join(bt.names(), ", ") }
 
-// open returns the states of the batch's NodeConfigs whose outcome is not stored yet.
+// open returns the state of each NodeConfig in bt whose update is still in progress.
 func (bt *batch) open() []*state {
 	return slices.DeleteFunc(slices.Clone(bt.members), func(s *state) bool { return s.Attempt == nil })
 }
 
-// isIntact reports whether the batch still has a record of an unfinished update for every revision that the controller
-// assigned to it.
+// isIntact reports whether bt contains an unfinished update for every NodeConfig that the
+// controller told the node to update together. It is false if, for example, a state file was lost.
 func (bt *batch) isIntact() bool {
 	return bt.first() != nil && len(bt.open()) == len(bt.first().Slot.Revisions())
 }
@@ -71,8 +71,8 @@ func (bt *batch) disruption() v1alpha1.Disruption {
 	return disruption
 }
 
-// damage returns the node's health from before an earlier update whose rollback was incomplete; see state.Damage. It
-// returns nil if no NodeConfig of the batch has had such a rollback.
+// damage returns what worked on the node before an earlier update broke it and could not be fully
+// rolled back. It returns nil if that has happened to no NodeConfig in bt.
 func (bt *batch) damage() (before *baseline) {
 	for _, s := range bt.members {
 		before = cmp.Or(before, s.Damage)
@@ -120,8 +120,9 @@ type memberError struct {
 func (e *memberError) Error() string { return e.err.Error() }
 func (e *memberError) Unwrap() error { return e.err }
 
-// blame returns the description of a failure. If one NodeConfig is known to be the cause (a memberError), the others in
-// the batch are marked as bystanders. Their revisions are then not recorded as failed.
+// blame returns the message for an update that failed with cause. If cause names one NodeConfig
+// (see memberError), blame also flags the other NodeConfigs in bt as not at fault, so that they can
+// be tried again.
 func (bt *batch) blame(cause error) string {
 	culprit, known := errors.AsType[*memberError](cause)
 

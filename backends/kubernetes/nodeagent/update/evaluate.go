@@ -22,8 +22,9 @@ type evaluation struct {
 	report   v1alpha1.NodeRollout
 }
 
-// awaits reports whether the node still needs what the controller has permitted in the given slot. For an update, the
-// node must be in the phase Waiting, and for a rollback in the phase Updated.
+// awaits reports whether the node still needs the update or rollback that the controller has
+// permitted in s. For an update, the node must be in the phase Waiting, and for a rollback in the
+// phase Updated.
 func (e evaluation) awaits(s v1alpha1.SlotSpec) bool {
 	required := v1alpha1.PhaseWaiting
 	if s.Rollback {
@@ -88,9 +89,9 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	return e
 }
 
-// noteRevision remembers the revision ID under which the node first saw a revision's content, for
-// NodeRollout.FirstRevision. The controller cannot find out for itself that two revisions have the same content,
-// because no hash of Secret data may leave the node.
+// noteRevision remembers the ID under which this node first saw the content of r. The node reports
+// that ID, so that the controller can recognize old content under a new revision ID. The controller
+// cannot compare the content itself, because it may include Secret data.
 func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revision, spec *v1alpha1.Rollout) {
 	seen := seenContent{FirstID: r.ID, LatestID: r.ID, Checksum: r.Checksum, Retry: spec.Retry, CheckSettings: spec.CheckSettings()}
 
@@ -104,8 +105,9 @@ func (m *Manager) noteRevision(ctx context.Context, s *state, r *nodeconfig.Revi
 	}
 }
 
-// hold returns an evaluation that keeps the node on its current revision. The node's rollout report shows the desired
-// revision, with the given phase and message.
+// hold returns the decision not to apply revision for now, and to keep enforcing the node's current
+// revision of c. phase and message tell the controller why, for example that the node is waiting
+// for its turn.
 func (m *Manager) hold(
 	c *nodeconfig.Config,
 	s *state,
@@ -217,9 +219,9 @@ func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error)
 	return c.Revision()
 }
 
-// idle evaluates a NodeConfig that has no desired revision, for example because it is suspended or invalid. If the
-// latest update failed, the node's rollout report keeps showing that failure, because the controller may not have seen
-// it yet.
+// idle decides what to enforce and to report for a NodeConfig that has nothing to roll out, for
+// example because it is suspended or invalid. If its latest update failed, the node keeps reporting
+// that failure, which the controller may not have seen yet.
 func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, invalid error) evaluation {
 	e := evaluation{state: s, Selection: Selection{Enforce: c}}
 
@@ -252,8 +254,9 @@ func (m *Manager) release(ctx context.Context, s *state) {
 	}
 }
 
-// current returns the NodeConfig with the content of its committed revision. It returns nil if there is no such
-// revision, or if correcting drift requires a drain and therefore the controller's permission.
+// current returns c with the content that was last rolled out successfully on this node, so that
+// the agent can keep correcting drift from it. It returns nil if there is no such content, or if c
+// may only change a drained node.
 func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Config) {
 	drains := c.Rollout != nil && c.Rollout.Disruption.Drains()
 	if s.Current != nil && !s.Disruptive && !drains {

@@ -57,7 +57,8 @@ func (h healthChecker) scripts(a *attempt) []health.Check {
 	return health.Scripts(h.env.Run, a.Rollout.HealthChecks, a.Sensitive)
 }
 
-// checksOfBatch returns the health checks of a batch: one set of the built-in checks, and the scripts of every member.
+// checksOfBatch returns the health checks for NodeConfigs that are updated together: Keel's
+// built-in checks once, and the health check scripts of each NodeConfig.
 func (h healthChecker) checksOfBatch(bt *batch) []health.Check {
 	checks := h.checks(bt.first())
 
@@ -73,9 +74,9 @@ func (h healthChecker) checksOfBatch(bt *batch) []health.Check {
 
 var errWithheld = errors.New("failed; the error is withheld, because it may quote a Secret")
 
-// explained wraps a health check to adjust its errors. If the update involves Secret data, an error that may quote a
-// Secret is replaced with errWithheld. Otherwise, if c.Explain finds the cause in the log of one of the update's units,
-// that cause replaces the error.
+// explained wraps c to make its errors safe and useful to show. If the update a involves Secret
+// data, an error that may quote it is replaced with errWithheld. Otherwise, if c.Explain finds the
+// cause in the log of an affected systemd unit, that cause replaces the error.
 func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
 	run := c.Run
 
@@ -105,8 +106,9 @@ func (h healthChecker) explained(c health.Check, a *attempt) health.Check {
 	return c
 }
 
-// nodeBaseline returns the baseline for the built-in checks, which is empty without a NodeChecker. It retries, so that
-// one lost request does not fail an update.
+// nodeBaseline finds out what works on the node before an update, so that the built-in health
+// checks require only that afterwards. It retries, so that one lost request does not fail the
+// update. The result is empty if h.checker is nil.
 func (h healthChecker) nodeBaseline(ctx context.Context, spec healthcheck.Update, ports []int) (b healthcheck.Baseline, err error) {
 	for attempt := 1; h.checker != nil; attempt++ {
 		b, err = h.checker.Baseline(ctx, spec, ports)
@@ -120,9 +122,9 @@ func (h healthChecker) nodeBaseline(ctx context.Context, spec healthcheck.Update
 	return b, err
 }
 
-// takeBaseline runs the checks before anything is changed, and stores the results in each attempt. A check that already
-// fails is normally skipped for the update. The exception is a check that an earlier update broke and its rollback did
-// not repair. That check must pass once the new change is applied.
+// takeBaseline runs the health checks before the updates in bt change anything, and stores the
+// results with each update. A check that already fails is skipped from then on, unless an earlier
+// update broke it. In that case the new update must repair it.
 func (h healthChecker) takeBaseline(ctx context.Context, bt *batch, formerPorts []int) error {
 	builtIn := attempt{Rollout: bt.first().Rollout, Sensitive: bt.first().Sensitive}
 	builtIn.Rollout.HealthChecks = nil

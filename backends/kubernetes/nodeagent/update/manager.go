@@ -213,12 +213,13 @@ func (m *Manager) forget(name string) {
 	m.publish(name, nil)
 }
 
-// Advance finishes any interrupted update, and then performs the update for which the node has a slot. Without a
-// Coordinator, it updates all candidates that are waiting. It also checks the units of recent updates, and removes the
-// state of deleted NodeConfigs.
+// Advance finishes any interrupted update, and then performs the update that the controller has
+// permitted. Without a controller, it updates the NodeConfigs in candidates that need it. It also
+// rechecks the services of recent updates, and forgets deleted NodeConfigs.
 //
-// Advance blocks until the outcome is known, so that no other NodeConfig changes the host meanwhile. It returns the
-// names of the NodeConfigs that the agent must run next, to report their results.
+// Advance blocks until the outcome is known, so that no other NodeConfig changes the host
+// meanwhile. It returns the names of the NodeConfigs that the agent must run next, to report their
+// results.
 func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []string) {
 	for _, t := range m.store.takeInterrupted() {
 		m.Env.Log.Info("resuming an interrupted update", "target", t.String())
@@ -250,8 +251,9 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 	return finished
 }
 
-// slots returns the node's permissions (slots) to begin an update now. Normally the controller grants them. Without a
-// Coordinator there is no controller, so each of the named NodeConfigs gets one.
+// slots returns the updates that this node may begin now. In a cluster, that is the one that the
+// controller has permitted, if any. Without a controller, every NodeConfig in candidates may
+// update.
 func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 	if m.Coordinator == nil {
 		for _, name := range candidates {
@@ -264,8 +266,9 @@ func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 	return slots
 }
 
-// update accepts an update slot and performs its updates. It leaves the slot unused if any NodeConfig in it no longer
-// matches the slot, for example after an edit or a pause. It returns the names of the NodeConfigs that must run next.
+// update performs the NodeConfig updates that s permits. It performs none if s is out of date, for
+// example because one of the NodeConfigs was edited or paused. It returns the names of the
+// NodeConfigs that the agent must run next, to report their results.
 func (m *Manager) update(ctx context.Context, s v1alpha1.SlotSpec) []string {
 	bt := &batch{watchdog: m.store.watchdog(s.NodeConfig)}
 	reports := map[string]v1alpha1.NodeRollout{}
@@ -327,9 +330,9 @@ func (m *Manager) update(ctx context.Context, s v1alpha1.SlotSpec) []string {
 	return bt.names()
 }
 
-// rolloutUnder returns the rollout settings with which a NodeConfig is updated in the given slot. Normally these are
-// the NodeConfig's own settings. For a deleted NodeConfig, the slot's settings take precedence. The node knows only the
-// settings of its last run, which may differ from the controller's final ones, and would otherwise refuse every slot.
+// rolloutUnder returns the rollout settings for updating c with the controller's permission s.
+// These are c's own settings, unless c was deleted. The node's copy may then be outdated, so a
+// pause is ignored, and s determines whether to drain or reboot.
 func rolloutUnder(s v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
 	spec := *c.Rollout
 
@@ -341,8 +344,8 @@ func rolloutUnder(s v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
 	return spec
 }
 
-// perform applies a batch of updates for which the node has accepted the controller's permission, and records the
-// outcome. The configs argument holds the NodeConfig of each member, in the same order.
+// perform applies and verifies the updates in bt, rolls them back on failure, and stores the
+// outcome. configs holds the NodeConfig of each update, in the order of bt.members.
 func (m *Manager) perform(ctx context.Context, bt *batch, configs []*nodeconfig.Config) {
 	for _, s := range bt.members {
 		m.soakMonitor.forget(s.Name)
@@ -363,9 +366,10 @@ func (m *Manager) perform(ctx context.Context, bt *batch, configs []*nodeconfig.
 	}
 }
 
-// RecordRun publishes the error of an ordinary run in NodeRollout.Error, so that the controller notices a revision that
-// fails after its update. An empty message clears the error, unless a unit failed while the agent was still watching it
-// after the update. Pass the Selection that Select returned for that run.
+// RecordRun tells the controller the result of a routine run of the named NodeConfig, so that a
+// rollout notices failures on nodes that it has already updated. s is what Select returned for the
+// run, and message is the run's error, or "". A success does not clear the error of a service that
+// failed shortly after the update.
 func (m *Manager) RecordRun(name string, s Selection, message string) {
 	r, reported := m.reports[name]
 	if !reported || s.Outdated != nil || r.SlotID == 0 {

@@ -14,9 +14,9 @@ import (
 	"github.com/tlspu/keel/core/host"
 )
 
-// rebootIfDue reboots the host if the batch needs a reboot and the slot allows it. In that case it returns only on
-// failure, and the next agent continues the update after the boot. If a reboot is needed but not allowed, rebootIfDue
-// records that in the attempts and returns nil.
+// rebootIfDue reboots the host if the applied updates need that and the controller allows it. It
+// then returns only on failure, and the agent continues the updates after the boot. If a reboot is
+// needed but not allowed, it saves that fact and returns nil.
 func (r *run) rebootIfDue(ctx context.Context) error {
 	sentinel := r.manager.sentinelTime()
 	sentinelTouched := !sentinel.IsZero() && !sentinel.Equal(r.first().Sentinel)
@@ -65,9 +65,9 @@ func (m *Manager) unbootedArguments(c *nodeconfig.Config) []string {
 	return healthcheck.MissingArguments(m.Env.Root, &spec)
 }
 
-// requireArguments makes a batch reboot if its NodeConfigs declare kernel arguments that are configured but not yet in
-// effect. It also removes those arguments from the baseline, so that the health checks verify them as if the batch had
-// added them.
+// requireArguments makes the updates in bt reboot the node if configs declare kernel arguments that
+// the boot loader already has, but the running kernel lacks. The health checks then verify those
+// arguments as if the updates had added them.
 func (m *Manager) requireArguments(bt *batch, configs []*nodeconfig.Config) {
 	before := &bt.first().Node
 
@@ -80,10 +80,11 @@ func (m *Manager) requireArguments(bt *batch, configs []*nodeconfig.Config) {
 	}
 }
 
-// needsBoot reports whether a NodeConfig of the batch has its disruption set to Reboot, and may have changed the host.
-// It reads that NodeConfig's undo log, because an earlier agent process may have made the change. An unreadable log
-// counts as a change.
+// needsBoot reports whether the update of one NodeConfig must be tested with a reboot: its
+// spec.rollout.disruption is Reboot, and it may have changed the host.
 func (r *run) needsBoot(s *state) bool {
+	// Read the undo log, because an earlier agent process may have made the change. An unreadable
+	// log counts as a change.
 	records, err := r.manager.store.watchdog(s.Name).Log().Records()
 	isChange := func(record *host.UndoRecord) bool { return !record.Void && !record.IsOwn() }
 	hasChanged := err != nil || s.Attempt.Unbooted || slices.ContainsFunc(records, isChange)

@@ -37,9 +37,10 @@ func (m *Manager) followRename(ctx context.Context, deleted string) {
 	}
 }
 
-// successorOf lets a renamed NodeConfig take over the last update from its old, deleted name. Given the deleted
-// NodeConfig's state, it returns the state for the new one. It returns nil if a takeover is not possible, for example
-// because the content differs or the new NodeConfig has an update of its own.
+// successorOf checks whether c is a deleted NodeConfig under a new name; old is the deleted one's
+// state. If so, it returns a state for c that includes the last update from old, so that the update
+// can still be undone. It returns nil if, for example, the content differs or c has had an update
+// of its own.
 func (m *Manager) successorOf(old *state, c *nodeconfig.Config) *state {
 	if !m.manages(c) || c.SourceErr() != nil || c.Idle() != "" || c.Leaving {
 		return nil

@@ -17,11 +17,12 @@ import (
 	"github.com/tlspu/keel/core/wait"
 )
 
-// joinAttempts is how many passes over a join's members may apply nothing new before the join fails.
+// joinAttempts limits the retries when a new node applies its NodeConfigs. The node gives up after
+// this many rounds in which no further NodeConfig succeeded.
 const joinAttempts = 3
 
-// A run applies and verifies a pending batch within one agent process. After a restart of the agent or a reboot, a new
-// run continues the same batch.
+// A run is one agent process's effort to apply a group of NodeConfig updates and to check the
+// node's health. After a restart of the agent or a reboot, a new run continues the same updates.
 type run struct {
 	*batch
 	manager *Manager
@@ -33,8 +34,10 @@ type run struct {
 	unitChecks map[string][]health.Check
 }
 
-// attempt applies, verifies and commits the batch. If it returns an error, the caller must roll back. Every step can
-// safely be repeated, so the same code resumes the update after a restart of the agent or a planned reboot.
+// attempt applies a group of NodeConfig updates, reboots if needed, waits for the health checks to
+// pass, and makes the changes permanent. If it returns an error, the caller must roll back. Every
+// step can safely be repeated, so attempt also resumes an update after a restart of the agent or a
+// reboot.
 func (r *run) attempt(ctx context.Context) error {
 	if !r.isIntact() {
 		return errors.New("the agent's record of the update is lost")
@@ -116,9 +119,9 @@ func (r *run) lock(ctx context.Context) (func(), error) {
 	return unlock, nil
 }
 
-// applyAll applies all NodeConfigs of the batch, while the quick health checks run in the background. On a new node
-// that is joining the cluster, it continues with the others after one has failed, and then retries the failed one. That
-// NodeConfig may depend on something that a newer NodeConfig provides.
+// applyAll applies the NodeConfigs that are being updated together, while the quick health checks
+// run in the background. On a node that is joining the cluster, a failed NodeConfig is retried
+// after the others, because it may need something that they install.
 func (r *run) applyAll(ctx context.Context) error {
 	monitor, stop := context.WithCancel(ctx)
 
@@ -247,8 +250,8 @@ type updateRun struct {
 	attempt *attempt
 }
 
-// Document returns the entry for the host's history. It lists only the health check scripts that passed before the
-// update, and the units that were running then.
+// Document describes this update for the host's change history. Of the health checks, it lists only
+// the scripts that passed before the update, and the systemd units that were running then.
 func (r updateRun) Document() *history.Document {
 	d := r.Run.Document()
 	if d.HealthChecks != nil {
@@ -282,10 +285,11 @@ func (r *run) verify(ctx context.Context) error {
 	return r.recordVerification(ctx, unusable)
 }
 
-// recordVerification stores whether the update counts as verified, and for how long the agent keeps checking its units
-// afterwards (the soak period). It runs before the commit, because the agent may die between the commit and the next
-// write of the state. The last argument lists the checks that stopped giving a result during the update, for example
-// because of an outage elsewhere.
+// recordVerification saves whether the health checks have really shown that the update works, and
+// which systemd units to keep checking afterwards. unusable lists the checks that could not test
+// anything, for example because of an outage elsewhere.
+//
+// Call it before the update is made permanent, because the agent may die right after that.
 func (r *run) recordVerification(ctx context.Context, unusable []*backgroundCheck) error {
 	drift.Parallel(len(r.members), len(r.members), func(i int) {
 		a := r.members[i].Attempt

@@ -88,9 +88,9 @@ func (m *soakMonitor) forget(name string) {
 	delete(m.lateErrors, name)
 }
 
-// resumeSoaks continues an earlier agent's checks of the units of finished updates (the soak periods), and restores the
-// errors of those that failed. A reboot ends a soak period, because afterwards a healthy unit may start late or only on
-// demand.
+// resumeSoaks continues, after a restart of the agent, to watch the systemd units of recent
+// updates, and reloads the failures found so far. It does not resume watching after a reboot,
+// because a healthy unit may then start late or only on demand.
 func (m *soakMonitor) resumeSoaks() {
 	for name, record := range m.store.storedSoaks {
 		switch {
@@ -166,8 +166,9 @@ func (m *soakMonitor) checkSoaks(ctx context.Context) (failed []string) {
 	return failed
 }
 
-// noteRun records the error message of a run, which is empty after a success. If a lasting error, such as a unit
-// failure in the soak period, is recorded for the same content, that error is kept.
+// noteRun remembers message as the latest error of the named NodeConfig, whose content has the
+// given checksum. An empty message clears the error. If a service failed shortly after the update
+// to that content, that error is kept instead.
 func (m *soakMonitor) noteRun(name, checksum, message string) {
 	if late := m.lateErrors[name]; !late.lasting || late.checksum != checksum {
 		m.lateErrors[name] = lateError{checksum: checksum, message: message}

@@ -75,8 +75,9 @@ type state struct {
 	lost    error // the stored state was unreadable
 }
 
-// seenContent identifies the latest rendered content that the node has seen. It also holds the first and the latest
-// revision ID that this content has had; see Manager.noteRevision.
+// seenContent lets a node recognize that a NodeConfig's new revision has the same content as the
+// previous one. It holds the checksum of the latest content, and the first and the latest revision
+// ID of that content.
 type seenContent struct {
 	FirstID       string `json:"firstID"`
 	LatestID      string `json:"latestID"`
@@ -85,7 +86,8 @@ type seenContent struct {
 	CheckSettings string `json:"checkSettings,omitempty"`
 }
 
-// historyEntry is the stored form of a v1alpha1.RevisionRecord.
+// historyEntry records on disk how and when the update to one revision ended on this node. It is
+// published as a v1alpha1.RevisionRecord.
 type historyEntry struct {
 	Revision   string         `json:"revision"`
 	Generation int64          `json:"generation"`
@@ -136,8 +138,8 @@ type baseline struct {
 	Node    healthcheck.Baseline `json:"node,omitzero"`
 }
 
-// owes reports whether a health check worked when this baseline was taken. Such a check must pass after the next
-// update, even if it fails now. A nil baseline returns false.
+// owes reports whether the named health check must pass after the next update even if it fails now,
+// because it passed when b was recorded. It returns false if b is nil.
 func (b *baseline) owes(check string) bool { return b != nil && !slices.Contains(b.Skipped, check) }
 
 // failure records a revision that has failed on this node, so that the node does not try it again.
@@ -241,8 +243,8 @@ func (s *state) updating() v1alpha1.NodeRollout {
 	return s.report(s.Attempt.Generation, s.Attempt.Revision.ID, v1alpha1.PhaseUpdating, "")
 }
 
-// commit makes the revision of s.Attempt the current revision. The last argument lists the changes that an undo cannot
-// revert.
+// commit notes in s that the update in progress has succeeded, which makes its revision the current
+// one. irreversible lists the changes that an undo cannot revert.
 func (s *state) commit(now time.Time, irreversible []string) {
 	a := s.Attempt
 
@@ -276,9 +278,9 @@ func (s *state) commit(now time.Time, irreversible []string) {
 	s.addHistory(a.Revision.ID, a.Generation, v1alpha1.PhaseUpdated, now)
 }
 
-// fail records that s.Attempt has failed, so that the node does not try the same revision again. There are two
-// exceptions, in which the revision is not to blame. If another NodeConfig of the batch caused the failure, no failure
-// is recorded. If the node was joining the cluster, only JoinError is set.
+// fail notes in s that the update in progress has failed, so that the node does not try the same
+// revision again. The revision may still be retried if another NodeConfig caused the failure, or if
+// the node was just joining the cluster.
 func (s *state) fail(now time.Time, phase v1alpha1.Phase, message string) {
 	a := s.Attempt
 

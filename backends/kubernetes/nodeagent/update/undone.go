@@ -14,11 +14,12 @@ func (b *baseline) mayRunControlPlane() bool {
 	return b.Node.Observation == nil || len(b.Node.Observation.ControlPlane) > 0
 }
 
-// keepUndoneFiles backs up the files of the current revision to v1alpha1.UndoneDir, before an undo removes or replaces
-// them. The host's history is no substitute, because it keeps no copy of a removed file that came from a Secret. Such a
-// file may hold the key with which the API server decrypts Secrets. Without the file, even the Secret that contains
-// this key is unreadable.
+// keepUndoneFiles copies the files that an undo is about to remove or replace to
+// v1alpha1.UndoneDir. One of them may hold the only usable copy of the key with which the API
+// server decrypts Secrets.
 func (m *Manager) keepUndoneFiles(ctx context.Context, s *state) error {
+	// The host's history is no substitute, because it keeps no copy of a removed file that came
+	// from a Secret. Nor is that Secret, which cannot be read without the key.
 	w := m.store.watchdog(s.Name)
 	dir := path.Join(v1alpha1.UndoneDir, w.Name(), s.Attempt.Revision.ID)
 

@@ -48,9 +48,9 @@ func (s *session) withLeftovers(ctx context.Context, err error) error {
 	return &report.ExitError{Code: report.ExitFailed, Err: err}
 }
 
-// progressOfDeleted describes the progress of a NodeConfig that no longer exists, such as its pruning. If it is not
-// being pruned and no agent still has to react, the result is the given error, with a description of any orphaned
-// objects.
+// progressOfDeleted returns a status line that says how far the nodes are with cleaning up after a
+// deleted NodeConfig. If there is nothing to wait for, it returns notFound, extended by a list of
+// what the NodeConfig has left on the nodes.
 func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line string, done bool, err error) {
 	policy, err := s.policy(ctx)
 	if err != nil {

@@ -54,7 +54,9 @@ func (s *session) kataContent(ctx context.Context) (*v1alpha1.KataConfig, []byte
 	return kc, katasource.Content(source, kc.Spec.Source.Key), kubeclient.ExitError(client.IgnoreNotFound(err))
 }
 
-// latestKataRevision implements latestRevision for a KataConfig.
+// latestKataRevision computes the revision ID that the agents will report once they have seen the
+// KataConfig's current ConfigMap or Secret. It returns "" if that content is unavailable, or if the
+// KataConfig has no rollout.
 func (s *session) latestKataRevision(ctx context.Context) (string, error) {
 	kc, content, err := s.kataContent(ctx)
 	if err != nil || content == nil || kc.Spec.Rollout == nil {

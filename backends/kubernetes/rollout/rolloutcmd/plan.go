@@ -128,8 +128,9 @@ func (s *session) review(ctx context.Context) ([]*planGroup, error) {
 	return groups, err
 }
 
-// reports returns the rollout reports of the selected nodes, with identical reports merged into one group. It also
-// returns the result of latestRevision.
+// reports returns what each node that nc selects says about its rollout, with identical answers
+// merged into one group. latest is the revision ID that up-to-date nodes should report, or "" if it
+// was not computed; see latestRevision.
 func (s *session) reports(ctx context.Context, nc *v1alpha1.NodeConfig) (_ []*planGroup, latest string, err error) {
 	latest, err = s.latestRevision(ctx, nc)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// missingData is the result of latestRevision if referenced data is missing. It matches no revision that an agent
-// reports.
+// missingData is the placeholder revision ID for a NodeConfig that refers to a missing ConfigMap or
+// Secret. It equals no revision that an agent reports.
 const missingData = "missing"
 
 // latestRevision computes the revision that the agents will report once they have seen the current ConfigMaps and

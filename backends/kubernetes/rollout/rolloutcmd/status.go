@@ -134,9 +134,9 @@ func (s *session) progress(ctx context.Context) (line string, done bool, err err
 	return s.outcome(ctx, nc, policy)
 }
 
-// outcome describes a rollout that seems to have ended, with the same results as session.progress. It checks the
-// agents' own reports, because the controller's summary lags behind them, and is not updated while the controller is
-// down.
+// outcome double-checks a rollout that seems to have ended. It returns a status line and whether
+// the rollout is done, or an error if it has failed. It reads the agents' own reports, because the
+// controller's summary can lag behind them.
 func (s *session) outcome(
 	ctx context.Context,
 	nc *v1alpha1.NodeConfig,

@@ -230,8 +230,8 @@ func (s *session) awaitUndo(
 	return err
 }
 
-// hasOpenSlot reports whether a node has a slot for a NodeConfig that its agent has not accepted yet. Such a node may
-// begin to update at any moment.
+// hasOpenSlot reports whether the controller has told n to update nc, and the agent has not
+// responded yet. Such a node may begin to update at any moment.
 func hasOpenSlot(nc *v1alpha1.NodeConfig, n *rollout.Node) bool {
 	slot, open := n.State.OpenSlot()
 	return open && slot.Covers(nc.Name)

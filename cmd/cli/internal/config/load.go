@@ -40,8 +40,9 @@ type Loader struct {
 	Bindings []Binding
 }
 
-// A Binding is a setting with which the user has said where to act, such as --root, or has added a safeguard, such as
-// --confirm-within. A command must apply it to every document, or refuse to run.
+// A Binding is a setting from the user that would be dangerous to ignore, because it says where to
+// act (--root) or adds a safeguard (--confirm-within). A command refuses to run if one of its input
+// documents does not support the setting.
 type Binding struct {
 	Flag   string // without dashes
 	Source string // for messages, such as "--root" or "environment variable KEEL_APPLY_ROOT"

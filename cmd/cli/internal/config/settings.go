@@ -152,7 +152,8 @@ func newSetting(section string, tag reflect.StructTag, value reflect.Value) Sett
 	return s
 }
 
-// appliesTo reports whether a setting with the given "for" tag belongs to a section.
+// appliesTo reports whether a setting is available in the subcommand named section, according to
+// the setting's "for" struct tag, such as "apply|cluster-*". An empty tag matches all subcommands.
 func appliesTo(section, forTag string) bool {
 	if forTag == "" {
 		return true
@@ -236,8 +237,8 @@ func (s Setting) set(raw any) error {
 	return nil
 }
 
-// binds reports whether the user has used the setting to say where to act or to add a safeguard, so that every document
-// must honor it (see [Binding]). That is never true for the default value.
+// binds reports whether the user has given this setting a value that a command must not ignore,
+// such as a --root other than the default. See [Binding].
 func (s Setting) binds(flag *pflag.Flag) bool {
 	value := fmt.Sprint(s.value.Interface())
 	if value == flag.DefValue || slices.Contains(s.off, value) {
@@ -391,8 +392,9 @@ const AnnotationSection = "keel-section"
 // OutputFlag is the flag that selects the output format.
 const OutputFlag = "output"
 
-// RootFlag returns the name of the flag that has set the host's root directory, given a settings struct and that
-// directory. It returns "root" if no flag matches.
+// RootFlag returns the name of the flag with which the user chose the directory root, for error
+// messages. It searches the settings struct for a flag with that value whose name ends in "root",
+// and falls back to "root".
 func RootFlag(settings any, root string) string {
 	for _, s := range SettingsOf("", settings) {
 		value, ok := s.value.Interface().(string)

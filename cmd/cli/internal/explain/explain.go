@@ -156,8 +156,8 @@ func (s schema) fields() []Field {
 	return fields
 }
 
-// requires reports whether an object must have a key. A schema that also accepts an empty object
-// lists its required keys under "then".
+// requires reports whether the JSON Schema s makes key mandatory, either directly or in its "then"
+// branch.
 func (s schema) requires(key string) bool {
 	if s.Required == nil && s.Then != nil {
 		return s.Then.requires(key)

@@ -45,7 +45,8 @@ type field struct {
 	isItemized bool
 }
 
-// sectionText is the text diff of one target. It also records the number of findings that are printed before the diff.
+// sectionText is the unified diff of one compared object. The field named fields says after how
+// many field results the diff is printed.
 type sectionText struct {
 	Section string `json:"section"`
 	Text    string `json:"text"`

@@ -10,8 +10,8 @@ import (
 	"github.com/tlspu/keel/core/report"
 )
 
-// itemized holds the result of comparing one target, for printing as a list of the resources that differ, as in a dry
-// run, instead of one line for each field.
+// itemized is the result of keel diff for one object, such as a NodeConfig, that is printed as a
+// list of the resources that differ instead of field by field.
 type itemized struct {
 	name    string
 	verdict drift.Verdict
@@ -60,8 +60,8 @@ func itemsOf(ctx context.Context, t drift.Target, findings drift.Report, diffs D
 	return append(items, differences.Rest()...)
 }
 
-// printItemized prints the itemized targets that have at least one item. It returns the text for the summary line, such
-// as "1 to change, 2 unchanged, 0 unknown".
+// printItemized prints the differing resources of each object that was added with
+// [Comparison.AddItemized]. It returns a summary, such as "1 to change, 2 unchanged, 0 unknown".
 func (c *Comparison) printItemized(w io.Writer, p report.Painter, colors map[drift.Verdict]report.Color) string {
 	n := map[drift.Verdict]int{}
 

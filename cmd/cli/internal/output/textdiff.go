@@ -19,9 +19,10 @@ type TextSettings struct {
 // Diffs maps the path of a field to its unified diff, or to the reason why the diff is withheld.
 type Diffs map[string]string
 
-// Diffs returns the text diffs for a target that has drifted. A target may consist of several resources. Each resource
-// gets at most one diff, and only if its first field has drifted.
+// Diffs returns unified diffs between the declared and the actual text, such as a file's content,
+// for the resources of t that differ according to r.
 func (s TextSettings) Diffs(ctx context.Context, t drift.Target, r drift.Result) Diffs {
+	// Each resource gets at most one diff, and only if its first field has drifted.
 	if r.Before.Count(drift.Drift) == 0 {
 		return nil
 	}
@@ -48,8 +49,8 @@ func (s TextSettings) Diffs(ctx context.Context, t drift.Target, r drift.Result)
 	return diffs
 }
 
-// Text returns all diffs as one string, in the order of their fields in the given result. The diffs of the planned
-// steps come last.
+// Text joins the diffs into one string, in the order in which r lists their fields. It then appends
+// any diffs that are attached to the planned changes in r.
 func (d Diffs) Text(r drift.Result) string {
 	if d == nil {
 		return ""

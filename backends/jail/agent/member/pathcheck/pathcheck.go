@@ -158,9 +158,10 @@ func (c *Checker) round(ctx context.Context, peers []peer) {
 	c.broken.Store(&broken)
 }
 
-// evaluate diagnoses the path to a peer from the answered pings. Cause is empty if the path works. If the peer has
-// replicas, their answers decide, because the node itself may ignore pings.
+// evaluate works out from the answered pings whether the network path to the node p works. If it
+// does not, the result's Cause says why, and how to fix it.
 func (c *Checker) evaluate(p peer, answered map[echo]bool) clusterapi.BrokenPath {
+	// Judge by the node's replicas if it has any, because the node itself may ignore pings.
 	targets := p.replicas
 	if len(targets) == 0 {
 		targets = []netip.Addr{p.gateway()}

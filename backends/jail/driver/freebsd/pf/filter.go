@@ -175,9 +175,10 @@ func (c *compiler) otherNodes() []netip.Addr {
 	return gatewaysOf(slices.Collect(maps.Keys(c.Cluster.Peers)))
 }
 
-// blockStrangers blocks spoofed source addresses, and lets machines outside the cluster reach jails only through
-// published ports. It filters those machines' packets on the bridge, because the operator may have told pf to skip the
-// interface on which they arrive.
+// blockStrangers adds pf rules that drop packets with spoofed source addresses, and that let
+// machines outside the cluster reach jails only through published ports. Outside traffic is
+// filtered on the jails' bridge, because the operator may have excluded the external interface from
+// pf with "set skip".
 func (c *compiler) blockStrangers() {
 	insiders := table{}.set(true, c.subnets()...).set(true, c.Cluster.Jails)
 	insiders.setHosts(true, netip.MustParseAddr(HairpinSource))
@@ -265,9 +266,9 @@ func (c *compiler) closedTo(client isolation.Permissions) table {
 	return c.withoutCluster(closed)
 }
 
-// withoutCluster adds the cluster's encrypted address ranges to a table of forbidden destinations, and drops the
-// table's exceptions for other hosts in those ranges. It is used until the WireGuard tunnel is set up, so that such
-// traffic cannot leave in plain text.
+// withoutCluster extends closed, a table of forbidden destinations, to cover the cluster addresses
+// that must be reached through WireGuard. It is used until the tunnel is set up, so that traffic
+// for other nodes cannot leave in plain text.
 func (c *compiler) withoutCluster(closed table) table {
 	isEncrypted := table{}.set(true, c.Encrypted...).set(false, c.subnets()...).contains
 

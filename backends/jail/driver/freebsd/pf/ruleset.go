@@ -91,8 +91,9 @@ func wordsOf(rule string) (words []string) {
 	return words
 }
 
-// replacesTag reports whether a rule can tag a packet that arrives for a published port. A packet has only one tag, so
-// the rule would remove the tag that lets the packet through to the jail.
+// replacesTag reports whether an operator's pf rule, split into words, could overwrite the tag that
+// Keel puts on packets for published ports. A packet has only one tag, and without Keel's tag it
+// does not get through to the jail.
 func replacesTag(words []string) bool {
 	missesThem := func(word string) bool { return word == "out" || word == "inet6" || word == "tagged" || word == Anchor }
 
@@ -108,9 +109,9 @@ func isDefaultBlock(words []string) bool {
 	return words[0] == "block" && slices.Contains(words, "all") && !slices.ContainsFunc(words, narrows)
 }
 
-// overridesPasses reports whether a rule that blocks everything comes after the last reference to the Anchor. Such a
-// rule overrides the anchor's pass rules. Block rules with the keyword "quick" are ignored, because Obstacle reports
-// them.
+// overridesPasses reports whether the host's pf rules have a block-all rule after Keel's anchor. In
+// pf the last matching rule wins, so that rule would block the traffic that Keel allows. Rules with
+// the keyword "quick" are not considered here.
 func overridesPasses(rules []string) (overrides bool) {
 	for _, rule := range rules {
 		words := wordsOf(rule)

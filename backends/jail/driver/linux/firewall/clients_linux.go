@@ -12,7 +12,9 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 )
 
-// maxClients limits how many clients are probed for each port, separately for visitors and for named clients.
+// maxClients limits how many source addresses are tried for each published port that seems to be
+// blocked. The limit applies separately to the addresses of past clients, and to addresses found in
+// firewall rules.
 const maxClients = 8
 
 // A clientSearch looks for clients that can reach those published ports which are closed to an arbitrary internet
@@ -63,9 +65,11 @@ func (s *clientSearch) fromVisitors() (probes []probe, _ error) {
 	return probes, err
 }
 
-// fromNamedClients returns test packets whose source addresses appear in the rules of the host's other firewalls. It
-// returns none unless the ruleset has changed or a published port is newly blocked. This keeps such packets rare,
-// because a firewall may log each refused packet as if that address had sent it.
+// fromNamedClients returns test packets that check whether seemingly blocked ports are open to
+// specific clients. Their source addresses are taken from the rules of the host's other firewalls.
+//
+// A firewall may log these packets as if they came from real clients. They are therefore only
+// returned after the rules have changed, or a port has become blocked.
 func (s *clientSearch) fromNamedClients(ctx context.Context) (probes []probe) {
 	f := s.firewall
 

@@ -58,7 +58,8 @@ func (t Target) equal(other Target) bool {
 	return t.Address == other.Address && slices.Equal(t.Ports, other.Ports) && slices.Equal(t.OnBridge, other.OnBridge)
 }
 
-// A record is the content of the state file.
+// A record is what a Firewall saves in its state file: its configuration, and related data such as
+// the hashes of the loaded rules.
 type record struct {
 	Config Config `json:"config"`
 
@@ -272,8 +273,8 @@ func (f *Firewall) save(ctx context.Context, next record) error {
 	return nil
 }
 
-// locked reloads the state file and calls the given function, while it locks out other goroutines and other processes.
-// The function's argument says whether the kernel has the saved table.
+// locked reloads the firewall's state file and calls use, while it locks out other goroutines and
+// other processes. loaded tells use whether the nftables rules in the kernel match the saved state.
 func (f *Firewall) locked(ctx context.Context, use func(loaded bool) error) (err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

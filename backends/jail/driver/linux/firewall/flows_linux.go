@@ -70,8 +70,8 @@ func (jails ofJails) MatchConntrackFlow(tracked *netlink.ConntrackFlow) bool {
 // outdated flow alive.
 type toUDPPorts []uint16
 
-// changedPorts compares two Configs. It returns the published UDP ports of each target in the first Config that is
-// different or missing in the second. If the all argument is true, it includes unchanged targets too.
+// changedPorts returns the published UDP host ports of each jail in c whose address or ports are
+// different, or missing, in other. If all is true, it returns the UDP ports of every jail in c.
 func changedPorts(c, other Config, all bool) (ports toUDPPorts) {
 	for link, target := range c.Targets {
 		its := other.Targets[link]

@@ -32,8 +32,9 @@ const (
 	ipHeaderEnd    = 34
 )
 
-// BridgeFilter returns the filter for a bridge, which only delivers ARP and packets that have passed Keel's table. So
-// while the table is missing, jails receive no IP packets at all.
+// BridgeFilter returns the tc filter that makes a bridge fail closed. The filter only lets through
+// ARP, and packets that Keel's nftables rules have marked as checked. If someone deletes those
+// rules, jails receive no IP packets at all.
 func BridgeFilter() Filter {
 	return newFilter(netlink.HANDLE_MIN_EGRESS,
 		conditions{{load: bpf.LoadExtension{Num: bpf.ExtMark}, value: stamp}},

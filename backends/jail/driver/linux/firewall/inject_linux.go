@@ -36,8 +36,9 @@ type probe struct {
 	passed    bool         // whether it passed all firewalls; set by send
 }
 
-// inject sends probes out of a bridge. A temporary tc filter redirects them to the interface whose index is the ingress
-// argument. The host receives them there like packets from outside.
+// inject makes test packets appear to arrive from outside on the interface with the index ingress.
+// It sends them out of the interface with the index bridge, where a temporary tc filter redirects
+// them.
 func inject(probes []probe, socket, bridge, ingress int) error {
 	const (
 		priority     = 0x6b65 // after the BridgeFilter

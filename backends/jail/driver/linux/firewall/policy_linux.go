@@ -188,9 +188,10 @@ func (b policyBuilder) serverChain(jail isolation.Permissions) string {
 	return name
 }
 
-// acceptZones adds rules that accept a packet if the address in the given field belongs to a member of one of the
-// zones. A zone is a group whose clients may connect to its servers, such as one network of a Compose application. The
-// role argument, "clients" or "servers", is used to name the sets.
+// acceptZones adds one rule for each zone, a group of jails such as one network of a Compose
+// application. The rule accepts a packet if its peer field (source or destination) is one of the
+// zone's addresses in members. role, either "clients" or "servers", becomes part of the address
+// set's name.
 func (b policyBuilder) acceptZones(
 	rule nft.AddRule, peer nft.Field, role string, zones []isolation.Zone, members map[isolation.Zone][]netip.Addr,
 ) {

@@ -106,8 +106,8 @@ func (f *Firewall) probeWithoutJails(ctx context.Context, gateway netip.Prefix, 
 	return found.Blocked, err
 }
 
-// isDefault reports whether a route has the same interface and gateway as the default route. On a host without a
-// default route, it is true for the zero Route of an unreachable address.
+// isDefault reports whether route has the same interface and gateway as the host's default route.
+// If the host has no default route, it is true for the zero Route.
 func isDefault(route netlink.Route) bool {
 	uplink := routeTo(stranger())
 
@@ -142,8 +142,9 @@ func prepareBridge(bridge netlink.Link) error {
 
 const temporaryPort = "kl-preflight"
 
-// addTemporaryPort attaches a veth pair to a bridge, and waits until the bridge has a carrier. A bridge without a
-// carrier receives no probes.
+// addTemporaryPort attaches a veth pair to a bridge, and waits until the bridge has a carrier. A
+// bridge without ports has no carrier, and cannot be used to send test packets through the
+// firewall.
 func addTemporaryPort(ctx context.Context, bridge netlink.Link) error {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = temporaryPort

@@ -23,7 +23,7 @@ import (
 // A Path is a kind of connection that applications need, and that another firewall of the host can block.
 type Path int
 
-// The paths that are probed.
+// The kinds of connection that Keel checks with test packets.
 const (
 	BetweenJails Path = iota
 	Outbound          // from a jail along the default route
@@ -31,9 +31,9 @@ const (
 	ToRelay           // from a jail to the DNS and the virtual IPs of a cluster
 )
 
-// Blocked maps each kind of connection, such as BetweenJails, to true if the host has dropped its test packets, and to
-// false if they have passed. Inbound is only true if all tested ports of a subnet are closed. Kinds that were not
-// tested are missing, such as Outbound on a host without a default route.
+// Blocked says, for each kind of connection that was tested, whether a firewall of the host dropped
+// the test packets. Kinds that were not tested have no key. Inbound is true only if every tested
+// port of a subnet is blocked.
 type Blocked map[Path]bool
 
 // Findings say which connections of jails and which published ports the host's other firewalls block.
@@ -68,8 +68,9 @@ const tcpSequence = 4
 
 func isProbe() nft.Part { return nft.HasBytes("tcp", tcpSequence, []byte(probeSequence)) }
 
-// dropAnswers adds rules that drop the TCP resets and ICMP errors with which other firewalls reject probes, so that
-// these answers never leave the host.
+// dropAnswers adds rules that drop the TCP resets and ICMP errors with which other firewalls reject
+// Keel's test packets. The test packets have fake source addresses, so these answers must not leave
+// the host.
 func dropAnswers(rule nft.AddRule) {
 	const quotedTCP = 8 + 20 // the offset of the quoted TCP header in an ICMP error
 
@@ -112,7 +113,8 @@ func (b builder) addProbes() {
 	forward(nft.New(), nft.To(anyBridge), nft.Redirected(), nft.Protocol("tcp"), nft.Record(visitorSet, nft.Source, nft.Port))
 }
 
-// A probeCache holds the result of the last probes, so that an unchanged host is not probed at every listing.
+// A probeCache holds the last result of sending test packets through the host's firewalls, so that
+// the test is not repeated for every status query.
 type probeCache struct {
 	Findings
 
@@ -288,8 +290,8 @@ func (c Config) portsIn(gateway netip.Prefix) (all []apijail.Port) {
 	return all[:min(len(all), maxPorts)]
 }
 
-// probesFrom returns a probe from a client to each of the ports. The probes go to the address that the host itself uses
-// to reach that client. Ports that are not published on that address are skipped.
+// probesFrom returns one test packet for each of the ports, as client would send it to this host.
+// It skips the ports that are not published on the host address which faces that client.
 func probesFrom(client netip.Addr, ports ...apijail.Port) (all []probe) {
 	uplink := routeTo(client)
 	public, hasRoute := netip.AddrFromSlice(uplink.Src.To4())

@@ -88,9 +88,10 @@ func (c Config) gateways() []netip.Prefix {
 	return slices.SortedFunc(maps.Keys(all), netip.Prefix.Compare)
 }
 
-// addForwarding adds the rules for forwarded packets. Other machines and other bridges can reach jails only through
-// published ports. An interface on which Keel itself has enabled forwarding (an uplink) forwards only to jails. Packets
-// from a jail have already been filtered by the isolation policy.
+// addForwarding adds the nftables rules for forwarded packets. They let machines outside the
+// cluster reach jails only through published ports. uplinks are the host interfaces on which Keel
+// has turned on IP forwarding. The rules let those forward only to jails, so that the host does not
+// become a router.
 func (b builder) addForwarding(uplinks []uplink) {
 	inbound := b.Chain("inbound")
 	inbound(nft.Established(), nft.Accept())

@@ -97,8 +97,9 @@ func awaitPackets() {
 // kernel returns rules in a slightly different form.
 type Digests map[string]string
 
-// Digests returns the digests of all chains of the table. It reads back from the kernel only the chains that Load has
-// just written. For the other chains, it copies the earlier digests.
+// Digests returns a hash of each chain of the table, with which later edits by other programs can
+// be detected. Only the chains in written are read from the kernel and hashed. The other hashes are
+// copied from earlier.
 func (t *Table) Digests(conn *nftables.Conn, written []string, earlier Digests) (digests Digests, err error) {
 	digests = make(Digests, len(t.chains))
 	for name := range t.chains {

@@ -26,7 +26,8 @@ const (
 	SourcePort
 )
 
-// register returns the nftables register for the field at an index of a concatenation.
+// register returns the nftables register that holds one field of a multi-field lookup key, such as
+// "address . port". index is the field's position in the key.
 func register(index int) uint32 {
 	if index == 0 {
 		return unix.NFT_REG_1

@@ -63,9 +63,12 @@ func (t *Table) addChain(header nftables.Chain) AddRule {
 	return func(parts ...Part) { added.rules = append(added.rules, slices.Concat(parts...)) }
 }
 
-// Delay makes sure that a chain only sees packets that have also passed the table's other chains. A delayed chain gets
-// its rules last, and is removed first when the table is deleted. This is needed because a transaction is only atomic
-// at each single hook. A packet could pass the first hook before the table is loaded, and the last hook afterwards.
+// Delay makes the named chain take effect after the table's other chains when the table is loaded,
+// and stop first when the table is deleted. Use it for a chain that assumes that the other chains
+// have already checked a packet.
+//
+// One transaction is not enough for that: a packet in flight could pass the first hook before the
+// table is loaded, and the last hook afterwards.
 func (t *Table) Delay(chain string) { t.chains[chain].isDelayed = true }
 
 // Include adds the chains and sets of another Table to this one. Both must describe the same table in the kernel.

@@ -17,7 +17,8 @@ import (
 	"github.com/tlspu/keel/core/command"
 )
 
-// mapping returns the line for uid_map and gid_map that maps a jail's IDs to the range. See user_namespaces(7).
+// mapping returns the line for uid_map and gid_map that maps a jail's user and group IDs, from 0,
+// to the block of host IDs that begins at r. See user_namespaces(7).
 func (r Range) mapping() string { return fmt.Sprintln(0, r, Size) }
 
 // withNamespaces creates a user namespace with the given ID mapping, and calls a function with the namespace's
@@ -60,8 +61,8 @@ func withNamespaces(ctx context.Context, mapping string, use func(dir string) er
 	return use(fmt.Sprintf("/proc/%d/ns", pid))
 }
 
-// Create creates a user namespace for the range, and a network namespace that it owns. It keeps them alive with bind
-// mounts at userPath and netPath.
+// Create creates a user namespace whose IDs map to the host IDs in r, and a network namespace that
+// belongs to it. It keeps both alive with bind mounts at userPath and netPath.
 func (r Range) Create(ctx context.Context, userPath, netPath string) error {
 	return withNamespaces(ctx, r.mapping(), func(dir string) error {
 		for kind, path := range map[string]string{"user": userPath, "net": netPath} {

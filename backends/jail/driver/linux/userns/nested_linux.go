@@ -17,8 +17,9 @@ func LastGID() int64 {
 	return lastID(mappings)
 }
 
-// lastID returns the highest mapped ID. It skips IDs that are mapped to a lower host ID than the container's root,
-// because the kernel compares the ends of a range by their host IDs.
+// lastID returns the highest ID N in a user namespace's mappings for which the kernel accepts "0 N"
+// as a range. The kernel compares the two ends by their host IDs, so mappings below the host ID of
+// 0 are skipped.
 func lastID(mappings []user.IDMap) (last int64) {
 	var root int64
 

@@ -14,11 +14,14 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/overlay"
 )
 
-// overlayOwner is the ID that owns the work directory and the whiteouts on disk. overlayfs creates them as the host's
-// root user, and falls back to read-only unless the mapping also contains an ID for that user.
+// overlayOwner is the on-disk user ID for the files that overlayfs creates for itself: its work
+// directory and its whiteouts. overlayfs creates them as the host's root user. An idmapped overlay
+// must therefore map that user to some ID, or it becomes read-only.
 const overlayOwner = math.MaxInt32
 
-// MountOverlay mounts a writable overlay at target, with the owners of all files shifted into the range.
+// MountOverlay mounts a writable, idmapped overlay at target. A file that has the owner N on disk
+// appears to the host with the owner r+N, and so has the owner N again inside the jail's user
+// namespace.
 func (r Range) MountOverlay(ctx context.Context, layers overlay.Overlay, target string) error {
 	tree, err := r.openOverlay(ctx, layers)
 	if err != nil {

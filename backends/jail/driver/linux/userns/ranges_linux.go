@@ -58,7 +58,8 @@ const claimSuffix = ".jail"
 
 func (p Pool) dir(r Range) string { return fmt.Sprintf("%s/%d", p.Dir, r) }
 
-// Root returns the path at which Expose puts the root of a jail.
+// Root returns the path at which [Pool.Expose] bind-mounts the root file system of the jail that
+// has the ID range r.
 func (p Pool) Root(r Range) string { return p.dir(r) + "/root" }
 
 // Claim reserves a free Range for a jail, and returns it.
@@ -93,8 +94,9 @@ func (p Pool) Claim(jail string) (Range, error) {
 		firstRange, lastRange+Size-1, strings.Join(p.Delegated, " and "))
 }
 
-// Expose bind-mounts a jail's root directory at p.Root(r). Only the root user of the range and the root user of the
-// host can access that path.
+// Expose bind-mounts a jail's root directory at p.Root(r), so that the jail's root user can reach
+// it although that user is unprivileged on the host. Nobody else but the host's root user can
+// access that path.
 func (p Pool) Expose(r Range, root string) error {
 	if err := os.MkdirAll(p.Root(r), 0o700); err != nil {
 		return err

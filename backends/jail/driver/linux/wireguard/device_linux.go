@@ -102,9 +102,9 @@ func (d *Device) configure(want driver.Mesh) error {
 	return problem
 }
 
-// listen moves the WireGuard interface from its random port to the tunnel's port. It first checks that the new port is
-// free, because wireguard-go gives up the random port even if it fails to bind the new one. With the random port, the
-// node can at least still connect to its peers.
+// listen makes the WireGuard interface listen on the cluster's tunnel port. It first checks that
+// the port is free, because after a failed bind wireguard-go has no socket at all, and cannot even
+// make outgoing connections.
 func listen(client *wgctrl.Client) error {
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{Port: clusterapi.TunnelPort})
 	if err != nil {
@@ -149,8 +149,9 @@ func (d *Device) peerChanges(have []wgtypes.Peer, routes map[netip.Prefix]cluste
 	return append(removals, updates...)
 }
 
-// isCurrent reports whether a peer needs no update. A peer with a live session may have an endpoint other than the
-// given address. This lets WireGuard follow a peer that has moved, even while the control plane is unreachable.
+// isCurrent reports whether a WireGuard peer is already configured with the given subnet and
+// address. A different address is accepted if the peer has had a recent handshake, because the peer
+// may have moved without the control plane knowing yet.
 func isCurrent(peer wgtypes.Peer, subnet netip.Prefix, address netip.Addr) bool {
 	hasSubnet := len(peer.AllowedIPs) == 1 && peer.AllowedIPs[0].String() == subnet.String()
 	hasEndpoint := peer.Endpoint.String() == endpoint(address).String()

@@ -71,9 +71,10 @@ func monitor(log *Writer, pidFile string, argv []string) (status int, err error)
 	return status, err
 }
 
-// standby is a shell script that holds the read end of the output pipe as descriptor 3, and waits for a line on its
-// standard input. A line means that the monitor has finished normally. If the input ends without one, the monitor has
-// died, and the script runs its arguments as the new log writer.
+// standby is a shell script that takes over a jail's output if the process that writes the log
+// dies. The script keeps the output pipe open as descriptor 3, and reads its standard input. A line
+// there means that all is well, and the script exits. EOF means that the process has died, and the
+// script runs its arguments as the new log writer.
 const standby = `trap '' HUP INT QUIT TERM
 exec 4<&0 >/dev/null 2>&1
 (
@@ -149,8 +150,8 @@ func outliveTheAgent() {
 	_ = os.WriteFile("/proc/self/comm", []byte(MonitorArgument), 0) //nolint:forbidigo // this is not a regular file
 }
 
-// awaitOrphan waits for the process whose ID is in pidFile, and returns its exit status. It returns 0 if there is no
-// such child, because the runtime has already waited for the process itself.
+// awaitOrphan waits for the container process that runc has left running, whose ID is in pidFile,
+// and returns its exit status. It returns 0 if runc has already reaped that process.
 func awaitOrphan(pidFile string) (int, error) {
 	const anyChild = -1
 

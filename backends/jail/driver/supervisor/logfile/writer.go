@@ -76,7 +76,7 @@ func (w *Writer) Close() {
 	}
 }
 
-// add turns output into pending records.
+// add splits output into timestamped log lines, and queues them for writing.
 func (w *Writer) add(output []byte) {
 	now := FormatTime(w.now())
 
@@ -94,7 +94,7 @@ func (w *Writer) add(output []byte) {
 	}
 }
 
-// flush writes the pending records. If that fails, it schedules another attempt.
+// flush writes the queued log lines to the file. If that fails, it schedules another attempt.
 func (w *Writer) flush() {
 	for len(w.pending) > 0 {
 		written, err := w.write(w.pending)
@@ -167,7 +167,8 @@ func (w *Writer) open() (*os.File, error) {
 	return os.OpenFile(w.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 }
 
-// fitting returns the records that begin within the given number of bytes. It always returns at least one record.
+// fitting cuts records, a buffer of whole log lines, down to about room bytes. It cuts at the end
+// of the line that reaches the limit, so the result always has at least one line.
 func fitting(records []byte, room int64) []byte {
 	if room >= int64(len(records)) {
 		return records
@@ -178,8 +179,8 @@ func fitting(records []byte, room int64) []byte {
 	return records[:start+bytes.IndexByte(records[start:], '\n')+1]
 }
 
-// lastRecord returns the last record of a file that has reached MaxSize. For a smaller file, it returns the zero
-// Record.
+// lastRecord parses the last line of a log file that is full, meaning that size has reached
+// MaxSize. It returns the zero Record for a smaller or unreadable file.
 func lastRecord(file *os.File, size int64) Record {
 	if size < MaxSize {
 		return Record{}

@@ -126,8 +126,9 @@ func (s *Source) startingUp() bool {
 	return since >= 0 && since < startupTimeout && errors.Is(s.unloadedErr(), source.ErrNotSynced)
 }
 
-// compare returns the difference between the cached files and the state at the previous call, and remembers the new
-// state.
+// compare returns the NodeConfigs that were added, edited or deleted since the previous call, and
+// the ConfigMaps and Secrets that may have changed. It uses the cached files, and does not read the
+// directory.
 func (s *Source) compare() (c source.Changes) {
 	before := s.current
 	s.current = map[string]*nodeconfig.Config{}
@@ -299,8 +300,9 @@ func (s *Source) read(ctx context.Context, cached *file, found dirEntry, eager b
 	return s.parse(ctx, cached, data)
 }
 
-// scanContents checks the content files that a file's documents refer to, and updates cached.contents. It returns their
-// latest modification time, or the given time if that is later. It also reports whether any of them has changed.
+// scanContents checks for changes in the files that this file's NodeConfigs include through
+// contentFile or templateFile. It returns the latest of their modification times and modified, and
+// whether any of them has changed since the last call.
 func (cached *file) scanContents(ctx context.Context, modified time.Time) (newest time.Time, changed bool) {
 	for path, before := range cached.contents {
 		info, _ := localfile.Await(ctx, func() (fs.FileInfo, error) { return os.Stat(path) }) // parse reports the error

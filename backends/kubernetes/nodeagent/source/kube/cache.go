@@ -234,8 +234,9 @@ func (c *Cache) noNode() error {
 	return fmt.Errorf("no Node %s in the cluster: check --node-name", c.node)
 }
 
-// pending returns an error that wraps source.ErrNotSynced, and also the last error of the watch, if any. The first
-// argument is the key under which the client records that error. The second describes the object in the message.
+// pending returns the error for an object that has not been loaded yet. The error begins with name,
+// and wraps source.ErrNotSynced. It also wraps the last error of the watch or request that what
+// identifies, if there is one.
 func (c *Cache) pending(what, name string) error {
 	if err := c.client.LastError(what); err != nil {
 		return fmt.Errorf("%s %w: %w", name, source.ErrNotSynced, err)

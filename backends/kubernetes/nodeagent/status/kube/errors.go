@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/kubeclient"
 )
 
-// errTooLarge is the error of a withheld status.
+// errTooLarge means that a status was not written because its API object would become too large.
 var errTooLarge = errors.New("status too large")
 
 // isTooLarge reports whether the object would be too large for the server or for etcd.
@@ -38,10 +38,11 @@ func hasCause(err error, field string, reason metav1.CauseType) bool {
 	return false
 }
 
-// isSystemic reports whether err affects all writes, like kubeclient.IsSystemic. There is one exception: the admission
-// policy denies a status whose observedGeneration is newer than the NodeConfig. This affects only one object. That
-// denial is recognized by its text, because admission denials carry no structured cause.
+// isSystemic reports whether err would make the status writes for all NodeConfigs fail, and not
+// just one. It is like kubeclient.IsSystemic, except that it returns false if admission control has
+// rejected one status for its observedGeneration.
 func isSystemic(err error) bool {
+	// Match the text, because admission denials carry no structured cause.
 	aheadOfObject := apierrors.IsForbidden(err) &&
 		strings.Contains(err.Error(), "status.observedGeneration: is newer than the NodeConfig")
 	return kubeclient.IsSystemic(err) && !aheadOfObject

@@ -24,8 +24,9 @@ const (
 	maxReplaced = 1_400_000
 )
 
-// next returns the queued status that is due first, and the time until it is due. It also drops the updates that the
-// watch has confirmed, and those whose NodeConfig was deleted or recreated.
+// next returns the unsent status that is due first, with its NodeConfig's name and the time until
+// it is due. It also cleans the queue of statuses that are known to be stored, and of those whose
+// NodeConfig was deleted or recreated.
 func (st *Store) next() (name string, s *update, rest time.Duration) {
 	st.mu.Lock()
 	defer st.mu.Unlock()

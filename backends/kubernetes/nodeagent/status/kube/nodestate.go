@@ -215,8 +215,9 @@ func (st *Store) sendState(ctx context.Context) (rest time.Duration, err error) 
 	return 0, nil
 }
 
-// writeState sends one write for the NodeState. If there is no current NodeState, it creates one. Otherwise it patches
-// the given status entries, or the owner reference if there are no entries.
+// writeState makes one request to update this node's NodeState. If current is nil, it creates the
+// NodeState. Otherwise it merges status into the NodeState's status or, if status is empty, sets
+// the owner reference to the Node with the UID owner.
 func (st *Store) writeState(
 	ctx context.Context,
 	current *v1alpha1.NodeState,

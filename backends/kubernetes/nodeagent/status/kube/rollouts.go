@@ -67,9 +67,9 @@ func (st *Store) RebootConfirmed(request int64) bool {
 	return st.state.object != nil && st.state.object.Spec.ConfirmedReboot == request
 }
 
-// Accept accepts an update slot by writing its ID to the NodeState, together with the given rollout reports. The write
-// is conditional on the resourceVersion, so either the agent accepts a slot or the controller revokes it, but never
-// both.
+// Accept tells the controller that this node is starting the update that s permits. It writes s.ID
+// and reports to the NodeState. The write fails if the NodeState has changed, so an update cannot
+// start after the controller has withdrawn its permission.
 func (st *Store) Accept(ctx context.Context, s v1alpha1.SlotSpec, reports map[string]v1alpha1.NodeRollout) error {
 	st.sending.Lock()
 	defer st.sending.Unlock()
@@ -117,9 +117,9 @@ func (s *state) rollouts() map[string]v1alpha1.NodeRollout {
 	return s.object.Status.Rollouts
 }
 
-// rolloutChanges returns the patch for status.rollouts: the reports to write, and a nil value for each report to
-// remove. It keeps a published report that this process has not set, because the report may belong to an update that is
-// about to resume. The reports of an earlier Node with the same name are removed.
+// rolloutChanges returns the merge patch for status.rollouts of the NodeState, where the node
+// reports its progress with each NodeConfig. A nil value removes a report. Reports that an earlier
+// agent process wrote for this Node are kept, because their update may be about to resume.
 func (st *Store) rolloutChanges() map[string]*v1alpha1.NodeRollout {
 	changes := map[string]*v1alpha1.NodeRollout{}
 	for name := range st.state.rollouts() {

@@ -296,9 +296,11 @@ func (st *Store) run(ctx context.Context, step func(context.Context) (rest time.
 	}
 }
 
-// recordResult stores the error that Store.Err returns, and logs when writes start to fail and when they recover. A
-// step that found the queue empty also clears the error, because there may be no later write to clear it.
+// recordResult stores the error of the latest attempt to send statuses, for Store.Err to return. It
+// logs when writes start to fail and when they recover.
 func (st *Store) recordResult(rest time.Duration, err error) {
+	// An attempt that found the queue empty also clears the error, because there may be no later
+	// write to clear it.
 	st.mu.Lock()
 	before := st.err
 	st.err = err
