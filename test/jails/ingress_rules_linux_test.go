@@ -8,8 +8,6 @@ import (
 	"github.com/tlspu/keel/test/support/doctest"
 )
 
-const sitesGuide = "docs/guides/ingress-sites.md"
-
 // mirror is a web server that answers every request with its head, in one line.
 const mirror = `while read -r line && [ ${#line} -gt 1 ]; do head="$head${line%?};"; done
 printf 'HTTP/1.0 200 OK\r\nX-Powered-By: sh\r\nX-Frame-Options: ALLOW\r\n\r\nmirror %s' "$head"`
@@ -32,7 +30,7 @@ func (g guardedSite) configure(override string, headings ...string) string {
 
 	for _, heading := range headings {
 		file := strings.ReplaceAll(heading, " ", "-") + ".yaml"
-		g.write(g.dir+"/"+file, doctest.Section(g, sitesGuide, heading).Blocks(g, "yaml")[0])
+		g.write(g.dir+"/"+file, doctest.Section(g, ingressGuide, heading).Blocks(g, "yaml")[0])
 		command += " -f " + file
 	}
 
