@@ -62,7 +62,7 @@ func testSnapshotGuide(node host) {
 	node.sh("systemctl is-active writer; systemctl stop writer; " + psql + "-c 'drop table rows'")
 
 	node.fails("keel volume restore postgres-data $(ls /var/db/keel/data/snapshots)", "postgres-data.*confirm with --yes")
-	node.prints(node.commands(snapshotGuide, "Restore it"), `(?m)^restored postgres-data; .* \S+-before-restore$`)
+	node.prints(node.commands(snapshotGuide, "Restore a snapshot"), `(?m)^restored postgres-data; .* \S+-before-restore$`)
 	node.eventually(count)
 
 	node.prints(node.commands(snapshotGuide, "Export and import"), "^imported postgres-copy$")

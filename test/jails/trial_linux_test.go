@@ -5,8 +5,6 @@ import (
 	"testing"
 )
 
-const trialGuide = "docs/guides/jail-update-trial.md"
-
 // A rowObserver writes numbered rows to PostgreSQL, and notes those that were acknowledged. It knows nothing
 // of Keel.
 type rowObserver struct {
@@ -72,7 +70,7 @@ func TestUpdateTrial(t *testing.T) {
 
 	example := node.read("docs/examples/jails/postgres-trial.yaml")
 	node.write("/usr/share/keel/examples/jails/postgres-trial.yaml", example)
-	node.sh(node.commands(trialGuide, "Ask for a trial"))
+	node.sh(node.commands(snapshotGuide, "Ask for a trial"))
 	node.prints("keel exec postgres -- env; keel volume snapshots postgres-data", "(?s)TAG=postgres:15.8.*-before-update")
 
 	node.sh("keel image import base/busybox /images/busybox.tar.gz; " + node.declare("neighbour", "sleep 1d"))
