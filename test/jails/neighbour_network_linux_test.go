@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/test/support/doctest"
 )
 
-const isolationGuide = "docs/guides/jail-isolation.md"
+const permissionsGuide = "docs/guides/jail-permissions.md"
 
 // inNetworkOf runs a program of the host as a jail's root could with all capabilities. It needs no agent.
 func inNetworkOf(jail string) string {
@@ -67,7 +67,7 @@ func TestIsolation(t *testing.T) {
 
 	n := bootNeighbourhood(t)
 	example := func(heading, language string) string {
-		return strings.TrimSpace(doctest.Section(t, isolationGuide, heading).Code(t, language))
+		return strings.TrimSpace(doctest.Section(t, permissionsGuide, heading).Code(t, language))
 	}
 
 	t.Log("a refusal is explained, and its remedy works")

@@ -181,7 +181,7 @@ func testPermissions(node host) {
 	}
 
 	example := node.read("docs/examples/jails/tunnel.yaml")
-	if !strings.Contains(node.read("docs/guides/jail-permissions.md"), example) {
+	if !strings.Contains(node.read(permissionsGuide), example) {
 		node.Error("the guide does not show the example")
 	}
 

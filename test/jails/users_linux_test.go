@@ -36,7 +36,7 @@ func TestUserNamespaces(t *testing.T) {
 	node.sh("cd shop; keel compose up -d; keel exec shop-db -- sh -c 'touch /data/row; chown 70 /data/row'")
 	expectRoots("0 0 0")
 
-	example := doctest.Section(t, "docs/guides/jail-permissions.md", "Run a jail in a user namespace").Code(t, "yaml")
+	example := doctest.Section(t, permissionsGuide, "Run a jail in a user namespace").Code(t, "yaml")
 	node.write("/root/shop/compose.override.yaml", example)
 	node.sh("cd shop; keel compose up -d; keel volume snapshot shop-data; keel compose run --rm db ls /data/row")
 	expectRoots("2013265920 0 0")
