@@ -9,8 +9,6 @@ import (
 	"testing"
 )
 
-const moveGuide = "docs/guides/jail-move-volumes.md"
-
 func bootForMoves(t testing.TB, tags ...string) cluster {
 	c := bootCluster(t, tags...)
 	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"], heartbeat-interval: 1s}`)
@@ -73,9 +71,9 @@ func TestMove(t *testing.T) {
 	c := bootForMoves(t, "postgres:16.0")
 	observer := c.runDatabase()
 
-	t.Log(c.sh(asOperator + c.commands(moveGuide, "Move a volume")))
+	t.Log(c.sh(asOperator + c.commands(placementGuide, "Move a volume")))
 	c.expectDatabaseOn("node-2", observer)
-	c.prints(asOperator+c.commands(moveGuide, "Move a volume"), "is on node-2 already")
+	c.prints(asOperator+c.commands(placementGuide, "Move a volume"), "is on node-2 already")
 
 	c.sh(asOperator + "keel cluster cordon node-3")
 	c.fails(asOperator+"keel volume move db-0-data node-3", "node node-3 does not fit: cordoned")
@@ -90,7 +88,7 @@ func TestMove(t *testing.T) {
 		keel exec second -- sh -c 'echo one >/a/file; echo two >/b/file'
 		keel cluster uncordon node-1`)
 
-	t.Log(c.sh(asOperator + c.commands(moveGuide, "Drain a node with its volumes")))
+	t.Log(c.sh(asOperator + c.commands(placementGuide, "Drain a node with its volumes")))
 	c.expectDatabaseOn("node-1", observer)
 	c.nodes[0].prints("keel exec first -- cat /a/file; keel exec second -- cat /b/file", "^one\ntwo$")
 	c.nodes[1].prints("ls /var/db/keel /var/db/keel/data | grep -E 'volumes|fence' || echo nothing", "^nothing$")
@@ -222,7 +220,7 @@ func TestMove_badInput(t *testing.T) {
 
 	t.Log("a move that is cancelled")
 	c.fails(move+" --timeout 1s", "the control plane continues")
-	c.prints(asOperator+strings.ReplaceAll(c.commands(moveGuide, "Cancel a move"), "db-0-data", "data"), "stays on node-1")
+	c.prints(asOperator+strings.ReplaceAll(c.commands(placementGuide, "Cancel a move"), "db-0-data", "data"), "stays on node-1")
 	undisturbed()
 	heal()
 
