@@ -213,5 +213,26 @@ func TestCompose_cluster(t *testing.T) {
 	p.sh(p.prelude + `sed 's/port: 80/port: 81/' compose.override.yaml >moved.yaml`)
 	p.prints(p.prelude+"CERT=$(cat cert) KEY=$(cat key) keel compose -f compose.yaml -f moved.yaml diff || echo $?", "(?s)would change service.*14$")
 
+	t.Log("the rules for a site work as on a single host")
+
+	p.write(p.dir+"/rules.yaml", `services: {web: {x-keel: {ingress: {host: notes.example.net, port: 80, node: node-1,
+  protocol: HTTP, trustedProxies: [192.0.2.2], redirects: [{from: /old, path: /new}],
+  responseHeaderModifier: {set: [{name: X-Frame-Options, value: DENY}]},
+  access: [{prefix: /index.html, basicAuth: {secret: team}, allowedNetworks: [192.168.1.0/24]}]}}}}
+x-keel: {secrets: {team: {ann: hunter2}}}`)
+	p.compose("-f compose.yaml -f rules.yaml up --wait", "")
+
+	const fromLAN = " -H 'X-Forwarded-For: 192.168.1.5'"
+
+	for request, want := range map[string]string{
+		"/":                                    `(?s)^\S+ 200.*X-Frame-Options: DENY`,
+		"/old":                                 `(?s)^\S+ 302.*/new`,
+		"/index.html -u ann:hunter2":           `^\S+ 403`,
+		"/index.html" + fromLAN:                `^\S+ 401`,
+		"/index.html -u ann:hunter2" + fromLAN: `^\S+ 200`,
+	} {
+		c.prints("curl -sSi -m 10 --connect-to ::192.0.2.11: http://notes.example.net"+request, want)
+	}
+
 	p.compose("-f compose.yaml up -d", "deleted +ingress/notes-notes-example-net")
 }
