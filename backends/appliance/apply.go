@@ -114,9 +114,16 @@ To preview the system phase, add --dry-run, which prints a diff of each file and
 each command that would run. To revert an apply, run keel undo. Keel refuses a
 change that would end remote access, unless you give --confirm-within or
 --allow-lockout.`,
-		Example: "  keel spec apply --system-only --dry-run\n" +
-			"  keel spec apply --system-only --only firewall --confirm-within 2m\n" +
-			"  keel spec apply --system --spec blog.yaml --root /mnt/blog",
+		Example: `  # As root on an appliance with /etc/keel/instance.yaml, preview the changes
+  keel spec apply --system-only --dry-run
+
+  # As root on an appliance with /etc/keel/instance.yaml, correct the firewall,
+  # and revert it unless keel confirm runs within two minutes
+  keel spec apply --system-only --only firewall --confirm-within 2m
+
+  # As root, apply the spec blog.yaml to an appliance mounted at /mnt/blog.
+  # You must trust that appliance, because Keel runs its programs as root
+  keel spec apply --system --spec blog.yaml --root /mnt/blog --run-root-tools`,
 		Settings: func() any {
 			return &applySettings{
 				specSettings:     defaultSpecSettings(),

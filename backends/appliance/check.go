@@ -50,7 +50,12 @@ node_exporter's textfile collector. keel-spec-check.timer runs it regularly.
 
 Drift does not make this command fail. The exit code is 22 if no channel
 accepted the alert. In that case, the next run sends the alert again.`,
-		Example: "  systemctl enable --now keel-spec-check.timer\n  keel spec check --metrics-file /var/lib/node_exporter/keel.prom",
+		Example: `  # As root, with keel-spec-check.timer installed, check the host regularly
+  systemctl enable --now keel-spec-check.timer
+
+  # As root on an appliance with /etc/keel/instance.yaml, check once, and write
+  # metrics to the existing directory /var/lib/node_exporter
+  keel spec check --metrics-file /var/lib/node_exporter/keel.prom`,
 		Settings: func() any {
 			return &checkSettings{
 				specSettings: defaultSpecSettings(),

@@ -48,9 +48,14 @@ required value is missing.
 
 Keel never reads secrets. The generated spec refers to secret files instead,
 which you create afterwards.`,
-		Example: "  keel inspect --output-file instance.yaml\n" +
-			"  keel inspect -o json\n" +
-			"  keel inspect --root /mnt/old-appliance --output-file old.yaml --report old.txt",
+		Example: `  # As root on an appliance, write its spec to instance.yaml
+  keel inspect --output-file instance.yaml
+
+  # As root on an appliance, print its spec as JSON
+  keel inspect -o json
+
+  # As root, inspect an appliance mounted at /mnt/old-appliance
+  keel inspect --root /mnt/old-appliance --output-file old.yaml --report old.txt`,
 		Settings: func() any {
 			return &inspectSettings{Root: "/", Output: "yaml", SecretsDir: "/etc/keel/secrets"}
 		},

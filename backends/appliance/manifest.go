@@ -64,7 +64,11 @@ func manifestCommands() []plugin.Command {
 		Long: `Validate a manifest, together with the manifests that it depends on and the
 units and hooks that it refers to. Without an argument, Keel validates all
 installed manifests.`,
-		Example:  "  keel manifest validate\n  keel manifest validate ./cache.yaml",
+		Example: `  # On an appliance, validate the manifests installed in /usr/share/keel
+  keel manifest validate
+
+  # Validate the manifest cache.yaml, whose dependencies must be installed
+  keel manifest validate ./cache.yaml`,
 		Settings: settings,
 		Run:      withCatalog((*manifestSettings).validate),
 	}, {
@@ -77,7 +81,12 @@ Without an argument, Keel shows the manifest of the installed appliance.
 Use --resolved to list everything that an appliance runs, including its bases
 and overlays. Use --derived to print the Monit file and the firewall ruleset
 that Keel derives from the manifests.`,
-		Example:  "  keel manifest show web --resolved\n  keel manifest show web --derived --mode cloud_advanced",
+		Example: `  # With the manifest named web installed, list what that appliance runs
+  keel manifest show web --resolved
+
+  # With the manifest named web installed, print the Monit file and the firewall
+  # ruleset for the mode cloud_advanced
+  keel manifest show web --derived --mode cloud_advanced`,
 		Settings: settings,
 		Run:      withCatalog((*manifestSettings).show),
 	}}

@@ -28,7 +28,8 @@ func monitRestartCommand() plugin.Command {
 
 If the service has moved to another address or port since the last apply, the
 probe is out of date, and Keel does not restart the service.`,
-		Example:  "  keel monit-restart --unit ssh.service --address localhost --port 22",
+		Example: `  # As root on an appliance, restart ssh.service unless its port has changed
+  keel monit-restart --unit ssh.service --address localhost --port 22`,
 		Settings: func() any { return &monitRestartSettings{} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			return settings.(*monitRestartSettings).run(ctx, env)

@@ -46,7 +46,8 @@ func notifyCommand() plugin.Command {
 Monit runs this command. You can also run it by hand to test the channels. Keel
 prints a warning for each channel that fails. The exit code is 22 if all
 channels fail.`,
-		Example:  "  keel notify --level warn --check disk --path / --threshold 80",
+		Example: `  # As root, after applying a spec with monitor.notify, send a test alert
+  keel notify --level warn --check disk --path / --threshold 80`,
 		Settings: func() any { return &notifySettings{File: notify.SettingsFile} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			return settings.(*notifySettings).run(ctx, env)

@@ -30,7 +30,8 @@ func renderCommand() plugin.Command {
 		Summary: "print the first-boot variables for an instance spec",
 		Long: `Print the /etc/inithooks.conf variables for an instance spec, with secrets
 masked. Nothing is written.`,
-		Example: "  keel spec render --spec instance.yaml",
+		Example: `  # Print the variables for the spec in the file instance.yaml
+  keel spec render --spec instance.yaml`,
 		Settings: func() any {
 			s := defaultSpecSettings()
 			return &s

@@ -26,7 +26,8 @@ func validateCommand() plugin.Command {
 Secret files must exist, and must be readable only by root or the current user.
 If the spec does not exist, Keel says so on standard error, and the exit code
 is 0.`,
-		Example:  "  keel spec validate --spec instance.yaml --no-secret-files",
+		Example: `  # Validate the file instance.yaml on a machine that lacks its secret files
+  keel spec validate --spec instance.yaml --no-secret-files`,
 		Settings: func() any { return &validateSettings{specSettings: defaultSpecSettings()} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*validateSettings)

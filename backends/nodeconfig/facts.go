@@ -78,8 +78,12 @@ func FactsCommand() plugin.Command {
 		Summary: "print the facts of this node",
 		Long:    `Print all facts of this node, or only the given ones. Use the same names as in templates.`,
 		Args:    "[FACT...]",
-		Example: "  keel node facts --facts facts.yaml\n" +
-			"  keel node facts .OS.ID .Node.Labels -o json",
+		Example: `  # Print all facts, including those that you have written in facts.yaml
+  keel node facts --facts facts.yaml
+
+  # Print two facts as JSON. The labels are unknown unless /etc/keel/facts.yaml
+  # sets them
+  keel node facts .OS.ID .Node.Labels -o json`,
 		Settings: func() any { return &factSettings{Root: "/", Output: "text"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			return printFacts(ctx, env, settings.(*factSettings))

@@ -50,8 +50,12 @@ running this command with --keep.
 Pruning gets the same safety checks as keel apply and is recorded in the
 history, so keel undo can revert it. If an agent still manages the NodeConfig,
 the agent will apply it again.`,
-		Args:    "NAME",
-		Example: "  keel node prune motd --dry-run\n  keel node prune motd",
+		Args: "NAME",
+		Example: `  # As root, preview the pruning of an applied NodeConfig named motd
+  keel node prune motd --dry-run
+
+  # As root, remove what the NodeConfig named motd has created
+  keel node prune motd`,
 		Settings: func() any {
 			return &pruneSettings{Root: "/", ExecMode: "auto", LockTimeout: 5 * time.Minute, StabilityWindow: systemd.DefaultWindow}
 		},

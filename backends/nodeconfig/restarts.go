@@ -41,8 +41,11 @@ func RestartsCommand() plugin.Command {
 		Summary: "list pending service restarts",
 		Long: `List the service restarts that NodeConfig changes have left pending on a host.
 An unreadable record is listed as broken, and the exit code is 2.`,
-		Example: "  keel node restarts\n" +
-			"  keel node restarts --root /mnt/debian -o json",
+		Example: `  # As root, list the pending restarts of this host
+  keel node restarts
+
+  # As root, list the pending restarts of a system mounted at /mnt/debian
+  keel node restarts --root /mnt/debian -o json`,
 		Settings: func() any { return &restartsSettings{Root: "/", Output: "text"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			return listRestarts(ctx, env, settings.(*restartsSettings).Output)
@@ -63,8 +66,10 @@ configuration until something else restarts it. You can also drop a broken
 record, but not a record that a newer version of Keel wrote.
 
 If any of the names has no record, nothing is dropped.`,
-		Args:     "NAME...",
-		Example:  "  keel node restarts drop sshd --root /mnt/debian",
+		Args: "NAME...",
+		Example: `  # As root, drop the pending restarts of the NodeConfig named sshd in a system
+  # mounted at /mnt/debian
+  keel node restarts drop sshd --root /mnt/debian`,
 		Settings: func() any { return &dropSettings{Root: "/", LockTimeout: 5 * time.Minute} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			env.LockTimeout = settings.(*dropSettings).LockTimeout

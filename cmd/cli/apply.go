@@ -69,8 +69,11 @@ retries it until it succeeds or times out. The other documents are not delayed.
 On SIGINT, SIGTERM or SIGHUP, Keel finishes the current step and skips the rest.
 A second signal ends Keel immediately. In both cases it is safe to run apply
 again.`,
-		Example: "  keel apply -f /etc/keel/nodeconfigs --dry-run\n" +
-			"  keel apply -f motd.yaml --root /mnt/debian -o json",
+		Example: `  # As root, preview what the documents in /etc/keel/nodeconfigs would change
+  keel apply -f /etc/keel/nodeconfigs --dry-run
+
+  # As root, apply the file motd.yaml to a system mounted at /mnt/debian
+  keel apply -f motd.yaml --root /mnt/debian -o json`,
 		Args:                  noArgs,
 		DisableFlagsInUseLine: true,
 	}

@@ -23,7 +23,20 @@ func (a *app) command() *cobra.Command {
 		Version: buildInfo().Version,
 		Long: "Keel keeps machines in their declared state. If a change breaks a machine, Keel\n" +
 			"rolls the change back.",
-		Example:       "  keel diff -f motd.yaml\n  keel apply -f motd.yaml\n  keel undo\n  keel compose up -d\n  keel status",
+		Example: `  # Compare this host with a NodeConfig that you have written in motd.yaml
+  keel diff -f motd.yaml
+
+  # As root, change this host to match motd.yaml
+  keel apply -f motd.yaml
+
+  # As root, undo the last change that Keel made to this host
+  keel undo
+
+  # As root on a host with a jail agent, start the services of ./compose.yaml
+  keel compose up -d
+
+  # List the problems of this server, or of the cluster that Keel detects
+  keel status`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 

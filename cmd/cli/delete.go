@@ -17,9 +17,10 @@ func (a *app) deleteCommand(kinds objectKinds) *cobra.Command {
 	s := &documentSettings{}
 
 	cmd := &cobra.Command{
-		Use:     "delete (-f FILE|DIR|- | " + strings.Join(kinds.names(), "|") + " NAME...) [flags]",
-		Short:   "Delete objects managed by an agent",
-		Example: "  keel delete jails web",
+		Use:   "delete (-f FILE|DIR|- | " + strings.Join(kinds.names(), "|") + " NAME...) [flags]",
+		Short: "Delete objects managed by an agent",
+		Example: `  # Delete the jail named web
+  keel delete jails web`,
 
 		SuggestFor: []string{"destroy", "remove", "rm"},
 		Long: `Delete objects by name, or delete the objects that the given documents declare.

@@ -61,9 +61,15 @@ For other kinds, and with --verbose, the output gives the status of each field:
 Without -f, Keel compares the host with the appliance's instance spec. If that
 spec does not exist, the exit code is 0, or 2 with --require. If a file given
 with -f does not exist, the exit code is always 2.`,
-		Example: "  keel diff -f /etc/keel/nodeconfigs\n" +
-			"  keel diff --only network --ignore network.nameservers\n" +
-			"  keel diff --spec old.yaml --root /mnt/old-appliance --format json",
+		Example: `  # Compare this host with the documents in /etc/keel/nodeconfigs
+  keel diff -f /etc/keel/nodeconfigs
+
+  # On an appliance with /etc/keel/instance.yaml, compare the network settings,
+  # except for the name servers
+  keel diff --only network --ignore network.nameservers
+
+  # Compare an appliance mounted at /mnt/old-appliance with the spec old.yaml
+  keel diff --spec old.yaml --root /mnt/old-appliance --format json`,
 		Args:                  noArgs,
 		DisableFlagsInUseLine: true,
 	}

@@ -42,10 +42,13 @@ The name "service" means the handler. For the kind, write "Service" or
 "services".
 
 Kinds: ` + strings.Join(e.catalog.schemaKinds(), ", ") + ".",
-		Example: "  keel explain nodeconfig.spec.rollout\n" +
-			"  keel explain jail.spec.volumes\n" +
-			"  keel explain instance.monitor.notify\n" +
-			"  keel explain file -o json",
+		Example: `  keel explain nodeconfig.spec.rollout
+
+  keel explain jail.spec.volumes
+
+  keel explain instance.monitor.notify
+
+  keel explain file -o json`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return errors.New("specify exactly one kind or handler (see keel explain --help and keel handlers)")

@@ -98,23 +98,36 @@ func groupFlags(cmd *cobra.Command, common ...string) {
 
 // inheritExamples fills in the examples of a command that has none, with the first example of each subcommand.
 func inheritExamples(cmd *cobra.Command) {
-	var lines []string
+	var examples []string
 	for _, sub := range cmd.Commands() {
-		if first, _, _ := strings.Cut(sub.Example, "\n"); first != "" {
-			lines = append(lines, first)
+		if first, _, _ := strings.Cut(sub.Example, "\n\n"); first != "" {
+			examples = append(examples, first)
 		}
 	}
 
-	cmd.Example = cmp.Or(cmd.Example, strings.Join(lines, "\n"))
+	cmd.Example = cmp.Or(cmd.Example, strings.Join(examples, "\n\n"))
 }
 
 // describeCompletion replaces the help texts of cobra's completion command with Keel's own.
 func describeCompletion(root *cobra.Command) {
 	examples := map[string]string{
-		"bash":       "  source <(keel completion bash)\n  keel completion bash > /etc/bash_completion.d/keel",
-		"fish":       "  keel completion fish | source\n  keel completion fish > ~/.config/fish/completions/keel.fish",
-		"powershell": "  keel completion powershell | Out-String | Invoke-Expression",
-		"zsh":        "  source <(keel completion zsh)\n  keel completion zsh > \"${fpath[1]}/_keel\"",
+		"bash": `  # In bash, with bash-completion installed, enable completion for this session
+  source <(keel completion bash)
+
+  # As root, with bash-completion installed, enable completion for new sessions
+  keel completion bash > /etc/bash_completion.d/keel`,
+		"fish": `  # In fish, enable completion for this session
+  keel completion fish | source
+
+  # If ~/.config/fish/completions exists, enable completion for new sessions
+  keel completion fish > ~/.config/fish/completions/keel.fish`,
+		"powershell": `  # In PowerShell, enable completion for this session
+  keel completion powershell | Out-String | Invoke-Expression`,
+		"zsh": `  # In zsh, after compinit has run, enable completion for this session
+  source <(keel completion zsh)
+
+  # In zsh, if you can write to ${fpath[1]}, enable completion for new sessions
+  keel completion zsh > "${fpath[1]}/_keel"`,
 	}
 	for _, cmd := range root.Commands() {
 		if cmd.Name() != "completion" {
@@ -144,9 +157,11 @@ func describeCompletion(root *cobra.Command) {
 // name.
 func helpCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:                   "help [COMMAND]",
-		Short:                 "Help about any command",
-		Example:               "  keel help apply\n  keel help exit-codes",
+		Use:   "help [COMMAND]",
+		Short: "Help about any command",
+		Example: `  keel help apply
+
+  keel help exit-codes`,
 		DisableFlagsInUseLine: true,
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 			parent, _, err := cmd.Root().Find(args)

@@ -83,8 +83,9 @@ func (a *app) handlersCommand() *cobra.Command {
 		Long: `List the handlers in this binary with their parameters. A handler manages one
 type of resource, such as a file or a package. To use a handler, set spec.type
 of a NodeConfig to the handler's name. Parameters in brackets are optional.`,
-		Example: "  keel handlers\n" +
-			"  keel handlers -o json",
+		Example: `  keel handlers
+
+  keel handlers -o json`,
 		Args: noArgs,
 	}
 

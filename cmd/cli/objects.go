@@ -34,9 +34,13 @@ func (a *app) getCommand(kinds objectKinds) *cobra.Command {
 	s := &getSettings{Output: output.FormatText}
 
 	cmd := &cobra.Command{
-		Use:     "get [" + strings.Join(kinds.names(), "|") + "] [NAME] [flags]",
-		Short:   "List or show objects managed by an agent",
-		Example: "  keel get jails\n  keel get services web -o yaml --context-file operator.json",
+		Use:   "get [" + strings.Join(kinds.names(), "|") + "] [NAME] [flags]",
+		Short: "List or show objects managed by an agent",
+		Example: `  # As root on a host with a jail agent, list the jails
+  keel get jails
+
+  # With the context file operator.json, print the Service named web
+  keel get services web -o yaml --context-file operator.json`,
 
 		SuggestFor: []string{"list", "ls", "ps", "status", "describe"},
 		Long: `List the objects of a kind, or show one object by name.

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/mattn/go-shellwords"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -103,6 +104,53 @@ func TestHelp_hasExamplesAndGroups(t *testing.T) {
 	}
 }
 
+func TestHelp_examplesParse(t *testing.T) {
+	queue := []*cobra.Command{Describe(all.Set())}
+	for name, backends := range otherBackends {
+		for _, backend := range backends {
+			queue = append(queue, commandOf(backend, name))
+		}
+	}
+
+	for ; len(queue) > 0; queue = append(queue[1:], queue[0].Commands()...) {
+		for line := range strings.SplitSeq(queue[0].Example, "\n") {
+			if arguments, isKeel := strings.CutPrefix(line, "  keel "); isKeel {
+				if err := parseExample(arguments); err != nil {
+					t.Errorf("%s --help: keel %s: %v", queue[0].CommandPath(), arguments, err)
+				}
+			}
+		}
+	}
+}
+
+// parseExample checks the arguments of keel without running the command. It builds a fresh command tree, because the
+// arguments select the backend, and each backend has its own flags.
+func parseExample(arguments string) error {
+	args, err := shellwords.Parse(arguments) // stops at the first shell operator
+	if err != nil {
+		return err
+	}
+
+	a := &app{set: all.Set(), args: args, out: output.NewStream(io.Discard), err: io.Discard}
+	root := a.command()
+
+	cmd, rest, err := root.Find(withLongGroupFlags(root, a.catalog().backends(), args))
+	if err != nil {
+		return err
+	}
+
+	if err := cmd.ParseFlags(rest); err != nil {
+		return err
+	}
+
+	// A group accepts any arguments, and only rejects an unknown subcommand when it runs.
+	if cmd.HasSubCommands() {
+		return noArgs(cmd, cmd.Flags().Args())
+	}
+
+	return cmd.ValidateArgs(cmd.Flags().Args())
+}
+
 // pages returns the commands that have a page: those that do something.
 func pages(cmd *cobra.Command) []*cobra.Command {
 	var list []*cobra.Command
@@ -145,7 +193,8 @@ func page(cmd *cobra.Command, shared []flagGroup) string {
 	}
 	fmt.Fprintf(&b, "%s\n\n```\n%s\n```\n", about, cmd.UseLine())
 	if cmd.Example != "" {
-		fmt.Fprintf(&b, "\n```sh\n%s\n```\n", strings.ReplaceAll(cmd.Example, "  keel", "keel"))
+		unindented := strings.ReplaceAll(strings.TrimPrefix(cmd.Example, "  "), "\n  ", "\n")
+		fmt.Fprintf(&b, "\n```sh\n%s\n```\n", unindented)
 	}
 
 	section := cmd.Annotations[config.AnnotationSection]

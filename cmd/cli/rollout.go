@@ -86,7 +86,7 @@ func (a *app) rolloutSubcommand(verb plugin.RolloutVerb, summary string, kinds r
 		Use:                   useLine(string(verb), "KIND/NAME"),
 		Short:                 summary,
 		Long:                  strings.Join(paragraphs, "\n\n"),
-		Example:               strings.Join(examples, "\n"),
+		Example:               strings.Join(examples, "\n\n"),
 		Args:                  checkArgs("KIND/NAME"),
 		DisableFlagsInUseLine: true,
 	}

@@ -39,8 +39,11 @@ func (a *app) validateCommand() *cobra.Command {
 
 With --facts, Keel also renders the templates in NodeConfigs, and validates the
 results.`,
-		Example: "  keel validate -f /etc/keel/nodeconfigs\n" +
-			"  keel validate -f motd.yaml -f - < sshd.yaml",
+		Example: `  # Validate the documents in the directory /etc/keel/nodeconfigs
+  keel validate -f /etc/keel/nodeconfigs
+
+  # Validate the file motd.yaml, and the file sshd.yaml from standard input
+  keel validate -f motd.yaml -f - < sshd.yaml`,
 		Args:                  noArgs,
 		DisableFlagsInUseLine: true,
 	}

@@ -125,7 +125,9 @@ type Command struct {
 
 	Summary string // one line of help, in lower case, without a full stop
 	Long    string // help text with lines of at most 80 characters; empty: Summary
-	Example string // command lines, each indented by two spaces
+	// Example has command lines, indented by two spaces and separated by blank lines. Unless a command works anywhere,
+	// a "# Comment" above it says what it does and what must exist. The first example may be shown on its own.
+	Example string
 	// Args describes the arguments for the usage line: "[FACT...]". They are passed in
 	// Env.Args. If it is empty, arguments are an error. The argument "-" is an error unless the
 	// description offers it, as in "FILE|-".

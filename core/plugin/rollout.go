@@ -31,7 +31,7 @@ type RolloutKind struct {
 type RolloutAction struct {
 	// Long is a paragraph of help, with lines of at most 80 characters. It may be empty.
 	Long string
-	// Example has command lines, each indented by two spaces.
+	// Example has the same form as Command.Example.
 	Example string
 	// Settings works like Command.Settings. The subcommand has the flags of all kinds. Kinds share a flag that has the
 	// same name and type, and its default comes from the Default kind. In a "for" tag, the subcommand is called

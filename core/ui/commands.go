@@ -37,7 +37,14 @@ print its URL. The overview lists each problem with a suggested command, and has
 a page for every object.
 
 The URL contains a token that is valid until the command exits.` + backendHelp,
-		Example: "  keel ui\n  keel ui --context production --port 8000\n  keel ui --context-file operator.json",
+		Example: `  # With a kubeconfig, KEEL_CONTEXT or a local jail agent, serve the overview
+  keel ui
+
+  # With a kubeconfig context named production, serve the overview on port 8000
+  keel ui --context production --port 8000
+
+  # With the context file operator.json, serve the overview of a jail cluster
+  keel ui --context-file operator.json`,
 	}
 
 	return []plugin.Command{b.complete(ui, Serve), b.complete(StatusCommand(), printStatus)}
@@ -58,7 +65,14 @@ The exit code is 0 if there are no problems, 13 if every problem is only
 pending, and 14 if there is a warning or a failure. Any other exit code means
 that Keel could not determine the state.` + backendHelp + `
 If Keel finds none of these, it reports on this server.`,
-		Example: "  keel status\n  keel status --context production -o json\n  keel status --context-file operator.json",
+		Example: `  # List the problems of this server, or of the cluster that Keel detects
+  keel status
+
+  # With a kubeconfig context named production, list the problems as JSON
+  keel status --context production -o json
+
+  # With the context file operator.json, list the problems of a jail cluster
+  keel status --context-file operator.json`,
 	}
 }
 

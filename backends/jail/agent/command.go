@@ -93,8 +93,11 @@ continues to manage them.
 
 The agent must run as root. To try Keel without root, use --driver memory,
 which simulates a host and runs no real jails.`,
-		Example: "  keel jail-agent --pool tank\n" +
-			"  keel jail-agent --driver memory --state-dir state --socket run/agent.sock",
+		Example: `  # As root on FreeBSD, with a ZFS pool named tank, run the agent
+  keel jail-agent --pool tank
+
+  # As any user, simulate a host in the new directories ./state and ./run
+  keel jail-agent --driver memory --state-dir state --socket run/agent.sock`,
 		Settings: func() any {
 			s := defaultSettings()
 			s.providers = providers
@@ -118,7 +121,9 @@ func enterCommand() plugin.Command {
 		Args:    "FILE",
 		Summary: "start a process in a FreeBSD jail",
 		Long:    "The agent runs this command internally to start a process in a FreeBSD jail. Use keel exec instead.",
-		Example: "  keel jail-agent enter /var/db/keel/freebsd/jails/keel-web/command.json",
+		Example: `  # As root on FreeBSD, start the command that the agent prepared for the jail
+  # named web
+  keel jail-agent enter /var/db/keel/freebsd/jails/keel-web/command.json`,
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {
 			if len(env.Args) != 1 {
 				return report.Invalid(errors.New("specify one file"))

@@ -15,12 +15,13 @@ type consoleSettings struct {
 
 func consoleCommand() plugin.Command {
 	return plugin.Command{
-		Name:     "jail-agent console",
-		Hidden:   true,
-		Args:     "-- COMMAND [ARG...]",
-		Summary:  "run a command and keep its standard input open",
-		Long:     "The agent runs this command internally for a jail that sets stdin or tty. Use keel exec instead.",
-		Example:  "  keel jail-agent console --pty -- runc run main",
+		Name:    "jail-agent console",
+		Hidden:  true,
+		Args:    "-- COMMAND [ARG...]",
+		Summary: "run a command and keep its standard input open",
+		Long:    "The agent runs this command internally for a jail that sets stdin or tty. Use keel exec instead.",
+		Example: `  # As root in the directory of an OCI bundle, run runc with a terminal
+  keel jail-agent console --pty -- runc run main`,
 		Settings: func() any { return &consoleSettings{} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			input, silent := io.Pipe()

@@ -42,7 +42,11 @@ other machines, and does not affect running jails.
 
 The exit code is 14 if something is missing, and 13 if the result of a check
 could not be determined.`,
-		Example:  "  keel jail-agent preflight\n  keel jail-agent preflight --pool tank -o json",
+		Example: `  # As root, check this host for an agent with the default settings
+  keel jail-agent preflight
+
+  # On FreeBSD, with a ZFS pool named tank, print the checks as JSON
+  keel jail-agent preflight --pool tank -o json`,
 		Settings: func() any { return &preflightSettings{defaultState(), defaultSubnet, "text"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			s := settings.(*preflightSettings)
@@ -83,7 +87,8 @@ func testJailCommand() plugin.Command {
 		Args:    "DIR",
 		Summary: "start a throw-away jail, and print the reason if it fails",
 		Long:    "keel jail-agent preflight runs this command internally, in separate namespaces.",
-		Example: "  keel jail-agent test-jail /var/db/keel/.keel-preflight",
+		Example: `  # As root on Linux, in the namespaces that preflight creates, start a jail
+  keel jail-agent test-jail /var/db/keel/.keel-preflight`,
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {
 			if len(env.Args) != 1 {
 				return report.Exitf(report.ExitUsage, "specify one directory")

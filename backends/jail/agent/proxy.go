@@ -28,7 +28,8 @@ func proxyCommand() plugin.Command {
 		Args:    "SOCKET VERSION",
 		Summary: "serve virtual IPs, DNS and local ports",
 		Long:    "The agent starts this process, so that DNS and the connections that it relays\nsurvive a restart of the agent.",
-		Example: "  keel jail-agent proxy /var/db/keel/proxy/admin v1.0.0",
+		Example: `  # As root, run the proxy for an agent of version v1.0.0
+  keel jail-agent proxy /var/db/keel/proxy/admin v1.0.0`,
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {
 			if len(env.Args) != 2 {
 				return report.Invalid(errors.New("specify a socket and the agent's version"))

@@ -20,8 +20,11 @@ func memoryCommand() plugin.Command {
 		Summary: "inject an event into a simulated host",
 		Long: `Inject an event into the host that the memory driver simulates: crash a jail's
 command, or add an image. The agent does not have to be running.`,
-		Example: "  keel jail-agent memory image base/15.0-web --state-dir state\n" +
-			"  keel jail-agent memory crash web --state-dir state",
+		Example: `  # After keel jail-agent --driver memory has created ./state, add an image
+  keel jail-agent memory image base/15.0-web --state-dir state
+
+  # Crash the jail named web on the host that is simulated in ./state
+  keel jail-agent memory crash web --state-dir state`,
 		Settings: func() any {
 			s := defaultState()
 			return &s

@@ -42,20 +42,26 @@ func adminCommands() []plugin.Command {
 		Name:    "cluster cordon",
 		Args:    "NODE...",
 		Summary: "stop placing new jails on nodes",
-		Example: "  keel cluster cordon node-1",
-		Run:     changeEach("node", jailapi.CordonNode).run,
+		Example: `  # With KEEL_CONTEXT set to a context file, stop placing jails on node-1
+  keel cluster cordon node-1`,
+		Run: changeEach("node", jailapi.CordonNode).run,
 	}, {
 		Name:    "cluster uncordon",
 		Args:    "NODE...",
 		Summary: "allow new jails on nodes again",
-		Example: "  keel cluster uncordon node-1",
-		Run:     changeEach("node", jailapi.UncordonNode).run,
+		Example: `  # With KEEL_CONTEXT set to a context file, allow new jails on node-1 again
+  keel cluster uncordon node-1`,
+		Run: changeEach("node", jailapi.UncordonNode).run,
 	}, {
 		Name:    "cluster drain",
 		Args:    "NODE...",
 		Summary: "cordon nodes and move their stateless jails to other nodes",
-		Example: "  keel cluster drain node-1\n  keel cluster drain node-1 --move-volumes --timeout 1h",
-		Run:     adminFunc(drain).run,
+		Example: `  # With KEEL_CONTEXT set to a context file, move stateless jails off node-1
+  keel cluster drain node-1
+
+  # In the same cluster, also move the jails that have volumes
+  keel cluster drain node-1 --move-volumes --timeout 1h`,
+		Run: adminFunc(drain).run,
 	}, {
 		Name:    "cluster label",
 		Args:    "NODE KEY=VALUE|KEY-...",
@@ -65,8 +71,12 @@ func adminCommands() []plugin.Command {
 A jail with a nodeSelector is only placed on a node that has all the labels in
 the selector. Changing a label does not move the jails that are already on the
 node.`,
-		Example: "  keel cluster label node-1 disk=ssd\n  keel cluster label node-1 disk-",
-		Run:     adminFunc(label).run,
+		Example: `  # With KEEL_CONTEXT set to a context file, set the label disk of node-1
+  keel cluster label node-1 disk=ssd
+
+  # In the same cluster, remove that label
+  keel cluster label node-1 disk-`,
+		Run: adminFunc(label).run,
 	}, {
 		Name:    "cluster approve",
 		Args:    "NODE...",
@@ -80,14 +90,17 @@ jails. Volumes are not deleted.
 
 Before you approve a node, apply your current documents again. The column
 LEAVING of keel get nodes -o wide lists the jails that would be deleted.`,
-		Example: "  keel cluster approve node-1",
-		Run:     adminFunc(approveNodes).run,
+		Example: `  # With KEEL_CONTEXT set to a context file, approve node-1, which has the
+  # status AwaitingApproval
+  keel cluster approve node-1`,
+		Run: adminFunc(approveNodes).run,
 	}, {
 		Name:    "cluster revoke",
 		Args:    "NAME...",
 		Summary: "revoke the certificates of users or nodes",
-		Example: "  keel cluster revoke alice",
-		Run:     changeEach("identity", jailapi.Revoke).run,
+		Example: `  # With KEEL_CONTEXT set to a context file, revoke access for the user alice
+  keel cluster revoke alice`,
+		Run: changeEach("identity", jailapi.Revoke).run,
 	}, {
 		Name:    "cluster declare-lost",
 		Args:    "NODE...",
@@ -98,25 +111,34 @@ a lost node on another node, with keel volume restore.
 
 If a lost node returns, it stops the jails that now run on other nodes, but
 keeps their volumes. The other nodes then restore their routes to it.`,
-		Example: "  keel cluster declare-lost node-1",
-		Run:     changeEach("node", jailapi.DeclareLost).run,
+		Example: `  # With KEEL_CONTEXT set to a context file, declare the dead node-1 lost
+  keel cluster declare-lost node-1`,
+		Run: changeEach("node", jailapi.DeclareLost).run,
 	}, {
 		Name:    "cluster remove-node",
 		Args:    "NODE...",
 		Summary: "remove dead nodes and their jails from the cluster",
-		Example: "  keel cluster remove-node node-1 --yes",
-		Run:     adminFunc(removeNodes).run,
+		Example: `  # With KEEL_CONTEXT set to a context file, remove the dead node-1 and discard
+  # its jails
+  keel cluster remove-node node-1 --yes`,
+		Run: adminFunc(removeNodes).run,
 	}, {
 		Name:    "cluster token",
 		Summary: "print a single-use token for a node or user",
-		Example: "  keel cluster token --role viewer\n  keel cluster token --node node-1",
-		Run:     adminFunc(createToken).run,
+		Example: `  # With KEEL_CONTEXT set to a context file, print a token for a viewer
+  keel cluster token --role viewer
+
+  # In the same cluster, print a token with which node-1 can get a new key
+  keel cluster token --node node-1`,
+		Run: adminFunc(createToken).run,
 	}, {
 		Name:    "cluster login",
 		Args:    "NAME",
 		Summary: "exchange a token for a context file",
-		Example: "  keel cluster login alice --join cp:7620 --token TOKEN --context-file alice.json",
-		Run:     adminFunc(login).run,
+		Example: `  # Log in to the control plane at cp:7620, and create alice.json. Replace TOKEN
+  # with the token from keel cluster token --role viewer
+  keel cluster login alice --join cp:7620 --token TOKEN --context-file alice.json`,
+		Run: adminFunc(login).run,
 	}, {
 		Name:    "cluster export",
 		Args:    "FILE",
@@ -127,8 +149,9 @@ safe: it contains the key of the certificate authority and all sensitive values.
 Secrets are saved encrypted. To restore them, you also need the control plane's
 --secret-key-file, which is not part of the export. The file systems of jails
 and the data in volumes are not part of the export either.`,
-		Example: "  keel cluster export cluster.backup",
-		Run:     adminFunc(exportStore).run,
+		Example: `  # With KEEL_CONTEXT set to a context file, save the state to cluster.backup
+  keel cluster export cluster.backup`,
+		Run: adminFunc(exportStore).run,
 	}}
 
 	for i := range commands {

@@ -26,7 +26,8 @@ func backupCommands() []plugin.Command {
 		Summary: "back up a volume now",
 		Long: `Back up a volume now, together with the other volumes of its jail. The retention
 policy never removes a backup that was made with this command.`,
-		Example:  "  keel volume backup postgres-data",
+		Example: `  # Back up the volume named postgres-data, whose jail declares a backup
+  keel volume backup postgres-data`,
 		Settings: kindSettings,
 		Complete: completeVolumes,
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
@@ -44,7 +45,11 @@ not have the volume.
 
 Without NAME, list the volumes that have backups in a repository. Select the
 repository with --secret or --from-env.`,
-		Example:  "  keel volume backups postgres-data\n  keel volume backups --secret backups",
+		Example: `  # List the backups of the volume postgres-data, whose jail declares a backup
+  keel volume backups postgres-data
+
+  # List the volumes in the repository that the Secret named backups describes
+  keel volume backups --secret backups`,
 		Settings: func() any { return &repositorySettings{Client: defaultClient()} },
 		Complete: completeVolumes,
 		Run:      listBackups,
@@ -57,7 +62,8 @@ repository with --secret or --from-env.`,
 Keel restores the latest backups of the jail's volumes into a temporary copy of
 the jail, which has no network. The check succeeds if the readiness probe passes
 in that copy. The original jail is not affected.`,
-		Example:  "  keel volume verify postgres-data",
+		Example: `  # Test the latest backup of the volume named postgres-data
+  keel volume verify postgres-data`,
 		Settings: func() any { return &verifySettings{Client: defaultClient(), ProbeTimeout: 5 * time.Minute} },
 		Complete: completeVolumes,
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {

@@ -55,7 +55,18 @@ escaped. In a pipe or a file, the output is unchanged.
 
 In a cluster, use service/NAME to print the output of all replicas of a Service.
 Each line then starts with the name of its replica.`,
-		Example: "  keel logs web\n  keel logs -f web\n  keel logs --since 10m --timestamps web\n  keel logs service/web",
+		Example: `  # Print the output of the jail named web
+  keel logs web
+
+  # Follow the output of the jail named web
+  keel logs -f web
+
+  # Print the last ten minutes of output of the jail named web, with times
+  keel logs --since 10m --timestamps web
+
+  # With KEEL_CONTEXT set to a context file, print the output of all replicas of
+  # the Service named web
+  keel logs service/web`,
 		Settings: func() any {
 			return &logsSettings{Client: defaultClient(), Tail: -1}
 		},

@@ -21,7 +21,11 @@ variables. As with Docker, the output includes passwords.
 
 To see the Keel documents that the file is converted to, use keel compose
 convert.`,
-			Example: "  keel compose config --quiet\n  keel compose config --images",
+			Example: `  # In a directory with a compose.yaml, check that the file is valid
+  keel compose config --quiet
+
+  # In a directory with a compose.yaml, list the images that the file uses
+  keel compose config --images`,
 		}, configSettings{ProjectSettings: projectSettings(), Format: "yaml"}, (*configSettings).run),
 
 		composeCommand(plugin.Command{

@@ -25,7 +25,13 @@ compose cp does. Write one of the two paths as SERVICE:PATH.
 
 The image of the service must contain sh and tar. Symlinks are not copied out of
 a service, because they could point to files of the host.`,
-		Example: "  keel compose cp db:/tmp/dump.sql .\n  keel compose cp ./theme web:/var/www/",
+		Example: `  # In a directory with a compose.yaml whose service db is running, copy the
+  # file /tmp/dump.sql out of db
+  keel compose cp db:/tmp/dump.sql .
+
+  # In a directory with a compose.yaml whose service web is running, copy the
+  # directory ./theme into web
+  keel compose cp ./theme web:/var/www/`,
 	}, copySettings{ProjectSettings: projectSettings()}, (*copySettings).run)
 }
 

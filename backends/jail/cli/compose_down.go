@@ -23,7 +23,8 @@ func composeLifecycleCommands() []plugin.Command {
 			Name:    verb,
 			Args:    "[SERVICE...]",
 			Summary: summary,
-			Example: "  keel compose " + verb + " web",
+			Example: fmt.Sprintf(`  # In a directory with a compose.yaml, %[1]s the deployed service web
+  keel compose %[1]s web`, verb),
 		}, controlSettings{ProjectSettings: projectSettings(), change: change}, (*controlSettings).run)
 	}
 
@@ -38,7 +39,11 @@ before the services that it depends on.
 Volumes are kept, and so are the Secrets that their backups need, unless you
 pass --volumes. External volumes, bind-mounted directories and backup
 repositories are never deleted.`,
-			Example: "  keel compose down\n  keel compose -p shop down",
+			Example: `  # In a directory with a compose.yaml, delete the deployed services
+  keel compose down
+
+  # From any directory, delete the services of the application named shop
+  keel compose -p shop down`,
 		}, downSettings{ProjectSettings: projectSettings()}, (*downSettings).run),
 
 		control("stop", "stop the services, dependants first", (*project).stopServices),

@@ -27,20 +27,27 @@ func composeStatusCommands() []plugin.Command {
 
 As in Docker, --format also accepts a Go template. The template can use the
 fields Name, Service, Project, Image, State, Status, Health, ExitCode and Ports.`,
-			Example: "  keel compose ps --all\n  keel compose ps --format '{{.Name}} {{.Health}}'",
+			Example: `  # In a directory with a compose.yaml that is deployed, list all its jails
+  keel compose ps --all
+
+  # In the same directory, print only the name and the health of each jail
+  keel compose ps --format '{{.Name}} {{.Health}}'`,
 		}, psSettings{ProjectSettings: projectSettings(), Format: "table"}, (*psSettings).run),
 
 		composeCommand(plugin.Command{
 			Name:    "ls",
 			Summary: "list the applications",
-			Example: "  keel compose ls",
+			Example: `  # As root on a host with a jail agent, list the applications
+  keel compose ls`,
 		}, lsSettings{Client: defaultClient(), Format: "table"}, (*lsSettings).run),
 
 		composeCommand(plugin.Command{
 			Name:    "logs",
 			Args:    "[SERVICE...]",
 			Summary: "print the output of the services",
-			Example: "  keel compose logs -f --tail 20 web",
+			Example: `  # In a directory with a compose.yaml whose service web is running, print the
+  # last 20 lines of web and follow new output
+  keel compose logs -f --tail 20 web`,
 		}, composeLogsSettings{ProjectSettings: projectSettings(), Tail: "all"}, (*composeLogsSettings).run),
 	}
 }

@@ -18,14 +18,18 @@ func composeRemovalCommands() []plugin.Command {
 			Name:    "kill",
 			Args:    "[SERVICE...]",
 			Summary: "stop the services at once, or send them a signal",
-			Example: "  keel compose kill -s SIGHUP proxy",
+			Example: `  # In a directory with a compose.yaml whose service proxy is running, send
+  # SIGHUP to proxy
+  keel compose kill -s SIGHUP proxy`,
 		}, killSettings{ProjectSettings: projectSettings(), Signal: "SIGKILL"}, (*killSettings).run),
 
 		composeCommand(plugin.Command{
 			Name:    "rm",
 			Args:    "[SERVICE...]",
 			Summary: "delete the stopped services, and keep their volumes",
-			Example: "  keel compose rm --force --stop worker",
+			Example: `  # In a directory with a compose.yaml whose service worker is deployed, stop
+  # and delete worker
+  keel compose rm --force --stop worker`,
 		}, removeSettings{ProjectSettings: projectSettings()}, (*removeSettings).run),
 	}
 }

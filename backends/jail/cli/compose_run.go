@@ -34,7 +34,12 @@ func composeSessionCommands() []plugin.Command {
 			Args:       "SERVICE COMMAND [ARGUMENT...]",
 			FlagsFirst: true,
 			Summary:    "run a command in a running service",
-			Example:    "  keel compose exec db psql\n  keel compose exec -T db pg_dumpall >dump.sql",
+			Example: `  # In a directory with a compose.yaml whose service db runs
+  # PostgreSQL, open psql
+  keel compose exec db psql -U postgres
+
+  # In the same directory, save all databases to dump.sql on this machine
+  keel compose exec -T db pg_dumpall -U postgres >dump.sql`,
 		}, composeExecSettings{ProjectSettings: projectSettings(), SessionSettings: session}, (*composeExecSettings).run),
 
 		composeCommand(plugin.Command{
@@ -47,7 +52,13 @@ service. The dependencies of the service are started first.
 
 Keel exits with the exit code of the command. Standard output contains only the
 output of the command; Keel's own messages go to standard error.`,
-			Example: "  keel compose run --rm migrate\n  keel compose run --rm --entrypoint sh web",
+			Example: `  # In a directory with a compose.yaml that has a service migrate, run that
+  # service once
+  keel compose run --rm migrate
+
+  # In a directory with a compose.yaml that has a service web, open a shell in a
+  # temporary jail
+  keel compose run --rm --entrypoint sh web`,
 		}, runSettings{ProjectSettings: projectSettings(), SessionSettings: session, Pull: "policy"}, (*runSettings).run),
 	}
 }

@@ -45,7 +45,12 @@ the whole release is rolled back.
 
 Without --detach, this command prints the output of the services until they have
 exited. Interrupting the command then stops the services.`,
-			Example: "  keel compose up -d\n  keel compose -f compose.yaml -f prod.yaml up --wait --remove-orphans",
+			Example: `  # As root on a host with a jail agent, start the services of ./compose.yaml
+  keel compose up -d
+
+  # On the same host, deploy compose.yaml with the overrides in prod.yaml, and
+  # delete the services that neither file declares
+  keel compose -f compose.yaml -f prod.yaml up --wait --remove-orphans`,
 		}, upSettings{ProjectSettings: projectSettings(), Pull: "policy"}, (*upSettings).up),
 
 		composeCommand(plugin.Command{
@@ -55,14 +60,19 @@ exited. Interrupting the command then stops the services.`,
 			Long: `Show what keel compose up would do, and how the deployed application differs
 from the Compose file. This command changes nothing and pulls no images. The
 exit code is 14 if there is a difference.`,
-			Example: "  keel compose diff\n  keel compose diff --pull always",
+			Example: `  # In a directory with a compose.yaml, preview keel compose up
+  keel compose diff
+
+  # In a directory with a compose.yaml, preview keel compose up --pull always
+  keel compose diff --pull always`,
 		}, upSettings{ProjectSettings: projectSettings(), Pull: "policy"}, (*upSettings).diff),
 
 		composeCommand(plugin.Command{
 			Name:    "pull",
 			Args:    "[SERVICE...]",
 			Summary: "pull the images of the services, for the next keel compose up",
-			Example: "  keel compose pull && keel compose up -d",
+			Example: `  # In a directory with a compose.yaml, pull and deploy the newest images
+  keel compose pull && keel compose up -d`,
 		}, pullSettings{ProjectSettings: projectSettings()}, (*pullSettings).run),
 
 		composeCommand(plugin.Command{
@@ -75,7 +85,11 @@ would apply. Passwords are placed in Secrets, which are only printed with
 If the file uses a key that Keel does not support, the command fails and prints
 no documents. If such a key can safely be ignored, the command only prints a
 warning on standard error.`,
-			Example: "  keel compose convert\n  keel compose convert --cluster",
+			Example: `  # In a directory with a compose.yaml, print the documents for a single host
+  keel compose convert
+
+  # In a directory with a compose.yaml, print the documents for a cluster
+  keel compose convert --cluster`,
 		}, convertSettings{ProjectSettings: projectSettings()}, (*convertSettings).run),
 	}
 }

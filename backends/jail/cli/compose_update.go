@@ -26,7 +26,12 @@ version fails, the release is rolled back, and that version is not tried again.
 keel status then shows the command that restores the snapshot.
 
 A service with x-keel.autoUpdate: false stays as it is.`,
-		Example: "  keel compose update\n  systemctl enable --now keel-update@srv-shop.timer",
+		Example: `  # In a directory with a compose.yaml that is deployed, update the services
+  keel compose update
+
+  # As root, with keel-update@.timer installed, regularly update the application
+  # in /srv/shop
+  systemctl enable --now keel-update@srv-shop.timer`,
 	}, updateSettings{ProjectSettings: projectSettings()}, (*updateSettings).run)
 }
 

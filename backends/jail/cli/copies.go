@@ -29,7 +29,9 @@ func copyCommands() []plugin.Command {
 Each copy has an epoch, a number that increases with every move or recovery of
 the volume. Jails only start on the copy with the highest epoch, which is called
 the primary. The column SINCE shows when a copy got its epoch.`,
-		Example:  "  keel volume copies db-0-data",
+		Example: `  # With KEEL_CONTEXT set to a context file, list the copies of the
+  # volume named db-0-data
+  keel volume copies db-0-data`,
 		Settings: kindSettings,
 		Complete: completeVolumes,
 		Run:      listCopies,
@@ -43,7 +45,12 @@ resolves a conflict between copies, for example after a split brain.
 On a single host, the command promotes the copy on this host. In a cluster, it
 promotes the copy on the node that --node names. The promoted copy gets the
 highest epoch. No other copy and no backup is deleted.`,
-		Example:  "  keel volume promote db-0-data --node node-2 --yes\n  keel volume promote postgres-data --empty --yes",
+		Example: `  # With KEEL_CONTEXT set to a context file, make the copy of the volume
+  # db-0-data on node-2 the primary
+  keel volume promote db-0-data --node node-2 --yes
+
+  # If the volume named postgres-data is lost, replace it with an empty volume
+  keel volume promote postgres-data --empty --yes`,
 		Settings: func() any { return &promoteSettings{Client: defaultClient()} },
 		Complete: completeVolumes,
 		Run:      promoteVolume,

@@ -45,7 +45,11 @@ of a Service.
 
 If a script reads its own standard input, add </dev/null so that keel exec does
 not consume that input.`,
-		Example: "  keel exec web -- /usr/bin/top -b\n  keel exec -t --user root web -- /bin/sh",
+		Example: `  # Run top in the jail named web, whose image must contain /usr/bin/top
+  keel exec web -- /usr/bin/top -b
+
+  # Open a root shell in the jail named web
+  keel exec -t --user root web -- /bin/sh`,
 		Settings: func() any {
 			return &execSettings{Client: defaultClient()}
 		},

@@ -23,8 +23,9 @@ func imageCommands() []plugin.Command {
 		Args:     "REFERENCE...",
 		Summary:  "pull images from a registry",
 		Settings: kindSettings,
-		Example:  "  keel image pull docker.io/library/nginx:1.27",
-		Run:      forEach("image", false, pullImage),
+		Example: `  # As root on a host with a jail agent, pull nginx from Docker Hub
+  keel image pull docker.io/library/nginx:1.27`,
+		Run: forEach("image", false, pullImage),
 	}, {
 		Name:     "image import",
 		Args:     "NAME FILE|-",
@@ -36,20 +37,30 @@ read standard input.
 If NAME starts with base/, the archive must contain a root file system. For any
 other NAME, it must be an OCI or Docker archive, such as podman save or docker
 save writes.`,
-		Example: "  keel image import base/15.0-RELEASE base.txz\n  keel image import localhost/app:1 app.tar",
-		Run:     importImage,
+		Example: `  # As root on a host with a jail agent, import the file base.txz of
+  # a FreeBSD release
+  keel image import base/15.0-RELEASE base.txz
+
+  # On the same host, import the file app.tar, written by docker save
+  keel image import localhost/app:1 app.tar`,
+		Run: importImage,
 	}, {
 		Name:     "image list",
 		Summary:  "list images and the jails that use them",
 		Settings: kindSettings,
-		Example:  "  keel image list\n  keel get images -o json",
-		Run:      printTable(getImages),
+		Example: `  # As root on a host with a jail agent, list the images
+  keel image list
+
+  # On the same host, list the images as JSON
+  keel get images -o json`,
+		Run: printTable(getImages),
 	}, {
 		Name:     "image rm",
 		Args:     "NAME|DIGEST...",
 		Summary:  "remove images that no jail uses",
 		Settings: kindSettings,
-		Example:  "  keel image rm docker.io/library/nginx:1.27",
+		Example: `  # Remove an nginx image that you have pulled and that no jail uses
+  keel image rm docker.io/library/nginx:1.27`,
 		Complete: func(ctx context.Context, _ plugin.Env, s any) []string {
 			return names(ctx, getImages, s.(*Client))
 		},
@@ -67,8 +78,9 @@ name, because Keel could not pull it again.
 
 Keel also removes old images automatically, but keeps the last three images of
 each service or jail.`,
-		Example: "  keel image prune",
-		Run:     pruneImages,
+		Example: `  # As root on a host with a jail agent, remove the unused images
+  keel image prune`,
+		Run: pruneImages,
 	}}
 }
 

@@ -16,10 +16,11 @@ import (
 func lifecycleCommands() []plugin.Command {
 	control := func(verb, pattern, summary string) plugin.Command {
 		return plugin.Command{
-			Name:     verb,
-			Args:     "NAME...",
-			Summary:  summary,
-			Example:  "  keel " + verb + " web",
+			Name:    verb,
+			Args:    "NAME...",
+			Summary: summary,
+			Example: fmt.Sprintf(`  # As root on the host of a jail named web, %[1]s that jail
+  keel %[1]s web`, verb),
 			Settings: kindSettings,
 			Complete: func(ctx context.Context, _ plugin.Env, s any) []string {
 				return names(ctx, getJails, s.(*Client))
@@ -47,7 +48,8 @@ func lifecycleCommands() []plugin.Command {
 again the next time that the agent starts.
 
 The service files that come with Keel run this command when the host shuts down.`,
-			Example: "  keel jail-agent shutdown",
+			Example: `  # As root on a host with a jail agent, stop all jails
+  keel jail-agent shutdown`,
 		},
 	}
 }

@@ -35,7 +35,12 @@ is deleted once the jails are ready.
 If the move fails before the new node has taken over, the jails run on the old
 node again. Interrupting this command does not stop the move. To abort the move,
 use --cancel.`,
-		Example:  "  keel volume move db-0-data node-2 --timeout 1h\n  keel volume move db-0-data --cancel",
+		Example: `  # With KEEL_CONTEXT set to a context file, move the volume named
+  # db-0-data to node-2
+  keel volume move db-0-data node-2 --timeout 1h
+
+  # Abort that move while it is in progress
+  keel volume move db-0-data --cancel`,
 		Settings: func() any { return &moveSettings{Client: defaultClient()} },
 		Complete: completeVolumes,
 		Run:      moveVolume,

@@ -33,7 +33,11 @@ you name the application with -p, it needs no Compose file either.
 A rollback does not run jobs again, and does not restore data. A service with a
 writable volume keeps its new version, because that version may have changed the
 data. This command only works on a single host.`,
-		Example: "  keel compose rollback\n  keel compose -p shop rollback",
+		Example: `  # In a directory with a compose.yaml that is deployed, undo the last update
+  keel compose rollback
+
+  # From any directory, undo the last update of the application named shop
+  keel compose -p shop rollback`,
 	}, rollbackSettings{ProjectSettings: projectSettings()}, (*rollbackSettings).run)
 }
 

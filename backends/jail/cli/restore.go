@@ -50,9 +50,17 @@ run keel cluster declare-lost for the volume's node.
 In all other cases, NAME becomes a new, independent volume with its own backups,
 and the original volume is not affected. If the original is gone for good, add
 --take-over, so that the new volume continues the original's backups.`,
-		Example: `  keel volume restore shop-data 20261226-170102-manual --yes
+		Example: `  # Restore the volume shop-data, with a name from keel volume snapshots
+  keel volume restore shop-data 20261226-170102-manual --yes
+
+  # Restore the volume shop-data, with an ID from keel volume backups
   keel volume restore shop-data 4bba301e --yes
+
+  # Create volumes for staging from the backups of the application named shop
   keel volume restore staging --application --from shop
+
+  # On a replacement host, with RESTIC_REPOSITORY and RESTIC_PASSWORD set,
+  # recover the volumes of the application named shop
   keel volume restore shop --application --from-env --take-over --yes`,
 		Settings: func() any {
 			return &restoreSettings{repositorySettings: repositorySettings{Client: defaultClient()}}

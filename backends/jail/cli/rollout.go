@@ -28,25 +28,33 @@ func RolloutKinds() []plugin.RolloutKind {
 			plugin.RolloutStatus: {
 				Long: `For a Service, this command waits until the update is complete. It fails if the
 update has failed.`,
-				Example:  "  keel rollout status service/web",
+				Example: `  # With KEEL_CONTEXT set to a context file, follow the update of the Service
+  # named web
+  keel rollout status service/web`,
 				Settings: kindSettings,
 				Run:      rolloutStatus,
 			},
 			plugin.RolloutHistory: {
-				Example:  "  keel rollout history service/web",
+				Example: `  # With KEEL_CONTEXT set to a context file, list the revisions of the Service
+  # named web
+  keel rollout history service/web`,
 				Settings: kindSettings,
 				Run:      rolloutHistory,
 			},
 			plugin.RolloutUndo: {
-				Long:     `A Service returns to the template and the image digest of the chosen revision.`,
-				Example:  "  keel rollout undo service/web",
+				Long: `A Service returns to the template and the image digest of the chosen revision.`,
+				Example: `  # With KEEL_CONTEXT set to a context file, undo the last update of the Service
+  # named web
+  keel rollout undo service/web`,
 				Settings: func() any { return &undoSettings{Client: defaultClient()} },
 				Run:      rolloutUndo,
 			},
 			plugin.RolloutRestart: {
 				Long: `For a Service, Keel resolves the image tag again, replaces all replicas, and
 spreads them over the nodes.`,
-				Example:  "  keel rollout restart service/web",
+				Example: `  # With KEEL_CONTEXT set to a context file, replace the replicas of the Service
+  # named web
+  keel rollout restart service/web`,
 				Settings: kindSettings,
 				Run:      rolloutRestart,
 			},

@@ -57,15 +57,17 @@ jails that use this volume, at the same instant.
 On FreeBSD, this is a ZFS snapshot. On Linux, Keel copies the files while the
 jails run, and then pauses the jails to copy the remaining changes. The copy
 uses reflinks if the file system supports them.`,
-		Example:  "  keel volume snapshot postgres-data",
+		Example: `  # Take a snapshot of the volume named postgres-data
+  keel volume snapshot postgres-data`,
 		Settings: func() any { return new(defaultSnapshotSettings()) },
 		Complete: completeVolumes,
 		Run:      takeSnapshot,
 	}, {
-		Name:     "volume snapshots",
-		Args:     "NAME",
-		Summary:  "list the snapshots of a volume",
-		Example:  "  keel volume snapshots postgres-data",
+		Name:    "volume snapshots",
+		Args:    "NAME",
+		Summary: "list the snapshots of a volume",
+		Example: `  # List the snapshots of the volume named postgres-data
+  keel volume snapshots postgres-data`,
 		Settings: kindSettings,
 		Complete: completeVolumes,
 		Run:      listSnapshots,
@@ -78,7 +80,11 @@ one instant. With --snapshot, it holds the content of that snapshot instead.
 
 FILE is only created once the archive is complete. Use - as FILE to write to
 standard output.`,
-		Example:  "  keel volume export postgres-data data.tar\n  keel volume export postgres-data - | zstd >data.tar.zst",
+		Example: `  # Write the volume named postgres-data to data.tar
+  keel volume export postgres-data data.tar
+
+  # With zstd installed, write the same volume to a compressed archive
+  keel volume export postgres-data - | zstd >data.tar.zst`,
 		Settings: func() any { return &exportSettings{snapshotSettings: defaultSnapshotSettings()} },
 		Complete: completeVolumes,
 		Run:      exportVolume,
@@ -92,7 +98,12 @@ valid.
 
 Use - as FILE to read standard input. In a cluster, choose the node for a new
 volume with --node.`,
-		Example:  "  keel volume import postgres-copy data.tar\n  keel volume import postgres-data data.tar --replace",
+		Example: `  # As root on a host with a jail agent, create a volume from the
+  # archive data.tar
+  keel volume import postgres-copy data.tar
+
+  # Overwrite the existing volume postgres-data with the archive data.tar
+  keel volume import postgres-data data.tar --replace`,
 		Settings: func() any { return &importSettings{Client: defaultClient()} },
 		Complete: completeVolumes,
 		Run:      importVolume,

@@ -33,7 +33,11 @@ amount of data that the jail has written outside its volumes. A value that could
 not be measured is shown as "-".
 
 In a cluster, this command asks every node, unless you select one with --node.`,
-		Example: "  keel top\n  keel top --sort-by memory",
+		Example: `  # As root on a host with a jail agent, show what each jail uses
+  keel top
+
+  # On the same host, sort the jails by their memory use
+  keel top --sort-by memory`,
 		Settings: func() any {
 			return &topSettings{Client: defaultClient(), SortBy: "name", Output: "text"}
 		},

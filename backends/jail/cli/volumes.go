@@ -20,9 +20,13 @@ type removeVolumeSettings struct {
 
 func volumeCommands() []plugin.Command {
 	return []plugin.Command{{
-		Name:     "volume list",
-		Summary:  "list volumes and the jails that use them",
-		Example:  "  keel volume list\n  keel get volumes -o json",
+		Name:    "volume list",
+		Summary: "list volumes and the jails that use them",
+		Example: `  # As root on a host with a jail agent, list the volumes
+  keel volume list
+
+  # On the same host, list the volumes as JSON
+  keel get volumes -o json`,
 		Settings: kindSettings,
 		Run:      printTable(getVolumes),
 	}, {
@@ -36,7 +40,11 @@ name finds the data again. Use this command when you no longer need the data.
 
 With --snapshot, destroy only that snapshot. If the snapshot includes several
 volumes, it is destroyed for all of them.`,
-		Example: "  keel volume rm web-data --yes\n  keel volume rm web-data --snapshot 20261226-170102-manual --yes",
+		Example: `  # Destroy the volume named web-data, which no jail may be using
+  keel volume rm web-data --yes
+
+  # Destroy one snapshot of web-data, with a name from keel volume snapshots
+  keel volume rm web-data --snapshot 20261226-170102-manual --yes`,
 		Settings: func() any {
 			return &removeVolumeSettings{Client: defaultClient()}
 		},
@@ -58,17 +66,20 @@ cluster's operators cannot read or change the volumes of the host.
 
 Changing the owner ends the scheduled backups of a volume. The backups resume
 when a jail of the new owner declares them.`,
-		Example:  "  keel volume set-owner cluster shop-data shop-uploads --context-file=",
+		Example: `  # As root on the node that stores the unused volumes shop-data and
+  # shop-uploads, hand both over to the cluster
+  keel volume set-owner cluster shop-data shop-uploads --context-file=`,
 		Settings: func() any { return new(defaultClient()) },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			return setVolumeOwners(ctx, env, s.(*Client))
 		},
 	}, {
-		Name:     "delete-volume", // the name of this command in keelctl
-		Hidden:   true,
-		Args:     "NAME",
-		Summary:  "destroy a volume and its data, as keel volume rm --yes does",
-		Example:  "  keel delete-volume web-data",
+		Name:    "delete-volume", // the name of this command in keelctl
+		Hidden:  true,
+		Args:    "NAME",
+		Summary: "destroy a volume and its data, as keel volume rm --yes does",
+		Example: `  # Destroy the volume named web-data, which no jail may be using
+  keel delete-volume web-data`,
 		Settings: func() any { return new(defaultClient()) },
 		Complete: completeVolumes,
 		Run: func(ctx context.Context, env plugin.Env, s any) error {

@@ -108,7 +108,8 @@ terminal. Otherwise, create a token with keel cluster token.
 
 For the Kubernetes controller, see
 keel controlplane --backend kubernetes --help.`,
-		Example:  "  keel controlplane --advertise-addr 192.0.2.10:7620",
+		Example: `  # As root on a server with the address 192.0.2.10, run the control plane
+  keel controlplane --advertise-addr 192.0.2.10:7620`,
 		Settings: func() any { return new(defaultSettings()) },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			return run(ctx, env, *s.(*settings))
@@ -122,7 +123,9 @@ keel controlplane --backend kubernetes --help.`,
 By default, the command writes to the store that keel controlplane would use,
 according to the settings file and the environment. To import into another
 store, use --state-dir, or --store etcd with the --etcd flags.`,
-		Example:  "  keel cluster import cluster.backup --state-dir /var/db/keel-restored",
+		Example: `  # As root, load cluster.backup, a file from keel cluster export, into a new
+  # state directory
+  keel cluster import cluster.backup --state-dir /var/db/keel-restored`,
 		Settings: func() any { return &importSettings{defaultSettings().storeSettings} },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			return importStore(ctx, env, s.(*importSettings).storeSettings)

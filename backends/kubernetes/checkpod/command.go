@@ -46,7 +46,8 @@ func Command() plugin.Command {
 		Long: `Test a Service and cluster DNS from a pod, and write the result to its termination
 message. The controller runs this command on a node before and after an update.
 You do not need to run it yourself.`,
-		Example:  "  keel check-pod --listen 8080",
+		Example: `  # Listen on TCP port 8080, which must be free, until interrupted
+  keel check-pod --listen 8080`,
 		Settings: func() any { return &settings{} },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			if s.(*settings).Listen {

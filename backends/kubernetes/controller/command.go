@@ -42,7 +42,9 @@ selected by KataConfigs and 5-Spot ScheduledMachines, coordinates the rollouts o
 NodeConfigs, and aggregates their per-node results into their status.
 
 Replicas use leader election. A replica that loses its Lease exits.`,
-		Example:  "  keel controlplane --backend kubernetes --kubeconfig admin.conf",
+		Example: `  # With the kubeconfig admin.conf, run the controller for a cluster that has
+  # the CRDs of Keel and the namespace keel-system
+  keel controlplane --backend kubernetes --kubeconfig admin.conf --lease-namespace keel-system`,
 		Settings: func() any { return &settings{MetricsAddr: ":8080", HealthAddr: ":8081"} },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
 			return run(ctx, env, *s.(*settings))

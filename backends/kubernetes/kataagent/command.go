@@ -68,8 +68,13 @@ the Node label that scheduled the agent's pod.
 If the KataConfig has spec.rollout, the agent waits for an update slot before it
 writes new content. It rolls the content back unless the node passes the same
 health checks as for a NodeConfig.`,
-		Example: "  keel kata-agent --node-name worker-1\n" +
-			"  keel kata-agent --node-name worker-1 --host-root / --kubeconfig admin.conf --once --dry-run",
+		Example: `  # In a privileged pod on the Node worker-1, with the host mounted at /host,
+  # run the agent
+  keel kata-agent --node-name worker-1
+
+  # As root on the Node worker-1, with the kubeconfig admin.conf,
+  # preview the changes
+  keel kata-agent --node-name worker-1 --host-root / --kubeconfig admin.conf --once --dry-run`,
 		LogFormat: "json",
 		Settings: func() any {
 			return &settings{

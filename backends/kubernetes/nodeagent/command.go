@@ -133,9 +133,16 @@ start on all of them.
 On SIGTERM or Ctrl-C the agent finishes the current step and exits. With
 --once, the agent reconciles every NodeConfig once and reports the result in its
 exit code.`,
-		Example: "  keel node-agent --node-name worker-1\n" +
-			"  keel node-agent --source=dir --config-dir /etc/keel/nodeconfigs --host-root /\n" +
-			"  keel node-agent --source=dir --config-dir nodeconfigs --state-dir state --host-root root --once --dry-run",
+		Example: `  # In a privileged pod on the Node worker-1, with the host mounted at /host,
+  # run the agent
+  keel node-agent --node-name worker-1
+
+  # As root, continuously apply the NodeConfigs in /etc/keel/nodeconfigs
+  keel node-agent --source=dir --config-dir /etc/keel/nodeconfigs --host-root /
+
+  # Preview what the NodeConfigs in ./nodeconfigs would change in the existing
+  # directory ./root
+  keel node-agent --source=dir --config-dir nodeconfigs --state-dir state --host-root root --once --dry-run`,
 		Settings: func() any {
 			return &settings{
 				Source:          sourceKube,

@@ -99,7 +99,9 @@ A connection that was opened before the change is refused, because it does not
 prove that you can still log in.
 
 The exit code is 16 if the confirmation is refused or comes too late.`,
-		Example:  "  ssh -o ControlPath=none admin@blog sudo keel confirm",
+		Example: `  # From another machine, confirm a pending change on the host blog, where the
+  # user admin can run sudo without a password
+  ssh -o ControlPath=none admin@blog sudo keel confirm`,
 		Settings: func() any { return &confirmSettings{LockTimeout: defaultLockTimeout} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			env.LockTimeout = settings.(*confirmSettings).LockTimeout

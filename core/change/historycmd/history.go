@@ -43,7 +43,14 @@ someone edited, the output shows the edit that was overwritten.
 
 Only root can read the history. The exit code is 2 if part of the history is
 damaged.`,
-		Example:  "  keel history\n  keel history 12\n  keel history /etc/hosts",
+		Example: `  # As root, list the changes to this host
+  keel history
+
+  # As root, show what change 12 in that list did
+  keel history 12
+
+  # As root, show the changes that Keel has made to /etc/hosts
+  keel history /etc/hosts`,
 		Settings: func() any { return &historySettings{Root: "/", Output: "text"} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			return withHost(env, func(tree *host.Tree) error { return settings.(*historySettings).run(ctx, env, b, tree) })

@@ -53,7 +53,14 @@ same safety checks as any other change, and is recorded in the history.
 
 This command does not edit your documents. Revert them too, or the next
 keel apply will repeat the change.`,
-		Example:  "  keel undo --dry-run\n  keel undo\n  keel undo 12 --document motd",
+		Example: `  # As root, preview the undo of the last change that Keel made to this host
+  keel undo --dry-run
+
+  # As root, undo the last change that Keel made to this host
+  keel undo
+
+  # As root, undo only the document named motd of change 12 in keel history
+  keel undo 12 --document motd`,
 		Settings: func() any { return &undoSettings{Root: "/", ExecMode: "auto", LockTimeout: defaultLockTimeout} },
 		Run: func(ctx context.Context, env plugin.Env, settings any) error {
 			return withHost(env, func(tree *host.Tree) error { return settings.(*undoSettings).run(ctx, env, b, tree) })

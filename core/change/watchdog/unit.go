@@ -193,7 +193,8 @@ func Command() plugin.Command {
 command as keel-rollback.service during each update of a NodeConfig with
 spec.rollout. The unit is removed when the update is over. You do not need to
 run this command yourself.`,
-		Example:  "  keel rollback-watchdog kubelet",
+		Example: `  # As root, watch an update of the NodeConfig kubelet that is in progress
+  keel rollback-watchdog kubelet`,
 		Settings: func() any { return &watchdogSettings{} },
 		Run:      runWatchdog,
 	}

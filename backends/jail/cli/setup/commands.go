@@ -68,7 +68,9 @@ NAME is the DNS name or the address at which the nodes reach the control plane.
 Prefer a DNS name, so that another server can replace this one later.
 
 This command needs systemd, and edits /etc/keel/keel.yaml.`,
-		Example:  "  keel cluster init keel.example.com --network wireguard --backup-credentials /etc/keel/backup.env",
+		Example: `  # As root on the server that keel.example.com points to, with the settings of
+  # a restic repository in /etc/keel/backup.env (mode 0600), create a cluster
+  keel cluster init keel.example.com --network wireguard --backup-credentials /etc/keel/backup.env`,
 		Settings: func() any { return &initSettings{clusterSettings: ranges, Others: 2} },
 		Run:      onServer(initCluster),
 	}, {
@@ -80,7 +82,9 @@ control plane.
 
 The command checks the server, joins the cluster, and starts the agent. The
 token is not stored. This command needs systemd, and edits /etc/keel/keel.yaml.`,
-		Example:  "  keel cluster join keel.example.com --token TOKEN",
+		Example: `  # As root, join the cluster whose control plane is keel.example.com. Replace
+  # TOKEN with the token from keel cluster token
+  keel cluster join keel.example.com --token TOKEN`,
 		Settings: func() any { return new(joinSettings) },
 		Run:      onServer(joinCluster),
 	}, {
@@ -95,13 +99,17 @@ The nodes reconnect once the control plane's DNS name points to this server.
 This command needs systemd, and edits /etc/keel/keel.yaml.
 
 To restore a file from keel cluster export, use keel cluster import instead.`,
-		Example:  "  keel cluster restore --backup-credentials /etc/keel/backup.env",
+		Example: `  # As root, with the settings of a restic repository in /etc/keel/backup.env
+  # (mode 0600), restore the latest backup on this server
+  keel cluster restore --backup-credentials /etc/keel/backup.env`,
 		Settings: func() any { return new(repositorySettings) },
 		Run:      onServer(restoreCluster),
 	}, {
-		Name:     "cluster backups",
-		Summary:  "list the backups of control planes in a repository",
-		Example:  "  keel cluster backups --backup-credentials /etc/keel/backup.env",
+		Name:    "cluster backups",
+		Summary: "list the backups of control planes in a repository",
+		Example: `  # As root, with the settings of a restic repository in /etc/keel/backup.env
+  # (mode 0600), list the backups
+  keel cluster backups --backup-credentials /etc/keel/backup.env`,
 		Settings: func() any { return new(repositorySettings) },
 		Run:      listBackups,
 	}}

@@ -55,7 +55,7 @@ func Kinds() []plugin.RolloutKind {
 	kataActions := kataConfigKind().actions()
 	for verb, action := range kataActions {
 		action.Long = "" // the text would repeat the help for NodeConfigs
-		action.Example, _, _ = strings.Cut(action.Example, "\n")
+		action.Example, _, _ = strings.Cut(action.Example, "\n\n")
 		kataActions[verb] = action
 	}
 
@@ -93,21 +93,19 @@ func (k kind) actions() map[plugin.RolloutVerb]plugin.RolloutAction {
 	}
 }
 
-// examples returns the examples for a command's help: one line without flags, and one line for each of the given flags.
-func (k kind) examples(verb string, flags ...string) string {
-	command := "  keel rollout " + verb + " " + strings.ToLower(k.name) + "/" + k.example
-	lines := []string{command}
-
-	for _, f := range flags {
-		lines = append(lines, command+" "+f)
-	}
-
-	return strings.Join(lines, "\n")
+// examples returns the examples for a command's help. In the text, {object} becomes a phrase such as "the NodeConfig
+// named kubelet", and {argument} becomes the matching argument, such as "nodeconfig/kubelet".
+func (k kind) examples(text string) string {
+	return strings.NewReplacer(
+		"{object}", "the "+k.name+" named "+k.example,
+		"{argument}", strings.ToLower(k.name)+"/"+k.example,
+	).Replace(text)
 }
 
 func (k kind) editAction(verb, done string, edit func(*v1alpha1.Rollout)) plugin.RolloutAction {
 	return plugin.RolloutAction{
-		Example:  k.examples(verb),
+		Example: k.examples(fmt.Sprintf(`  # With a kubeconfig, %[1]s the rollout of {object}
+  keel rollout %[1]s {argument}`, verb)),
 		Settings: func() any { return &kubeclient.Flags{} },
 		Run: func(ctx context.Context, env plugin.Env, name string, flags any) error {
 			s, err := k.connect(env, name, *flags.(*kubeclient.Flags))

@@ -25,7 +25,11 @@ func (k kind) historyAction() plugin.RolloutAction {
 its last five revisions. For each revision, the columns show how many nodes
 enforce it, how many are waiting for it, and on how many it failed or was
 undone. Use -o json to see the names of those nodes.`,
-		Example:  k.examples("history", "-o json"),
+		Example: k.examples(`  # With a kubeconfig, list the revisions of {object}
+  keel rollout history {argument}
+
+  # Print the same revisions as JSON, with the names of the nodes
+  keel rollout history {argument} -o json`),
 		Settings: func() any { return &historySettings{Output: "text"} },
 		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
 			flags := settings.(*historySettings)

@@ -49,7 +49,11 @@ plan before any node changes, pause the rollout first, and then edit the object.
 
 The exit code is 13 if some nodes have not reported when --timeout expires, and
 3 if the object is invalid on some nodes.`,
-		Example:  k.examples("plan", "-o json"),
+		Example: k.examples(`  # With a kubeconfig, preview the rollout of {object}
+  keel rollout plan {argument}
+
+  # Print the same plan as JSON
+  keel rollout plan {argument} -o json`),
 		Settings: func() any { return &planSettings{Output: "text", Timeout: 90 * time.Second} },
 		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
 			flags := settings.(*planSettings)

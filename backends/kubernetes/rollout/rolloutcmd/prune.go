@@ -49,7 +49,11 @@ rollout. If the command is interrupted, the nodes continue to prune; run the
 command again to finish.
 
 The exit codes are those of keel rollout status, and 16 if something was kept.`,
-		Example:  k.examples("prune", "--dry-run"),
+		Example: k.examples(`  # With a kubeconfig, prune {object}
+  keel rollout prune {argument}
+
+  # Preview that pruning without changing any node
+  keel rollout prune {argument} --dry-run`),
 		Settings: func() any { return &pruneSettings{Disruption: string(v1alpha1.DisruptionNone)} },
 		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
 			flags := settings.(*pruneSettings)

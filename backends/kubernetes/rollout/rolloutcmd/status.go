@@ -41,7 +41,11 @@ no node gives 0.
 For a deleted NodeConfig, the command follows the pruning. If the NodeConfig was
 deleted without pruning, the command lists what remains on the nodes, and exits
 with 16.`,
-		Example:  k.examples("status", "--context production --timeout 1h"),
+		Example: k.examples(`  # With a kubeconfig, follow the rollout of {object}
+  keel rollout status {argument}
+
+  # With a kubeconfig context named production, wait for at most an hour
+  keel rollout status {argument} --context production --timeout 1h`),
 		Settings: func() any { return &statusSettings{Watch: true} },
 		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
 			flags := settings.(*statusSettings)

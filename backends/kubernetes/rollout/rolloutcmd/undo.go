@@ -48,7 +48,11 @@ command warns, and changes nothing without --allow-control-plane.
 
 The exit code is 0 if no node has the revision any more, 16 if something could
 not be undone, and 13 if nodes are still rolling back when --timeout expires.`,
-		Example:  k.examples("undo", "--dry-run"),
+		Example: k.examples(`  # With a kubeconfig, undo the latest revision of {object}
+  keel rollout undo {argument}
+
+  # Preview that undo without changing any node
+  keel rollout undo {argument} --dry-run`),
 		Settings: func() any { return &undoSettings{} },
 		Run: func(ctx context.Context, env plugin.Env, name string, settings any) error {
 			flags := settings.(*undoSettings)
