@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/core/report"
 )
 
 // A DryRun checks several jails as if they were applied one after the other. It works on a copy of the host's records,
@@ -185,13 +187,31 @@ func (r *DryRun) checkTrialPorts(j *apijail.Jail) error {
 // takePorts frees the host ports that j needs, by removing them from the jails whose IDs are in
 // from. It does not wait for those jails to give the ports up in their own updates, which would
 // deadlock if, for example, two jails swap ports.
-func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string) error {
+//
+// It then calls admit, which must store j. If admit fails, the jails get their ports back.
+func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string, admit func() error) (err error) {
 	isNeeded := func(port apijail.Port) bool { return slices.ContainsFunc(j.Spec.Ports, port.Conflicts) }
+
+	var holders []Record
+
+	defer func() {
+		if err == nil {
+			return
+		}
+
+		for _, holder := range holders {
+			if problem := m.returnPorts(ctx, holder.Spec, withoutPorts(holder, isNeeded).Spec); problem != nil {
+				err = fmt.Errorf("%w; jail %s has lost a host port (%s): apply that jail again",
+					err, holder.name(), report.OneLine(problem))
+			}
+		}
+	}()
 
 	for _, id := range from {
 		_, err := m.workers.do(ctx, strings.TrimPrefix(id, idPrefix), func(ctx context.Context, w *worker) error {
 			record, err := w.record()
 			if err == nil {
+				holders = append(holders, record)
 				_, err = w.update(ctx, withoutPorts(record, isNeeded))
 			}
 
@@ -202,7 +222,37 @@ func (m *Manager) takePorts(ctx context.Context, j *apijail.Jail, from []string)
 		}
 	}
 
-	return nil
+	return admit()
+}
+
+// returnPorts gives a jail its original document back, in place of the reduced document that takePorts has stored. It
+// does nothing if the jail has got another document since. It continues even if the client has disconnected.
+func (m *Manager) returnPorts(ctx context.Context, original, reduced *apijail.Jail) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), queryTimeout)
+	defer cancel()
+
+	_, err := m.workers.do(ctx, original.Metadata.Name, func(ctx context.Context, w *worker) error {
+		record, err := w.record()
+		if err != nil || !sameJSON(record.Spec, reduced) {
+			return err
+		}
+
+		m.admission.mu.Lock()
+		defer m.admission.mu.Unlock()
+
+		for _, other := range m.registry.records() {
+			if err := checkPublished(original, other.Spec); err != nil && other.name() != record.name() {
+				return err
+			}
+		}
+
+		record.Spec = original
+		_, err = w.update(ctx, record)
+
+		return err
+	})
+
+	return err
 }
 
 // withoutPorts returns a copy of a jail's stored state without the published ports for which remove

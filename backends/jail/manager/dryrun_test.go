@@ -315,3 +315,36 @@ func TestNestedVolumes_areSharedOnlyWithinAnApplicationOnLinux(t *testing.T) {
 		f.equal(fmt.Sprint(tt), record("second", tt.second) == nil, tt.want)
 	}
 }
+
+func TestTakePorts_isUndoneForARefusedJail(t *testing.T) {
+	runLive(t, func(l *live) {
+		l.ship(publishing("a", 81), 5)
+		l.ship(publishing("b", 82), 5)
+
+		fromA := manager.ApplyOptions{Replacing: []string{"jail/a"}}
+
+		_, err := l.manager.ApplyWith(l.Context(), publishing("c", 81, 82), fromA)
+		l.says(err, "jail b already publishes")
+		l.equal("ports after a refusal", len(l.statusOf("a").Record.Spec.Spec.Ports), 1)
+
+		_, err = l.manager.ApplyWith(l.Context(), publishing("c", 81), fromA)
+		l.do(err)
+		l.equal("ports after a success", len(l.statusOf("a").Record.Spec.Spec.Ports), 0)
+	})
+}
+
+func TestTakePorts_undoesNoLaterChange(t *testing.T) {
+	for meanwhile, want := range map[*apijail.Jail]int{publishing("a", 83, 84): 2, publishing("b", 81): 0} {
+		runLive(t, func(l *live) {
+			l.ship(publishing("a", 81), 5)
+
+			err := l.manager.TakePorts(l.Context(), publishing("c", 81), []string{"jail/a"}, func() error {
+				l.ship(meanwhile, 30)
+				return errors.New("refused")
+			})
+
+			l.says(err, "refused")
+			l.equal("ports", len(l.statusOf("a").Record.Spec.Spec.Ports), want)
+		})
+	}
+}

@@ -124,3 +124,8 @@ func (m *Manager) VolumeOptions() volume.Options { return m.volumeOptions() }
 
 // RemoveImage is DeleteImage without Run.
 func (m *Manager) RemoveImage(ctx context.Context, ref string) error { return m.deleteImage(ctx, ref) }
+
+// TakePorts lets a test act between the removal of the ports and their return.
+func (m *Manager) TakePorts(ctx context.Context, j *apijail.Jail, from []string, admit func() error) error {
+	return m.takePorts(ctx, j, from, admit)
+}

@@ -258,11 +258,13 @@ func (m *Manager) ApplyWith(ctx context.Context, j *apijail.Jail, o ApplyOptions
 		return drift.Result{}, jailapi.Invalid.Errorf("apply jail %s: %v", j.Metadata.Name, err)
 	}
 
-	if err := m.takePorts(ctx, j, o.Replacing); err != nil {
-		return drift.Result{}, err
-	}
+	var run pendingRun
+	var recorded bool
 
-	run, recorded, err := m.submit(ctx, j, secrets, o)
+	err = m.takePorts(ctx, j, o.Replacing, func() (err error) {
+		run, recorded, err = m.submit(ctx, j, secrets, o)
+		return err
+	})
 	if err != nil {
 		return drift.Result{}, err
 	}

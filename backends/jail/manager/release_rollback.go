@@ -103,12 +103,12 @@ func (r rollback) restore(ctx context.Context, name string) (isRestoring bool, e
 		return false, nil
 	}
 
-	if err := r.manager.takePorts(ctx, previous.Spec, r.portHolders(previous)); err != nil {
-		return false, err
-	}
+	err = r.manager.takePorts(ctx, previous.Spec, r.portHolders(previous), func() error {
+		_, err := r.manager.workers.submit(ctx, name, func(ctx context.Context, w *worker) error {
+			return r.admit(ctx, w, change)
+		})
 
-	_, err = r.manager.workers.submit(ctx, name, func(ctx context.Context, w *worker) error {
-		return r.admit(ctx, w, change)
+		return err
 	})
 
 	return !change.IsJob, err
