@@ -42,20 +42,9 @@ func (r *Releases) BeginUnattended(ctx context.Context, application string, set 
 		}
 	}
 
-	begun, err := r.Begin(ctx, application, set, false)
-	if err != nil || begun.Number == 0 {
-		return none, err
-	}
+	next := release{Application: application, Automatic: true, Snapshot: snapshot.Name, Volumes: snapshot.Volumes}
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	next := r.latest[application]
-	next.Automatic = true
-	next.Snapshot = snapshot.Name
-	next.Volumes = snapshot.Volumes
-
-	return next.status(), r.save(ctx, next)
+	return r.begin(ctx, next, set, false)
 }
 
 // checkUntried returns an error if changes would redeploy the jail definition that caused the
@@ -67,9 +56,12 @@ func (r *Releases) checkUntried(application string, changes map[string]jailChang
 
 	last := r.latest[application]
 
+	// A culprit with data keeps its new version, so that only the other jails of its release would change again.
+	isRepeated := last.isRepeatedBy(release{Changes: changes})
+
 	for _, name := range last.changedJails() {
 		version := last.Changes[name].Version
-		isSuspect := last.Rejected && (last.Culprit == "" || last.Culprit == name)
+		isSuspect := last.Rejected && (last.Culprit == "" || last.Culprit == name || isRepeated)
 
 		if isSuspect && version != "" && changes[name].Version == version {
 			return jailapi.Conflict.Errorf("this version of %s was rolled back in release %d (%s): "+

@@ -105,3 +105,18 @@ func TestUnattendedRelease_needsItsSnapshot(t *testing.T) {
 		l.hasVersions("db=/1 web=/2")
 	})
 }
+
+func TestUnattendedRelease_keepsTheSnapshotFromBeforeAFailedDatabase(t *testing.T) {
+	db := func(command string) *apijail.Jail {
+		return service("db", command, withVolumes("data"), policy(apijail.Never))
+	}
+
+	runLive(t, func(l *live) {
+		l.deploy(31, db("/1"), service("web", "/1"))
+		l.do(l.updateUnattended(db("/exit 3"), service("web", "/2")))
+		l.hasVersions("db=/exit 3(down) web=/1")
+
+		l.says(l.updateUnattended(db("/exit 3"), service("web", "/2")), "was rolled back")
+		l.equal("snapshots", len(l.snapshotsOfData()), 1)
+	})
+}

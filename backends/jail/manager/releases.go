@@ -85,9 +85,17 @@ func (r *registry) membersOf(application string) map[string]*entry {
 // Begin starts a deployment of the documents in set, by saving what is needed to roll it back. It
 // returns the zero value if set changes nothing, or if the application is new. Unless retry is
 // true, it refuses to repeat a deployment that was rolled back.
-func (r *Releases) Begin(ctx context.Context, application string, set *jailapi.Set, retry bool) (none jailapi.Release, err error) {
+func (r *Releases) Begin(ctx context.Context, application string, set *jailapi.Set, retry bool) (jailapi.Release, error) {
+	return r.begin(ctx, release{Application: application}, set, retry)
+}
+
+// begin implements Begin. The next argument has the application's name, and the fields of an unattended release.
+func (r *Releases) begin(ctx context.Context, next release, set *jailapi.Set, retry bool) (none jailapi.Release, err error) {
+	application := next.Application
 	planner := releasePlanner{set: set, dryRun: r.manager.DryRun(set), members: r.manager.registry.membersOf(application)}
-	next := release{Application: application, State: jailapi.ReleaseStoring, Automatic: planner.isAutomatic()}
+
+	next.State = jailapi.ReleaseStoring
+	next.Automatic = next.Automatic || planner.isAutomatic()
 
 	next.Changes, err = planner.changes(ctx)
 	if err != nil {
