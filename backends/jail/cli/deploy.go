@@ -217,6 +217,13 @@ func (d *deployment) run(ctx context.Context) bool {
 
 	// Unlike keel compose up, an update that changes nothing does not run the jobs again.
 	if d.unattended && d.release.Number == 0 {
+		// The Secrets in x-keel.secrets belong to no service, so a new password for an Ingress begins no release.
+		for _, o := range d.plan.Store.OfKind(apijail.SecretKind) {
+			if o.Component() == "" {
+				d.results.Add(d.store(ctx, o).Result)
+			}
+		}
+
 		d.results.Add(drift.Result{Target: applicationID(d.application)})
 
 		return true
