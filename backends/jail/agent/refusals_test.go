@@ -156,9 +156,11 @@ func TestPutIngress_refusesWhatCouldNotBeServed(t *testing.T) {
 	b := newAPIFixture(t, true)
 	handlers := ingressHandlers{stored: ingress.OpenStandalone(files), manager: b.api.manager, now: time.Now}
 
+	access := ""
+
 	refuses := func(want string) {
 		_, _, err := handlers.put(t.Context(), request{name: "a", body: []byte(`{apiVersion: keel/v1, kind: Ingress,
-			metadata: {name: a}, spec: {host: a.example, backend: {service: web, port: 80}, tls: {email: a@a.example}}}`)})
+			metadata: {name: a}, spec: {host: a.example, backend: {service: web, port: 80}, tls: {email: a@a.example}` + access + "}}")})
 
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %s", err, want)
@@ -170,6 +172,9 @@ func TestPutIngress_refusesWhatCouldNotBeServed(t *testing.T) {
 	b.request(jailapi.PutJail, "web", `{apiVersion: keel/v1, kind: Jail, metadata: {name: web}, spec: {image: base/x,
 		command: [/x], network: {address: 10.0.0.2/24}, ports: [{containerPort: 80, hostPort: 443}]}}`)
 	refuses("jail web publishes")
+
+	access = ", access: [{basicAuth: {secret: team}}]"
+	refuses("secret team does not exist")
 
 	handlers.inCluster = true
 	refuses("use --context-file")

@@ -355,3 +355,23 @@ func TestComposeDown_leavesAVolumeThatTheProjectNeverHad(t *testing.T) {
 		t.Errorf("got %v, %v", agent.changes, err)
 	}
 }
+
+func TestComposeUp_storesNothingWithoutThePasswordsOfAnIngress(t *testing.T) {
+	file := shopWith("x-keel: {ingress: {host: a.test, port: 80, protocol: HTTP, access: [{basicAuth: {secret: team}}]}}")
+
+	for secrets, want := range map[string]string{
+		"":                                     "secret team does not exist",
+		"x-keel: {secrets: {team: {ann: ''}}}": "empty password",
+	} {
+		agent := &shopAgent{broken: "PUT /secrets/shop-db"}
+
+		mux := http.NewServeMux()
+		mux.Handle("/", agent)
+		mux.HandleFunc("GET /secrets/team", func(w http.ResponseWriter, _ *http.Request) { response(w, http.StatusNotFound, "missing") })
+
+		out, err := runCompose(t, mux, file+secrets, "up Detach")
+		if !strings.Contains(fmt.Sprint(out, err), want) || len(agent.changes) > 0 {
+			t.Errorf("want %s, got %q, %v\n%s", want, agent.changes, err, out)
+		}
+	}
+}

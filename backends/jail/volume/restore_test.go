@@ -98,6 +98,22 @@ func TestRestore_copies(t *testing.T) {
 			f.equal("after a promotion", f.Backups.Statuses()["data"].OtherWriter, "")
 		},
 
+		"a host that returns is reported on the new host, whose copy remains the current one": func(f *fixture) {
+			f.backUpAndLeave()
+
+			successor := f.spare()
+			f.do(successor.restore("data", "", options{TakeOver: true}))
+			successor.backUpAndLeave()
+
+			f.declare("data")
+			f.backUpAfter(time.Hour)
+
+			successor.declare("data")
+			successor.backUpAfter(2 * time.Hour)
+			f.equal("reported", strings.Contains(successor.Backups.Statuses()["data"].OtherWriter, `"node"`), true)
+			f.fails(successor.restore("data", firstBackup, options{TakeOver: true}), "belongs to jail db")
+		},
+
 		"a volume that was lost here continues": func(f *fixture) {
 			id := f.copyOf("data").ID
 			f.backUpAndLeave()

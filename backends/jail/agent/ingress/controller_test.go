@@ -199,6 +199,23 @@ func TestController(t *testing.T) {
 			f.expect("a", "^false nobody can log in, because secret team", "auth_basic_user_file")
 			f.expect("b", "^true $", "")
 		},
+		"the host's relay is never allowed": func(f *fixture, _ string) {
+			f.declare("a", func(s *apijail.IngressSpec) {
+				s.Access = []apijail.AccessRule{{AllowedNetworks: []string{"10.9.0.0/31"}}}
+			})
+			f.expect("a", "^true $", "{ default 1; 10.9.0.0/32 0; }")
+		},
+		"a password file is kept while it is in use": func(f *fixture, _ string) {
+			f.declare("a", func(s *apijail.IngressSpec) {
+				s.Access = []apijail.AccessRule{{BasicAuth: &apijail.BasicAuth{Secret: "team"}}}
+			})
+			f.Ingresses["a"] = clusterapi.IngressAssignment{Ingress: f.Ingresses["a"].Ingress, Passwords: map[string]string{"team": "ann:hash"}}
+			f.expect("a", "^true $", passwordsSuffix)
+
+			if owners := must.Get(f.nginx.files.owners()); len(owners) != 3 {
+				f.Errorf("got the files %v", owners)
+			}
+		},
 		"a withheld document": func(f *fixture, old string) {
 			previous := f.Ingresses["a"].Ingress
 			f.Ingresses["a"] = clusterapi.IngressAssignment{Ingress: previous, Withheld: "too old"}

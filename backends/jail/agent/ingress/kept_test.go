@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/acme"
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/test/support/must"
@@ -16,6 +17,7 @@ func TestKept_releasesOnlyTheHostsOfTheCluster(t *testing.T) {
 	s, _ := openStandalone(t)
 	own := toWeb("site", "a.test")
 	own.Spec.Aliases = []string{"b.test"}
+	own.Spec.Redirects = []apijail.Redirect{{From: "a.test", Hostname: "b.test"}}
 	must.Get(s.Apply(t.Context(), own))
 
 	for assigned, servedAs := range map[string]string{"other": "site", "site": spareName("site")} {
@@ -31,6 +33,10 @@ func TestKept_releasesOnlyTheHostsOfTheCluster(t *testing.T) {
 		all := must.Get(s.node.withKept(cluster))
 		if !all.isLocal(servedAs) || all.isLocal(assigned) || fmt.Sprint(all.Ingresses[servedAs].Ingress.Spec.Hosts()) != "[b.test]" {
 			t.Errorf("beside %s: got %+v", assigned, all.Ingresses)
+		}
+
+		if left := all.Ingresses[servedAs].Ingress.Spec.Redirects; len(left) > 0 {
+			t.Errorf("beside %s: the redirects %v would make the Ingress invalid", assigned, left)
 		}
 
 		listed := must.Get(s.List(clusterapi.IngressReport{States: map[string]clusterapi.IngressState{servedAs: {Generation: 1, Ready: true}}}))

@@ -57,11 +57,29 @@ func TestRender_guardsEveryLocation(t *testing.T) {
 		"auth_request":             1,
 		"10.9.0.0/32":              3,
 		"10.9.0.0/31":              0,
+		"X-Real-IP $remote_addr":   2,
+		"request_headers off":      1,
+		"ssl_reject_handshake on":  2,
 		"ann:hash":                 0,
 		`A "\\\"; return 200; #" `: 1,
 	} {
 		if got := strings.Count(string(text), directive); got != want {
 			t.Errorf("%s occurs %d times, want %d", directive, got, want)
 		}
+	}
+}
+
+func TestRender_givesANestedLoginOnlyItsOwnPath(t *testing.T) {
+	doc := &apijail.Ingress{Spec: apijail.IngressSpec{Access: []apijail.AccessRule{
+		{BasicAuth: &apijail.BasicAuth{Secret: "team"}},
+		{Prefix: "/guests", BasicAuth: &apijail.BasicAuth{Secret: "guests"}},
+	}}}
+
+	s := newPlainSite("a", []string{"a.test"})
+	s.rules = must.Get(rulesOf(doc, map[string]string{"team": "ann:hash", "guests": "bob:hash"}))
+
+	want := `"~^/guests(/|$)" ` + s.Access[0].File + `; "~*^/guests(?![a-z0-9_-])" /dev/null;`
+	if text, _ := render([]site{s}, 1); !strings.Contains(string(text), want) {
+		t.Errorf("%s is missing from:\n%s", want, text)
 	}
 }

@@ -189,3 +189,16 @@ func TestStandalone_Restore(t *testing.T) {
 		t.Errorf("got %v", all)
 	}
 }
+
+func TestStandalone_UsersOfSecret(t *testing.T) {
+	doc := toWeb("a", "a.test")
+	doc.Spec.Access = []apijail.AccessRule{{BasicAuth: &apijail.BasicAuth{Secret: "team"}}}
+
+	s, _ := openStandalone(t)
+	must.Get(s.Apply(t.Context(), doc))
+	must.Get(s.Apply(t.Context(), toWeb("b", "b.test")))
+
+	if got := fmt.Sprint(must.Get(s.UsersOfSecret("team"))); got != "[ingress/a]" {
+		t.Errorf("got %s", got)
+	}
+}

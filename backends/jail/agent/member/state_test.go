@@ -69,8 +69,9 @@ func TestReceive_keepsAWithheldIngressAndAsksAgainAfterARestart(t *testing.T) {
 		return must.Get(New(o)).current().Assignments
 	}
 
+	passwords := map[string]string{"team": "ann:hash"}
 	served := &apijail.Ingress{Spec: apijail.IngressSpec{Host: "example.test"}}
-	if restarted := assign(clusterapi.IngressAssignment{Generation: 1, Ingress: served}); restarted.Position != position {
+	if restarted := assign(clusterapi.IngressAssignment{Generation: 1, Ingress: served, Passwords: passwords}); restarted.Position != position {
 		t.Errorf("a restart lost the position: %+v", restarted)
 	}
 
@@ -78,6 +79,9 @@ func TestReceive_keepsAWithheldIngressAndAsksAgainAfterARestart(t *testing.T) {
 		restarted := assign(clusterapi.IngressAssignment{Generation: 2 + generation, Withheld: "too old"})
 		if !reflect.DeepEqual(restarted.Ingresses["site"].Ingress, served) {
 			t.Errorf("the served document is lost: %+v", restarted)
+		}
+		if !reflect.DeepEqual(restarted.Ingresses["site"].Passwords, passwords) {
+			t.Errorf("the passwords are lost: %+v", restarted)
 		}
 		if restarted.Position == position {
 			t.Error("an upgraded agent would not get what was withheld")

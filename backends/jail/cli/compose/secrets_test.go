@@ -105,3 +105,18 @@ func TestConvert_leavesNoPartOfAPassword(t *testing.T) {
 		}
 	}
 }
+
+func TestConvert_givesAnIngressTheSecretOfItsOwnProject(t *testing.T) {
+	const file = `x-keel: {secrets: {team: {ann: hunter2}}}
+services:
+  web: {image: a, x-keel: {ingress: {host: a.test, port: 80, protocol: HTTP, access: [{basicAuth: {secret: team}}]}}}`
+
+	result, err := convert(t, file, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if got := result.Ingresses[0].Spec.SecretNames(); !slices.Equal(got, []string{"shop-team"}) {
+		t.Errorf("got %q", got)
+	}
+}

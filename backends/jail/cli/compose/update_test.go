@@ -137,3 +137,16 @@ func TestConvert_leavesOutWhatAJailHasItself(t *testing.T) {
 		}
 	}
 }
+
+func TestExcludedFromUpdates(t *testing.T) {
+	dir := writeProject(t, "shop", map[string]string{
+		"compose.yaml": "services: {web: {image: a}, db: {image: a, x-keel: {autoUpdate: false}}}",
+	})
+
+	project, _, err := Load(t.Context(), Source{Purpose: ToConvert, Files: []string{dir + "/compose.yaml"}})
+	must.NoError(t, err)
+
+	if got := fmt.Sprint(ExcludedFromUpdates(project)); got != "[db]" {
+		t.Errorf("got %s", got)
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/test/support/must"
 )
 
@@ -163,6 +164,17 @@ func TestDrain_leavesVolumes(t *testing.T) {
 	must.Get(s.Nodes().Remove("node-1", true))
 	s.run(5)
 	contains(t, s.running(), "db-0:node-2")
+}
+
+func TestRemoveNode_tellsTheNodeWhenItReturns(t *testing.T) {
+	s := simulate(2)
+	s.run(5)
+	s.hosts = s.hosts[1:]
+	s.run(10)
+	must.Get(s.Nodes().Remove("node-1", true))
+
+	returned := pki.Peer{Name: "node-1", Role: clusterapi.RoleNode, Key: make([]byte, 32)}
+	contains(t, s.Identities().Authenticate(returned), "was removed")
 }
 
 func TestDeleteJail_waitsForItsNode(t *testing.T) {

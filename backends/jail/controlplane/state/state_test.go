@@ -393,3 +393,14 @@ func TestVolumes_ofARunningJailAllHaveData(t *testing.T) {
 
 	expect(t, "has data", s.Volumes.HasData("data"), true)
 }
+
+func TestSaveSecret_updatesTheNodeOfAnIngress(t *testing.T) {
+	document := apijail.Ingress{Metadata: apijail.Metadata{Name: "site"}}
+	document.Spec.Access = []apijail.AccessRule{{BasicAuth: &apijail.BasicAuth{Secret: "team"}}}
+
+	s := twoNodes()
+	s.SaveIngress(IngressRecord{Document: document, Node: "a"})
+	must.Do(s.SaveSecret(&apijail.Secret{Metadata: apijail.Metadata{Name: "team"}, StringData: map[string]string{"ann": "new"}}))
+
+	expect(t, "the node's last change", s.Nodes["a"].Changed, s.journal.Revision())
+}

@@ -224,3 +224,17 @@ func TestNewPlan_removesNothingThatWasAddedByHand(t *testing.T) {
 		t.Errorf("removed (-want +got):\n%s", diff)
 	}
 }
+
+func TestNewPlan_keepsOnlyTheNamedServices(t *testing.T) {
+	version := func(spec string) Objects { return Objects{jail("db", spec), jail("web", spec)} }
+
+	plan, err := NewPlan(Request{Objects: version("image: new"), Application: "shop", Keep: []string{"db"}}, version("image: old"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	kept := plan.Store.Where(func(o Object) bool { return o.Spec.Image == "old" })
+	if got := fmt.Sprint(kept.IDs()); got != "[jail/shop-db]" {
+		t.Errorf("kept %s", got)
+	}
+}

@@ -151,3 +151,15 @@ func TestBind_checksLaterEntriesToo(t *testing.T) {
 		expectError(t, err, want)
 	}
 }
+
+func TestPasswords_mustNotBeEmpty(t *testing.T) {
+	users := map[string]string{"ann": password, "bob": ""}
+	spec := &apijail.IngressSpec{Access: []apijail.AccessRule{{BasicAuth: &apijail.BasicAuth{Secret: "db"}}}}
+
+	files, err := secret.PasswordFiles(spec, having(users))
+	expectError(t, err, "empty password")
+	expect(t, "files", len(files), 0)
+
+	expectError(t, secret.CheckForIngresses(document(users), []string{"ingress/a"}), "ingress/a would break")
+	expectError(t, secret.CheckForIngresses(document(users), nil), "")
+}
