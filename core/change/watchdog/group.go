@@ -3,6 +3,7 @@ package watchdog
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/tlspu/keel/core/host"
 )
@@ -25,13 +26,15 @@ func (w *Watchdog) group(u Update) group {
 
 // storedGroup returns w and the other watchdogs whose changes are committed or rolled back together
 // with it, according to w's files. While the update is still pending, it returns only w.
-func (w *Watchdog) storedGroup() group {
-	var u Update
+func (w *Watchdog) storedGroup() group { return w.group(w.storedUpdate()) }
+
+// storedUpdate returns the update that was committed or aborted, or the zero value if there is none.
+func (w *Watchdog) storedUpdate() (u Update) {
 	if file, _ := w.first(string(Committed), string(Aborted)); file != "" {
 		_ = w.Load(file, &u) // a rollback reports this error itself
 	}
 
-	return w.group(u)
+	return u
 }
 
 // records returns the readable undo records of all watchdogs in the group. It first calls
@@ -59,15 +62,23 @@ func (g group) dropCheckpoints() (err error) {
 }
 
 // shareReboot records for every watchdog in the group that their shared update rebooted the host,
-// if it did. A later undo of any of their changes then reboots the host too.
-func (g group) shareReboot(ctx context.Context) error {
+// if it did. A later undo of any of their changes then reboots the host too. The watchdogs named in
+// except get no such record (see Update.NoReboot).
+func (g group) shareReboot(ctx context.Context, except []string) error {
 	rebooted, err := g[0].Rebooted()
 	if !rebooted {
 		return err
 	}
 
 	for _, w := range g[1:] {
-		err = errors.Join(err, w.Save(ctx, rebootDone, struct{}{}))
+		if !slices.Contains(except, w.name) {
+			err = errors.Join(err, w.Save(ctx, rebootDone, struct{}{}))
+		}
+	}
+
+	// Remove the original record last, so that an interrupted call can be repeated.
+	if err == nil && slices.Contains(except, g[0].name) {
+		return g[0].remove(rebootDone)
 	}
 
 	return err

@@ -42,3 +42,17 @@ func TestHeartbeat_afterAPlannedBootOnlyTheDeadlineCounts(t *testing.T) {
 		t.Error("the first checks to pass have started the timer")
 	}
 }
+
+func TestGroup_sharesARebootOnlyWithChangesThatAllowOne(t *testing.T) {
+	f := newFixture(t)
+	members := f.tx.group(Update{With: []string{"kernel", "banner"}})
+
+	f.write(f.tx.path(rebootDone), "")
+	must.NoError(t, members.shareReboot(t.Context(), []string{f.tx.name, "banner"}))
+
+	for _, w := range members {
+		if rebooted, err := w.Rebooted(); err != nil || rebooted != (w.name == "kernel") {
+			t.Errorf("%s: rebooted: %t, %v", w.name, rebooted, err)
+		}
+	}
+}

@@ -70,6 +70,7 @@ func TestWatchdog_storedFormat(t *testing.T) {
 		Late:             true,
 		AllowLockout:     true,
 		With:             []string{"users"},
+		NoReboot:         []string{"users"},
 		MayReboot:        true,
 		Journals:         []string{"/var/lib/keel/restart/motd.json"},
 	})

@@ -111,6 +111,9 @@ type Update struct {
 	// them. Those watchdogs remain Idle, but have their own undo logs, so that each change can be undone separately
 	// after the commit.
 	With []string `json:"with,omitempty"`
+	// NoReboot names the watchdogs whose own changes do not allow a reboot, and may include this watchdog. If the update
+	// reboots the host for another change, a later undo of these changes does not require a reboot.
+	NoReboot []string `json:"noReboot,omitempty"`
 }
 
 // include adds to u what a rollback must know about documents: the units to restart, whether output
@@ -392,7 +395,7 @@ func (w *Watchdog) Close(ctx context.Context) error {
 
 	// Remove the result after the other phase files. Otherwise the rollback would appear unfinished.
 	return errors.Join(
-		members.shareReboot(ctx),
+		members.shareReboot(ctx, w.storedUpdate().NoReboot),
 		members.dropCheckpoints(),
 		w.remove(string(Pending), string(Committed), string(Aborted), string(Reverted)),
 		w.service().uninstall(ctx),

@@ -104,6 +104,10 @@ func (m *Manager) describe(bt *batch, configs []*nodeconfig.Config) watchdog.Upd
 		u.Journals = append(u.Journals, nodeconfig.Journals(c.Name)...)
 		u.AllowLockout = u.AllowLockout && c.AllowLockout
 
+		if u.MayReboot && bt.members[i].Attempt.Rollout.Disruption != v1alpha1.DisruptionReboot {
+			u.NoReboot = append(u.NoReboot, m.store.watchdog(c.Name).Name())
+		}
+
 		if i > 0 {
 			u.With = append(u.With, m.store.watchdog(c.Name).Name())
 		}

@@ -314,3 +314,29 @@ func TestJoin_thatBreaksTheNodeSaysSo(t *testing.T) {
 		t.Error("its recovery has rewritten the failure of another revision")
 	}
 }
+
+func TestJoin_withARebootLetsAnotherNodeConfigBeUndone(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeJoin, v1alpha1.DisruptionReboot)
+	p.others["two"] = strings.Replace(p.others["two"], "Reboot", "None", 1)
+	p.both.With[0].Revision = p.reportOn("two").UpdateRevision
+
+	if !p.runBatch(p.both) {
+		t.Fatal("the node did not reboot")
+	}
+
+	must.NoError(t, os.Remove(p.Env.Root+"/run/keel/rollback-heartbeat"))
+
+	_, err := p.manager.store.watchdog("one").Check(t.Context())
+	must.NoError(t, err)
+
+	p.runBatch(v1alpha1.SlotSpec{})
+	p.expectBoth("Updated:new Updated:new")
+
+	undo := p.both.For("two")
+	undo.Purpose = v1alpha1.PurposeRepair
+	undo.Disruption = v1alpha1.DisruptionNone
+	undo.Rollback = true
+
+	p.runBatch(undo)
+	p.expectBoth("Updated:new RolledBack:")
+}
