@@ -57,6 +57,14 @@ type Restorer interface {
 	PreviewPrune(ctx context.Context, req Request, states []ObjectState) (Preview, error)
 }
 
+// A ServiceLister is a Restorer whose objects can install and start services, as Debian's packages do. If a rollback
+// cannot remove such an object, it stops the new services whose configuration it has reverted.
+type ServiceLister interface {
+	// NewServices returns the full names of the systemd units that were installed together with the objects, or later.
+	// states are the states of the objects before Keel changed them.
+	NewServices(ctx context.Context, req Request, states []ObjectState) ([]string, error)
+}
+
 // An Undoer is a handler that can prune a resource from its parameters alone, for example by
 // running the user's undo script. It must also be a Describer. Its Ensure should still call
 // Call.RecordCommand, which keel undo needs to revert the pruning.

@@ -32,14 +32,7 @@ func (j *job) saveBaselines(ctx context.Context) (err error) {
 		return nil
 	}
 
-	var before baseline
-
-	for line := range strings.Lines(j.found[0].All) {
-		// The fields are name, architecture, status and version. See apt.Installed.
-		if fields := strings.Fields(line); len(fields) > 3 && !strings.ContainsAny(fields[2][1:], "nc") {
-			before.Installed = append(before.Installed, fields[0])
-		}
-	}
+	before := baseline{Installed: installedNames(j.found[0].All)}
 
 	for _, f := range j.found {
 		if !f.Present && err == nil {
@@ -48,6 +41,37 @@ func (j *job) saveBaselines(ctx context.Context) (err error) {
 	}
 
 	return err
+}
+
+// installedNames returns the names of the installed packages, given the State.All that apt.Installed has returned.
+func installedNames(all string) (names []string) {
+	for line := range strings.Lines(all) {
+		// The fields are name, architecture, status and version.
+		if fields := strings.Fields(line); len(fields) > 3 && !strings.ContainsAny(fields[2][1:], "nc") {
+			names = append(names, fields[0])
+		}
+	}
+
+	return names
+}
+
+// loadBaselines returns the baselines of the named packages. A package that Keel did not install with apt has none.
+func loadBaselines(req handler.Request, names []string) (baselines []baseline, _ error) {
+	for _, name := range names {
+		var b baseline
+
+		if err := baselineFormat().Load(req.Files, baselineFile(name), &b); err == nil {
+			baselines = append(baselines, b)
+		} else if !statefile.IsMissing(err) {
+			return nil, err
+		}
+	}
+
+	return baselines, nil
+}
+
+func isNewSince(baselines []baseline, name string) bool {
+	return slices.ContainsFunc(baselines, func(b baseline) bool { return !slices.Contains(b.Installed, name) })
 }
 
 func removeBaselines(c handler.Call, names []string) (err error) {
@@ -60,7 +84,7 @@ func removeBaselines(c handler.Call, names []string) (err error) {
 
 var (
 	aptRemoval  = regexp.MustCompile(`(?m)^Remv ([^\s:]+) `)
-	serviceFile = regexp.MustCompile(`(?m)/systemd/system/[^/\n]+\.service$|^/etc/init\.d/.`)
+	serviceFile = regexp.MustCompile(`(?m)/systemd/system/[^/\n]+\.service$|^/etc/init\.d/.+`)
 )
 
 // serviceDependencies returns the dependencies that must be removed together with the named packages. These are the
@@ -69,16 +93,9 @@ var (
 // The result is empty unless one of them has a service, because leftover libraries and tools do no harm. It is also
 // empty if administrators need one of them to log in, as with sshd.
 func serviceDependencies(ctx context.Context, req handler.Request, names []string) ([]string, error) {
-	var baselines []baseline
-
-	for _, name := range names {
-		var b baseline
-
-		if err := baselineFormat().Load(req.Files, baselineFile(name), &b); err == nil {
-			baselines = append(baselines, b)
-		} else if !statefile.IsMissing(err) {
-			return nil, err
-		}
+	baselines, err := loadBaselines(req, names)
+	if err != nil {
+		return nil, err
 	}
 
 	// If dpkg refuses the removal, apt would list the packages that need the named ones too.
@@ -90,8 +107,7 @@ func serviceDependencies(ctx context.Context, req handler.Request, names []strin
 	unneededThen, thenErr := autoremovable(ctx, req, names)
 
 	dependencies := slices.DeleteFunc(unneededThen, func(name string) bool {
-		isNew := slices.ContainsFunc(baselines, func(b baseline) bool { return !slices.Contains(b.Installed, name) })
-		return !isNew || slices.Contains(names, name) || slices.Contains(unneededNow, name)
+		return !isNewSince(baselines, name) || slices.Contains(names, name) || slices.Contains(unneededNow, name)
 	})
 
 	givesAccess := func(name string) bool { return access.ProgramOf(req.Files, name) != "" }
@@ -117,4 +133,32 @@ func autoremovable(ctx context.Context, req handler.Request, names []string) (re
 	}
 
 	return removed, err
+}
+
+// NewServices implements handler.ServiceLister. It returns services only for apt, because other package managers do not
+// start what they install. It omits sshd, which administrators may need to log in.
+func (Handler) NewServices(ctx context.Context, req handler.Request, states []handler.ObjectState) (units []string, _ error) {
+	baselines, err := loadBaselines(req, added(states))
+	if err != nil || len(baselines) == 0 {
+		return nil, err
+	}
+
+	now, err := apt{}.Installed(ctx, req, "dpkg")
+	if err != nil {
+		return nil, err
+	}
+
+	names := slices.DeleteFunc(installedNames(now.All), func(name string) bool {
+		return access.ProgramOf(req.Files, name) != "" || !isNewSince(baselines, name)
+	})
+	if len(names) == 0 {
+		return nil, nil
+	}
+
+	files, err := query(ctx, req, append([]string{"dpkg-query", "-L", "--"}, names...)...)
+	for _, file := range serviceFile.FindAllString(files, -1) {
+		units = append(units, strings.TrimSuffix(path.Base(file), ".service")+".service")
+	}
+
+	return units, err
 }

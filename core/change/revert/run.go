@@ -48,6 +48,7 @@ func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	}
 
 	if units != nil {
+		errs = append(errs, p.stopUnconfigured(ctx, units)...)
 		errs = append(errs, units.restore(ctx)...)
 
 		// Retry the accounts, because a service may have been running as a new user until its restart.
