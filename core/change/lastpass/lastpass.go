@@ -6,6 +6,7 @@ package lastpass
 import (
 	"context"
 	"io/fs"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/host"
@@ -75,6 +76,8 @@ func Save(ctx context.Context, tree *host.Tree, r Record) error {
 		return nil
 	case r.Agent != "" || len(r.Unreadable)+len(r.Failed) > 0:
 		return format().Save(ctx, tree.Own(), File, r, host.Attr{Parents: 0o755, Mode: new(fs.FileMode(0o600))})
+	case stored.Folder != "" && strings.HasPrefix(r.Folder, stored.Folder+"/"):
+		return nil // the success of a subfolder says nothing about the rest of the folder
 	case loadErr == nil && stored.Time.IsZero():
 		return nil
 	default:

@@ -39,3 +39,15 @@ func TestSave_aSinglePassReplacesAllButALiveAgent(t *testing.T) {
 		}
 	}
 }
+
+func TestSave_aSubfolderDoesNotClearTheFailureOfItsFolder(t *testing.T) {
+	for folder, stays := range map[string]bool{"/site/base": true, "/site": false, "/site2": false} {
+		h := hosttest.New(t)
+		h.Must(Save(t.Context(), h.Tree, Record{Time: noon, Folder: "/site", Unreadable: []string{"web/a.yaml"}}))
+		h.Must(Save(t.Context(), h.Tree, Record{Time: noon, Folder: folder}))
+
+		if got, err := Load(h.Tree); err != nil || got.Time.IsZero() == stays {
+			t.Errorf("%s: got %+v, %v", folder, got, err)
+		}
+	}
+}
