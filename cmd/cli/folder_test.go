@@ -195,3 +195,17 @@ func TestFolder_dryRunLeavesTheDecisionToTheRealRun(t *testing.T) {
 		t.Errorf("got:\n%s", out)
 	}
 }
+
+func TestFolder_dryRunDoesNotClearAFailure(t *testing.T) {
+	s := newSite(t)
+	s.declare("a.yaml", "a", fileSpec("a", "contentFile: text"))
+	s.expect("apply -f site", 3)
+
+	s.write("site/text", "a")
+
+	if out := s.expect("apply --dry-run -f site", 0); strings.Contains(out, "keel status") {
+		t.Errorf("got:\n%s", out)
+	}
+
+	s.expect("status --backend host", 14, "is missing")
+}

@@ -119,3 +119,25 @@ func TestListDocuments_takesNoUnreadableSubfolderForAnEmptyOne(t *testing.T) {
 		}
 	}
 }
+
+func TestListDocuments_skipsContentAndHiddenFolders(t *testing.T) {
+	dir := t.TempDir()
+
+	for _, folder := range []string{"/web", "/files", "/.github"} {
+		if err := errors.Join(os.Mkdir(dir+folder, 0o700), os.WriteFile(dir+folder+"/a.yaml", nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if files, err := localfile.ListDocuments(dir); err != nil || strings.Join(files, " ") != dir+"/web/a.yaml" {
+		t.Errorf("got %q, %v", files, err)
+	}
+}
+
+func TestIsWithin(t *testing.T) {
+	for path, want := range map[string]bool{"/site": true, "/site/web": true, "/site2": false, "/": false, "": false} {
+		if got := localfile.IsWithin(path, "/site"); got != want || localfile.IsWithin(path, "") {
+			t.Errorf("%q: wrong result", path)
+		}
+	}
+}

@@ -253,3 +253,12 @@ func TestHandler_claims(t *testing.T) {
 		}
 	}
 }
+
+// With only a mode, the resource would be valid, and its content file would be ignored.
+func TestValidate_refusesAContentFileThatWasNotRead(t *testing.T) {
+	for _, key := range []string{"contentFile", "templateFile"} {
+		if err := New().Validate(with("-content", "mode", "0600", key, "files/motd")); err == nil {
+			t.Errorf("%s is accepted", key)
+		}
+	}
+}

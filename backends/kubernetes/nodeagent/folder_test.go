@@ -1,6 +1,7 @@
 package nodeagent
 
 import (
+	"context"
 	"os"
 	"strings"
 	"testing"
@@ -58,5 +59,31 @@ func TestContentFile_isFollowedAndSurvivesItsLoss(t *testing.T) {
 
 	if got := f.content(t, "one"); got != "second" {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestLastPass_isNotWrittenByADryRun(t *testing.T) {
+	f := newDirFixture(t)
+	f.settings.DryRun = true
+	f.pass(t)
+
+	if _, err := os.Stat(f.Env.Root + lastpass.File); err == nil || f.agent.lastPass.Agent != "" {
+		t.Error("keel status would report that an agent enforces the folder")
+	}
+}
+
+func TestLastPass_saysThatTheAgentHasStopped(t *testing.T) {
+	f := newDirFixture(t)
+	f.pass(t)
+
+	ctx, stop := context.WithCancel(t.Context())
+	stop()
+
+	if err := f.agent.reconcile(ctx); err != nil {
+		t.Fatal(err)
+	}
+
+	if pass, err := lastpass.Load(f.agent.runner.host.Tree); err != nil || pass.Agent != lastpass.Stopped {
+		t.Errorf("got %+v, %v", pass, err)
 	}
 }

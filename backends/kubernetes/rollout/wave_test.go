@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/sets"
+
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
@@ -210,4 +212,37 @@ func TestSharedSlot_waitsForTheReportsOfTheWholeCommit(t *testing.T) {
 
 	w.now = w.now.Add(acceptTimeout)
 	expect(t, w.step(), "1")
+}
+
+func TestSharedSlot_omitsARevisionThatMustWait(t *testing.T) {
+	for name, tt := range map[string]struct {
+		change func(other *wave, n *Node)
+		want   string
+	}{
+		"nothing":          {func(*wave, *Node) {}, "2"},
+		"its wave is full": {func(other *wave, _ *Node) { other.remaining = 0 }, "1"},
+		"it has no canary": {func(other *wave, _ *Node) { other.number = 1 }, "1"},
+		"it is not queued": {func(other *wave, n *Node) { other.queued.Delete(n) }, "1"},
+		"it is unreported": {func(other *wave, _ *Node) { other.config.Generation++ }, "1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := &Node{State: new(v1alpha1.NodeState)}
+			p := planner{decider: new(decider)}
+			p.Now = time.Now()
+
+			for range 2 {
+				r := &revision{config: &v1alpha1.NodeConfig{Spec: v1alpha1.NodeConfigSpec{Rollout: new(v1alpha1.Rollout)}}}
+				p.waves = append(p.waves, &wave{revision: r, number: 2, remaining: 2, queued: sets.New(n)})
+			}
+
+			tt.change(p.waves[1], n)
+
+			together, err := p.gather(p.waves[0], n, limits{})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			expect(t, len(together), tt.want)
+		})
+	}
 }

@@ -983,3 +983,13 @@ func TestRestore_leavesASettingThatAnotherFileAsksFor(t *testing.T) {
 		}
 	}
 }
+
+func TestDecline_keepsTheWholeObject(t *testing.T) {
+	r := new(Object).Repeat("/etc/a", "")
+	r.Ran = true
+	r.Decline("a package needs it")
+
+	if r.Acts() || !r.Stays() {
+		t.Errorf("acts: %t, stays: %t", r.Acts(), r.Stays())
+	}
+}

@@ -277,3 +277,29 @@ func TestRevise_turnsAResolvedUnknownIntoDrift(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestRevise_leavesTheDecisionToTheRealRun(t *testing.T) {
+	root := t.TempDir()
+	tree := contract.Open(t, root)
+	spec := specOf([]string{"file", "path=/a", "content=new"})
+	step := Step{
+		Handler:  spec.Handler,
+		Resource: handler.Describe(spec.Handler, spec.Params),
+		Call:     handler.NewExecutor(root, tree, nil).Call(t.Context(), spec),
+	}
+
+	for did, want := range map[activity]string{0: "advice", installed: undecided, ranScript: undecided} {
+		observed := drift.State{
+			{Path: drift.Path{"unknown"}, Value: drift.Unknown{Kind: drift.Absent, Reason: "advice"}},
+			{Path: drift.Path{"noted"}, Note: "advice"},
+		}
+
+		f := New(&tree.View)
+		f.did = did
+		f.Revise(t.Context(), step, observed)
+
+		if unknown, _ := observed[0].Value.(drift.Unknown); unknown.Reason != want || observed[1].Note != want {
+			t.Errorf("got %+v, want %q", observed, want)
+		}
+	}
+}

@@ -347,3 +347,17 @@ func TestNoteUnchanged_isAnAttemptUnlessItRepeatsTheNewestChange(t *testing.T) {
 		}
 	}
 }
+
+func TestNoteLeft_makesTheDocumentUnresolved(t *testing.T) {
+	h := hosttest.New(t)
+	store := Open(h.Tree)
+
+	w := store.Write(Entry{})
+	h.Must(w.Record(t.Context(), host.Change{UndoRecord: host.UndoRecord{Document: "a", Irreversible: "a script"}}))
+	h.Must(w.Close(t.Context(), &Document{Name: "a", Result: Applied}))
+	h.Must(store.NoteLeft(t.Context(), map[Part]string{{Number: 1, Document: "a"}: "a script"}))
+
+	if unresolved, err := store.Unresolved(); err != nil || len(unresolved) != 1 {
+		t.Errorf("got %q, %v", unresolved, err)
+	}
+}

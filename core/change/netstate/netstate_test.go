@@ -82,3 +82,22 @@ func TestAround_emptiesALayerThatWasEmpty(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoreNetwork_skipsAnUnreadLayerOnAHostWithIP(t *testing.T) {
+	run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+		if strings.Join(c.Argv, " ") == "ip -json link" {
+			return []byte(`[{"ifname":"lo","flags":["UP"]}]`), nil
+		}
+
+		return nil, errors.New("unreadable")
+	})
+
+	var s Snapshot
+	if err := s.SaveNetwork(t.Context(), run); err == nil {
+		t.Fatal("all layers were read")
+	}
+
+	if err := s.restoreNetwork(t.Context(), run); err != nil {
+		t.Errorf("tried to restore an unread layer: %v", err)
+	}
+}

@@ -276,3 +276,20 @@ func TestAfter_triesAReloadThatTheChangeDeclares(t *testing.T) {
 		t.Errorf("changed %t, error %v, want a change and a failed reload", res.Changed, res.Err)
 	}
 }
+
+func TestVerify_skipsTheReloadOfAPrunedUnit(t *testing.T) {
+	rec := record(restart.Restarting, "a.service=a1")
+	rec.ReloadUnits = map[string]string{"a.service": "5"}
+
+	pending := restart.Pending{
+		Name:    "one",
+		Journal: &memory{open: true, rec: rec},
+		Run:     contract.Systemd{Dir: t.TempDir()},
+		Note:    func(string) {},
+		Final:   true,
+	}
+
+	if err := pending.Verify(t.Context()); err != nil {
+		t.Error(err)
+	}
+}

@@ -45,6 +45,8 @@ func TestStatus(t *testing.T) {
 		"a reboot":               {file: "/run/reboot-required", want: "Reboot", wantCode: 13},
 		"the agent fails":        {file: agentFile, content: `{"formatVersion":1,"lastResult":"error","message":"typo"}`, want: "typo", wantCode: 14},
 		"a stopped agent":        {file: lastpass.File, content: pass + `"agent":"stopped"}`, want: "not running", wantCode: 14},
+		"a failed apply":         {file: lastpass.File, content: pass + `"failed":{"a":"typo"}}`, want: "typo", wantCode: 14},
+		"a corrupt last pass":    {file: lastpass.File, content: "{", wantCode: 2},
 		"a running agent":        {file: lastpass.File, content: pass + `"agent":"running"}`},
 		"an unreadable document": {file: lastpass.File, content: pass + `"agent":"running","unreadable":["a.yaml"]}`, want: "a.yaml. Pruning", wantCode: 14},
 		"partly undone":          {changes: []history.Document{{Name: "a", Result: history.PartlyUndone, Left: "a script"}}, want: "a script", wantCode: 14},
