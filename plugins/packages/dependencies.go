@@ -115,12 +115,74 @@ func serviceDependencies(ctx context.Context, req handler.Request, names []strin
 		return nil, err
 	}
 
-	files, err := query(ctx, req, append([]string{"dpkg-query", "-L", "--"}, dependencies...)...)
-	if err != nil || !serviceFile.MatchString(files) {
+	if services, err := servicesOf(ctx, req, dependencies); len(services) == 0 {
 		return nil, err
 	}
 
 	return dependencies, nil
+}
+
+// checkMetapackages returns a *handler.KeptError if removing the named packages would leave the service of a
+// metapackage behind, as when another package needs redis-server. Keeping redis then also keeps its configuration.
+func checkMetapackages(ctx context.Context, req handler.Request, names []string) error {
+	arrived, err := newPackages(ctx, req, names)
+	if err != nil {
+		return err
+	}
+
+	for _, name := range names {
+		if !slices.Contains(arrived, name) {
+			continue
+		}
+
+		servers, err := serversBehind(ctx, req, name, arrived)
+		if err != nil {
+			return err
+		}
+
+		for _, server := range servers {
+			leaving, err := serviceDependencies(ctx, req, names)
+			if err != nil {
+				return err
+			}
+
+			if !slices.Contains(slices.Concat(names, leaving), server) {
+				return &handler.KeptError{Reason: "its service belongs to the package " + server + ", which is still needed"}
+			}
+		}
+	}
+
+	return nil
+}
+
+// serversBehind returns those candidates that have a service, and on which the named package depends directly. It
+// returns none if the package has a service of its own, and so is no metapackage.
+func serversBehind(ctx context.Context, req handler.Request, name string, candidates []string) (servers []string, _ error) {
+	if own, err := servicesOf(ctx, req, []string{name}); err != nil || len(own) > 0 {
+		return nil, err
+	}
+
+	depends, err := query(ctx, req, "dpkg-query", "--show", "--showformat=${Depends}", "--", name)
+	if err != nil {
+		return nil, err
+	}
+
+	// The field looks like "redis-server (>= 5:8.0), a:any | b".
+	words := strings.FieldsFunc(depends, func(r rune) bool { return strings.ContainsRune(" ,:", r) })
+
+	for _, candidate := range candidates {
+		if !slices.Contains(words, candidate) {
+			continue
+		}
+
+		if services, err := servicesOf(ctx, req, []string{candidate}); err != nil {
+			return nil, err
+		} else if len(services) > 0 {
+			servers = append(servers, candidate)
+		}
+	}
+
+	return servers, nil
 }
 
 // autoremovable returns the packages that apt-get autoremove would remove together with the named packages.
@@ -137,8 +199,19 @@ func autoremovable(ctx context.Context, req handler.Request, names []string) (re
 
 // NewServices implements handler.ServiceLister. It returns services only for apt, because other package managers do not
 // start what they install. It omits sshd, which administrators may need to log in.
-func (Handler) NewServices(ctx context.Context, req handler.Request, states []handler.ObjectState) (units []string, _ error) {
-	baselines, err := loadBaselines(req, added(states))
+func (Handler) NewServices(ctx context.Context, req handler.Request, states []handler.ObjectState) ([]string, error) {
+	names, err := newPackages(ctx, req, added(states))
+	if len(names) == 0 {
+		return nil, err
+	}
+
+	return servicesOf(ctx, req, names)
+}
+
+// newPackages returns the packages that were installed together with the named ones, or later. It omits those that
+// administrators need to log in.
+func newPackages(ctx context.Context, req handler.Request, names []string) ([]string, error) {
+	baselines, err := loadBaselines(req, names)
 	if err != nil || len(baselines) == 0 {
 		return nil, err
 	}
@@ -148,17 +221,21 @@ func (Handler) NewServices(ctx context.Context, req handler.Request, states []ha
 		return nil, err
 	}
 
-	names := slices.DeleteFunc(installedNames(now.All), func(name string) bool {
+	return slices.DeleteFunc(installedNames(now.All), func(name string) bool {
 		return access.ProgramOf(req.Files, name) != "" || !isNewSince(baselines, name)
-	})
-	if len(names) == 0 {
-		return nil, nil
+	}), nil
+}
+
+// servicesOf returns the full names of the systemd units in the named packages, which must be installed.
+func servicesOf(ctx context.Context, req handler.Request, names []string) (units []string, _ error) {
+	files, err := query(ctx, req, append([]string{"dpkg-query", "-L", "--"}, names...)...)
+	if err != nil {
+		return nil, err
 	}
 
-	files, err := query(ctx, req, append([]string{"dpkg-query", "-L", "--"}, names...)...)
 	for _, file := range serviceFile.FindAllString(files, -1) {
 		units = append(units, strings.TrimSuffix(path.Base(file), ".service")+".service")
 	}
 
-	return units, err
+	return units, nil
 }

@@ -2,6 +2,7 @@ package packages
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +18,7 @@ import (
 type metapackageHost struct {
 	freed    string // the packages that nothing needs once meta is removed
 	unneeded string // the packages that nothing needs now
+	needed   string // the dependencies of meta that other packages need too
 	failing  string // the program that fails
 }
 
@@ -36,7 +38,9 @@ func (h metapackageHost) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 	case c.Argv[0] == h.failing:
 		return nil, &command.ExitError{Code: 1}
 	case c.Argv[1] == "-W":
-		return linesFor(installedRow, "dpkg old-server meta "+h.freed), nil
+		return linesFor(installedRow, "dpkg old-server meta "+h.freed+" "+h.needed), nil
+	case c.Argv[1] == "--show":
+		return linesFor("NAME (>= 1), ", h.freed+" "+h.needed), nil
 	case c.Argv[1] == "-L":
 		servers := slices.DeleteFunc(slices.Clone(c.Argv), func(name string) bool { return !strings.HasSuffix(name, "server") })
 		return linesFor("/lib/systemd/system/NAME.service\n", strings.Join(servers, " ")), nil
@@ -118,5 +122,19 @@ func TestNewServices_omitsEarlierServicesAndSSH(t *testing.T) {
 	got, err := lister.NewServices(t.Context(), req, []handler.ObjectState{{"name": "meta", "ensure": "absent"}})
 	if err != nil || !slices.Equal(got, []string{"server.service"}) {
 		t.Errorf("got %q, %v", got, err)
+	}
+}
+
+func TestCheckMetapackages(t *testing.T) {
+	for host, want := range map[metapackageHost]bool{
+		{freed: "server", needed: "library"}:  false,
+		{needed: "old-server openssh-server"}: false,
+		{needed: "server"}:                    true,
+		{freed: "server openssh-server"}:      true,
+	} {
+		err := checkMetapackages(t.Context(), host.request(t), []string{"meta"})
+		if _, isKept := errors.AsType[*handler.KeptError](err); isKept != want || (err != nil) != want {
+			t.Errorf("%+v: got %v", host, err)
+		}
 	}
 }

@@ -135,7 +135,7 @@ func added(states []handler.ObjectState) (names []string) {
 }
 
 // PreviewPrune implements handler.Restorer. It returns a *handler.KeptError if a simulated removal shows that other
-// packages need one of the packages.
+// packages need one of the packages, or that a service which came with a metapackage would remain.
 func (h Handler) PreviewPrune(ctx context.Context, req handler.Request, states []handler.ObjectState) (handler.Preview, error) {
 	req.Params = states[0]
 	c, err := h.client(ctx, req)
@@ -144,6 +144,10 @@ func (h Handler) PreviewPrune(ctx context.Context, req handler.Request, states [
 		// Restore deals with other obstacles, such as a hold.
 		if kept, ok := errors.AsType[*handler.KeptError](keptIfNeeded(checker.checkRemoval(ctx, req, added(states)))); ok {
 			return handler.Preview{}, kept
+		}
+
+		if err := checkMetapackages(ctx, req, added(states)); err != nil {
+			return handler.Preview{}, err
 		}
 	}
 

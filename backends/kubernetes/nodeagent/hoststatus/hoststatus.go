@@ -143,7 +143,7 @@ func (s *survey) change(number int, d *history.Document, isUnresolved bool) {
 	case isUnresolved && d.Result == history.RolledBack:
 		s.add(ui.Warning, title, d.Error, show)
 	case isUnresolved && d.Result == history.PartlyUndone && d.Left != "":
-		force := s.keel("Revert what was kept, and accept what cannot be undone", "undo", strconv.Itoa(number), "--force")
+		force := s.keel("Revert what was kept, even the configuration of a running service, and accept the rest", "undo", strconv.Itoa(number), "--force")
 		s.add(ui.Failed, title, d.Left, show, force)
 	case isUnresolved && d.Result.WentWrong():
 		s.add(ui.Failed, title, d.Error, show, undo)
