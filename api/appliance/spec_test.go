@@ -45,7 +45,7 @@ func TestParse_refuses(t *testing.T) {
 		{"unknown anchor", "version: *one\n", "not valid YAML: an alias (*) refers to an anchor (&) that is not defined; put a value that begins with * in quotes"},
 		{"not the number it claims to be", "version: !!int hunter2\n", "not valid YAML: line 1: version: is not a valid value of its tag; put a value that begins with ! in quotes"},
 		{"an alias of what it is in", "app: &a\n  b: *a\n", "line 2: an alias refers to itself"},
-		{"aliases of aliases", bomb, "line 5: holds more than 100000 values once its aliases are expanded; use fewer aliases"},
+		{"aliases of aliases", bomb, "line 5: the document holds more than 100000 values once its aliases are expanded; use fewer aliases"},
 		{"deep", deep, "line 1: lists and mappings are nested deeper than 64 levels"},
 		{"merge of a word", "app: {<<: x}\n", "not valid YAML: line 1, column 7: app: the value of the merge key << must be a mapping or a list of mappings"},
 	} {

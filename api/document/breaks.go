@@ -33,7 +33,7 @@ func checkBreaks(text []byte) error {
 		case '\r':
 			if !bytes.HasPrefix(text, []byte("\n")) {
 				return fmt.Errorf(
-					"line %d: contains a CR without LF, which YAML reads as LF; save the file with LF, or use contentBase64",
+					"line %d: the line contains a CR without LF, which YAML reads as LF; save the file with LF, or use contentBase64",
 					line)
 			}
 		case '\u0085', '\u2028', '\u2029':

@@ -25,7 +25,7 @@ import (
 // the remaining documents may be incomplete. Errors never quote text, which may contain secrets.
 func Read(text []byte) (docs []*Value, err error) {
 	if bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
-		return nil, errors.New("is UTF-16, not UTF-8; save the file as UTF-8")
+		return nil, errors.New("the file is UTF-16, not UTF-8; save the file as UTF-8")
 	}
 
 	text = plainJSON(bytes.TrimPrefix(text, []byte("\ufeff")))

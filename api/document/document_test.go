@@ -29,7 +29,7 @@ func TestRead(t *testing.T) {
 		{"JSON in a stream (C2)", "---\n{\"a\":\"1\u0085\u2028\u2029\"}\n---\n{\"a\":\"\u0085\"}\n...\n---\na: x\n", "1\u0085\u2028\u2029 \u0085 x", ""},
 		{"NEL in a block (C3)", "a: |\n  x\u0085  y\n", "", `line 2: holds U+0085, which YAML reads as the end of a line; write "\u0085" in double quotes, or use contentBase64`},
 		{"CR LF in a block (C3)", "b: 1\r\na: |\r\n  x\r\n", "", "line 3: a line of a block (| or >) ends in CR, which YAML reads as LF; save the file with LF, or use contentBase64"},
-		{"CR alone (C3)", "a: |\r  x\r", "", "line 1: contains a CR without LF, which YAML reads as LF; save the file with LF, or use contentBase64"},
+		{"CR alone (C3)", "a: |\r  x\r", "", "line 1: the line contains a CR without LF, which YAML reads as LF; save the file with LF, or use contentBase64"},
 		{"CR LF outside a block", "a: x\r\nb: |-\r\n  y\r\n", "x", ""},
 		{"a tab (C13)", "b:\n\ta: x\n", "", "not valid YAML: line 2: a tab, indent with spaces"},
 		{"a tab in a block (C13)", "b:\n  a: |\n\t  x\n", "", "not valid YAML: line 3: a tab, indent with spaces"},
@@ -45,8 +45,8 @@ func TestRead(t *testing.T) {
 		{"items that are none", "apiVersion: v1\nkind: List\nitems: {a: x}\n", "", "line 3: items: must be a list"},
 		{"a List with more than items", "apiVersion: v1\nkind: List\nitems: [{a: x}]\nitems: [{a: y}]\nhunter2: x\n", "",
 			"line 4: a key is duplicated, first in line 3\nline 5: unknown key; valid keys are apiVersion, kind, items"},
-		{"a directive that a parser compares with all others (B12)", "%TAG !a! b\n%TAG !b! b\n---\na: x\n", "", "contains a %TAG directive; remove it, and the tags that need it"},
-		{"UTF-16", "\xff\xfea\x00", "", "is UTF-16, not UTF-8; save the file as UTF-8"},
+		{"a directive that a parser compares with all others (B12)", "%TAG !a! b\n%TAG !b! b\n---\na: x\n", "", "the file contains a %TAG directive; remove it, and the tags that need it"},
+		{"UTF-16", "\xff\xfea\x00", "", "the file is UTF-16, not UTF-8; save the file as UTF-8"},
 		{"no text", "\x00\x01", "", "not valid YAML: control characters are not allowed"},
 	}
 	for _, tt := range tests {
@@ -86,7 +86,7 @@ func TestRead_bounds(t *testing.T) {
 		})
 	}
 	for name, tt := range map[string]struct{ text, want string }{
-		"as many values as are read": {"[" + strings.Repeat("a,", maxMarks/2) + strings.Repeat("x", size-maxMarks) + "]", "line 1: holds more than 100000 values; split it into several documents"},
+		"as many values as are read": {"[" + strings.Repeat("a,", maxMarks/2) + strings.Repeat("x", size-maxMarks) + "]", "line 1: the document holds more than 100000 values; split it into several documents"},
 		"tabs":                       {"a:\n" + strings.Repeat("\t\n", size/2-2), "not valid YAML: line 2: a tab, indent with spaces"},
 		"CR LF":                      {"a: |\r\n" + strings.Repeat("\n", size-10) + " b\r\n", "line 16777208: a line of a block (| or >) ends in CR"},
 	} {

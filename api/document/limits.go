@@ -25,7 +25,7 @@ const (
 // checkSize also rejects %TAG directives, because parsing many of them takes quadratic time.
 func checkSize(text []byte) error {
 	if bytes.HasPrefix(text, []byte("%TAG")) || bytes.Contains(text, []byte("\n%TAG")) {
-		return errors.New("contains a %TAG directive; remove it, and the tags that need it")
+		return errors.New("the file contains a %TAG directive; remove it, and the tags that need it")
 	}
 	if len(text) <= maxMarks {
 		return nil
@@ -46,7 +46,7 @@ func checkSize(text []byte) error {
 	}
 
 	if marks > maxMarks {
-		return fmt.Errorf("contains up to %d keys and values, but the limit is %d; split it into several files",
+		return fmt.Errorf("the file contains up to %d keys and values, but the limit is %d; split it into several files",
 			marks, maxMarks)
 	}
 
@@ -88,7 +88,7 @@ func (m *measure) size(n *yaml.Node, depth int) (int, error) {
 				advice = " once its aliases are expanded; use fewer aliases"
 			}
 
-			return 0, fmt.Errorf("line %d: holds more than %d values%s", c.Line, maxExpanded, advice)
+			return 0, fmt.Errorf("line %d: the document holds more than %d values%s", c.Line, maxExpanded, advice)
 		}
 	}
 

@@ -146,15 +146,15 @@ func parse(text string, fields []field) error {
 // readObject returns the members of a JSON object. Unlike json.Unmarshal, it rejects a repeated name.
 func readObject(text string) (map[any]any, error) {
 	if len(text) > maxText {
-		return nil, fmt.Errorf("has %d bytes, but the limit is %d", len(text), maxText)
+		return nil, fmt.Errorf("the value has %d bytes, but the limit is %d", len(text), maxText)
 	}
 	if !json.Valid([]byte(text)) {
-		return nil, errors.New("is not JSON, or has text after it")
+		return nil, errors.New("the value is not JSON, or has text after it")
 	}
 
 	decoder := json.NewDecoder(strings.NewReader(text))
 	if start, err := decoder.Token(); err != nil || start != json.Delim('{') {
-		return nil, errors.Join(errors.New("is not a JSON object"), err)
+		return nil, errors.Join(errors.New("the value is not a JSON object"), err)
 	}
 
 	members := map[any]any{}

@@ -141,7 +141,7 @@ func (c *certificate) order(ctx context.Context) (*Pair, error) {
 
 	pair, err := ParsePair(slices.Concat(c.header(), owner, keyPEM, chains[0].ChainPEM))
 	if err == nil && !pair.HasHosts(c.Hosts) {
-		err = fmt.Errorf("the certificate is for %v", pair.Leaf.DNSNames)
+		err = fmt.Errorf("the certificate is for %v, not for the requested hosts", pair.Leaf.DNSNames)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the CA returned an unusable certificate: %w", err)

@@ -226,9 +226,9 @@ func (rd *renderer) condition(run *template.Run) bool {
 	case err != nil:
 		// Reported below.
 	case secret:
-		err = errors.New("must not depend on a Secret: the result appears in messages")
+		err = errors.New("the condition must not depend on a Secret: the result appears in messages")
 	case value != "true" && value != "false":
-		err = fmt.Errorf("must yield true or false, not %s", document.Quote(value))
+		err = fmt.Errorf("the condition must yield true or false, not %s", document.Quote(value))
 	default:
 		rd.When = value
 		return value == "true"
@@ -261,7 +261,7 @@ func renderUnits(spec *v1alpha1.NodeConfigSpec, run *template.Run) error {
 		for i, unit := range filled {
 			value, secret, err := run.Value(unit)
 			if err == nil && secret {
-				err = errors.New("must not come from a Secret: unit names appear in messages")
+				err = errors.New("the value must not come from a Secret: unit names appear in messages")
 			}
 			if err == nil {
 				filled[i] = value
@@ -349,7 +349,7 @@ func (rd *renderer) validate(h handler.Handler) {
 		}
 
 		slices.Sort(hidden)
-		rd.fail(fmt.Errorf("%s.params: a value that came from a Secret is not valid; it is not shown: check %s",
+		rd.fail(fmt.Errorf("%s.params: a value that came from a Secret is not valid; the value is not shown: check %s",
 			rd.at, strings.Join(hidden, ", ")))
 	}
 }
@@ -360,14 +360,14 @@ func (rd *renderer) validate(h handler.Handler) {
 func (rd *renderer) checkExposure(d handler.Describer, shown map[string]string) {
 	for _, p := range d.Params() {
 		if rd.secret[p.Name] && p.Kind != "text" {
-			rd.fail(fmt.Errorf("%s.params.%s: must not come from a Secret: it is shown in plans and messages",
+			rd.fail(fmt.Errorf("%s.params.%s: must not come from a Secret: the value is shown in plans and messages",
 				rd.at, p.Name))
 		}
 	}
 
 	if !slices.Equal(d.Describe(shown).Claims(), d.Describe(rd.Params).Claims()) {
 		rd.fail(fmt.Errorf(
-			"%s.params: the name of the managed resource must not come from a Secret: it is shown in plans and messages",
+			"%s.params: the name of the managed resource must not come from a Secret: the name is shown in plans and messages",
 			rd.at))
 	}
 }

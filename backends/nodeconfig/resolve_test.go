@@ -37,7 +37,7 @@ func TestResolve_keepsSecretsOutOfWhatIsShown(t *testing.T) {
 		`type: file, params: {path: /a, content: a}, reload: ["%s"]`:   "unit names appear",
 		`type: file, params: {path: /a, content: a, owner: "%s"}`:      "owner: must not come from a Secret",
 		`type: file, params: {path: "/%s", content: a}`:                "the name of the managed resource",
-		`type: file, params: {path: /a, contentBase64: "!%s"}`:         "it is not shown",
+		`type: file, params: {path: /a, contentBase64: "!%s"}`:         "the value is not shown",
 	} {
 		c := r.resolve(nodeConfig("one", withSecret+fmt.Sprintf(spec, "{{ .Secrets.s.key }}")), "hunter2")
 		if got := fmt.Sprint(c.Err, c.claims); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {

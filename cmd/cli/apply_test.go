@@ -273,7 +273,7 @@ func TestApply_wrongRoot(t *testing.T) {
 		wantErr    string
 	}{
 		{"missing", f.dir + "/none", 2, "Error: root " + f.dir + "/none: no such file or directory: specify the host's root directory with --root; / is the local host\n"},
-		{"a file", file, 2, "Error: root " + file + ": is not a directory\n"},
+		{"a file", file, 2, "Error: root " + file + ": the path is not a directory\n"},
 		{"empty", "", 1, "Usage: keel apply -f FILE|DIR|- [flags]\nError: --root is empty: specify the host's root directory, or /\n"},
 	}
 	for _, tt := range tests {

@@ -186,7 +186,7 @@ func TestDiff_specification(t *testing.T) {
 		},
 		{
 			name: "a link to nothing", spec: "none", args: []string{"--spec", "DIR/link.yaml"}, want: 2,
-			wantErr: "Error: DIR/link.yaml: is a dangling symlink\n",
+			wantErr: "Error: DIR/link.yaml: the path is a dangling symlink\n",
 		},
 		{
 			name: "a name that is empty", spec: "none", args: []string{"--spec", ""}, want: 1,
@@ -210,7 +210,7 @@ func TestDiff_specification(t *testing.T) {
 		},
 		{
 			name: "two documents", spec: "version: 1\n---\nversion: 1\n", args: []string{"--spec", "DIR/spec.yaml"}, want: 2,
-			wantErr: "Error: DIR/spec.yaml: contains 2 documents, but an instance spec must be a single document\n",
+			wantErr: "Error: DIR/spec.yaml: the file contains 2 documents, but an instance spec must be a single document\n",
 		},
 		{
 			name: "invalid, and nothing is inspected", spec: "version: 1\ninvalid: bad name,bad address\n", args: []string{"--spec", "DIR/spec.yaml", "--format", "json"}, want: 3,

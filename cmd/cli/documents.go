@@ -199,7 +199,7 @@ func (r documentReader) readSpec(ctx context.Context, path string) ([]document, 
 	case errors.Is(err, fs.ErrNotExist) && !localfile.IsSymlink(path):
 		return nil, nil
 	case errors.Is(err, fs.ErrNotExist):
-		return []document{unreadable(path, errors.New("is a dangling symlink"))}, nil
+		return []document{unreadable(path, errors.New("the path is a dangling symlink"))}, nil
 	case err != nil:
 		return []document{unreadable(path, err)}, nil
 	}
@@ -210,7 +210,7 @@ func (r documentReader) readSpec(ctx context.Context, path string) ([]document, 
 	}
 	if len(docs) > 1 {
 		return []document{unreadable(path, fmt.Errorf(
-			"contains %d documents, but an instance spec must be a single document", len(docs)))}, nil
+			"the file contains %d documents, but an instance spec must be a single document", len(docs)))}, nil
 	}
 
 	// The user has named this file as a spec, so treat it as one even if kind detection has failed.

@@ -80,7 +80,7 @@ func TestDocuments_split(t *testing.T) {
 		{"what kubectl prints of none", "apiVersion: v1\nitems: []\nkind: List\n", []string{"f|2|line 2: items: is empty"}},
 		{"a broken second document spoils the first", "kind: Note\n---\nkind: [\n", []string{"f|2|not valid YAML: line 3: did not find expected node content"}},
 		{"a binary file", "\x00\x01\x02", []string{"f|2|not valid YAML: control characters are not allowed"}},
-		{"UTF-16", "\xff\xfek\x00", []string{"f|2|is UTF-16, not UTF-8; save the file as UTF-8"}},
+		{"UTF-16", "\xff\xfek\x00", []string{"f|2|the file is UTF-16, not UTF-8; save the file as UTF-8"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -127,12 +127,12 @@ func TestDocuments_directory(t *testing.T) {
 		`DIR/docs/broken.yaml|2|not valid YAML: line 1: did not find expected node content`,
 		`DIR/docs/c.json|Note|1 map[kind:Note]`,
 		`DIR/docs/dangling.yaml|2|no such file or directory`,
-		`DIR/docs/directory.yaml|2|is a directory, not a file`,
+		`DIR/docs/directory.yaml|2|the path is a directory, not a file`,
 		`DIR/docs/empty.yaml|2|file is empty`,
 		`DIR/docs/link.yaml|Note|1 map[kind:Note]`,
-		`DIR/docs/pipe.yaml|2|is a pipe, not a regular file`,
+		`DIR/docs/pipe.yaml|2|the path is a pipe, not a regular file`,
 		`DIR/docs/sub/h.yaml|Note|1 map[kind:Note]`,
-		`DIR/docs/zero.yaml|2|is neither a regular file nor a pipe`,
+		`DIR/docs/zero.yaml|2|the path is neither a regular file nor a pipe`,
 	}
 	if diff := cmp.Diff(want, listed(docs, f.dir)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
@@ -166,7 +166,7 @@ func TestDocuments_size(t *testing.T) {
 	if docs[0].err != nil || docs[0].kind != "Note" {
 		t.Errorf("a file of 16 MiB: %v", docs[0].err)
 	}
-	want := []string{"DIR/sparse.yaml|2|larger than 16 MiB", "stdin|2|larger than 16 MiB"}
+	want := []string{"DIR/sparse.yaml|2|the file is larger than 16 MiB", "stdin|2|the file is larger than 16 MiB"}
 	if diff := cmp.Diff(want, listed(docs[1:], f.dir)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}

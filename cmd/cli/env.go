@@ -82,7 +82,7 @@ func (a *app) withHost(env plugin.Env, flag, root, execMode string, readOnly boo
 	}
 
 	if !info.IsDir() {
-		return env, exitWith(report.ExitUnreadable, fmt.Errorf("root %s: is not a directory", apidoc.Printable(path)))
+		return env, exitWith(report.ExitUnreadable, fmt.Errorf("root %s: the path is not a directory", apidoc.Printable(path)))
 	}
 	if execMode == "" {
 		execMode = command.Auto

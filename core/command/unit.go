@@ -85,7 +85,7 @@ func (t transient) run(ctx context.Context, c Cmd) ([]byte, error) {
 		return nil, fmt.Errorf("run %s as unit %s: %s: %w",
 			c, unit, lastLines(exit.Stderr, maxErrorOutput), fs.ErrNotExist)
 	case result == "":
-		return nil, fmt.Errorf("run %s as unit %s: it was not started: %s",
+		return nil, fmt.Errorf("run %s as unit %s: the command was not started: %s",
 			c, unit, lastLines(exit.Stderr, maxErrorOutput))
 	}
 

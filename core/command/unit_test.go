@@ -80,7 +80,7 @@ func TestExec_unit(t *testing.T) {
 		{"killed", map[string]string{"systemctl.out": inactive, "systemd-run.err": wasKilled, "systemd-run.code": "255"}, nil, 255, wasKilled, "status=KILL"},
 		{"overdue", map[string]string{"systemctl.out": inactive, "systemd-run.err": ranOut, "systemd-run.code": "1"}, context.DeadlineExceeded, 0, "", "run apt-get install a$b: timed out after 30m0s"},
 		{"no such command", map[string]string{"systemctl.out": inactive, "systemd-run.err": notFound, "systemd-run.code": "1"}, fs.ErrNotExist, 0, "", "Failed to find executable apt-get"},
-		{"not started", map[string]string{"systemctl.out": inactive, "systemd-run.err": loaded, "systemd-run.code": "1"}, nil, 0, "", "it was not started: Failed to start transient service unit"},
+		{"not started", map[string]string{"systemctl.out": inactive, "systemd-run.err": loaded, "systemd-run.code": "1"}, nil, 0, "", "the command was not started: Failed to start transient service unit"},
 		{"one that runs", map[string]string{"systemctl.out": "ActiveState=active\n"}, nil, 0, "", "run apt-get install a$b: unit keel-apt.service is still running: retry after it exits"},
 		{"one that ends", map[string]string{"systemctl.out": "ActiveState=deactivating\n"}, nil, 0, "", "unit keel-apt.service is still running"},
 		{"after one that failed", map[string]string{"systemctl.out": "ActiveState=failed\n", "systemd-run.err": ranWell}, nil, 0, "", ""},

@@ -50,7 +50,7 @@ func (t *target) labels(ctx context.Context) func(path string, mode fs.FileMode)
 			reported = true
 			return "", nil
 		case err != nil:
-			return "", fmt.Errorf("look up its SELinux label: %w", err)
+			return "", fmt.Errorf("look up the file's SELinux label: %w", err)
 		case label == "<<none>>":
 			return "", nil
 		}

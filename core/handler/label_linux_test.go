@@ -47,7 +47,7 @@ func TestTarget_labels(t *testing.T) {
 		{name: "no SELinux", policy: policy{errors.New("no command may run")}, want: map[string]string{"srv": "", "srv/a": "", "srv/none": ""}},
 		{name: "SELinux", selinux: true, want: map[string]string{"srv": "system_u:object_r:srv_dir_t:s0", "srv/a": "system_u:object_r:a_file_t:s0", "srv/none": ""}},
 		{name: "no matchpathcon", selinux: true, policy: policy{fs.ErrNotExist}, want: map[string]string{"srv": "", "srv/a": "", "srv/none": ""}, notes: 1},
-		{name: "a broken policy", selinux: true, policy: policy{errors.New("broken")}, want: map[string]string{}, wantErr: "look up its SELinux label: broken"},
+		{name: "a broken policy", selinux: true, policy: policy{errors.New("broken")}, want: map[string]string{}, wantErr: "look up the file's SELinux label: broken"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			root := t.TempDir()

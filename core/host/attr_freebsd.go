@@ -42,7 +42,7 @@ func aclOf(fd int) (acl, error) {
 		case errno != 0:
 			return nil, fmt.Errorf("read ACL: %w", errno)
 		case !isTrivial(raw.entries[:raw.count], fs.FileMode(stat.Mode).Perm()):
-			return nil, errors.New("has an ACL, which would be lost (remove it with setfacl -b)")
+			return nil, errors.New("the file has an ACL, which would be lost (remove it with setfacl -b)")
 		}
 	}
 

@@ -38,7 +38,7 @@ func (t *Tree) privateDir() (*dirEntry, error) {
 // ownPrivate returns an error unless a trusted user owns the directory e, and resets its mode to 0700 if necessary.
 func (t *Tree) ownPrivate(e *dirEntry) error {
 	if !t.trusts(e.info.UID) {
-		return fmt.Errorf("belongs to user %d: remove it", e.info.UID)
+		return fmt.Errorf("the directory belongs to user %d: remove it", e.info.UID)
 	}
 	if e.info.mode.Perm() == 0o700 {
 		return nil

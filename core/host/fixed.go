@@ -47,7 +47,7 @@ func (v *View) checkFixed(name string, whileMounted bool) error {
 		owner, isMounted := mounts[entry]
 
 		if isMounted && (!whileMounted || !v.trusts(owner)) {
-			err = fmt.Errorf("the mount on %s hides who owns that name, and other users can write to %s: refused; "+
+			err = fmt.Errorf("the mount on %s hides who owns the mount point, and other users can write to %s: refused; "+
 				"unmount it first, or choose a path whose directories only root can write to", entry, path.Dir(entry))
 		}
 	}

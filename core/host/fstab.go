@@ -106,7 +106,7 @@ func (v *View) CheckFstab(now, next string) error {
 			}
 
 			if err := check(name); err != nil {
-				return fmt.Errorf("this would restore an unsafe entry in %s: %w", FstabPath, err)
+				return fmt.Errorf("the change would restore an unsafe entry in %s: %w", FstabPath, err)
 			}
 		}
 	}

@@ -185,7 +185,7 @@ func (t *Tree) recoverLock(ctx context.Context, dir directory, fd int, text stri
 // descriptor -1 and the text of the lock file, which describes that process.
 func tryLock(dir int) (fd int, holder string, err error) {
 	if info, err := lstatat(dir, "lock"); err == nil && info.mode.Type() != 0 {
-		return -1, "", fmt.Errorf("is %s, not a regular file: remove it, then run again", info.Kind())
+		return -1, "", fmt.Errorf("the lock file is %s, not a regular file: remove it, then run again", info.Kind())
 	}
 
 	fd, err = openLock(dir)

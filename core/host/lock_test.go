@@ -159,14 +159,14 @@ func TestLock_oddFiles(t *testing.T) {
 			must.NoError(t, os.MkdirAll(filepath.Join(root, "run/keel"), 0o700))
 			create(t, filepath.Join(root, "victim"), "victim", 0o600)
 			must.NoError(t, os.Symlink("../../victim", filepath.Join(root, "run/keel/lock")))
-		}, "lock /run/keel/lock: is a symlink, not a regular file: remove it, then run again"},
+		}, "lock /run/keel/lock: the lock file is a symlink, not a regular file: remove it, then run again"},
 		{"a directory", func(t *testing.T, root string) {
 			must.NoError(t, os.MkdirAll(filepath.Join(root, "run/keel/lock"), 0o700))
-		}, "lock /run/keel/lock: is a directory, not a regular file: remove it, then run again"},
+		}, "lock /run/keel/lock: the lock file is a directory, not a regular file: remove it, then run again"},
 		{"a named pipe", func(t *testing.T, root string) {
 			must.NoError(t, os.MkdirAll(filepath.Join(root, "run/keel"), 0o700))
 			must.NoError(t, unix.Mkfifo(filepath.Join(root, "run/keel/lock"), 0o600))
-		}, "lock /run/keel/lock: is a named pipe, not a regular file: remove it, then run again"},
+		}, "lock /run/keel/lock: the lock file is a named pipe, not a regular file: remove it, then run again"},
 		{"a file in its directory's place", func(t *testing.T, root string) { create(t, filepath.Join(root, "run/keel"), "", 0o600) }, "not a directory"},
 		{"run is a symlink", func(t *testing.T, root string) {
 			must.NoError(t, os.MkdirAll(filepath.Join(root, "var/run"), 0o755))

@@ -58,7 +58,7 @@ func (e *dirEntry) checkLog(fd int) error {
 	case !info.mode.IsRegular():
 		return e.wrongKind(info, "a regular file")
 	case info.Links > 1:
-		return fmt.Errorf("has %d hard links, and the change would affect all of them", info.Links)
+		return fmt.Errorf("the file has %d hard links, and the change would affect all of them", info.Links)
 	}
 
 	return e.checkOwner(info)

@@ -43,7 +43,7 @@ func TestAppend_refuses(t *testing.T) {
 	must.NoError(t, os.Symlink("a", filepath.Join(root, "link")))
 	must.NoError(t, os.Mkdir(filepath.Join(root, "dir"), 0o700))
 	for path, want := range map[string]string{
-		"/a": "append to /a: has 2 hard links", "/link": "is a symlink, which is not allowed here", "/dir": "is a directory", "/x/y": "no such file",
+		"/a": "append to /a: the file has 2 hard links", "/link": "is a symlink, which is not allowed here", "/dir": "is a directory", "/x/y": "no such file",
 	} {
 		if err := tree.Append(path, []byte("x")); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", path, err, want)

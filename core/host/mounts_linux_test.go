@@ -86,7 +86,7 @@ func TestTree_mountPoints(t *testing.T) {
 		"Symlink":            {result(tree.Symlink("x", "/etc/hosts")), "link /etc/hosts: " + point},
 		"Chattr":             {result(tree.Chattr("/etc/hosts", Attr{Mode: mode(0o600)})), "change attributes of /etc/hosts: " + point},
 		"Chattr a directory": {result(tree.Chattr("/mnt", Attr{Mode: mode(0o711)})), "changed"},
-		"Chattr of proc":     {result(tree.Chattr("/proc", Attr{Mode: mode(0o711)})), "change attributes of /proc: it is on proc"},
+		"Chattr of proc":     {result(tree.Chattr("/proc", Attr{Mode: mode(0o711)})), "change attributes of /proc: the directory is on proc"},
 		"Mkdir":              {result(tree.Mkdir("/mnt", 0o700)), "same"},
 		"Put below":          {put("/mnt/d/f", Attr{}), "changed"},
 		"Put new below":      {put("/mnt/e/f", Attr{Parents: 0o755}), "changed"},
@@ -347,7 +347,7 @@ func TestTree_kernelFiles(t *testing.T) {
 			}
 		}
 	}
-	if _, err := tree.Mkdir("/proc/a/b", 0o755); err == nil || !strings.Contains(err.Error(), "it is on proc") {
+	if _, err := tree.Mkdir("/proc/a/b", 0o755); err == nil || !strings.Contains(err.Error(), "the directory is on proc") {
 		t.Errorf("Mkdir = %v", err)
 	}
 }

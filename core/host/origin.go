@@ -46,7 +46,7 @@ const manyUsers = -1
 
 // ErrSwapped is wrapped by the error of a revert that finds a different file or directory at the path than the one that
 // was changed.
-var ErrSwapped = errors.New("another user may have swapped it; check it, and revert it by hand")
+var ErrSwapped = errors.New("another user may have swapped the file; check it, and revert it by hand")
 
 // An inode identifies a file by its inode number and creation time.
 type inode struct {
@@ -200,7 +200,7 @@ func (e *dirEntry) checkReaders(f *file, o *Origin) error {
 		return nil
 	}
 
-	return fmt.Errorf("it is readable by users who could not read the file that Keel edited: %w", ErrSwapped)
+	return fmt.Errorf("the file is readable by users who could not read the file that Keel edited: %w", ErrSwapped)
 }
 
 // CheckRestore predicts whether restoring the given state would be refused because the path now leads to a different

@@ -13,7 +13,7 @@ func ownDirs() []string {
 	return []string{runtimeDir, "/var/lib/keel", "/var/lib/keel/restart", "/var/lib/keel/node-agent"}
 }
 
-var errOwn = errors.New("is reserved for Keel's own files: choose another path")
+var errOwn = errors.New("the path is reserved for Keel's own files: choose another path")
 
 // OwnPath reports whether a clean path names one of Keel's own files or directories. It only compares text, so it
 // misses symlinks and mounts that lead there. Put and Remove detect and refuse those too.

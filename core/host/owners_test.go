@@ -228,7 +228,7 @@ func TestPut_temporaryFileExchanged(t *testing.T) {
 		return errors.Join(os.Rename(found[0], found[0]+".moved"), os.WriteFile(found[0], []byte("other"), 0o644))
 	}
 	changed, err := tree.Put(t.Context(), "/etc/f", strings.NewReader("new"), Attr{Check: exchange})
-	if !changed || err == nil || !strings.Contains(err.Error(), "another process replaced it") {
+	if !changed || err == nil || !strings.Contains(err.Error(), "another process replaced the file") {
 		t.Errorf("Put = %v, %v, want an error: path holds what somebody else wrote", changed, err)
 	}
 }

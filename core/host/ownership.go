@@ -50,7 +50,7 @@ func (w *walk) mayUse() error {
 	// refuse only those that the other users cannot list or enter.
 	for _, wr := range w.writers() {
 		if w.at.uid == 0 && wr.kind == owningUser && !w.isInstaller(wr) {
-			return fmt.Errorf("%s belongs to root, but %s may have renamed it: refused; "+
+			return fmt.Errorf("%s belongs to root, but %s may have renamed it to this path to redirect Keel: refused; "+
 				"change its owner to a user other than root", w.path(), wr)
 		}
 	}
@@ -111,7 +111,7 @@ func (w *walk) checkRootsDirectories(maxDepth int, isRefused func(level, writer)
 			isOutOfReach := l.info.UID == 0 && !slices.Contains(l.writers, wr) && !w.isInstaller(wr)
 
 			if l.depth <= maxDepth && isOutOfReach && isRefused(l, wr) {
-				return fmt.Errorf("%s belongs to root, but %s may have renamed it: refused; "+
+				return fmt.Errorf("%s belongs to root, but %s may have renamed it to this path to redirect Keel: refused; "+
 					"move it to a directory that only root can write to", l.path, wr)
 			}
 		}
@@ -228,7 +228,8 @@ func (w *walk) mayEnter(parent directory, child Info, name string) error {
 		return nil
 	}
 
-	return fmt.Errorf("everyone may write to %s (owned by %s), so %s may have moved it there: refused; run chmod o-w on it",
+	return fmt.Errorf("everyone may write to %s (owned by %s), so %s may have moved it there to redirect Keel: refused; "+
+		"run chmod o-w on that directory",
 		w.join(name), userName(child.UID), userName(parent.uid))
 }
 
@@ -289,7 +290,8 @@ func (e *dirEntry) mayOpenUp(f *file, wanted resolvedAttr, writers []writer) err
 		return nil
 	}
 
-	return fmt.Errorf("it is private to user %d, and %s may have renamed it: refused; check its content, and change it by hand",
+	return fmt.Errorf("the file is private to user %d, and %s may have renamed it to this path to gain access: refused; "+
+		"check its content, and change it by hand",
 		f.info.UID, writers[outsider])
 }
 

@@ -65,7 +65,7 @@ func (v *View) paths(e *dirEntry) (paths []string, err error) {
 	}
 
 	if !slices.Contains(paths, e.path) {
-		return nil, errors.New("its mount is not in /proc/self/mountinfo")
+		return nil, errors.New("the path's mount is not in /proc/self/mountinfo")
 	}
 
 	return paths, nil

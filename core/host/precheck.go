@@ -168,7 +168,7 @@ func (e *dirEntry) mayChattr(f *file) error {
 		dir := directory{fd: f.fd, id: f.info.id}
 		return e.w.locked(e.name, dir.checkCreate())
 	case f.info.Links > 1:
-		return fmt.Errorf("has %d hard links, and the change would affect all of them", f.info.Links)
+		return fmt.Errorf("the file has %d hard links, and the change would affect all of them", f.info.Links)
 	}
 
 	return e.mayFix()
@@ -207,7 +207,7 @@ func (v *View) removable(path string, own bool) (p *dirEntry, err error) {
 
 	if p.info.mode&fs.ModeDevice != 0 {
 		p.close()
-		return nil, errors.New("is a device")
+		return nil, errors.New("the path is a device")
 	}
 
 	if err := p.mayReplace(); err != nil {
@@ -269,7 +269,7 @@ func (e *dirEntry) changeable(a Attr) error {
 		return errors.New("path must not end in a slash or a dot")
 	}
 	if a.Last == Refuse && e.there && e.info.mode.Type() == linkType {
-		return errors.New("is a symlink, which is not allowed here")
+		return errors.New("the path is a symlink, which is not allowed here")
 	}
 
 	err := e.w.mayUse()
@@ -285,12 +285,12 @@ func (e *dirEntry) changeable(a Attr) error {
 		return err
 	}
 	if kind != "" {
-		return fmt.Errorf("is on %s, a kernel file system", kind)
+		return fmt.Errorf("the path is on %s, a kernel file system", kind)
 	}
 
 	if !e.there {
 		if e.linked && strings.HasPrefix(e.path, "/dev/") {
-			return fmt.Errorf("leads to %s, a device that does not exist", e.path)
+			return fmt.Errorf("the path leads to %s, a device that does not exist", e.path)
 		}
 		return nil
 	}
@@ -347,7 +347,7 @@ func (d directory) checkCreate() error {
 		return err
 	}
 	if kind != "" {
-		return fmt.Errorf("it is on %s, a kernel file system", kind)
+		return fmt.Errorf("the directory is on %s, a kernel file system", kind)
 	}
 
 	if err := d.writable(); err != nil {

@@ -325,7 +325,7 @@ func (w *write) moveIntoPlace(tmp *temp) (renamed bool, err error) {
 
 	now, err := lstatat(w.entry.dir.fd, w.entry.name)
 	if err != nil || now.id != mine.id {
-		return true, errors.New("another process replaced it concurrently")
+		return true, errors.New("another process replaced the file concurrently")
 	}
 
 	return true, nil
@@ -355,7 +355,7 @@ func (w *write) unchanged() error {
 	}
 
 	if !same {
-		return errors.New("another process changed it concurrently: run again")
+		return errors.New("another process changed the file concurrently: run again")
 	}
 
 	return nil

@@ -100,7 +100,7 @@ func unquote(raw string) (string, error) {
 			return b.String(), nil
 		case c == '\\' && quote != '\'':
 			if i+1 == len(raw) {
-				return "", errors.New("ends with a backslash")
+				return "", errors.New("the value ends with a backslash")
 			}
 
 			if quote == 0 || strings.IndexByte(escapable, raw[i+1]) >= 0 {
@@ -127,9 +127,9 @@ func ValidateLine(text string) error {
 
 	switch {
 	case text == "":
-		return errors.New("is empty")
+		return errors.New("the value is empty")
 	case strings.ContainsFunc(text, unprintable):
-		return errors.New("contains unprintable characters")
+		return errors.New("the value contains unprintable characters")
 	}
 
 	return nil

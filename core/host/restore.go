@@ -225,7 +225,7 @@ func (t *Tree) restoreMetadata(s *FileState, isNewDirectory bool) error {
 	}
 
 	if p.there && p.info.mode.Type() != s.Mode.Type() {
-		return fmt.Errorf("is now %s", p.info.Kind())
+		return fmt.Errorf("the path is now %s", p.info.Kind())
 	}
 	if s.Mode.Type() == linkType {
 		return p.chownLink(s.UID, s.GID)
@@ -257,7 +257,7 @@ func (t *Tree) restoreMetadata(s *FileState, isNewDirectory bool) error {
 	}
 
 	if differs && !f.info.IsDir() && f.info.Links > 1 {
-		return fmt.Errorf("has %d hard links, and the change would affect all of them", f.info.Links)
+		return fmt.Errorf("the file has %d hard links, and the change would affect all of them", f.info.Links)
 	}
 
 	if differs {

@@ -63,7 +63,7 @@ func (tmp *temp) checkEmpty() error {
 		return err
 	}
 	if len(names) > 0 {
-		return errors.New("another process replaced it during creation")
+		return errors.New("another process replaced the new directory during creation")
 	}
 
 	return nil

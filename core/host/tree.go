@@ -125,7 +125,7 @@ func (t *Tree) remove(path string) (bool, error) {
 	return true, syncFD(dir)
 }
 
-var errNotEmpty = errors.New("is a directory that is not empty")
+var errNotEmpty = errors.New("the path is a directory that is not empty")
 
 // RemoveFlat removes a directory and the files in it. It does not recurse into subdirectories. A missing directory is
 // not an error.
@@ -177,7 +177,7 @@ func (t *Tree) Rename(from, to string) error {
 func (d directory) reopen() (int, error) {
 	fd, err := openat(d.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
-		return -1, fmt.Errorf("open its directory: %w", err)
+		return -1, fmt.Errorf("open the parent directory: %w", err)
 	}
 
 	return fd, nil

@@ -43,7 +43,7 @@ func TestTree_Remove(t *testing.T) {
 		{"a symlink and not what it leads to", func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", "changed", "root/etc/l"},
 		{"through a symlink", func(s *sandbox) { s.link("/data", "root/l", 0) }, "/l/f", "changed", "root/data/f"},
 		{"an empty directory", func(s *sandbox) { s.directory("root/etc/d", 0) }, "/etc/d", "changed", "root/etc/d"},
-		{"a directory that holds something", nil, "/etc", "remove /etc: is a directory that is not empty", ""},
+		{"a directory that holds something", nil, "/etc", "remove /etc: the path is a directory that is not empty", ""},
 		{"the root", nil, "/", "remove /: path must not end in a slash or a dot", ""},
 		{"a pipe", func(s *sandbox) { must.NoError(s.t, unix.Mkfifo(filepath.Join(s.root(), "etc/p"), 0o600)) }, "/etc/p", "changed", "root/etc/p"},
 	}
@@ -75,7 +75,7 @@ func TestTree_Remove_device(t *testing.T) {
 	parts.Need(t, "root")
 	s := newSandbox(t)
 	mknod(t, filepath.Join(s.root(), "etc/null"), unix.S_IFCHR|0o666, 0x103)
-	if got := result(openTree(t, s.root()).Remove("/etc/null")); got != "remove /etc/null: is a device" {
+	if got := result(openTree(t, s.root()).Remove("/etc/null")); got != "remove /etc/null: the path is a device" {
 		t.Errorf("Remove = %s", got)
 	}
 }
@@ -125,7 +125,7 @@ func TestTree_Symlink(t *testing.T) {
 		{"there already", func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }, "/data/f", "/etc/l", "same"},
 		{"another text", func(s *sandbox) { s.link("/data", "root/etc/l", 0) }, "/data/f", "/etc/l", "changed"},
 		{"in the place of a file", nil, "/data/f", "/etc/f", "changed"},
-		{"in the place of a directory", nil, "/data/f", "/etc", "link /etc: is a directory, not a symlink or a regular file"},
+		{"in the place of a directory", nil, "/data/f", "/etc", "link /etc: the path is a directory, not a symlink or a regular file"},
 		{"in no directory", nil, "/data/f", "/no/l", "link /no/l: no such file or directory"},
 		{"without a text", nil, "", "/etc/l", "link /etc/l: no such file or directory"},
 	}
@@ -170,13 +170,13 @@ func TestTree_Chattr(t *testing.T) {
 		{"a sticky directory stays sticky", func(s *sandbox) { must.NoError(s.t, os.Chmod(filepath.Join(s.root(), "etc"), fs.ModeSticky|0o777)) },
 			"/etc", Attr{Mode: mode(0o755)}, "changed", "root/etc", "dtrwxr-xr-x"},
 		{"a symlink", func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", Attr{Mode: mode(0o600)},
-			"change attributes of /etc/l: is a symlink, not a regular file", "", ""},
+			"change attributes of /etc/l: the path is a symlink, not a regular file", "", ""},
 		{"behind a symlink", func(s *sandbox) { s.link("/data/f", "root/etc/l", 0) }, "/etc/l", Attr{Mode: mode(0o600), Last: Follow},
 			"changed", "root/data/f", `-rw------- "root/data/f" <nil>`},
 		{"several names", func(s *sandbox) {
 			must.NoError(s.t, os.Link(filepath.Join(s.root(), "etc/f"), filepath.Join(s.root(), "data/g")))
 		},
-			"/etc/f", Attr{Mode: mode(0o600)}, "change attributes of /etc/f: has 2 hard links, and the change would affect all of them", "", ""},
+			"/etc/f", Attr{Mode: mode(0o600)}, "change attributes of /etc/f: the file has 2 hard links, and the change would affect all of them", "", ""},
 		{"nothing", nil, "/no", Attr{Mode: mode(0o600)}, "change attributes of /no: file does not exist", "", ""},
 	}
 	for _, tt := range tests {

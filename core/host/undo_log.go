@@ -77,9 +77,9 @@ const (
 )
 
 // ErrNoCopy is returned for file content that a log never stored, or has erased.
-var ErrNoCopy = errors.New("there is no copy of its earlier content")
+var ErrNoCopy = errors.New("there is no copy of the file's earlier content")
 
-var errTextTooLarge = fmt.Errorf("it is larger than %d MiB", maxUndoText>>20)
+var errTextTooLarge = fmt.Errorf("the file is larger than %d MiB", maxUndoText>>20)
 
 // UndoLog returns the log in dir, which is created with the first record.
 func (t *Tree) UndoLog(dir string) *UndoLog {
@@ -553,7 +553,7 @@ func (l *UndoLog) open(at *Extent, want string) (content io.ReadSeeker, done fun
 
 	_, err = io.Copy(sum, io.NewSectionReader(file, at.Offset, at.Size))
 	if err == nil && hex.EncodeToString(sum.Sum(nil)) != want {
-		err = fmt.Errorf("its backup in %s is corrupt", l.dir)
+		err = fmt.Errorf("the file's backup in %s is corrupt", l.dir)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, file.Close())

@@ -162,7 +162,7 @@ func (v *View) read(path string, max int64) ([]byte, error) {
 
 	data, err := f.content(max)
 	if err == nil && int64(len(data)) > max {
-		return nil, fmt.Errorf("is larger than the limit of %d bytes", max)
+		return nil, fmt.Errorf("the file is larger than the limit of %d bytes", max)
 	}
 
 	return data, err
@@ -279,7 +279,7 @@ func namesIn(fd int) ([]string, error) {
 	case errors.Is(err, io.EOF):
 		err = nil
 	case len(names) > maxNames:
-		err = fmt.Errorf("has more than the limit of %d entries", maxNames)
+		err = fmt.Errorf("the directory has more than the limit of %d entries", maxNames)
 	}
 
 	if err := errors.Join(err, dir.Close()); err != nil {
@@ -410,7 +410,7 @@ func (e *dirEntry) openAs(flags int) (*file, error) {
 // wrongKind returns the error for an unexpected type of file.
 func (e *dirEntry) wrongKind(info Info, want string) error {
 	if e.linked {
-		return fmt.Errorf("leads to %s, which is %s, not %s", e.path, info.Kind(), want)
+		return fmt.Errorf("the path leads to %s, which is %s, not %s", e.path, info.Kind(), want)
 	}
-	return fmt.Errorf("is %s, not %s", info.Kind(), want)
+	return fmt.Errorf("the path is %s, not %s", info.Kind(), want)
 }

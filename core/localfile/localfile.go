@@ -68,7 +68,7 @@ func readFile(path string, pipes bool) ([]byte, error) {
 	case info.Size() == 0 && info.Mode().IsRegular():
 		real, err := filepath.EvalSymlinks(path)
 		if strings.HasPrefix(real, "/proc/") || strings.HasPrefix(real, "/sys/") {
-			return nil, errors.New("is a kernel file without a size; copy it to a regular file")
+			return nil, errors.New("the path is a kernel file without a size; copy it to a regular file")
 		}
 
 		return nil, Cause(err)
@@ -91,12 +91,12 @@ func checkKind(mode fs.FileMode, pipes bool) error {
 	case mode.IsRegular() || (isPipe && pipes):
 		return nil
 	case isPipe:
-		return errors.New("is a pipe, not a regular file")
+		return errors.New("the path is a pipe, not a regular file")
 	case mode.IsDir():
-		return errors.New("is a directory, not a file")
+		return errors.New("the path is a directory, not a file")
 	}
 
-	return errors.New("is neither a regular file nor a pipe")
+	return errors.New("the path is neither a regular file nor a pipe")
 }
 
 // ReadAll reads r to its end, and fails if r has more than MaxFile bytes. The size argument is the expected size, and
@@ -118,7 +118,7 @@ func ReadAll(r io.Reader, size int64) ([]byte, error) {
 	return buf.Bytes(), nil
 }
 
-func errTooLarge() error { return fmt.Errorf("larger than %d MiB", MaxFile>>20) }
+func errTooLarge() error { return fmt.Errorf("the file is larger than %d MiB", MaxFile>>20) }
 
 // Await runs f in a goroutine and returns its result. If ctx is done first, Await returns ctx.Err() and leaves f
 // running, so f must not change anything.

@@ -50,11 +50,11 @@ func TestReadEntry_refusesWhatMayNeverEnd(t *testing.T) {
 	}
 
 	for path, want := range map[string]string{
-		dir:              "is a directory",
-		dir + "/pipe":    "is a pipe",
-		dir + "/large":   "larger than 16 MiB",
+		dir:              "the path is a directory",
+		dir + "/pipe":    "the path is a pipe",
+		dir + "/large":   "the file is larger than 16 MiB",
 		dir + "/missing": "no such file",
-		"/dev/zero":      "is neither",
+		"/dev/zero":      "the path is neither",
 	} {
 		if _, err := localfile.ReadEntry(t.Context(), path); err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", path, err, want)

@@ -18,7 +18,7 @@ func (jsonSyntax) parse(text []byte) (Table, error) {
 		return nil, fmt.Errorf("line %d: %w", 1+bytes.Count(text[:syntaxErr.Offset], []byte("\n")), errSyntax)
 	}
 	if err != nil || object == nil {
-		return nil, errors.New("it is not an object")
+		return nil, errors.New("the top level is not an object")
 	}
 
 	decoder := json.NewDecoder(bytes.NewReader(text))

@@ -67,7 +67,7 @@ func (f Format) Check(value any) error {
 	}
 
 	if _, err := f.Set(nil, Key{"key"}, value); err != nil {
-		return fmt.Errorf("has a number in a notation that %s does not support: put it in quotes, "+
+		return fmt.Errorf("the value has a number in a notation that %s does not support: put it in quotes, "+
 			"or write it as a plain decimal",
 			strings.ToUpper(string(f)))
 	}

@@ -74,12 +74,12 @@ func (f Format) Parse(text []byte) (Table, error) {
 	}
 
 	if f != JSON && countItems(text) > maxItems {
-		return nil, fmt.Errorf("it has more than %d lines and items: manage the whole file", maxItems)
+		return nil, fmt.Errorf("the content has more than %d lines and items: manage the whole file", maxItems)
 	}
 
 	table, err := f.syntax().parse(text)
 	if err != nil {
-		return nil, fmt.Errorf("it is not valid %s: %w", strings.ToUpper(string(f)), err)
+		return nil, fmt.Errorf("the content is not valid %s: %w", strings.ToUpper(string(f)), err)
 	}
 
 	return table, nil

@@ -262,7 +262,7 @@ func TestParse_quotesNothing(t *testing.T) {
 		{TOML, "\npin = 12345678901234567890123", "line 2: invalid syntax"},
 		{JSON, "{\n\"a\": hunter2}", "line 2: invalid syntax"},
 	} {
-		want := "it is not valid " + strings.ToUpper(string(tt.format)) + ": " + tt.want
+		want := "the content is not valid " + strings.ToUpper(string(tt.format)) + ": " + tt.want
 
 		if _, err := tt.format.Parse([]byte(tt.text)); fmt.Sprint(err) != want {
 			t.Errorf("%q: got %v, want %s", tt.text, err, want)

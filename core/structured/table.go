@@ -162,24 +162,24 @@ func ParseValue(text string) (any, error) {
 
 	var node yaml.Node
 	if err := yaml.Unmarshal([]byte(text), &node); err != nil || len(node.Content) == 0 {
-		return nil, errors.New("is not a value: " + advice)
+		return nil, errors.New("the text is not a value: " + advice)
 	}
 
 	root := node.Content[0]
 	if root.LineComment+root.HeadComment+root.FootComment != "" {
-		return nil, errors.New("has a comment: if the # is part of a string, put the string in quotes")
+		return nil, errors.New("the text has a comment: if the # is part of a string, put the string in quotes")
 	}
 
 	var decoded any
 	if root.Tag == "!!timestamp" {
 		decoded = root.Value
 	} else if err := root.Decode(&decoded); err != nil {
-		return nil, errors.New("is not a value: " + advice)
+		return nil, errors.New("the text is not a value: " + advice)
 	}
 
 	value := normalize(decoded)
 	if _, isTable := value.(Table); isTable || !isPortable(value) {
-		return nil, errors.New("is a table, or not valid in all formats: " + advice)
+		return nil, errors.New("the text is a table, or not valid in all formats: " + advice)
 	}
 
 	return withSpelling(root, value), nil

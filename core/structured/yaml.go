@@ -27,7 +27,7 @@ func readRoot(text []byte) (*yaml.Node, error) {
 	case err != nil:
 		return nil, redactYAMLError(err)
 	case !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF):
-		return nil, errors.New("it has more than one document")
+		return nil, errors.New("the content has more than one document")
 	}
 
 	root := document.Content[0]
@@ -35,7 +35,7 @@ func readRoot(text []byte) (*yaml.Node, error) {
 		return nil, nil //nolint:nilnil // see above
 	}
 	if root.Kind != yaml.MappingNode {
-		return nil, errors.New("it is not a mapping")
+		return nil, errors.New("the top level is not a mapping")
 	}
 
 	return root, nil
@@ -54,7 +54,7 @@ func (yamlSyntax) parse(text []byte) (Table, error) {
 
 	table, isTable := normalize(content).(Table)
 	if !isTable {
-		return nil, errors.New("it is not a mapping")
+		return nil, errors.New("the top level is not a mapping")
 	}
 
 	return table, nil

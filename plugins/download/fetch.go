@@ -37,7 +37,7 @@ func (h Handler) fetch(
 	path string,
 	attr host.Attr,
 ) (changed bool, err error) {
-	timedOut := fmt.Errorf("not complete after %s: check the server, or raise timeout", s.timeout)
+	timedOut := fmt.Errorf("the download is not complete after %s: check the server, or raise timeout", s.timeout)
 	ctx, stop := context.WithTimeoutCause(ctx, s.timeout, timedOut)
 	defer stop()
 
@@ -45,7 +45,7 @@ func (h Handler) fetch(
 	defer cancel(nil)
 
 	stall := time.AfterFunc(h.stallTimeout, func() {
-		cancel(fmt.Errorf("no data for %s: check the server and the proxy", h.stallTimeout))
+		cancel(fmt.Errorf("the server sent no data for %s: check the server and the proxy", h.stallTimeout))
 	})
 	defer stall.Stop()
 
@@ -161,7 +161,7 @@ func (v *verifier) Read(p []byte) (int, error) {
 
 	v.size += int64(n)
 	if v.size > v.maxBytes {
-		v.err = fmt.Errorf("larger than %d MiB: check the url, or raise maxMiB", v.maxBytes>>20)
+		v.err = fmt.Errorf("the download is larger than %d MiB: check the url, or raise maxMiB", v.maxBytes>>20)
 	} else if !errors.Is(err, io.EOF) {
 		v.err = err
 	} else if got := hex.EncodeToString(v.hash.Sum(nil)); got != v.sha256 {

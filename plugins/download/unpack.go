@@ -242,7 +242,7 @@ func (d desired) scan(ctx context.Context, archive *os.File) (manifest, error) {
 		case entry.size < 0 || room < 0:
 			return fmt.Errorf("the content is larger than %d MiB: raise maxMiB", d.maxBytes>>20)
 		case len(members) >= maxMembers:
-			return fmt.Errorf("more than %d members: select fewer with include", maxMembers)
+			return fmt.Errorf("the archive has more than %d members: select fewer with include", maxMembers)
 		}
 
 		name := d.selected(entry.name)

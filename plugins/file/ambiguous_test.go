@@ -14,13 +14,13 @@ func TestEnsure_guessesNothing(t *testing.T) {
 		handler handler.Handler
 		params  values
 	}{
-		"<nil>":              {NewLine(), values{"path": "/d/a", "word": "x", "match": "^A"}},
-		"no line matches":    {NewLine(), values{"path": "/d/a", "word": "x", "match": "^Z"}},
-		"only one may":       {NewLine(), values{"path": "/d/a", "word": "x", "match": "^[AB]"}},
-		"one pair of quotes": {NewLine(), values{"path": "/d/a", "word": "x", "match": "^C"}},
-		"is not one word":    {NewLine(), values{"path": "/d/a", "word": "$(id)", "match": "^A"}},
-		"as a regular file":  {New(), values{"path": "/d", "mode": "0600"}},
-		"is not known":       {Permissions{}, values{"path": "/d/*", "mode": "0600", "type": "files"}},
+		"<nil>":                   {NewLine(), values{"path": "/d/a", "word": "x", "match": "^A"}},
+		"no line matches":         {NewLine(), values{"path": "/d/a", "word": "x", "match": "^Z"}},
+		"only one line may match": {NewLine(), values{"path": "/d/a", "word": "x", "match": "^[AB]"}},
+		"one pair of quotes":      {NewLine(), values{"path": "/d/a", "word": "x", "match": "^C"}},
+		"is not one word":         {NewLine(), values{"path": "/d/a", "word": "$(id)", "match": "^A"}},
+		"as a regular file":       {New(), values{"path": "/d", "mode": "0600"}},
+		"is not known":            {Permissions{}, values{"path": "/d/*", "mode": "0600", "type": "files"}},
 	} {
 		root := t.TempDir()
 		contract.Files("d/a", "A=a\nB=b\nC='c'; reboot\n")(t, root)

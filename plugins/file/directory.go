@@ -245,7 +245,7 @@ func (d desired) directoryRefusal(files *host.View) error {
 	case d.absent:
 		names, err := files.List(d.path)
 		if len(names) > 0 {
-			return fmt.Errorf("remove %s: it is not empty: remove its contents first, such as %s", d.path, names[0])
+			return fmt.Errorf("remove %s: the directory is not empty: remove its contents first, such as %s", d.path, names[0])
 		}
 
 		if err != nil {

@@ -168,7 +168,7 @@ func TestDirectory_nothingToPurge(t *testing.T) {
 func TestDirectory_refusals(t *testing.T) {
 	for _, tt := range []struct{ name, params, want string }{
 		{"a file in its place", "path=/file", "/file is a regular file, not a directory"},
-		{"it is not empty", "path=/full;ensure=absent", "remove /full: it is not empty: remove its contents first, such as f"},
+		{"it is not empty", "path=/full;ensure=absent", "remove /full: the directory is not empty: remove its contents first, such as f"},
 		{"nobody has that name", "path=/full;owner=nobody-here", "owner: "},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

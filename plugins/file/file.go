@@ -218,9 +218,9 @@ func remove(tree *host.Tree, want desired) (changed bool, err error) {
 	case err != nil:
 		return false, err
 	case info.Mode().Type() == fs.ModeSymlink && want.link == host.Refuse:
-		return false, fmt.Errorf("remove %s: it is a symlink, and link is set to refuse", want.path)
+		return false, fmt.Errorf("remove %s: the path is a symlink, and link is set to refuse", want.path)
 	case info.Mode().Type() != fs.ModeSymlink && !info.Mode().IsRegular():
-		return false, fmt.Errorf("remove %s: it is %s, and only files and symlinks are removed: remove it by hand, or name another path",
+		return false, fmt.Errorf("remove %s: the path is %s, and only files and symlinks are removed: remove it by hand, or name another path",
 			want.path, info.Kind())
 	}
 

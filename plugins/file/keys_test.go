@@ -79,7 +79,7 @@ func TestKeys_leavesAnInvalidFileAlone(t *testing.T) {
 	setup(entry{path: "/a.toml", content: broken})(t, root)
 
 	err := ensureOn(t, root, Keys{}, values{"path": "/a.toml", "set": "a = 2"}).Err
-	if !strings.Contains(fmt.Sprint(err), "/a.toml: it is not valid TOML: line") {
+	if !strings.Contains(fmt.Sprint(err), "/a.toml: the content is not valid TOML: line") {
 		t.Errorf("got %v", err)
 	}
 

@@ -207,7 +207,7 @@ func (p *params) pattern(key string) *regexp.Regexp {
 	}
 
 	if value == "" {
-		err = errors.New("it is empty, and would match every line")
+		err = errors.New("the pattern is empty, and would match every line")
 	}
 
 	if err != nil {
@@ -226,7 +226,7 @@ func (l line) edit(t text) (edited text, at []int, err error) {
 	} else {
 		at = t.find(l.match.MatchString)
 		if len(at) > 1 && !l.all {
-			return nil, at, fmt.Errorf("%s match, and only one may: make match more specific, or set all to true",
+			return nil, at, fmt.Errorf("%s match, and only one line may match: make match more specific, or set all to true",
 				lineNumbers(at))
 		}
 	}

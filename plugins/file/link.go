@@ -156,10 +156,10 @@ func (s symlink) refusal(files *host.View) error {
 	case err != nil, info.Mode().Type() == fs.ModeSymlink:
 		// Nothing is known to be in the way.
 	case !info.Mode().IsRegular():
-		return fmt.Errorf("link %s: it is %s, which is never replaced: remove it by hand, or name another path",
+		return fmt.Errorf("link %s: the path is %s, which is never replaced: remove it by hand, or name another path",
 			s.path, info.Kind())
 	case !s.force:
-		return fmt.Errorf(`link %s: it is a regular file: remove it, or write force: "true" to replace it`, s.path)
+		return fmt.Errorf(`link %s: the path is a regular file: remove it, or write force: "true" to replace it`, s.path)
 	}
 
 	return files.CanPut(s.path, nil, host.Attr{Parents: parentMode})

@@ -37,8 +37,8 @@ func TestLink_refusals(t *testing.T) {
 	for _, tt := range []struct {
 		name, path, force, want string
 	}{
-		{"a file", "/file", "false", `link /file: it is a regular file: remove it, or write force: "true" to replace it`},
-		{"a directory", "/dir", "true", "link /dir: it is a directory, which is never replaced: remove it by hand, or name another path"},
+		{"a file", "/file", "false", `link /file: the path is a regular file: remove it, or write force: "true" to replace it`},
+		{"a directory", "/dir", "true", "link /dir: the path is a directory, which is never replaced: remove it by hand, or name another path"},
 		{"a file as its directory", "/file/l", "true", "write /file/l: /file is a regular file, not a directory: not a directory"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

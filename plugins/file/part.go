@@ -112,13 +112,13 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 	case err != nil:
 		return nil, err
 	case !info.Mode().IsRegular():
-		return nil, fmt.Errorf("change %s: it is %s, not a regular file", p.path, info.Kind())
+		return nil, fmt.Errorf("change %s: the path is %s, not a regular file", p.path, info.Kind())
 	case content == nil:
 		return nil, fmt.Errorf(
-			"change %s: it is larger than %d bytes, the limit for editing part of a file: manage the whole file",
+			"change %s: the file is larger than %d bytes, the limit for editing part of a file: manage the whole file",
 			p.path, maxText)
 	case bytes.IndexByte(content, 0) >= 0:
-		return nil, fmt.Errorf("change %s: it is binary, not text: it contains a NUL byte", p.path)
+		return nil, fmt.Errorf("change %s: the file is binary, not text: it contains a NUL byte", p.path)
 	}
 
 	next, at, err := p.edit(split(content))
@@ -133,7 +133,7 @@ func (p filePart) load(files *host.View) (*editResult, error) {
 	writesSecret := !e.same && p.sensitive && !p.absent
 	if writesSecret && info.Mode()&0o007 != 0 {
 		return e, fmt.Errorf(
-			"change %s: its mode %04o is open to every user, and the new text is secret: restrict the mode first",
+			"change %s: the file's mode %04o is open to every user, and the new text is secret: restrict the mode first",
 			p.path, info.Mode().Perm())
 	}
 

@@ -113,10 +113,10 @@ func TestPart_edits(t *testing.T) {
 		{"after the last line", "line=c;after=b", "a\nb", "a\nb\nc", ""},
 		{"before the first line", "line=c;before=a", "a", "c\na", ""},
 		{"every copy goes", "line=b;ensure=absent", "b\na\nb\nb", "a", ""},
-		{"several lines match", "line=b;match=b", "b1\na\nb2\n", "", "lines 1, 3 match, and only one may"},
+		{"several lines match", "line=b;match=b", "b1\na\nb2\n", "", "lines 1, 3 match, and only one line may match"},
 		{"many lines match", "line=b;match=b", strings.Repeat("b\n", 100), "", "lines 1, 2, 3, 4, 5, 6, 7, 8, 9, 10 and 90 more match"},
 		{"remove all matches", "match=b;ensure=absent", "b1\na\nb2\n", "a\n", ""},
-		{"remove only one match", "match=b;ensure=absent;all=false", "b1\na\nb2\n", "", "lines 1, 3 match, and only one may"},
+		{"remove only one match", "match=b;ensure=absent;all=false", "b1\na\nb2\n", "", "lines 1, 3 match, and only one line may match"},
 		{"change all matches", "line=b;match=b;all=true", "b1\na\nb2\n", "b\na\nb\n", ""},
 		{"after the last match", "line=b;after=a", "a\na\nc\n", "a\na\nb\nc\n", ""},
 		{"before the first match", "line=b;before=^Match", "a\nMatch 1\nMatch 2\n", "a\nb\nMatch 1\nMatch 2\n", ""},
@@ -125,7 +125,7 @@ func TestPart_edits(t *testing.T) {
 		{"replace adds no line", "match=x;replace=y", "a\n", "a\n", ""},
 		{"replace never settles", "match=swap;replace=#swap", "swap\n", "", "would change line 1 again"},
 		{"a block at the start", "content=x;before=^", "a\n", "# BEGIN Keel\nx\n# END Keel\na\n", ""},
-		{"a binary file", "line=b", "a\x00", "", "it is binary, not text"},
+		{"a binary file", "line=b", "a\x00", "", "the file is binary, not text"},
 		{"a block at the end", "content=x\ny\n", "a", "a\n# BEGIN Keel\nx\ny\n# END Keel", ""},
 		{"an empty block", "content=", "a\r\n", "a\r\n# BEGIN Keel\r\n# END Keel\r\n", ""},
 		{"a block that changes", "content=x", "a\n# BEGIN Keel\r\nold\n\n# END Keel\nb", "a\n# BEGIN Keel\r\nx\n# END Keel\nb", ""},
@@ -179,9 +179,9 @@ func TestPart_refusals(t *testing.T) {
 	}{
 		{"a missing file", "/none", 0, false, "/none does not exist"},
 		{"a directory", "/", 0, false, "path"},
-		{"a device", "/dir", 0, false, "change /dir: it is a directory, not a regular file"},
-		{"a file that is too large", "/large", 0, false, "change /large: it is larger than 16777216 bytes"},
-		{"a secret for all", "/open", 0, true, "change /open: its mode 0644 is open to every user"},
+		{"a device", "/dir", 0, false, "change /dir: the path is a directory, not a regular file"},
+		{"a file that is too large", "/large", 0, false, "change /large: the file is larger than 16777216 bytes"},
+		{"a secret for all", "/open", 0, true, "change /open: the file's mode 0644 is open to every user"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := rooted(t, entry{path: "dir/"}, entry{path: "open"}, entry{path: "large"})

@@ -242,7 +242,7 @@ func (e earlierWords) edit(t text) (edited text, at []int, err error) {
 			return e.replaceSameName(list, earlier)
 		})
 		if err != nil {
-			return nil, at, fmt.Errorf("line %d %w", i+1, err)
+			return nil, at, fmt.Errorf("line %d: %w", i+1, err)
 		}
 	}
 

@@ -32,7 +32,7 @@ func readSetting(line string, absent bool) (setting, error) {
 
 	value, err := structured.ParseValue(strings.TrimSpace(text))
 	if err != nil {
-		return setting{}, fmt.Errorf("the text after = %w", err)
+		return setting{}, fmt.Errorf("cannot read the value after =: %w", err)
 	}
 
 	return setting{key: key, value: value}, nil

@@ -82,7 +82,7 @@ func (d desired) check(ctx context.Context, c handler.Call, path string) error {
 			"validate: the command failed with exit status %d, and its output is withheld: run it by hand",
 			exit.Code)
 	case c.HidesOutput() && errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("validate: the command did not complete, because its %w: run it by hand", fs.ErrNotExist)
+		return fmt.Errorf("validate: the command did not complete, because its program was not found (%w): run it by hand", fs.ErrNotExist)
 	case c.HidesOutput():
 		return errors.New("validate: the command did not complete, and its error is withheld: run it by hand")
 	case exited:

@@ -66,7 +66,7 @@ func (w word) edit(t text) (edited text, at []int, err error) {
 	case len(at) == 0 && !w.absent:
 		return nil, nil, errors.New("no line matches, so the word cannot be added: correct the parameter match")
 	case len(at) > 1 && !w.all:
-		return nil, at, fmt.Errorf("%s match, and only one may: make match more specific, "+
+		return nil, at, fmt.Errorf("%s match, and only one line may match: make match more specific, "+
 			"or set all to true", lineNumbers(at))
 	}
 
@@ -75,7 +75,7 @@ func (w word) edit(t text) (edited text, at []int, err error) {
 	for _, i := range at {
 		t[i].text, err = editList(t[i].text, w.inList)
 		if err != nil {
-			return nil, at, fmt.Errorf("line %d %w", i+1, err)
+			return nil, at, fmt.Errorf("line %d: %w", i+1, err)
 		}
 	}
 
@@ -98,7 +98,7 @@ var (
 func editList(line string, edit func(list string) string) (string, error) {
 	const maxLine = 8 << 10 // removing words takes quadratic time
 	if len(line) > maxLine {
-		return "", fmt.Errorf("is longer than %d bytes: manage the whole line", maxLine)
+		return "", fmt.Errorf("the line is longer than %d bytes: manage the whole line", maxLine)
 	}
 
 	head := assignment.FindString(line)
@@ -111,7 +111,7 @@ func editList(line string, edit func(list string) string) (string, error) {
 
 	match := assignedList.FindStringSubmatch(value)
 	if match == nil {
-		return "", errors.New("is not one variable with a value in one pair of quotes: simplify the line")
+		return "", errors.New("the line is not one variable with a value in one pair of quotes: simplify the line")
 	}
 
 	list := cmp.Or(match[1], match[2], match[3])

@@ -171,7 +171,7 @@ func eachConfigFile(files *host.View, program string, include func(name string) 
 		case err != nil:
 			return err
 		case content == nil:
-			return fmt.Errorf("read %s: it is larger than %d bytes", name, maxText)
+			return fmt.Errorf("read %s: the file is larger than %d bytes", name, maxText)
 		}
 
 		f(name, string(content))

@@ -70,7 +70,7 @@ func (h Handler) Unowned(ctx context.Context, req handler.Request, files []strin
 	case len(unowned) == 0:
 		return nil, nil
 	case changing != "":
-		return nil, fmt.Errorf("packages are changing, so %s may belong to one: wait for %s", unowned[0], changing)
+		return nil, fmt.Errorf("packages are changing, so %s may belong to one of them: wait for %s", unowned[0], changing)
 	case state.Interrupted != "":
 		return nil, fmt.Errorf("%s, so %s may belong to a package: "+
 			"complete the interrupted installation first", state.Interrupted, unowned[0])

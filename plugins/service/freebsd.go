@@ -75,7 +75,7 @@ func (freebsd) active(ctx context.Context, req handler.Request, name string) dri
 	case state.AutoRestarting():
 		return drift.Field{Value: crashLooping}
 	case state.SubState == rcd.NoStatus:
-		return drift.Field{Value: drift.UnknownFrom(errors.New("its script has no status command: omit active"))}
+		return drift.Field{Value: drift.UnknownFrom(errors.New("the service's script has no status command: omit active"))}
 	default:
 		return drift.Field{Value: !state.Stopped()}
 	}

@@ -128,7 +128,7 @@ func (k *keyFile) read(files *host.View, entry []string, want []accounts.Key) (e
 	case err != nil:
 		return err
 	case !info.Mode().IsRegular():
-		return fmt.Errorf("read %s: is %s, not a regular file", k.path, info.Kind())
+		return fmt.Errorf("read %s: the path is %s, not a regular file", k.path, info.Kind())
 	}
 
 	k.next, k.found = accounts.MergeKeys(string(text), want)

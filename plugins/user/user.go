@@ -234,7 +234,7 @@ func transaction(ctx context.Context, c handler.Call, argv ...string) error {
 	_, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Finish: true, Unit: unit})
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf(
-			"%w: install the package that has it, which is passwd on Debian, shadow-utils on Fedora and shadow on Alpine",
+			"%w: install the package that has this command, which is passwd on Debian, shadow-utils on Fedora and shadow on Alpine",
 			err)
 	}
 

@@ -34,7 +34,7 @@ func planReadOnly(ctx context.Context, p *plan) error {
 
 	switch {
 	case roleDrifts && p.drifted():
-		return errors.New("not corrected while database.server.role drifts: correct the spec or the server first")
+		return errors.New("this field is not corrected while database.server.role drifts: correct the spec or the server first")
 	case roleDrifts:
 		return nil
 	case !replica && p.drifted():

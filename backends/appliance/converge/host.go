@@ -63,7 +63,7 @@ func WithConsent(env plugin.Env, agreed bool) plugin.Env {
 }
 
 func errNoConsent(programs, root string) error {
-	return fmt.Errorf("this would run %s from %s as root: if you trust that tree, add --run-root-tools", programs, root)
+	return fmt.Errorf("this command would run %s from %s as root: if you trust that tree, add --run-root-tools", programs, root)
 }
 
 // WriteConf writes the first-boot variables to a file that only its owner can read.

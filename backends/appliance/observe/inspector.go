@@ -66,10 +66,10 @@ func (t TextFS) Read(path string, max int64) ([]byte, error) {
 
 	data, err := t.View.Read(path, max)
 	if bytes.IndexByte(data, 0) >= 0 {
-		return nil, errors.New("contains NUL bytes: it is damaged, or not text")
+		return nil, errors.New("the file contains NUL bytes: it is damaged, or not text")
 	}
 	if !utf8.Valid(data) && !hasText(data) {
-		return nil, errors.New("is not UTF-8 text")
+		return nil, errors.New("the file is not UTF-8 text")
 	}
 
 	return data, err

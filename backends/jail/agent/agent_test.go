@@ -121,7 +121,7 @@ func TestOpen_refuses(t *testing.T) {
 	h.start()
 	elsewhere := func(c *settings) { c.StateDir = filepath.Join(dir, "other") }
 	h.fails(func(*settings) {}, "state-dir: "+h.settings.StateDir+": another agent uses this directory")
-	h.fails(elsewhere, "agent.sock: another agent is listening on it: stop that agent, or specify another path")
+	h.fails(elsewhere, "agent.sock: another agent is listening on this socket: stop that agent, or specify another path")
 	h.must(os.WriteFile(dir+"/run/file", nil, 0o600))
 	h.must(os.Mkdir(dir+"/shared", 0o755))
 	h.must(os.Chmod(dir+"/shared", 0o755)) // whatever the umask is
@@ -381,7 +381,7 @@ func TestRemoveStaleSocket_leavesWhatMayBeInUse(t *testing.T) {
 	t.Cleanup(func() { h.must(other.Close()) })
 	h.must(os.Symlink(path, path+"-link"))
 
-	for name, want := range map[string]string{path: "may be listening on it", path + "-link": "is not a socket"} {
+	for name, want := range map[string]string{path: "may be listening on this socket", path + "-link": "is not a socket"} {
 		if err := removeStaleSocket(t.Context(), name); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}

@@ -102,9 +102,9 @@ func removeStaleSocket(ctx context.Context, path string) error {
 	switch {
 	case err == nil:
 		_ = conn.Close()
-		return errors.New("another agent is listening on it: stop that agent, or specify another path")
+		return errors.New("another agent is listening on this socket: stop that agent, or specify another path")
 	case !strings.Contains(err.Error(), "connection refused"):
-		return fmt.Errorf("another agent may be listening on it: %w: stop that agent, or specify another path", err)
+		return fmt.Errorf("another agent may be listening on this socket: %w: stop that agent, or specify another path", err)
 	}
 
 	return os.Remove(path) //nolint:forbidigo // a socket, not a file

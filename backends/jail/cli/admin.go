@@ -252,7 +252,7 @@ func (c *Client) awaitDrain(ctx context.Context, env plugin.Env, name string) er
 			err = fmt.Errorf("the node is cordoned, but still serves these ingresses: %s",
 				strings.Join(node.Ingresses, ", "))
 		case node.Status == clusterapi.Dead || node.Status == clusterapi.AwaitingApproval:
-			err = fmt.Errorf("the node is %s: the drain continues when it is Alive", node.Status)
+			err = fmt.Errorf("the node is %s: the drain continues when the node is Alive", node.Status)
 		}
 
 		state := "moving " + strings.Join(node.Leaving, ", ")

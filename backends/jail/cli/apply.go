@@ -193,7 +193,7 @@ func remove(ctx context.Context, env plugin.Env, name string) error {
 		})
 	}
 
-	return fmt.Errorf("is not deleted yet: %s: the agent continues in the background; "+
+	return fmt.Errorf("the jail is not deleted yet: %s: the agent continues in the background; "+
 		"wait with --wait, or see keel get jails %s",
 		state(&now), name)
 }
@@ -238,7 +238,7 @@ func (c *Client) await(
 			return fmt.Errorf("interrupted while waiting: %s: the %s continues in the background",
 				progress.last, c.server())
 		case ctx.Err() != nil:
-			return fmt.Errorf("not done after %s: %s: the %s continues in the background; see keel get jails %s",
+			return fmt.Errorf("the operation is not done after %s: %s: the %s continues in the background; see keel get jails %s",
 				c.Timeout, progress.last, c.server(), name)
 		case exitCode(err) == report.ExitUnreachable:
 			progress.print(err.Error())

@@ -93,7 +93,7 @@ func TestApplyAndDelete_agentErrors(t *testing.T) {
 		{name: "waits while the agent is restarted", responses: []http.HandlerFunc{starting, cut, respond(http.StatusServiceUnavailable, "starting"), respond(http.StatusOK, phase(jailapi.Running, ""))},
 			wait: true, wantOut: "Waiting: jail/web: BackOff: no space\nWaiting: jail/web: jail agent at SOCKET: the connection broke: unexpected EOF: see its log, and try again\nWaiting: jail/web: starting\n"},
 		{name: "waits as long as it may", responses: []http.HandlerFunc{starting}, wait: true, timeout: 100 * time.Millisecond, want: 16,
-			wantErr: "not done after 100ms: BackOff: no space: the agent continues in the background; see keel get jails web", wantOut: "Waiting: jail/web: BackOff: no space\n"},
+			wantErr: "the operation is not done after 100ms: BackOff: no space: the agent continues in the background; see keel get jails web", wantOut: "Waiting: jail/web: BackOff: no space\n"},
 		{name: "deleted while it waits", responses: []http.HandlerFunc{starting, respond(http.StatusNotFound, "no jail is called web")}, wait: true, want: 30, wantErr: "no jail is called web",
 			wantOut: "Waiting: jail/web: BackOff: no space\n"},
 		{name: "does not fit", responses: []http.HandlerFunc{respond(http.StatusInsufficientStorage, "needs 2G, 1G is free")}, want: 16, wantErr: "needs 2G, 1G is free"},
@@ -106,7 +106,7 @@ func TestApplyAndDelete_agentErrors(t *testing.T) {
 		{name: "another program", responses: []http.HandlerFunc{respond(http.StatusOK, []string{"x"})}, want: 16, wantErr: "run the same version of keel as the agent"},
 
 		{name: "not deleted yet", remove: true, responses: []http.HandlerFunc{deleting}, want: 16,
-			wantErr: "is not deleted yet: Deleting: busy: the agent continues in the background; wait with --wait, or see keel get jails web"},
+			wantErr: "the jail is not deleted yet: Deleting: busy: the agent continues in the background; wait with --wait, or see keel get jails web"},
 		{name: "waits until it is deleted", remove: true, wait: true, responses: []http.HandlerFunc{deleting, respond(http.StatusOK, phase(jailapi.Deleting, "busy")), respond(http.StatusNotFound, "gone")},
 			wantOut: "Waiting: jail/web: Deleting: busy\n"},
 		{name: "deleted, and applied again while it waits", remove: true, wait: true, wantOut: "Waiting: jail/web: Deleting: busy\n",

@@ -135,7 +135,7 @@ func (c *Client) poll(
 	case err == nil || ctx.Err() == nil:
 		return err
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return fmt.Errorf("not done after %s: %s: the %s continues in the background", c.Timeout, progress.last, c.server())
+		return fmt.Errorf("the operation is not done after %s: %s: the %s continues in the background", c.Timeout, progress.last, c.server())
 	default:
 		return fmt.Errorf("%w: %s: the %s continues in the background", context.Cause(ctx), progress.last, c.server())
 	}

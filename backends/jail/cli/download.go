@@ -85,7 +85,7 @@ func (d download) extractEntry(h *tar.Header, content io.Reader) error {
 	case h.Typeflag == tar.TypeReg, h.Typeflag == tar.TypeGNUSparse:
 		return d.writeFile(name, mode, h.ModTime, content)
 	case name == d.to.rest:
-		return errors.New("it is a symlink or a special file: name a regular file or a directory")
+		return errors.New("the source is a symlink or a special file: name a regular file or a directory")
 	case h.Typeflag == tar.TypeLink:
 		return d.copyLinked(name, h)
 	default:

@@ -101,7 +101,7 @@ func (d *deployment) checkBackend(ctx context.Context, backend apijail.Backend) 
 
 	_, err := d.server.call(ctx, endpoint, backend.Service, nil)
 	if exitCode(err) == report.ExitNotFound {
-		return report.Invalid(fmt.Errorf("%w: apply it before the ingress", err))
+		return report.Invalid(fmt.Errorf("%w: apply the backend before the ingress", err))
 	}
 
 	return err

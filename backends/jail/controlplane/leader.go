@@ -40,7 +40,7 @@ func (s *server) campaign(ctx context.Context, db store.Store) error {
 		}
 
 		s.env.Log.Error("not leading", "err", err)
-		s.health.SetReady(false, fmt.Errorf("not the leader; last error: %w", err))
+		s.health.SetReady(false, fmt.Errorf("this control plane is not the leader; last error: %w", err))
 
 		// Stay idle instead of exiting. The service manager would restart the process, and it would lead for a moment
 		// after each restart.
@@ -186,7 +186,7 @@ func (s *server) resignIfIsolated(t *term) error {
 		s.resigned = s.env.Now()
 		c.Events().Record("cluster", clusterapi.LeaderResigned, reason)
 
-		return errors.New("resigned: " + reason)
+		return errors.New("the leader resigned: " + reason)
 	})
 }
 

@@ -95,7 +95,7 @@ func (s *server) serve(ctx context.Context, db store.Store) error {
 	}
 
 	web.AddTLS("addr", listener, pki.ServerTLS(s.credentials), s.handler())
-	s.health.SetReady(false, errors.New("not the leader"))
+	s.health.SetReady(false, errors.New("this control plane is not the leader"))
 
 	return web.Run(ctx, func(ctx context.Context) error { return s.campaign(ctx, db) })
 }

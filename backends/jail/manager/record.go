@@ -319,13 +319,13 @@ func (r Record) hasUsed(volume string) bool {
 func (r Record) validate(name string) error {
 	switch {
 	case r.Spec == nil:
-		return errors.New("has no spec")
+		return errors.New("the record has no spec")
 	case r.name() != name:
-		return fmt.Errorf("holds the jail %q, which does not match the file name", r.name())
+		return fmt.Errorf("the record holds the jail %q, which does not match the file name", r.name())
 	case r.Phase.successors() == nil:
-		return fmt.Errorf("has the unknown phase %q", r.Phase)
+		return fmt.Errorf("the record has the unknown phase %q", r.Phase)
 	case r.Phase == Replacing && r.Next == nil:
-		return errors.New("is being replaced, but has no successor")
+		return errors.New("the jail is being replaced, but has no successor")
 	}
 
 	if err := r.Spec.Validate().Err(); err != nil {
@@ -337,11 +337,11 @@ func (r Record) validate(name string) error {
 	hasCommand := len(r.workload().Command().Argv) > 0
 
 	if !hasAddress || !hasImage || !hasCommand {
-		return errors.New("lacks the address, image or command that was resolved at apply")
+		return errors.New("the record lacks the address, image or command that was resolved at apply")
 	}
 
 	if r.Trial.is(Probing) && r.Spec.Spec.UpdateTrial == nil {
-		return errors.New("is on trial, but its spec has no updateTrial")
+		return errors.New("the jail is on trial, but its spec has no updateTrial")
 	}
 
 	if err := r.Trial.validate(name); err != nil {
@@ -353,7 +353,7 @@ func (r Record) validate(name string) error {
 	}
 
 	if r.AwaitsSurge && r.Rollout == nil {
-		return errors.New("awaits a surge replica, but has no rollout")
+		return errors.New("the jail awaits a surge replica, but has no rollout")
 	}
 
 	if r.Next == nil {

@@ -351,7 +351,7 @@ func (r release) validate() error {
 		}
 
 		if err := change.Previous.validate(name); err != nil {
-			return fmt.Errorf("the previous version of jail %s %w", name, err)
+			return fmt.Errorf("the previous version of jail %s is invalid: %w", name, err)
 		}
 	}
 

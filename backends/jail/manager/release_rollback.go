@@ -232,7 +232,7 @@ func (r rollback) restoreIngresses(ctx context.Context) error {
 	for _, doc := range r.release.Ingresses {
 		for _, route := range doc.Spec.Routes() {
 			if _, exists := r.manager.registry.get(route.Backend.Service); !exists {
-				return fmt.Errorf("they were not rolled back, because their previous backend %s no longer exists",
+				return fmt.Errorf("the routes were not rolled back, because their previous backend %s no longer exists",
 					route.Backend.Service)
 			}
 		}

@@ -39,7 +39,7 @@ func (r *Rollout) validate(record Record) error {
 	case r == nil:
 		return nil
 	case record.Spec.Spec.Update == nil:
-		return errors.New("is being updated, but its spec has no update")
+		return errors.New("the jail is being updated, but its spec has no update")
 	case r.Previous == nil:
 		return nil
 	default:

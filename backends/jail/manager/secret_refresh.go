@@ -85,7 +85,7 @@ func (w *worker) refreshVersion(ctx context.Context, version Record, requested b
 
 	req := request{jail: version.Spec, image: version.Image, secrets: bound, onlySecrets: true, successor: version.Next}
 	if _, err := w.admit(ctx, req); err != nil {
-		return fmt.Errorf("%w; until then jail %s keeps the earlier values of its Secrets", err, w.name)
+		return fmt.Errorf("%w; until that is corrected, jail %s keeps the earlier values of its Secrets", err, w.name)
 	}
 
 	return nil

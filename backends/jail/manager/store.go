@@ -128,7 +128,7 @@ func (s *Store) read(name string) (Record, error) {
 			file, stored.Capability, apijail.CapabilityVersion)
 
 	case statefile.IsMissing(err):
-		return Record{}, fmt.Errorf("record %s: is a symlink, and its target is missing: %w", file, ErrUnreadable)
+		return Record{}, fmt.Errorf("record %s: the file is a symlink, and its target is missing: %w", file, ErrUnreadable)
 
 	case err != nil:
 		return Record{}, fmt.Errorf("record %w: %w", err, ErrUnreadable)
@@ -220,7 +220,7 @@ func (s *Store) checkRetired(root string) error {
 	}
 
 	if mark.Root != root {
-		return fmt.Errorf("%s names the root %q: remove the file", root+retiredSuffix, mark.Root)
+		return fmt.Errorf("%s names the root %q, which does not match the file name: remove the file", root+retiredSuffix, mark.Root)
 	}
 
 	return nil

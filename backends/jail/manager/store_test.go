@@ -64,13 +64,13 @@ func TestStore_unreadable(t *testing.T) {
 	tests := []struct{ name, old, next, want string }{
 		{"half written", `"metadata":`, `"metadata":[`, "record a.jail.json is corrupt (invalid JSON at byte"},
 		{"empty", "", "", "record a.jail.json is corrupt (not a JSON object with a formatVersion)"},
-		{"no spec", "", `{"formatVersion":1,"phase":"Started"}`, "record a.jail.json: has no spec"},
+		{"no spec", "", `{"formatVersion":1,"phase":"Started"}`, "record a.jail.json: the record has no spec"},
 		{"two documents", "}\n", "}\n{}", "record a.jail.json is corrupt"},
 		{"unknown field", `"phase"`, `"deleting":true,"phase"`, "record a.jail.json is corrupt (an unknown key"},
 		{"unknown field of the spec", `"bridge"`, `"brigde"`, "record a.jail.json is corrupt (an unknown key"},
-		{"unknown phase", `"Started"`, `"Deleted"`, `record a.jail.json: has the unknown phase "Deleted"`},
-		{"no successor", `"Started"`, `"Replacing"`, "record a.jail.json: is being replaced, but has no successor"},
-		{"another jail's", `"name":"a"`, `"name":"c"`, `record a.jail.json: holds the jail "c", which does not match the file name`},
+		{"unknown phase", `"Started"`, `"Deleted"`, `record a.jail.json: the record has the unknown phase "Deleted"`},
+		{"no successor", `"Started"`, `"Replacing"`, "record a.jail.json: the jail is being replaced, but has no successor"},
+		{"another jail's", `"name":"a"`, `"name":"c"`, `record a.jail.json: the record holds the jail "c", which does not match the file name`},
 		{"invalid", `"cpu":"1.5"`, `"cpu":"lots"`, `spec.resources.cpu: "lots" is not a decimal number`},
 	}
 	for _, tt := range tests {
@@ -118,7 +118,7 @@ func TestStore_movedAway(t *testing.T) {
 	f.do(os.Remove(file))
 	f.do(os.Symlink("elsewhere.yaml", file))
 	f.pass(5 * time.Second)
-	f.fails("a", "record a.jail.json: is a symlink, and its target is missing")
+	f.fails("a", "record a.jail.json: the file is a symlink, and its target is missing")
 	f.do(os.Remove(file))
 	f.pass(5 * time.Second)
 	f.equal("status", len(f.manager.Status()), 0)

@@ -78,9 +78,9 @@ func (t *Trial) validate(name string) error {
 	case t == nil:
 		return nil
 	case !slices.Contains([]TrialStage{Preparing, Probing, Admitting, Reverting}, t.Stage):
-		return fmt.Errorf("has the unknown stage %q of an update", t.Stage)
+		return fmt.Errorf("the jail's update has the unknown stage %q", t.Stage)
 	case t.Previous == nil:
-		return errors.New("is being updated, but lacks its previous version")
+		return errors.New("the jail is being updated, but lacks its previous version")
 	}
 
 	return t.Previous.validate(name)

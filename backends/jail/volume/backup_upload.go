@@ -239,7 +239,7 @@ func (r *backupRun) storeFiles(ctx context.Context, claim *volumeClaim, files []
 	case errors.Is(err, driver.ErrNoSpace):
 		return r.storeInPlace(ctx, claim, files)
 	case errors.Is(err, driver.ErrPauseExceeded):
-		return fmt.Errorf("its snapshot needs a longer pause than %s: %s, or raise the agent's --backup-max-pause",
+		return fmt.Errorf("the backup's snapshot needs a longer pause than %s: %s, or raise the agent's --backup-max-pause",
 			r.store.BackupPause, driver.SnapshotRemedies)
 	case err != nil:
 		return err

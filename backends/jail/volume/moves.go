@@ -163,7 +163,7 @@ func (m *Moves) receive(ctx context.Context, move Move, volume string, stream io
 
 	var sent metadata.Volume
 	if json.Unmarshal(line, &sent) != nil || !sent.IsValid() || sent.Epoch >= move.Epoch {
-		return fmt.Errorf("node %s has sent no identity below epoch %d: see keel volume copies %s", move.Peer, move.Epoch, volume)
+		return fmt.Errorf("node %s has sent no identity below epoch %d, so its copy of the volume cannot be accepted: see keel volume copies %s", move.Peer, move.Epoch, volume)
 	}
 
 	next := sent.Successor(move.Epoch, m.store.Now())

@@ -146,7 +146,7 @@ func lookUp(ctx context.Context, server string) error {
 	case err == nil:
 		return nil
 	case failure != nil && failure.IsNotFound:
-		return fmt.Errorf("%s does not know %s", server, name)
+		return fmt.Errorf("the name server %s does not know %s", server, name)
 	default:
 		return fmt.Errorf("no answer from %s for %s", server, name)
 	}

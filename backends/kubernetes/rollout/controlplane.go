@@ -78,7 +78,7 @@ func (p planner) awaitWorkers(r *revision, n *Node) error {
 		isAble := worker.healthy() && !worker.AgentDown && indexOf(r.Postponed, worker.Name) < 0
 
 		if (isAble && (isLate || isDue)) || (p.isChanging(worker) && slices.Contains(r.updating, worker)) {
-			return fmt.Errorf("the control plane is updated after the workers, such as %s", worker.Name)
+			return fmt.Errorf("the control plane is updated after the workers, such as %s, which has not finished yet", worker.Name)
 		}
 	}
 
@@ -100,7 +100,8 @@ func (p planner) awaitOnlyAPIServer(n *Node) error {
 
 	for _, other := range others {
 		if other != n && !other.Starting && p.isChanging(other) {
-			return fmt.Errorf("%s is updating, and the only control-plane node updates alone", other.Name)
+			return fmt.Errorf("%s is updating, and the only control-plane node updates alone, "+
+				"because a restart of its API server would fail another node's health checks", other.Name)
 		}
 	}
 

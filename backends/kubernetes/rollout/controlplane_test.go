@@ -42,7 +42,7 @@ func TestControlPlane_waitsOnlyForWorkersThatCanUpdate(t *testing.T) {
 	w.apply("a", "good", v1alpha1.Rollout{})
 
 	expect(t, w.step(), "")
-	expect(t, w.progress("a"), ".*after the workers, such as n003")
+	expect(t, w.progress("a"), ".*after the workers, such as n003, which has not finished yet")
 
 	w.now = w.now.Add(acceptTimeout)
 	expect(t, w.step(), "0")

@@ -55,7 +55,7 @@ func TestUnavailableNodesUseTheBudget(t *testing.T) {
 	w.apply("a", "good", v1alpha1.Rollout{})
 	expect(t, w.wave(), "2")
 	expect(t, w.wave(), "")
-	expect(t, w.progress("a"), "Blocked: the budget of 1 unavailable is used up: n002 is NotReady")
+	expect(t, w.progress("a"), "Blocked: the budget of 1 unavailable nodes is used up: n002 is NotReady")
 }
 
 func TestNodesThatAlreadyMatchVerifyNothing(t *testing.T) {

@@ -146,7 +146,7 @@ func (l limits) budgetsFor(n *Node) []*budget {
 func (l limits) check(n *Node) error {
 	for _, b := range l.budgetsFor(n) {
 		if len(b.unavailable) >= b.limit {
-			return fmt.Errorf("the budget of %d unavailable is used up: %s", b.limit, abbreviate(b.unavailable))
+			return fmt.Errorf("the budget of %d unavailable nodes is used up: %s", b.limit, abbreviate(b.unavailable))
 		}
 	}
 

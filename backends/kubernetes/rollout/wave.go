@@ -124,7 +124,7 @@ func (p planner) gather(w *wave, n *Node, l limits) ([]*revision, error) {
 		case w.isAsTestedAs(other) && !other.isFull():
 			together = append(together, other.revision)
 		case w.keepsPaceWith(other):
-			return nil, fmt.Errorf("waiting for the current wave of %s, so that both can share their next slots", other.NodeConfig)
+			return nil, fmt.Errorf("waiting for the current wave of %s, so that both rollouts can share their next slots", other.NodeConfig)
 		}
 	}
 

@@ -35,7 +35,7 @@ type record struct {
 
 // errNotLoaded is the error of a NodeConfig that the agent knows only from its saved state (File),
 // because it has not read the document since it started.
-var errNotLoaded = errors.New("not loaded since the agent started")
+var errNotLoaded = errors.New("the NodeConfig was not loaded since the agent started")
 
 // Load reads from File which NodeConfig managed which files and packages before the agent
 // restarted. That keeps others from taking them over if the NodeConfig has become unreadable.

@@ -66,9 +66,9 @@ func TestFromHost_findsTheRelease(t *testing.T) {
 		{"nowhere", map[string]string{"etc/hosts": ""}, ".OS.ID is not known: neither /etc/os-release nor /usr/lib/os-release exists"},
 		{"empty", map[string]string{"etc/os-release": ""}, ".OS.ID: not set on this node"},
 		{"what cannot be read is not absent", map[string]string{"etc/os-release/x": "", "usr/lib/os-release": other},
-			".OS.ID is not known: read /etc/os-release: is a directory, not a regular file"},
+			".OS.ID is not known: read /etc/os-release: the path is a directory, not a regular file"},
 		{"larger than any", map[string]string{"etc/os-release": "ID=a\n" + strings.Repeat("#", 64<<10), "usr/lib/os-release": other},
-			".OS.ID is not known: read /etc/os-release: is larger than the limit of 65536 bytes"},
+			".OS.ID is not known: read /etc/os-release: the file is larger than the limit of 65536 bytes"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := FromHost(root(t, tt.files))
@@ -88,9 +88,9 @@ func TestFromHost_kernel(t *testing.T) {
 		{"there", map[string]string{"proc/sys/kernel/osrelease": "6.12.94-amd64\n"}, "6.12.94-amd64"},
 		{"no /proc: the kernel that runs Keel is not substituted", map[string]string{"etc/hosts": ""},
 			".Kernel.Release is not known: /proc/sys/kernel/osrelease not found: is /proc mounted below the root?"},
-		{"empty", map[string]string{"proc/sys/kernel/osrelease": "\n"}, ".Kernel.Release is not known: /proc/sys/kernel/osrelease: is empty"},
+		{"empty", map[string]string{"proc/sys/kernel/osrelease": "\n"}, ".Kernel.Release is not known: /proc/sys/kernel/osrelease: the value is empty"},
 		{"not for people", map[string]string{"proc/sys/kernel/osrelease": "6\x1b[2J\n"},
-			".Kernel.Release is not known: /proc/sys/kernel/osrelease: contains unprintable characters"},
+			".Kernel.Release is not known: /proc/sys/kernel/osrelease: the value contains unprintable characters"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if got := lookupAll(FromHost(root(t, tt.files)), "Kernel.Release")["Kernel.Release"]; got != tt.want {
@@ -126,9 +126,9 @@ func TestParseRelease(t *testing.T) {
 		{"a space without quotes", `NAME=a b`, `.OS.Name is not known: line 1 of ` + f + `: ' ' must be escaped, or the value put in quotes`},
 		{"another variable", `NAME="$ID"`, `.OS.Name is not known: line 1 of ` + f + `: '$' must be escaped, or the value put in quotes`},
 		{"a command", "NAME=`id`", ".OS.Name is not known: line 1 of " + f + ": '`' must be escaped, or the value put in quotes"},
-		{"a backslash at the end", `NAME=a\`, ".OS.Name is not known: line 1 of " + f + ": ends with a backslash"},
-		{"an escape sequence", "NAME=\"\x1b[2J\"", ".OS.Name is not known: line 1 of " + f + ": contains unprintable characters"},
-		{"no UTF-8", "NAME=\"\xff\"", ".OS.Name is not known: line 1 of " + f + ": contains unprintable characters"},
+		{"a backslash at the end", `NAME=a\`, ".OS.Name is not known: line 1 of " + f + ": the value ends with a backslash"},
+		{"an escape sequence", "NAME=\"\x1b[2J\"", ".OS.Name is not known: line 1 of " + f + ": the value contains unprintable characters"},
+		{"no UTF-8", "NAME=\"\xff\"", ".OS.Name is not known: line 1 of " + f + ": the value contains unprintable characters"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := FromHost(root(t, map[string]string{"etc/os-release": tt.line}))

@@ -180,7 +180,7 @@ func (p LoginPolicy) CheckChange(after Account) error {
 		return nil
 	case lost > p.possibleLevel(before):
 		return fmt.Errorf("%s shares its keys with the last account that can administer this host over SSH: "+
-			"give it a home directory of its own", after.Name)
+			"give each account a home directory of its own", after.Name)
 	case lost == Admin:
 		return fmt.Errorf("%s is the last administrator who can log in over SSH, and would lose that access: "+
 			"declare another one",

@@ -123,7 +123,7 @@ func (r *Reversal) fitToOthers(files accounts.Files) error {
 
 	for _, peer := range peers {
 		if !r.Now.Exists() && peer[2] == r.Want[r.idKey()] {
-			return fmt.Errorf("its number %s belongs to %s %s now", peer[2], r.Kind, peer[0])
+			return fmt.Errorf("the account's number %s belongs to %s %s now", peer[2], r.Kind, peer[0])
 		}
 	}
 
@@ -142,7 +142,7 @@ func (r *Reversal) fitToOthers(files accounts.Files) error {
 	for _, group := range partners {
 		isTaken := r.Now[ownGroupKey] == "" && group[2] == r.Want[ownGroupKey]
 		if isTaken && r.Want[ownGroupKey] != "" {
-			return fmt.Errorf("the number %s of its group belongs to group %s now", group[2], group[0])
+			return fmt.Errorf("the number %s of the user's group belongs to group %s now", group[2], group[0])
 		}
 	}
 

@@ -78,7 +78,7 @@ const ScriptPrefix = "healthChecks["
 var ErrUnconfirmed = errors.New("not confirmed yet")
 
 // ErrUnusable is returned by a Slow check that cannot work on this host. The check is then skipped without a retry.
-var ErrUnusable = errors.New("it cannot be used on this node")
+var ErrUnusable = errors.New("the check cannot be used on this node")
 
 // An UnusableError explains to the user why a health check cannot work on this host. It matches ErrUnusable.
 type UnusableError string

@@ -194,7 +194,7 @@ func (u *undo) details(d display, a *revert.Action) string {
 }
 
 func errUntrusted(root string) error {
-	return fmt.Errorf("this would run programs from %s as root: if you trust that tree, add --run-root-tools", root)
+	return fmt.Errorf("this command would run programs from %s as root: if you trust that tree, add --run-root-tools", root)
 }
 
 // checkPrograms returns an error if the undo needs commands that it cannot safely run: programs

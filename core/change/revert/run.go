@@ -219,7 +219,7 @@ func (p *Plan) runCommand(ctx context.Context, a *Action) error {
 		return fmt.Errorf("run %s: exit status %d", r.Command[0], exit.Code)
 	}
 
-	return fmt.Errorf("run %s: it did not start, or did not end in time", r.Command[0])
+	return fmt.Errorf("run %s: the command did not start, or did not end in time", r.Command[0])
 }
 
 // Problems returns an error for each change that was not undone.

@@ -22,7 +22,7 @@ const (
 	longestChange = time.Hour
 )
 
-var errTooLate = errors.New("too late: the last change is being reverted")
+var errTooLate = errors.New("the confirmation came too late: the last change is being reverted")
 
 // A finishedRecord stores when a command that awaits confirmation finished its changes. Only a login after that moment
 // proves that the host can still be reached.
@@ -182,7 +182,7 @@ func Confirm(ctx context.Context, env plugin.Env, tree *host.Tree) (confirmed bo
 	case phase == watchdog.Aborted:
 		return false, errTooLate
 	case phase == watchdog.Reverted:
-		return false, errors.Join(fmt.Errorf("too late: %s", w.Result()), disarm(ctx, w))
+		return false, errors.Join(fmt.Errorf("the confirmation came too late: %s", w.Result()), disarm(ctx, w))
 	case phase == watchdog.Pending:
 		if err := commit(tree, w); err != nil {
 			return false, err

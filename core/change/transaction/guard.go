@@ -27,7 +27,7 @@ var errForGood = errors.New("the removal of a package cannot be reverted")
 // errPossibleLockout says that a plan seems to lock the administrators out, but an earlier script
 // or package might give them another way in. Such a plan may start, and is checked again just
 // before the risky change.
-var errPossibleLockout = errors.New("this will be refused, unless an earlier command or package provides an " +
+var errPossibleLockout = errors.New("this change will be refused, unless an earlier command or package provides an " +
 	"administrator who can log in")
 
 // A guard prevents lockouts. It ensures that at least one administrator can log in after every single change, so that

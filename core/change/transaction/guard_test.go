@@ -55,9 +55,9 @@ func TestAdmit_followsSymlinksAndEarlierEdits(t *testing.T) {
 
 func TestAdmit_saysBeforehandWhatItCannotPromise(t *testing.T) {
 	for want, effects := range map[string][]drift.Effect{
-		"this will be refused":  {{Unknown: true}, {Path: hosttest.Keys, Absent: true}},
-		"/large is larger than": {{Path: "/large", Absent: true}},
-		"cannot restore it":     {{Path: "/large", Content: []byte{}}},
+		"this change will be refused": {{Unknown: true}, {Path: hosttest.Keys, Absent: true}},
+		"/large is larger than":       {{Path: "/large", Absent: true}},
+		"cannot restore it":           {{Path: "/large", Content: []byte{}}},
 	} {
 		f := newFixture(t, Options{DryRun: true})
 		f.Write("/large", strings.Repeat("x", history.MaxBackup/8)) // or it would be mostly holes

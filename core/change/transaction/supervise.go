@@ -290,7 +290,7 @@ func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, 
 	// The rollback must not cause a lockout itself. A script may have disabled the earlier administrators, so that
 	// access now depends on the new ones.
 	if err := access.CheckDraft(&t.tree.View, plan.Draft(), t.env.Now()); IsLockout(err) {
-		return false, fmt.Errorf("not rolled back, because access now depends on the earlier steps and a rollback "+
+		return false, fmt.Errorf("the changes were not rolled back, because access now depends on the earlier steps and a rollback "+
 			"would lock you out: %w", cause)
 	}
 

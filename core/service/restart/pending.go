@@ -355,7 +355,7 @@ func (p Pending) withDropHint(err error) error {
 		drop = append(drop, "--root", p.Root)
 	}
 
-	return fmt.Errorf("%w; the restart stays pending until then, or until you drop it with: %s",
+	return fmt.Errorf("%w; the restart stays pending until that is done, or until you drop it with: %s",
 		err, command.Cmd{Argv: drop})
 }
 

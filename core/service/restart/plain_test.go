@@ -61,7 +61,7 @@ func TestVerify_adviceOfTheCaller(t *testing.T) {
 	}}
 	j := &memory{rec: record(restart.Restarting, "a.service=old"), open: true}
 	err := restart.Pending{Journal: j, Run: machine, Plain: true, RemoveHint: "name another one"}.Verify(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "if it is meant to exit, name another one") || strings.Contains(err.Error(), "from services") {
+	if err == nil || !strings.Contains(err.Error(), "if the unit is meant to exit, name another one") || strings.Contains(err.Error(), "from services") {
 		t.Errorf("got %v, want the caller's advice", err)
 	}
 }

@@ -271,7 +271,7 @@ func (r Record) readable() error {
 	// A missing "units" key is suspect, but an empty map is valid: the last unit may have been
 	// removed from the record.
 	if r.Phase == Restarting && !r.Reload && r.Units == nil {
-		return errors.New("phase restarting without units")
+		return errors.New("the record has the phase restarting without units")
 	}
 	return r.valid()
 }

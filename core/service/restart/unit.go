@@ -171,12 +171,12 @@ func (r *restarter) afterRestart(ctx context.Context, name string, s systemd.Sta
 		return r.unloaded(ctx, name, s)
 	case r.usesRC():
 		return r.withDropHint(fmt.Errorf(
-			"its script reported success, but a process from before the restart still runs (PID %s): "+
+			"the service's script reported success, but a process from before the restart still runs (PID %s): "+
 				"stop the service and start it again",
 			strings.Join(s.LeftOver(old), ", ")))
 	}
 
-	return fmt.Errorf("systemctl reported success, but the unit, %s, still has InvocationID %q: it was not restarted",
+	return fmt.Errorf("systemctl reported success, but the unit, %s, still has InvocationID %q: the unit was not restarted",
 		s.ActiveState, old)
 }
 
@@ -263,7 +263,7 @@ func (r *restarter) activated(ctx context.Context, name string) (service string,
 		return "", nil
 	case s.LoadState == "masked": // the service could be stopped, but not started again
 		return "", r.withDropHint(fmt.Errorf(
-			"its service %s, which must be restarted with it, runs although it is masked: "+
+			"the socket's service %s, which must be restarted with it, runs although it is masked: "+
 				"unmask or stop that service, or remove the socket from services",
 			service))
 	}
@@ -316,7 +316,7 @@ func (r *restarter) recordFailure(ctx context.Context, failure *systemd.UnitErro
 		return err
 	}
 
-	return fmt.Errorf("%w; if it is meant to exit, %s", failure, r.removeHint())
+	return fmt.Errorf("%w; if the unit is meant to exit, %s", failure, r.removeHint())
 }
 
 // refused recognizes the errors with which systemd refuses to restart or reload a running unit until an operator acts,

@@ -131,7 +131,7 @@ func TestVerify(t *testing.T) {
 			name:    "a unit that refuses to be stopped by hand",
 			rec:     record(restart.Restarting, "a.service=old"),
 			script:  []recorded.Exchange{show("a.service", running("old")), fails(restarts("a.service"), exit(4, refusesStop)), show("a.service", running("old"))},
-			wantErr: []string{"RefuseManualStop=yes", "remove it from services", "the restart stays pending until then, or until you drop it with: keel node restarts drop one"},
+			wantErr: []string{"RefuseManualStop=yes", "remove it from services", "the restart stays pending until that is done, or until you drop it with: keel node restarts drop one"},
 		},
 		{
 			name: "in the order of the record",
@@ -156,7 +156,7 @@ func TestVerify(t *testing.T) {
 			name:    "exit code 0 and nothing restarted",
 			rec:     record(restart.Restarting, "a.service=old"),
 			script:  []recorded.Exchange{show("a.service", running("old")), restarts("a.service"), show("a.service", running("old"))},
-			wantErr: []string{`still has InvocationID "old": it was not restarted`},
+			wantErr: []string{`still has InvocationID "old": the unit was not restarted`},
 		},
 		{
 			name:   "a oneshot that systemd knows",
@@ -296,7 +296,7 @@ func TestVerify(t *testing.T) {
 			script: []recorded.Exchange{
 				show("a.socket", running("old")), activates("a.service"), show("a.service", maskedRuns),
 			},
-			wantErr: []string{"restart a.socket: its service a.service, which must be restarted with it, runs although it is masked", "keel node restarts drop one"},
+			wantErr: []string{"restart a.socket: the socket's service a.service, which must be restarted with it, runs although it is masked", "keel node restarts drop one"},
 		},
 		{
 			name: "a unit that the change has made is not started",

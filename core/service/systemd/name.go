@@ -26,7 +26,7 @@ func ValidUnit(name string) error {
 	case name == "":
 		return errors.New("unit name is empty")
 	case len(name) > maxUnit:
-		return fmt.Errorf("unit name %q…: has %d bytes, want at most %d", name[:20], len(name), maxUnit)
+		return fmt.Errorf("unit name %q…: the name has %d bytes, want at most %d", name[:20], len(name), maxUnit)
 	case name[0] == '-':
 		return fmt.Errorf("unit name %q: must not begin with -", name)
 	case strings.ContainsFunc(name, bad):

@@ -51,7 +51,7 @@ func TestReadNameservers(t *testing.T) {
 		{"empty", resolv(""), "nothing", ""},
 		{"not UTF-8", resolv("\xff\xfe\nnameserver 192.0.2.53\nnameserver 192.0.2.\xff\n"), "192.0.2.53", ""},
 		{"absent", appliancetest.Tree{"etc": "directory"}, "absent: ROOT/etc/resolv.conf not present", ""},
-		{"a directory", appliancetest.Tree{"etc/resolv.conf": "directory"}, "malformed: ROOT/etc/resolv.conf not readable: is a directory, not a regular file", ""},
+		{"a directory", appliancetest.Tree{"etc/resolv.conf": "directory"}, "malformed: ROOT/etc/resolv.conf not readable: the path is a directory, not a regular file", ""},
 		{"a resolver on this machine", resolv("nameserver 127.0.0.1\nnameserver ::1\n"), "unsupported: ROOT/etc/resolv.conf names only 127.0.0.1, a local resolver with unknown upstream servers", ""},
 		{"no address in particular", resolv("nameserver 0.0.0.0\n"), "unsupported: ROOT/etc/resolv.conf names only 0.0.0.0, a local resolver with unknown upstream servers", ""},
 		{

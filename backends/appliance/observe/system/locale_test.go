@@ -22,6 +22,6 @@ func TestReadLocale(t *testing.T) {
 		{"Debian", appliancetest.Tree{"etc/default/locale": "#LANG=x\nLANG=\"pt_PT.UTF-8\"\n", "etc/locale.conf": "LANG=C\n"}, "locale.lang pt_PT.UTF-8\n"},
 		{"systemd", appliancetest.Tree{"etc/default/locale": "LC_ALL=C\n", "etc/locale.conf": "LANG=C.UTF-8\n"}, "locale.lang C.UTF-8\n"},
 		{"none", appliancetest.Tree{"etc/x": ""}, ""},
-		{"a directory", appliancetest.Tree{"etc/default/locale": "directory"}, "locale.lang ? ROOT/etc/default/locale not readable: is a directory, not a regular file\n"},
+		{"a directory", appliancetest.Tree{"etc/default/locale": "directory"}, "locale.lang ? ROOT/etc/default/locale not readable: the path is a directory, not a regular file\n"},
 	})
 }

@@ -49,6 +49,6 @@ monitor.checks.network.eth0.for_minutes 5
 			"monitor.enabled false hint ROOT/etc/monit/monitrc does not include ROOT/etc/monit/conf.d/keel.conf\n"},
 		{"by hand", appliancetest.Tree{"etc/monit/conf.d/keel.conf": "check system x\n"}, "monitor ? ROOT/etc/monit/conf.d/keel.conf was not written by keel\n"},
 		{"an unreadable cycle", appliancetest.Tree{"etc/monit/conf.d/keel.conf": "# written by keel\ncheck system keel_cpu\nif cpu usage > 90% for 10 cycles then alert\n", "etc/monit/monitrc": "directory"},
-			"monitor.enabled ? ROOT/etc/monit/monitrc not readable: is a directory, not a regular file\nmonitor.checks.cpu.warn 90\nmonitor.checks.cpu.for_minutes ? ROOT/etc/monit/monitrc not readable: is a directory, not a regular file\n"},
+			"monitor.enabled ? ROOT/etc/monit/monitrc not readable: the path is a directory, not a regular file\nmonitor.checks.cpu.warn 90\nmonitor.checks.cpu.for_minutes ? ROOT/etc/monit/monitrc not readable: the path is a directory, not a regular file\n"},
 	})
 }

@@ -43,6 +43,6 @@ users.admin.groups sudo, adm hint the user's primary group is admin
 			"etc/ssh/sshd_config": "Include sshd_config.d/*.conf\n", "etc/ssh/sshd_config.d/keys.conf": "Match User a\n  AuthorizedKeysFile /etc/ssh/keys/%u\n"},
 			"users.a.authorized_keys nothing\nusers.a.shell /bin/sh\nusers.a.groups nothing\n"},
 		{"unreadable keys", appliancetest.Tree{"etc/passwd": "a:x:1:1::/a:/bin/sh\n", "etc/group": "", "a/.ssh/authorized_keys": "directory"},
-			"users.a.authorized_keys ? ROOT/a/.ssh/authorized_keys not readable: is a directory, not a regular file\nusers.a.shell /bin/sh\nusers.a.groups nothing\n"},
+			"users.a.authorized_keys ? ROOT/a/.ssh/authorized_keys not readable: the path is a directory, not a regular file\nusers.a.shell /bin/sh\nusers.a.groups nothing\n"},
 	})
 }

@@ -70,7 +70,7 @@ func rulesOf(doc *apijail.Ingress, passwords map[string]string) (r rules, err er
 			}
 
 			if rule.passwords == "" {
-				err = fmt.Errorf("nobody can log in, because secret %s is missing or has no valid passwords: apply it", name)
+				err = fmt.Errorf("nobody can log in, because secret %s is missing or has no valid passwords: apply that Secret", name)
 			}
 		}
 

@@ -64,7 +64,7 @@ func (c *nodeCounter) add(node *yaml.Node) error {
 	case c.open[node]:
 		return fmt.Errorf("the anchor in line %d contains an alias of itself: remove that alias", node.Line)
 	case c.nodes > maxNodes, c.bytes > localfile.MaxFile:
-		return fmt.Errorf("has more than %d values or %d MiB once its aliases are expanded: use fewer aliases",
+		return fmt.Errorf("the file has more than %d values or %d MiB once its aliases are expanded: use fewer aliases",
 			maxNodes, localfile.MaxFile>>20)
 	}
 

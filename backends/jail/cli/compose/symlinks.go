@@ -40,7 +40,7 @@ const clockTick = 20 * time.Millisecond
 func fileClock() time.Time { return time.Now() } //nolint:forbidigo // must match the kernel's time stamps
 
 // errUnsettled is wrapped by the error for a file that may have changed while the application was being read.
-var errUnsettled = errors.New("was changed while it was read, perhaps by a service: stop that service, or try again")
+var errUnsettled = errors.New("the path was changed while it was read, perhaps by a service: stop that service, or try again")
 
 // checkSettled fails if one of the application's files, or a directory on its path, has changed
 // while the application was being loaded. This detects a jail that swaps a file for a symlink after
@@ -85,9 +85,10 @@ func (r *reading) checkEntry(entry string) error {
 	case hasSettledParent && (err != nil || own.IsDir()):
 		return nil
 	case err != nil:
-		return fmt.Errorf("%s %w; if it always changes, create an empty %s", path.Dir(entry), errUnsettled, entry)
+		return fmt.Errorf("%s: %w; if this directory always changes, create an empty %s, "+
+			"so that Keel checks that file instead", path.Dir(entry), errUnsettled, entry)
 	default:
-		return fmt.Errorf("%s %w", entry, errUnsettled)
+		return fmt.Errorf("%s: %w", entry, errUnsettled)
 	}
 }
 

@@ -151,7 +151,7 @@ func (s *server) restore(ctx context.Context, r restoration) error {
 
 	err = r.Restore(ctx, db, r.era, func() error { return s.restoreFiles(ctx, r) })
 	if errors.Is(err, backup.ErrNotEmpty) {
-		return fmt.Errorf("%w: move %s away and try again; its state may be much older than the backup", err, dir)
+		return fmt.Errorf("%w: move %s away and try again; the state in that directory may be much older than the backup", err, dir)
 	}
 
 	return err

@@ -57,7 +57,7 @@ func (a Archive) Encode() ([]byte, error) {
 	return compressed.Bytes(), errors.Join(writeErr, closeErr)
 }
 
-var errNoArchive = errors.New("not a file from keel cluster export: for a backup in a repository, use keel cluster restore")
+var errNoArchive = errors.New("the input is not a file from keel cluster export: for a backup in a repository, use keel cluster restore")
 
 // Decode reads the output of [Archive.Encode]. It fails unless this build can load all records.
 func Decode(compressed []byte) (archive Archive, err error) {

@@ -61,7 +61,7 @@ func checkNetworkMode(cluster *state.State, stored *state.Meta) error {
 
 		// Skip nodes whose record comes from a backup, because they may have switched to WireGuard since the backup.
 		if beginsToEncrypt && node.NoTunnel != "" && !node.Fenced() && !node.Restored {
-			return fmt.Errorf("node %s would be partitioned, because %s; keep network: routed until you have restarted its agent",
+			return fmt.Errorf("node %s would be partitioned from the other nodes, because %s; keep network: routed until you have restarted its agent",
 				name, node.NoTunnel)
 		}
 	}

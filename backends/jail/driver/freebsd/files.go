@@ -117,7 +117,7 @@ func makeFileMountPoint(ctx context.Context, root *host.Tree, file string) error
 			_, err = root.Put(ctx, file, strings.NewReader(placeholder), host.Attr{})
 		}
 	case err == nil && !info.Mode().IsRegular():
-		err = fmt.Errorf("is not a regular file in the image")
+		err = fmt.Errorf("the mount point is not a regular file in the image")
 	}
 
 	return err

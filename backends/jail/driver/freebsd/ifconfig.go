@@ -150,7 +150,7 @@ func parseInet(words []string) (netip.Prefix, error) {
 		return netip.PrefixFrom(address, length), err
 	}
 
-	return netip.Prefix{}, fmt.Errorf("has no netmask")
+	return netip.Prefix{}, fmt.Errorf("the address has no netmask")
 }
 
 func parseNetmask(text string) (length int, err error) {

@@ -221,7 +221,7 @@ func (m mounts) checkTarget(ctx context.Context, source, root, path string) (tar
 	}
 
 	if err := apijail.CheckMountPath(strings.TrimPrefix(target, root)); err != nil {
-		return "", false, fmt.Errorf("leads to %s, which %w", strings.TrimPrefix(target, root), err)
+		return "", false, fmt.Errorf("the mount path leads to %s, which %w", strings.TrimPrefix(target, root), err)
 	}
 
 	list, err := m.List(ctx)

@@ -185,7 +185,7 @@ func (t volumeTable) checkMountPoint(path string, forDirectory bool) error {
 
 	inside := strings.TrimPrefix(target, t.Root)
 	if err := apijail.CheckMountPath(inside); err != nil {
-		return fmt.Errorf("leads to %s, which %w", inside, err)
+		return fmt.Errorf("the mount path leads to %s, which %w", inside, err)
 	}
 
 	if dir := kernelDirectory(inside); dir != "" {

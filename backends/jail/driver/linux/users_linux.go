@@ -93,7 +93,7 @@ func (u users) prepare(ctx context.Context, c driver.Config) (ids userns.Range, 
 	// Give the jail's directory its own tmpfs. /run may be mounted noexec, and in a user namespace the bind mounts of
 	// the jail's files could not drop that flag. See lockedOptions.
 	if err := unix.Mount("tmpfs", jails(u).dir(c.Name), "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=700"); err != nil {
-		return 0, fmt.Errorf("mount a tmpfs for its files: %w", err)
+		return 0, fmt.Errorf("mount a tmpfs for the jail's files: %w", err)
 	}
 
 	ids, err = u.pool().Claim(c.Name)

@@ -203,7 +203,7 @@ func (sup *Supervisor) start(ctx context.Context, name, writer string, argv []st
 
 	start := rand.Text()
 	if err := syscall.Mkfifo(sup.path+pathOf(name, start), 0o600); err != nil {
-		return fmt.Errorf("create the pipe for its output: %w", err)
+		return fmt.Errorf("create the pipe for the command's output: %w", err)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
@@ -224,7 +224,7 @@ func (sup *Supervisor) start(ctx context.Context, name, writer string, argv []st
 		return run.PID != 0, err
 	})
 	if err != nil && errors.Is(err, ctx.Err()) {
-		return fmt.Errorf("wait for its process ID: %w", err)
+		return fmt.Errorf("wait for the command's process ID: %w", err)
 	}
 
 	return err

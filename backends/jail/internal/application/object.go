@@ -195,7 +195,7 @@ func (all Objects) Members(application string) (Objects, error) {
 
 	for _, o := range all.OfKind(apijail.Kind) {
 		if o.Spec == nil && strings.HasPrefix(o.Name, prefix) {
-			return nil, fmt.Errorf("the record of jail %s is unreadable, and it may belong to application %s: "+
+			return nil, fmt.Errorf("the record of jail %s is unreadable, and the jail may belong to application %s: "+
 				"see keel get jails %[1]s", o.Name, application)
 		}
 	}

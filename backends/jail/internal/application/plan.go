@@ -154,7 +154,7 @@ func (p *Plan) checkOwners() (err error) {
 			err = errors.Join(err, fmt.Errorf("%s exists, and does not belong to application %s: "+
 				"delete it, or choose another --project-name", o.ID(), o.Application()))
 		case o.IsWorkload() && old.Component() != o.Component():
-			err = errors.Join(err, fmt.Errorf("services.%s: %s belongs to the service %s: delete it, or rename one of them",
+			err = errors.Join(err, fmt.Errorf("services.%s: %s belongs to the service %s: delete it, or rename one of the two services",
 				o.Component(), o.ID(), old.Component()))
 		}
 	}

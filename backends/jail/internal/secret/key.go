@@ -38,7 +38,7 @@ func (k *Key) Text() string {
 // The errors that [Key.Seal] and [Key.Open] return.
 var (
 	ErrNoKey    = errors.New("the control plane has no key for Secrets")
-	ErrWrongKey = errors.New("it was encrypted with another key")
+	ErrWrongKey = errors.New("the data was encrypted with another key")
 )
 
 // NewKeyText returns the content of a new key file.

@@ -191,7 +191,7 @@ func (j indexJob) do(ctx context.Context, _ io.Reader, out io.Writer) error {
 	}
 
 	if result == nil {
-		return errors.New("there is no index")
+		return errors.New("there is no index of the volume's files")
 	}
 
 	return reply(out, result, nil)

@@ -158,7 +158,7 @@ func (i *importer) checkEnd(length int64) error {
 
 	// If data follows, the supposed end marker may be a header that damage has overwritten with zeros.
 	if err == nil || i.input.zeros < padding {
-		err = errors.New("other data follows its end")
+		err = errors.New("other data follows the archive's end marker")
 	}
 
 	if !errors.Is(err, io.EOF) {
@@ -185,7 +185,7 @@ func (i *importer) tooLarge() error {
 // localName cleans the name of an entry, and rejects a name that points outside the volume.
 func localName(name string) (string, error) {
 	if !filepath.IsLocal(name) {
-		return "", badArchive(errors.New("a name leads out of the volume"))
+		return "", badArchive(errors.New("an entry's name leads out of the volume"))
 	}
 
 	return path.Clean(name), nil
@@ -223,11 +223,11 @@ func (i *importer) add(ctx context.Context, header *tar.Header, content io.Reade
 	case tar.TypeLink:
 		return hardLink(i.dir, header.Linkname, name)
 	default:
-		return badArchive(errors.New("it has a device node or an unknown type of entry"))
+		return badArchive(errors.New("the archive has a device node or an unknown type of entry"))
 	}
 
 	if errors.Is(err, fs.ErrExist) {
-		return badArchive(errors.New("a name occurs twice"))
+		return badArchive(errors.New("an entry's name occurs twice"))
 	}
 
 	if err != nil {
@@ -282,7 +282,7 @@ func (i *importer) addDirectory(name string, header *tar.Header) error {
 func (i *importer) remember(bytes int) error {
 	i.memory += bytes
 	if i.memory > maxDirectoryMemory {
-		return badArchive(errors.New("it has too many directories"))
+		return badArchive(errors.New("the archive has too many directories"))
 	}
 
 	return nil
@@ -297,7 +297,7 @@ func (i *importer) makeDirectory(name string) error {
 	}
 
 	if len(name) > maxPath {
-		return badArchive(errors.New("a name is too long"))
+		return badArchive(errors.New("an entry's name is too long"))
 	}
 
 	if err := i.makeDirectory(path.Dir(name)); err != nil {
@@ -312,7 +312,7 @@ func (i *importer) makeDirectory(name string) error {
 
 	err := os.Mkdir(dir, 0o700)
 	if errors.Is(err, fs.ErrExist) {
-		return badArchive(errors.New("a name leads through a symlink or a file"))
+		return badArchive(errors.New("an entry's name leads through a symlink or a file"))
 	}
 
 	if err != nil {

@@ -24,7 +24,7 @@ const (
 )
 
 // errUncertain aborts the walk of a volume that has too many files for an Index.
-var errUncertain = errors.New("a change may not show")
+var errUncertain = errors.New("the index may miss a change to the volume")
 
 // An Index records the metadata of a volume's files at the time of a snapshot. restic skips a file whose size and
 // modification time are unchanged, but a jail can change a file and keep both. Comparing the indexes of two snapshots

@@ -147,7 +147,7 @@ func (r *receiver) charge(bytes int64) error {
 func positionOf(header *tar.Header) (int64, error) {
 	position, err := strconv.ParseInt(header.PAXRecords[paxPosition], 10, 64)
 	if err != nil || position < 0 {
-		return 0, badArchive(errors.New("a position is invalid"))
+		return 0, badArchive(errors.New("a file position in the stream is invalid"))
 	}
 
 	return position, nil
@@ -268,7 +268,7 @@ const directoryOverhead = 64
 func (r *receiver) admit() error {
 	r.entries++
 	if r.entries > 2*maxItems || r.memory > maxDirectoryMemory {
-		return badArchive(errors.New("it has too many files"))
+		return badArchive(errors.New("the stream has too many files"))
 	}
 
 	return r.charge(entryCost)
@@ -291,7 +291,7 @@ func (r *receiver) create(name string, header *tar.Header) error {
 	case tar.TypeFifo:
 		err = makeFIFO(r.path(name))
 	default:
-		return badArchive(errors.New("it has a device node or an unknown operation"))
+		return badArchive(errors.New("the stream has a device node or an unknown operation"))
 	}
 
 	if err != nil {

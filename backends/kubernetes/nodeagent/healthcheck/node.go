@@ -52,7 +52,7 @@ func readiness(node *corev1.Node) error {
 		}
 	}
 
-	return errors.New("has no Ready condition")
+	return errors.New("the Node has no Ready condition")
 }
 
 // forwardingCheck returns the check that IP forwarding is on. A popular hardening rule sets net.ipv4.ip_forward to 0,
@@ -235,7 +235,7 @@ func (c *leaseCheck) run(ctx context.Context, applied bool) error {
 	}
 
 	if lease.Spec.RenewTime == nil || lease.Spec.LeaseDurationSeconds == nil {
-		return errors.New("was never renewed")
+		return errors.New("the kubelet's Lease was never renewed")
 	}
 
 	// The kubelet runs on this host, so its timestamps are comparable with our clock. It renews the Lease after a
@@ -249,7 +249,7 @@ func (c *leaseCheck) run(ctx context.Context, applied bool) error {
 
 	switch {
 	case c.now().Sub(renewed) > limit:
-		return errors.New("the kubelet has stopped renewing it")
+		return errors.New("the kubelet has stopped renewing its Lease")
 	case applied && renewed.Equal(c.first):
 		return health.ErrUnconfirmed
 	}

@@ -72,7 +72,7 @@ func (h healthChecker) checksOfBatch(bt *batch) []health.Check {
 	return checks
 }
 
-var errWithheld = errors.New("failed; the error is withheld, because it may quote a Secret")
+var errWithheld = errors.New("the check failed; the error is withheld, because it may quote a Secret")
 
 // explained wraps c to make its errors safe and useful to show. If the update a involves Secret
 // data, an error that may quote it is replaced with errWithheld. Otherwise, if c.Explain finds the

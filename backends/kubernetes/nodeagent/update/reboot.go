@@ -108,7 +108,7 @@ func (r *run) awaitEmptyNode(ctx context.Context) error {
 
 	for !r.manager.Coordinator.RebootConfirmed(report.RebootRequest) {
 		if r.manager.Env.Now().Sub(start) > timeout {
-			return fmt.Errorf("not rebooted, because the controller did not find the node empty within %s", timeout)
+			return fmt.Errorf("the node was not rebooted, because the controller did not find the node empty within %s", timeout)
 		}
 
 		// Stop at once on a decisive failure, because the reboot could hide it. Probe passes all other failures to the

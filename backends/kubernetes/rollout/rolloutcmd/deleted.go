@@ -106,7 +106,7 @@ func (s *session) progressOfPruning(
 	case deleted.DeletionTime == nil:
 		return "the NodeConfig is deleted; waiting for the controller to confirm the deletion", false, nil
 	case progress.Is(v1alpha1.RolloutHalted), progress.Is(v1alpha1.RolloutStalled), onlyFailuresLeft:
-		err := fmt.Errorf("the pruning of the deleted NodeConfig has stopped: %s; apply it again, or run: keel rollout prune %s",
+		err := fmt.Errorf("the pruning of the deleted NodeConfig has stopped: %s; apply the NodeConfig again, or run: keel rollout prune %s",
 			progress.Message, s.name)
 
 		return "", false, &report.ExitError{Code: report.ExitFailed, Err: err}

@@ -190,7 +190,7 @@ func (s *session) awaitUndo(
 		}
 
 		if err != nil && s.now().Sub(answered) > maxUndoOutage {
-			return false, fmt.Errorf("the API server has not answered for %s: %w; if the undo has broken it, restore its files from %s on the control-plane nodes",
+			return false, fmt.Errorf("the API server has not answered for %s: %w; if the undo has broken the API server, restore its files from %s on the control-plane nodes",
 				maxUndoOutage, err, v1alpha1.UndoneDir)
 		}
 

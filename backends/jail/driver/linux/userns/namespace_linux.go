@@ -91,7 +91,7 @@ func Shift(tree int, namespacePath string) error {
 	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(namespace.Fd())}
 
 	if err := unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &attr); err != nil {
-		return fmt.Errorf("its file system allows no idmapped mount (%w): use ext4, XFS or Btrfs, or set hostUsers: true", err)
+		return fmt.Errorf("the source's file system allows no idmapped mount (%w): use ext4, XFS or Btrfs, or set hostUsers: true", err)
 	}
 
 	return nil

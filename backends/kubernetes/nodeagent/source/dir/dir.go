@@ -366,7 +366,7 @@ func (s *Source) markUnreadable(cached *file, err error) (changed bool) {
 func (s *Source) parse(ctx context.Context, cached *file, data []byte) (changed bool) {
 	docs, err := v1alpha1.Parse(data)
 	if err == nil && len(docs) == 0 {
-		err = errors.New("contains no documents; delete the file to stop managing its NodeConfigs")
+		err = errors.New("the file contains no documents; delete the file to stop managing its NodeConfigs")
 	}
 	if err != nil {
 		return s.markUnreadable(cached, err)

@@ -303,9 +303,9 @@ func TestDirectory_previousContentWhileAFileGrows(t *testing.T) {
 func TestDirectory_brokenFileIsNoRemoval(t *testing.T) {
 	for _, tt := range []struct{ name, content, err string }{
 		{"half a document", "kind: NodeConfig\nmeta", "not valid YAML: line 2: could not find expected ':'"},
-		{"empty", "", "contains no documents; delete the file to stop managing its NodeConfigs"},
-		{"only comments", "# a: b\n", "contains no documents; delete the file to stop managing its NodeConfigs"},
-		{"larger than anything", strings.Repeat("# 0123456789\n", localfile.MaxFile/13+1), "larger than 16 MiB"},
+		{"empty", "", "the file contains no documents; delete the file to stop managing its NodeConfigs"},
+		{"only comments", "# a: b\n", "the file contains no documents; delete the file to stop managing its NodeConfigs"},
+		{"larger than anything", strings.Repeat("# 0123456789\n", localfile.MaxFile/13+1), "the file is larger than 16 MiB"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			d := newTestDirectory(t)
@@ -415,7 +415,7 @@ func TestDirectory_pipesAndDeadLinks(t *testing.T) {
 	for _, err := range unreadable {
 		got = append(got, strings.TrimPrefix(err.Error(), d.Dir+"/"))
 	}
-	if diff := cmp.Diff([]string{"dead.yaml: no such file or directory", "zero.yaml: is neither a regular file nor a pipe"}, got); diff != "" {
+	if diff := cmp.Diff([]string{"dead.yaml: no such file or directory", "zero.yaml: the path is neither a regular file nor a pipe"}, got); diff != "" {
 		t.Errorf("unreadable (-want +got):\n%s", diff)
 	}
 	if n := strings.Count(d.logs.String(), "\n"); n != 2 {
