@@ -30,7 +30,8 @@ for tool; do
 	kubeadm | kubelet | kube-proxy) package=kubernetes-node-1.34.3-h6950dcc_0 sum=d1f62e267993e810823d9feecd9937b0295115d285a703e345630a9df4131c16 ;;
 	mdbook-mermaid) package=mdbook-mermaid-0.17.0-he0c9142_1 sum=54f366fde5b61ca3860ac3fa0ab93ddc6e2b8244451b883d551e42d44075a4b5 ;;
 	syft) package=syft-1.44.0-hfc2019e_0 sum=52dd0df33a38f6c4d226431bba6da36e6af9a7ed85d1f30c6909bb307bca5f90 ;;
-	weed) package=seaweedfs-4.18-hfc2019e_0 sum=9267bfd6eaa3b3c0fd8278f28cca98b8f63c8593b1ab02b309aad26043445288 ;;
+	# Versions 4.12 to 4.20 keep a core busy while idle: https://github.com/seaweedfs/seaweedfs/issues/9045
+	weed) package=seaweedfs-4.09-hfc2019e_0 sum=c8093da2ac314b4eaa489a92a5b55fed38721d7b523fd2e91286a256a48159fd ;;
 	*) echo "unknown tool $tool" >&2; exit 1 ;;
 	esac
 	target=$bin/.$tool-$package
