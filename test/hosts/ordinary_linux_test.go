@@ -86,6 +86,29 @@ func TestRevert_leavesNoServiceWithoutItsPassword(t *testing.T) {
 	h.must(isProtected)
 }
 
+func TestRevert_ofAMetapackageWhoseServiceMustStay(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+	h.offerPackages()
+
+	line := "apply -f " + h.declare("x", `{reload: [vault], resources: [{type: package, params: {name: plugin}},
+  {type: line, params: {path: /etc/vault.conf, line: PASSWORD=1}}]}`)
+
+	h.expect(line, 0)
+	h.must("apt-mark manual vault")
+	h.expect("undo", 16, "its service belongs to the package vault")
+	h.must("systemctl is-active vault && grep PASSWORD /etc/vault.conf")
+
+	h.must("apt-mark auto vault")
+	h.expect("undo", 0)
+
+	// A rollback must revert the configuration, so it stops the service instead.
+	h.write("/etc/apt/apt.conf.d/keep", `APT::NeverAutoRemove { "^vault$"; };`)
+	h.expect(line+" --confirm-within 1s", 0)
+	h.await("! systemctl is-active vault && ! grep PASSWORD /etc/vault.conf")
+}
+
 func TestUndo_ofAnInstallation(t *testing.T) {
 	t.Parallel()
 
