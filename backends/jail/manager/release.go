@@ -57,6 +57,9 @@ type jailChange struct {
 	// Version is the [Record.version] that the jail gets. It is empty if the release removes the jail.
 	Version string `json:"version,omitempty"`
 
+	// NewImage identifies the image that the jail gets. It is empty if the jail is new, or keeps its image.
+	NewImage string `json:"newImage,omitempty"`
+
 	// Previous holds the document, the image and the values of the Secrets from before the release. It is nil for a new
 	// jail.
 	Previous *Record `json:"previous,omitempty"`
@@ -120,8 +123,14 @@ func (r release) interrupted() release {
 }
 
 // isRepeatedBy reports whether the deployment r was rolled back as faulty, and next would only
-// deploy the same jail definitions again.
+// deploy the same jail definitions again, or would bring back an image that an operator has rejected.
 func (r release) isRepeatedBy(next release) bool {
+	for name, change := range next.Changes {
+		if r.rejectedImageOf(name, change) {
+			return true
+		}
+	}
+
 	repeats := false
 
 	for name, change := range next.Changes {
@@ -133,6 +142,15 @@ func (r release) isRepeatedBy(next release) bool {
 	}
 
 	return repeats && r.Rejected
+}
+
+// rejectedImageOf reports whether an operator has rolled r back, and the change gives the named jail the same image as
+// r did. The Compose file still names that image, so an unrelated edit would deploy it again, and no check would fail.
+// After an automatic rollback, such an edit may be the fix, and the checks would catch the same failure again.
+func (r release) rejectedImageOf(name string, change jailChange) bool {
+	isOnRequest := r.Rejected && r.Failure == ""
+
+	return isOnRequest && change.NewImage != "" && change.NewImage == r.Changes[name].NewImage
 }
 
 // undoes reports whether rolling back this deployment reverts the change to one jail. An operator's rollback reverts
@@ -228,6 +246,10 @@ func (p releasePlanner) update(current *entry, next Record) jailChange {
 		change.WasStopped = current.record.stoppedByOperator()
 		change.HasData = dataPreventsRollback(&change.Previous.Spec.Spec, spec)
 		change.IsJob = change.IsJob || (current.record.Phase == Finished && spec.Update.Request() == nil)
+
+		if next.imageID() != current.record.imageID() {
+			change.NewImage = next.imageID()
+		}
 	}
 
 	return change

@@ -223,6 +223,35 @@ func TestRelease_isRepeatedOnlyOnRequest(t *testing.T) {
 	})
 }
 
+func TestRelease_anEditDoesNotBringBackAnImageThatAnOperatorRejected(t *testing.T) {
+	runLive(t, func(l *live) {
+		l.do(l.machine.AddImage(l.Context(), pool+"/keel/base/next"))
+		l.deploy(31, service("web", "/1"))
+
+		withNextImage := func(command string) *jailapi.Set {
+			j := service("web", command, func(s *apijail.Spec) { s.Image = "base/next" })
+
+			return &jailapi.Set{Jails: []*apijail.Jail{j}}
+		}
+
+		set := withNextImage("/1")
+		l.storePart(0, set.Jails...)
+
+		_, err := l.manager.Apply(l.Context(), set.Jails[0], true)
+		l.do(err)
+		l.rollBack(60)
+
+		_, err = l.manager.Releases.Begin(l.Context(), "shop", withNextImage("/edited"), false)
+		l.says(err, "would repeat release 1")
+
+		_, err = l.manager.Releases.BeginUnattended(l.Context(), "shop", withNextImage("/edited"))
+		l.says(err, "was rolled back in release 1")
+
+		l.deploy(30, service("web", "/edited"))
+		l.hasVersions("web=/edited")
+	})
+}
+
 func TestRelease_isRolledBackIfItsClientDisappears(t *testing.T) {
 	interruptions := map[string]func(*site, jailapi.Release){
 		"the client is killed": func(s *site, begun jailapi.Release) { s.manager.Releases.Abandon(s.Context(), "shop", begun.Number) },

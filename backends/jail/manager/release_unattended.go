@@ -62,8 +62,9 @@ func (r *Releases) checkUntried(application string, changes map[string]jailChang
 	for _, name := range last.changedJails() {
 		version := last.Changes[name].Version
 		isSuspect := last.Rejected && (last.Culprit == "" || last.Culprit == name || isRepeated)
+		isSame := version != "" && changes[name].Version == version
 
-		if isSuspect && version != "" && changes[name].Version == version {
+		if (isSuspect && isSame) || last.rejectedImageOf(name, changes[name]) {
 			return jailapi.Conflict.Errorf("this version of %s was rolled back in release %d (%s): "+
 				"wait for a newer image, or try this one again with keel compose up --retry",
 				name, last.Number, cmp.Or(last.Failure, "on request"))
