@@ -223,7 +223,7 @@ func (s stockServer) sudo(script string) string {
 
 // step returns the commands of a section of the Compose tutorial.
 func (s stockServer) step(heading string) string {
-	return s.commands(oneHostTutorial, heading)
+	return withTestRegistry(doctest.Section(s, oneHostTutorial, heading).Code(s, "sh")) + fromDocs
 }
 
 // installKeel runs commands that pipe the install script to sh, with /opt/release in place of GitHub. It then points
