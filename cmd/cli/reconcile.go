@@ -13,6 +13,8 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // never is a repeat interval so long that it does not elapse during keel apply. It turns off the
@@ -33,6 +35,10 @@ type batchRun struct {
 	// postponed holds the targets that were refused because they would lock all administrators out. They get one more
 	// try at the end, because a later target may add another administrator.
 	postponed []drift.Target
+	// unitDown holds the unreported results of the targets that found a unit down and could not start it. They get one
+	// more try if another target restarts services, because that target may have repaired the unit's configuration.
+	unitDown  []drift.Result
+	restarted bool
 	isLastTry bool
 	changed   bool
 }
@@ -62,6 +68,7 @@ func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind p
 	b.runAll(ctx, targets)
 
 	b.isLastTry = true
+	b.retryUnitDown(ctx)
 	b.runAll(ctx, b.postponed)
 
 	b.recheck(ctx)
@@ -71,6 +78,43 @@ func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind p
 			run.notStarted(id, b.waits[id])
 		}
 	}
+}
+
+// retryUnitDown applies the targets in b.unitDown again, or reports their failures if nothing has been restarted.
+func (b *batchRun) retryUnitDown(ctx context.Context) {
+	for _, first := range b.unitDown {
+		if b.restarted && ctx.Err() == nil {
+			drift.Forget(b.all[first.Target])
+			b.runAll(ctx, []drift.Target{b.all[first.Target]})
+		} else {
+			b.record(ctx, first)
+		}
+	}
+}
+
+// isRestart reports whether a step restarts or reloads the services of a document.
+func isRestart(o drift.Outcome) bool {
+	return slices.ContainsFunc(o.Step.Writes, func(p drift.Path) bool { return len(p) > 0 && p[0] == restart.Field })
+}
+
+// foundUnitDown reports whether a step failed because of a unit that was already down. That excludes a failed restart,
+// where a second try could cause a second outage.
+func foundUnitDown(o drift.Outcome) bool {
+	return errors.As(o.Err, new(*systemd.UnitError)) && !isRestart(o)
+}
+
+// withFirstTry adds the changes of a target's first try, if there was one, to the result of its second try.
+func (b *batchRun) withFirstTry(r drift.Result) drift.Result {
+	hadNoEffect := func(o drift.Outcome) bool { return !o.Changed || o.Undone || o.Failed() }
+
+	for _, first := range b.unitDown {
+		if first.Target == r.Target && first.Changed {
+			r.Changed = true
+			r.Steps = append(slices.DeleteFunc(slices.Clone(first.Steps), hadNoEffect), r.Steps...)
+		}
+	}
+
+	return r
 }
 
 // runAll applies the targets to the host in order. A target with health checks is applied alone:
@@ -195,7 +239,7 @@ func (b *batchRun) done(ctx context.Context, r drift.Result) {
 
 // report records r, the final result of applying one document. If the change was refused because it
 // would lock all administrators out, report schedules one more try at the end instead, since a
-// later document may add another administrator.
+// later document may add another administrator. It also holds back a failure to start a unit.
 func (b *batchRun) report(ctx context.Context, r drift.Result) {
 	t := b.all[r.Target]
 
@@ -207,6 +251,17 @@ func (b *batchRun) report(ctx context.Context, r drift.Result) {
 		return
 	}
 
+	if slices.ContainsFunc(r.Steps, foundUnitDown) && !b.isLastTry {
+		b.unitDown = append(b.unitDown, r)
+		return
+	}
+
+	b.record(ctx, b.withFirstTry(r))
+}
+
+// record adds the final result of a target to the output.
+func (b *batchRun) record(ctx context.Context, r drift.Result) {
+	t := b.all[r.Target]
 	if _, ok := t.(drift.Planner); !ok {
 		r = b.rejectReadOnly(r)
 	}
@@ -223,6 +278,7 @@ func (b *batchRun) report(ctx context.Context, r drift.Result) {
 	}
 
 	b.changed = b.changed || r.Changed
+	b.restarted = b.restarted || (r.Err == nil && slices.ContainsFunc(r.Steps, isRestart))
 
 	if r.Err == nil && r.Last().InSync() {
 		b.succeeded = append(b.succeeded, t)

@@ -17,6 +17,9 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 const waiters = "kind: Note\nname: a\nwant: one\nwait: lock\n---\nkind: Note\nname: b\nwant: two\n---\nkind: Note\nname: c\nwant: three\nwait: other\n"
@@ -189,6 +192,67 @@ func TestApply_refusesALockoutUnlessAnotherDocumentPreventsIt(t *testing.T) {
 		code, out, errs := f.runReal("apply", "--root", f.dir+"/root", "-f", f.write("docs.yaml", docs))
 		if left, _ := os.ReadFile(keys); (len(left) > 0) != refused || (code != 0) != refused {
 			t.Errorf("refused: %t; exit %d: %s%s", refused, code, out, errs)
+		}
+	}
+}
+
+// A unitUser is a target whose one step fails a number of times because of a unit.
+type unitUser struct {
+	id       string
+	field    string
+	failures int
+	tries    int
+}
+
+func (u *unitUser) ID() string { return u.id }
+
+func (u *unitUser) Observe(context.Context) (declared, observed drift.State, err error) {
+	path := drift.Path{u.field}
+	return drift.State{{Path: path, Value: true}}, drift.State{{Path: path, Value: u.tries > u.failures}}, nil
+}
+
+func (u *unitUser) Plan(context.Context, drift.Report) ([]drift.Step, error) {
+	do := func(context.Context) (bool, error) {
+		u.tries++
+		if u.tries <= u.failures {
+			return false, &systemd.UnitError{Unit: "nginx"}
+		}
+
+		return true, nil
+	}
+
+	return []drift.Step{{Text: u.field, Writes: []drift.Path{{u.field}}, Do: do}}, nil
+}
+
+func TestApply_retriesAStartAfterARestart(t *testing.T) {
+	for name, tt := range map[string]struct {
+		first    string
+		later    string
+		failures int
+		tries    int
+		code     int
+	}{
+		"repaired":          {"active", restart.Field, 1, 2, 0},
+		"still broken":      {"active", restart.Field, 9, 2, 16},
+		"nothing restarted": {"active", "content", 1, 1, 16},
+		"a failed restart":  {restart.Field, restart.Field, 1, 1, 16},
+	} {
+		f := newFixture(t)
+		first := &unitUser{id: "first", field: tt.first, failures: tt.failures}
+
+		kind := plugin.Kind{Name: "Unit", Validate: f.validate, BindingFlags: []string{"root"}}
+		kind.Targets = func(context.Context, plugin.Env, []plugin.Doc) ([]drift.Target, error) {
+			return []drift.Target{first, &unitUser{id: "later", field: tt.later}}, nil
+		}
+
+		var out safeBuffer
+
+		a := f.app(&out, &out, "apply", "--root", f.dir, "-f", f.write("units.yaml", "kind: Unit\nname: a\n"))
+		a.set.Backends.Register("units", plugin.Backend{Name: "units", Kinds: []plugin.Kind{kind}})
+
+		code := a.run(t.Context())
+		if code != tt.code || first.tries != tt.tries || strings.Count(out.String(), " first") != 1 {
+			t.Errorf("%s: exit %d after %d tries:\n%s", name, code, first.tries, out.String())
 		}
 	}
 }

@@ -32,6 +32,8 @@ type Forecast struct {
 	written []string              // the paths that the steps changed, with symlinks resolved
 	removed []handler.ObjectState // the packages that the steps removed
 	did     activity
+
+	restarts []string // the full names of the units that the pass restarts or reloads
 }
 
 // An activity is a bit set of what the steps of a dry run would do besides changing files, such as
@@ -64,6 +66,7 @@ func (f *Forecast) Clone() *Forecast {
 	clone.passed = slices.Clip(f.passed)
 	clone.written = slices.Clip(f.written)
 	clone.removed = slices.Clip(f.removed)
+	clone.restarts = slices.Clip(f.restarts)
 
 	return &clone
 }
@@ -143,6 +146,18 @@ func (f *Forecast) AddPruning(o handler.Object, files []string, effects []drift.
 func (f *Forecast) AddRestart() {
 	f.steps++
 	f.did |= started
+}
+
+// ExpectRestart records that the pass will restart or reload the named units. It implements restart.Forecast.
+func (f *Forecast) ExpectRestart(names ...string) {
+	for _, name := range names {
+		f.restarts = append(f.restarts, systemd.FullName(name))
+	}
+}
+
+// MayRepairUnit reports whether the pass could start the named failed unit. It implements restart.Forecast.
+func (f *Forecast) MayRepairUnit(name string) bool {
+	return slices.Contains(f.restarts, systemd.FullName(name)) || f.MayChangeUnit(name, true)
 }
 
 func (f *Forecast) addEffect(e drift.Effect) {

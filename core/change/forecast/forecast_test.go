@@ -303,3 +303,17 @@ func TestRevise_leavesTheDecisionToTheRealRun(t *testing.T) {
 		}
 	}
 }
+
+func TestMayRepairUnit(t *testing.T) {
+	var f Forecast
+	f.ExpectRestart("a")
+
+	if !f.MayRepairUnit("a.service") || f.MayRepairUnit("b") {
+		t.Error("a restart must repair its own unit, and no other")
+	}
+
+	f.did |= activityOf(service.New().Describe(map[string]string{"unit": "b", "active": "true"}).Objects[0])
+	if !f.MayRepairUnit("b") {
+		t.Error("a service resource must repair its unit")
+	}
+}

@@ -60,11 +60,19 @@ func (p Pending) healthSteps(r drift.Report) (steps []drift.Step) {
 			return p.CheckUnit(ctx, f.Path[1])
 		}
 
+		foresee := func(ctx context.Context) error {
+			if p.Forecast != nil && p.Forecast.MayRepairUnit(f.Path[1]) {
+				return nil // only the real run can tell
+			}
+
+			return check(ctx)
+		}
+
 		steps = append(steps, drift.Step{
 			Text:     "check " + f.Path[1],
 			Writes:   []drift.Path{f.Path},
 			Deferred: true,
-			DryRun:   check,
+			DryRun:   foresee,
 			Verify:   check,
 			Do:       func(context.Context) (bool, error) { return false, nil },
 		})

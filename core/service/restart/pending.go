@@ -30,6 +30,10 @@ type Forecast interface {
 	MayChangeUnit(name string, exists bool) bool
 	// AddRestart adds a restart to the steps.
 	AddRestart()
+	// ExpectRestart records that the pass will restart or reload the named units.
+	ExpectRestart(names ...string)
+	// MayRepairUnit reports whether the earlier steps or an expected restart could start the named failed unit.
+	MayRepairUnit(name string) bool
 }
 
 // Pending performs the service restarts that are due after a change, such as restarting sshd after a NodeConfig has
@@ -302,6 +306,7 @@ func (p Pending) dryRun(ctx context.Context, units Units) error {
 
 	if p.Forecast != nil {
 		p.Forecast.AddRestart()
+		p.Forecast.ExpectRestart(units.All()...)
 	}
 
 	return nil
@@ -323,7 +328,7 @@ func (p Pending) foresee(name string, s systemd.State, reload bool) error {
 		return fmt.Errorf("%s is masked but still running: unmask or stop it", name)
 	case s.LoadState == "masked" && !s.Down():
 		p.Note(name + " is masked but still running: unmask or stop it, unless this run does so")
-	case reload && s.Down(), !reload && s.Stopped():
+	case reload && skipsReload(s), !reload && s.Stopped():
 		p.Note(name + " " + notRunning(reload))
 	}
 

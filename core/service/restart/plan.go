@@ -179,6 +179,15 @@ func (p *Plan) journaled(steps []drift.Step) (before, after []drift.Step) {
 			return false, p.restore(ctx) // the change had no effect
 		},
 	}
+
+	// Announce the restart before the deferred steps, among which an earlier target may check the same units.
+	if forecast := c.Pending.Forecast; forecast != nil {
+		settle.DryRun = func(context.Context) error {
+			forecast.ExpectRestart(c.Units.All()...)
+			return nil
+		}
+	}
+
 	for _, check := range p.checks { // the restart replaces the checks of the unhealthy units
 		settle.Writes = append(settle.Writes, check.Writes...)
 	}

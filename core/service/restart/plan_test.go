@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tlspu/keel/core/change/forecast"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
@@ -423,6 +424,33 @@ type laterDocument struct{ installs bool }
 func (l *laterDocument) MayChangeUnit(string, bool) bool { return l.installs }
 
 func (*laterDocument) AddRestart() {}
+
+func (*laterDocument) ExpectRestart(...string) {}
+
+func (l *laterDocument) MayRepairUnit(string) bool { return l.installs }
+
+func TestAfter_dryRunAcceptsAFailedUnitThatThePassRestarts(t *testing.T) {
+	for restarted, fails := range map[string]bool{"a": false, "b": true} {
+		f := newFixture(t)
+		f.boot(t)
+		f.Systemd.Change(t, func(all *contract.SystemdState) { all.Units["a.service"].Active = "failed" })
+
+		pending := f.pending(f.Systemd)
+		pending.Forecast = forecast.New(&f.tree.View)
+
+		begin := func(value, unit string) *drift.PassRun {
+			target := after(pending, change{&value, f.write}, restart.Units{Restart: []string{unit}}, nil)
+			return drift.Begin(t.Context(), target, drift.Options{DryRun: true})
+		}
+
+		unchanged := begin("new", "a.service")
+		changed := begin("old", restarted)
+
+		if err := errors.Join(unchanged.Finish(t.Context()).Err, changed.Finish(t.Context()).Err); (err != nil) != fails {
+			t.Errorf("with a restart of %s: got %v", restarted, err)
+		}
+	}
+}
 
 func TestAfter_dryRunRefusesAUnitThatNoStepBrings(t *testing.T) {
 	masked := map[string]*contract.SystemdUnit{"a.service": {Masked: true, Active: "active"}}

@@ -49,6 +49,10 @@ func (p Pending) check(ctx context.Context, units Units) error {
 	return errors.Join(errs...)
 }
 
+// skipsReload reports whether a unit is left alone because it was stopped. A failed unit is restarted instead, because
+// the change may have repaired its configuration.
+func skipsReload(s systemd.State) bool { return s.Down() && s.ActiveState != "failed" }
+
 // reloadUnit reloads the named unit after a configuration change, unless someone has already
 // restarted or reloaded it since. A failed reload remains pending for the next run.
 func (r *restarter) reloadUnit(ctx context.Context, name string) error {
@@ -62,8 +66,11 @@ func (r *restarter) reloadUnit(ctx context.Context, name string) error {
 	if r.Final && s.LoadState == "not-found" {
 		return r.drop(ctx, name, skipReason("does not exist, so it is not reloaded"))
 	}
-	if s.Down() {
+	if skipsReload(s) {
 		return r.drop(ctx, name, skipReason(notRunning(true)))
+	}
+	if s.Down() {
+		return r.restart(ctx, name)
 	}
 
 	before := r.rec.ReloadUnits[name]
@@ -85,7 +92,21 @@ func (r *restarter) reloadUnit(ctx context.Context, name string) error {
 		return err
 	}
 
-	err = r.Verifier.Do(ctx, r.manager(), "reload", name)
+	return r.requestReload(ctx, name, s)
+}
+
+// requestReload makes systemd reload a running unit with the state s, and begins to watch whether the unit stays up.
+func (r *restarter) requestReload(ctx context.Context, name string, s systemd.State) error {
+	nginx, isNginx := findNginx(r.View, s.MainPID)
+	if isNginx {
+		// systemd records a rejected reload as a success, which the next run must not take as proof.
+		r.rec.ReloadUnits[name] = ""
+		if err := r.save(ctx); err != nil {
+			return err
+		}
+	}
+
+	err := r.Verifier.Do(ctx, r.manager(), "reload", name)
 	if why := refused(err); why != "" {
 		return r.withDropHint(errors.New(why + ", or remove it from reload"))
 	}
@@ -95,6 +116,12 @@ func (r *restarter) reloadUnit(ctx context.Context, name string) error {
 	}
 	if err != nil {
 		return err
+	}
+
+	if isNginx {
+		if err := nginx.awaitReload(ctx, r.Verifier); err != nil {
+			return err
+		}
 	}
 
 	r.started = append(r.started, r.Verifier.Track(name, s))

@@ -26,6 +26,7 @@ func since(at, result string) recorded.Exchange {
 // The outputs of systemctl are those of systemd 252 on a booted host.
 func TestVerify_reloadsAUnit(t *testing.T) {
 	reload := do("reload", "--", "a.service")
+	failed := show("a.service", "LoadState=loaded\n"+unit("simple", "failed", "signal", "a1"))
 	triggered := show("a.service", running("a1")+"TriggeredBy=ssh.socket\n")
 	for _, tt := range []struct {
 		name, phase, mark string
@@ -48,7 +49,9 @@ func TestVerify_reloadsAUnit(t *testing.T) {
 		}},
 		{name: "sshd whose socket is off", script: []recorded.Exchange{triggered, show("ssh.socket", stopped), reload}},
 		{name: "it does not run", phase: restart.Ensuring, script: []recorded.Exchange{show("a.service", stopped)}, note: "a.service is not running, so it is not reloaded"},
-		{name: "it failed", phase: restart.Ensuring, script: []recorded.Exchange{show("a.service", "LoadState=loaded\n"+unit("simple", "failed", "signal", "a1"))}, note: "a.service is not running, so it is not reloaded"},
+		{name: "it failed", phase: restart.Ensuring, script: []recorded.Exchange{
+			failed, failed, do("restart", "--", "a.service"), show("a.service", running("a2")),
+		}},
 		{name: "it stopped since", mark: "5", script: []recorded.Exchange{show("a.service", stopped)}, note: "a.service is not running, so it is not reloaded"},
 		{name: "the reload fails", mark: "5", pending: true, wantErr: "reload a.service: run", script: []recorded.Exchange{
 			since("5", "success"), fails(reload, exit(1, "Job for a.service failed.\nSee \"systemctl status a.service\" and \"journalctl -xeu a.service\" for details.\n")),

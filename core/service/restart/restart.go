@@ -71,8 +71,8 @@ type Journal interface {
 // of the restart. It emits a note for each unit that is stopped, or that systemd did not start again because of a
 // condition.
 //
-// A unit that is listed for reload is reloaded unless it was started or reloaded since the change, or is not running.
-// Here too, Verify relies on the exit code.
+// A unit that is listed for reload is reloaded unless it was started or reloaded since the change, or is stopped.
+// Here too, Verify relies on the exit code, except for nginx. A failed unit is restarted instead.
 //
 // After an error with one unit, Verify continues with the others, but after a failed daemon-reload it stops. A unit
 // remains in the record as long as it may be running with its previous configuration, even if systemd refuses to
@@ -300,7 +300,7 @@ func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) 
 
 		reload := rec.reloadsUnit(name)
 		stoppedByKeel := rec.IsDown(name) || (rec.Units[name] != "" && p.restartsInTwoSteps(name))
-		nothingToReload := reload && s.Down()
+		nothingToReload := reload && skipsReload(s)
 		nothingToRestart := !reload && s.Stopped() && !stoppedByKeel
 
 		if nothingToReload || nothingToRestart {

@@ -25,6 +25,7 @@ type State struct {
 	HasJob          bool // a start, stop or restart is queued or running
 
 	SubState    string
+	MainPID     int           // 0 without a main process
 	Restarts    int           // automatic restarts since the counter was last reset
 	StartedAt   time.Duration // monotonic start time of the main process; 0 without one
 	Uptime      time.Duration // since the main process was started
@@ -102,7 +103,7 @@ func DiesOnReload(ctx context.Context, m Manager, s State) (bool, error) {
 // StateProperties lists the properties that ParseState reads.
 const StateProperties = "LoadState,ActiveState,SubState,Type,Result,ConditionResult,ConditionTimestampMonotonic,InvocationID," +
 	"StateChangeTimestampMonotonic,ReloadResult,Job,NRestarts,ExecMainStartTimestampMonotonic,ExecMainCode,ExecMainStatus,RequiredBy,BoundBy,ConsistsOf,CanReload," +
-	"TriggeredBy"
+	"TriggeredBy,MainPID"
 
 // State returns the state of a unit.
 func (c Client) State(ctx context.Context, unit string) (State, error) {
@@ -128,7 +129,8 @@ func (c Client) ParseState(p map[string]string) State {
 		Dependents:      slices.Sorted(strings.FieldsSeq(p["RequiredBy"] + " " + p["BoundBy"] + " " + p["ConsistsOf"])),
 	}
 
-	s.Restarts, _ = strconv.Atoi(p["NRestarts"]) // only services have this property
+	s.MainPID, _ = strconv.Atoi(p["MainPID"])
+	s.Restarts, _ = strconv.Atoi(p["NRestarts"]) // only services have these properties
 	if started, _ := strconv.ParseInt(p["ExecMainStartTimestampMonotonic"], 10, 64); started > 0 {
 		s.StartedAt = time.Duration(started) * time.Microsecond
 		s.Uptime = c.Monotonic() - s.StartedAt
