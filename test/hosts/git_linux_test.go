@@ -194,6 +194,8 @@ func TestGuide_serversFromGit(t *testing.T) {
 
 	f.follow("Create the repository")
 	f.follow("Validate each commit in CI")
+	f.follow("Preview a commit")
+	f.hosts["web-1"].must("test ! -e /etc/keel/site && ! id ann")
 
 	// A host is unreachable halfway through the first deployment.
 	f.hosts["web-2"].must("systemctl stop ssh.socket ssh")
@@ -210,6 +212,7 @@ func TestGuide_serversFromGit(t *testing.T) {
 	for script, message := range map[string]string{
 		"git rm -q nodeconfigs/web/files/nginx.conf":      "is missing",
 		"echo 'typo;' >>nodeconfigs/web/files/nginx.conf": "unknown directive",
+		"sed -i s/web}/wbe}/ nodeconfigs/web/nginx.yaml":  "--allow-unused:\nnginx\n",
 	} {
 		f.must(script + "; git rm -q nodeconfigs/people/ann.yaml; git commit -q -a -m bad")
 		f.expectStop(message)
@@ -221,6 +224,26 @@ func TestGuide_serversFromGit(t *testing.T) {
 	allWell := map[string]string{"web-1": "serves ann healthy", "web-2": "serves ann healthy", "db-1": "ann healthy"}
 
 	f.follow("Remove a person")
+
+	// An outdated clone does not give Bob his login back.
+	f.must("git checkout -q HEAD~")
+	f.expectStop("does not descend from")
+	f.must("./deploy.sh --dry-run --force HEAD db-1; git checkout -q -")
+	f.expect(allWell)
+
+	// A preview shows what would be pruned.
+	f.must("git rm -q nodeconfigs/people/ann.yaml; sed -i s/web}/wbe}/ nodeconfigs/web/nginx.yaml; git commit -qam prune")
+
+	plan := f.must("./deploy.sh --dry-run --allow-unused HEAD web-1")
+	if !strings.Contains(plan, "would change ann") || !strings.Contains(plan, "would change nginx") {
+		t.Errorf("the preview lacks the pruning:\n%s", plan)
+	}
+
+	if out := f.follow("Find the host that has drifted"); strings.Count(out, "is not at this commit") != 3 {
+		t.Errorf("got %q", out)
+	}
+
+	f.must("git reset -q --hard HEAD~; ssh web-1 sudo test -e /etc/keel/site/people/ann.yaml")
 	f.expect(allWell)
 
 	f.follow("Recover from a bad commit")
@@ -245,4 +268,60 @@ func TestGuide_serversFromGit(t *testing.T) {
 
 	f.follow("Delete a role")
 	f.expect(map[string]string{"web-1": "ann healthy", "web-2": "ann healthy", "db-1": "ann healthy"})
+}
+
+const siteDocument = `apiVersion: keel.tlspu.io/v1alpha1
+kind: NodeConfig
+metadata: {name: shop}
+spec:
+  prune: true
+  type: file
+  params: {path: /etc/nginx/shop.site, content: "server { listen 81; }"}
+  reload: [nginx]
+`
+
+func TestGuide_serversFromGitRepairsNginx(t *testing.T) {
+	t.Parallel()
+
+	f := bootFleet(t)
+	web := f.hosts["web-1"]
+
+	deploy := func() {
+		t.Helper()
+		t.Log(f.must("git add .; git commit -q --allow-empty -m next; ./deploy.sh HEAD web-1"))
+		f.expect(map[string]string{"web-1": "serves ann bob healthy"})
+	}
+
+	f.follow("Create the repository")
+	contract.Files("repository/nodeconfigs/web/shop.yaml", siteDocument)(t, f.home)
+	f.must("sed -i 's|^http {|& include /etc/nginx/*.site;|' nodeconfigs/web/files/nginx.conf")
+	deploy()
+
+	const breakSite = "sed -i 's/listen 8./listen 22/' /etc/nginx/shop.site; ! systemctl restart nginx"
+
+	for _, damage := range []string{
+		"systemctl stop nginx",
+		"chmod 666 /etc/nginx/nginx.conf",
+		"systemctl kill -s KILL nginx; until systemctl -q is-failed nginx; do sleep 0.1; done",
+		breakSite,
+	} {
+		web.must(damage)
+		web.must("! keel diff -f /etc/keel/site")
+		deploy()
+		web.must("keel diff -f /etc/keel/site")
+	}
+
+	// nginx accepts one reload, and rejects the next.
+	f.must("sed -i 's/listen 81/listen 82/' nodeconfigs/web/shop.yaml")
+	deploy()
+
+	f.must("sed -i 's/listen 82/listen 22/' nodeconfigs/web/shop.yaml; git commit -qam bad")
+	f.expectStop("nginx rejected the new configuration")
+	f.must("ssh web-1 sudo keel undo; git revert --no-edit HEAD")
+	deploy()
+
+	// With health checks, the failed start is rolled back before the site is repaired.
+	f.must(`echo '  rollout: {healthChecks: ["true"]}' >>nodeconfigs/web/nginx.yaml`)
+	web.must(breakSite)
+	deploy()
 }

@@ -3,10 +3,25 @@
 # Each host needs a file hosts/HOST.yaml, and a login with "ssh HOST" that may use sudo without a password.
 set -eu
 
-if [ $# -lt 2 ]; then
-	echo "usage: $0 COMMIT HOST..." >&2
+usage() {
+	echo "usage: $0 [--dry-run] [--force] [--allow-unused] COMMIT HOST..." >&2
 	exit 2
-fi
+}
+
+dry_run=false force=false allow_unused=false
+
+while :; do
+	case ${1-} in
+	--dry-run) dry_run=true ;;
+	--force) force=true ;;
+	--allow-unused) allow_unused=true ;;
+	-*) usage ;;
+	*) break ;;
+	esac
+	shift
+done
+
+[ $# -ge 2 ] || usage
 
 commit=$(git rev-parse --verify "$1^{commit}")
 shift
@@ -32,6 +47,17 @@ stop() {
 	exit 1
 }
 
+# unused prints the NodeConfigs that select none of hosts/*.yaml. It does a dry run in an empty directory for each
+# host, and reads only which NodeConfigs Keel skips.
+unused() {
+	mkdir "$work/empty-root"
+	set -- "$work"/hosts/*.yaml
+
+	for facts; do
+		keel apply --dry-run --root "$work/empty-root" -f "$work/nodeconfigs" --facts "$facts" 2>/dev/null || true
+	done | awk -F '[ :]+' -v hosts=$# '/^unchanged .*: nodeSelector does not match/ && ++n[$2] == hosts { print $2 }'
+}
+
 # Prepare the files of all hosts first, so that a mistake in the commit changes no host.
 for host; do
 	mkdir "$work/for-$host"
@@ -45,6 +71,28 @@ for host; do
 	keel validate -f "$work/for-$host/site" >/dev/null || stop "the commit is invalid."
 	tar -cf "$work/for-$host.tar" -C "$work/for-$host" site facts.yaml
 done
+
+# A misspelled selector would prune its NodeConfig on every host.
+names=$(unused)
+if [ -n "$names" ] && ! $allow_unused; then
+	echo "Stopped: these NodeConfigs select no host. Correct their nodeSelector, or use --allow-unused:" >&2
+	echo "$names" >&2
+	exit 1
+fi
+
+# This script previews the commit on a host. Keel notices deleted documents only in the folder that it has applied, so
+# the script mounts the commit there. Because of unshare, no other process sees the mount.
+# shellcheck disable=SC2016 # the host expands the variable
+preview='dir=$(mktemp -d)
+	trap "rm -rf $dir" EXIT
+	trap "exit 1" HUP INT TERM PIPE
+	cd "$dir"
+	tar --no-same-owner --no-same-permissions -xf -
+	if [ -d /etc/keel/site ]; then
+		mount -n --bind site /etc/keel/site
+		cd /etc/keel
+	fi
+	keel apply -f site --facts "$dir/facts.yaml" --dry-run'
 
 # This script runs on each host. It replaces the previous commit only if the new one passes a dry run.
 receive='umask 077
@@ -61,6 +109,17 @@ receive='umask 077
 for host; do
 	echo "== $host"
 
+	deployed=$(login -n "$host" "sudo sh -c '[ ! -e /etc/keel/commit ] || cat /etc/keel/commit'") ||
+		stop "the host is unreachable. Keel has not changed it."
+
+	$force || git merge-base --is-ancestor "${deployed:-$commit}" "$commit" 2>/dev/null ||
+		stop "the commit does not descend from $deployed, which the host has. Run git pull, or use --force."
+
+	if $dry_run; then
+		login "$host" "sudo unshare --mount sh -ec '$preview'" <"$work/for-$host.tar" || stop "the dry run has failed."
+		continue
+	fi
+
 	login "$host" "sudo sh -ec '$receive'" <"$work/for-$host.tar" ||
 		stop "the host is unreachable, or refuses the commit. Keel has not changed it."
 
@@ -69,4 +128,7 @@ for host; do
 
 	login -n "$host" sudo keel confirm ||
 		stop "a new login could not confirm the changes. The host reverts them in two minutes."
+
+	echo "$commit" | login "$host" sudo tee /etc/keel/commit >/dev/null ||
+		stop "the commit is applied, but the host has not recorded it. Run the script again."
 done

@@ -13,5 +13,8 @@ spec:
     params:
       path: /etc/nginx/nginx.conf
       templateFile: files/nginx.conf
+      mode: "0644"
       validate: nginx -t -c %s
+  - type: service
+    params: {unit: nginx, active: "true", enabled: "true"}
   services: [nginx]
