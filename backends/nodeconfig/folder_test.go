@@ -45,7 +45,7 @@ func TestContentFile_isRefused(t *testing.T) {
 
 	for name, want := range map[string]string{
 		"missing":             "is missing",
-		"huge":                "holds more than",
+		"huge":                "larger than the limit",
 		"binary":              "not UTF-8 text",
 		"latin1":              "not UTF-8 text",
 		"link":                "leads out of",
