@@ -3,10 +3,11 @@
 Output docs/images/tour.gif
 
 Set Shell bash
-Set Width 1000
+Set Width 1320
 Set Height 440
 Set Padding 16
 Set FontSize 15
+Set LetterSpacing 0
 Set Framerate 5
 Set CursorBlink false
 
@@ -16,5 +17,5 @@ Enter
 Wait+Screen@2m /simulated/
 Show
 
-Wait+Screen@5m /cat host.*\s+workers/
+Wait+Line@90s />\s*$/
 Sleep 4s
