@@ -415,6 +415,28 @@ func TestReleases_drainConnections(t *testing.T) {
 	s.serves(2)
 }
 
+// TestReleases_renameAService moves the Ingress to another jail and back, under fast and slow requests.
+func TestReleases_renameAService(t *testing.T) {
+	t.Parallel()
+
+	s := bootShop(t)
+	s.declare(defaultCheck + shortMonitor)
+	s.publish("", program("tmp/cgi-bin/slow", `sleep 3; printf 'Content-Type: text/plain\r\n\r\nslow\n'`))
+	s.compose("up --wait", "")
+
+	for _, path := range []string{"/", "/cgi-bin/slow"} {
+		s.sh("systemd-run -q sh -c 'while sleep 0.05; do " + shopPage + path + "; done >>/root/answers 2>&1'")
+	}
+
+	s.sh("sed -i 's/web:/site:/' shop/compose.yaml")
+	s.compose("up --wait --remove-orphans", "deleted +jail/shop-web")
+	s.compose("rollback", "")
+
+	s.eventually("keel get jails shop-site | grep Stopped")
+	s.eventually("test $(grep -c slow answers) -gt " + s.sh("grep -c slow answers"))
+	s.prints("sort -u answers", "^slow\nversion-1$")
+}
+
 // BenchmarkSurge measures up -d with the default timings, for a program that starts in three seconds.
 func BenchmarkSurge(b *testing.B) {
 	s := bootShop(b)

@@ -97,6 +97,17 @@ func TestComposeRun_keepsTheReplicasOfADependency(t *testing.T) {
 	}
 }
 
+func TestComposeRun_leavesOrphansAlone(t *testing.T) {
+	t.Setenv("COMPOSE_REMOVE_ORPHANS", "true")
+
+	agent := agentWith(shopJail("db", apijail.Spec{}), shopJail("renamed", apijail.Spec{}))
+
+	out, err := runCompose(t, agent, dbAndJob, "run Detach job")
+	if err != nil || slices.Contains(agent.changes, "DELETE /jails/shop-renamed") || strings.Contains(out, "orphan") {
+		t.Errorf("got %v, %v\n%s", agent.changes, err, out)
+	}
+}
+
 func TestCompose_reportsNoFalseSuccess(t *testing.T) {
 	for _, line := range []string{"restart job", "restart db job", "start db job", "down Name=shop typo"} {
 		if _, err := runCompose(t, agentWith(exitedDB(0)), dbAndJob, line); !strings.Contains(fmt.Sprint(err), "no jail") {

@@ -156,7 +156,7 @@ func (s *runSettings) run(ctx context.Context, env plugin.Env) error {
 	}
 
 	service := env.Args[0]
-	up := upSettings{ProjectSettings: s.ProjectSettings, NoDeps: s.NoDeps, Pull: s.Pull, QuietPull: s.QuietPull, keepsReplicas: true}
+	up := upSettings{ProjectSettings: s.ProjectSettings, NoDeps: s.NoDeps, Pull: s.Pull, QuietPull: s.QuietPull, isForRun: true}
 
 	p, request, err := up.read(ctx, env, []string{service})
 	if err != nil {

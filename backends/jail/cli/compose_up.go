@@ -111,8 +111,10 @@ type upSettings struct {
 	Pull          string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image; policy follows each service's pull_policy"`
 	Scale         []string `flag:"scale" usage:"number of replicas, as SERVICE=NUMBER; overrides the Compose file"`
 
-	keepsReplicas bool // never scale a service down; set by keel compose run
-	unattended    bool // set by keel compose update
+	// isForRun is set by keel compose run, which neither scales a service down nor removes orphans. The orphan of a
+	// renamed service still serves visitors while the migration runs.
+	isForRun   bool
+	unattended bool // set by keel compose update
 }
 
 func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
@@ -242,7 +244,7 @@ func (s *upSettings) read(
 		}
 	}
 
-	if s.keepsReplicas {
+	if s.isForRun {
 		if err := p.keepReplicas(ctx); err != nil {
 			return nil, request, err
 		}
@@ -270,7 +272,7 @@ func (s *upSettings) read(
 		Active:        objects,
 		Selected:      selection.ServiceNames(),
 		NoRecreate:    s.NoRecreate,
-		RemoveOrphans: s.RemoveOrphans || p.isSet("COMPOSE_REMOVE_ORPHANS"),
+		RemoveOrphans: s.RemoveOrphans || (p.isSet("COMPOSE_REMOVE_ORPHANS") && !s.isForRun),
 	}, nil
 }
 
@@ -369,7 +371,9 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 		return nil, err
 	}
 
-	p.warnOfOrphans(d.plan.Orphans)
+	if !s.isForRun {
+		p.warnOfOrphans(d.plan.Orphans)
+	}
 
 	return d, p.checkExistingData(ctx)
 }

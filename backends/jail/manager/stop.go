@@ -30,6 +30,9 @@ func (p *plan) stop() (done bool, err error) {
 	case grace == 0:
 		return true, nil
 
+	case t.stopping.signalled.IsZero() && t.awaitsRequests(grace):
+		return false, obstacle{reason: "the requests to " + t.name() + " finish first", transient: true}.wait(t.Now())
+
 	case t.stopping.signalled.IsZero():
 		p.advance(stopField, "stop the command of "+p.host, func(ctx context.Context) error {
 			t.stopping.signalled = t.Now() // the grace period starts even if the signal fails
@@ -45,6 +48,22 @@ func (p *plan) stop() (done bool, err error) {
 	delay := min(max(passed, 20*time.Millisecond), time.Second, grace-passed)
 
 	return false, &drift.Wait{Until: t.Now().Add(delay), Reason: "the command of " + p.host + " is stopping"}
+}
+
+// awaitsRequests reports whether the jail must keep running because its Ingress has only just moved to another jail, as
+// when a service is renamed. The wait ends after the grace period, even if nginx never switches.
+func (t *target) awaitsRequests(grace time.Duration) bool {
+	if t.Traffic == nil || t.run.shutdown || t.rec.isSurge() || !t.Traffic.WasBackend(t.name()) {
+		return false
+	}
+
+	if t.stopping.drainBegan.IsZero() {
+		t.stopping.drainBegan = t.Now()
+	}
+
+	hasTime := t.Now().Sub(t.stopping.drainBegan).Abs() < grace
+
+	return hasTime && !t.Traffic.IsDrained(t.name(), addressingOf(&t.rec).Address.Addr(), grace)
 }
 
 // halt adds the steps that stop the command and destroy the jail. The jail's root is kept.

@@ -24,6 +24,9 @@ type Traffic interface {
 	// IsDrained reports whether a jail gets no new requests, and its requests in flight have either finished or used up
 	// the grace period.
 	IsDrained(jail string, address netip.Addr, grace time.Duration) bool
+
+	// WasBackend reports whether a jail has recently received requests, but no Ingress routes to it any more.
+	WasBackend(jail string) bool
 }
 
 const (

@@ -29,6 +29,8 @@ type site struct {
 
 func (s *site) IsBackend(jail string) bool { return jail == "web" }
 
+func (s *site) WasBackend(jail string) bool { return jail == "renamed" }
+
 func (s *site) IsDrained(jail string, _ netip.Addr, _ time.Duration) bool {
 	current := s.current.Load()
 	if current == nil {
@@ -92,6 +94,26 @@ func (s *site) hasNoSurge() {
 
 	if _, exists := s.manager.StatusOf(apijail.SurgeName("web")); exists {
 		s.Error("the surge replica is still there")
+	}
+}
+
+func TestStop_letsAFormerBackendFinishItsRequests(t *testing.T) {
+	for isBusy, want := range map[bool][]bool{true: {true, false}, false: {false, false}} {
+		runSite(t, func(s *site) {
+			s.deploy(31, service("renamed", "/1", func(spec *apijail.Spec) { spec.StopGracePeriod = "30s" }))
+			s.isBusy.Store(isBusy)
+
+			_, err := s.manager.Stop(s.Context(), "renamed")
+			s.do(err)
+
+			for i, isRunning := range want {
+				s.elapse(20 * time.Second)
+
+				if status, _ := s.manager.StatusOf("renamed"); status.Running != isRunning {
+					s.Errorf("busy: %t; after %d s, running: %t", isBusy, 20*(i+1), status.Running)
+				}
+			}
+		})
 	}
 }
 

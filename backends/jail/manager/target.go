@@ -65,6 +65,7 @@ type runState struct {
 
 // stopProgress records how far the stop or the teardown of a jail has progressed.
 type stopProgress struct {
+	drainBegan  time.Time      // when the stop began to wait for requests from an Ingress
 	signalled   time.Time      // when the stop signal was sent; zero after a start
 	grace       apijail.Period // overrides the spec's stopGracePeriod, unless it is empty
 	rootRetired bool           // the root is retired, so the collector will destroy it

@@ -406,6 +406,10 @@ func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingr
 		}
 	}
 
+	// For the same reason, a former backend remains reachable until nginx has switched away from it.
+	jails = append(jails, c.options.Traffic.recent()...)
+	jails = slices.Compact(slices.Sorted(slices.Values(jails)))
+
 	return c.options.Isolate(ctx, func(p *isolation.Policy) {
 		p.BackendJails = jails
 		p.BackendServices = services

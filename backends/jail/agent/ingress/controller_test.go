@@ -389,6 +389,9 @@ func TestOpenBackends(t *testing.T) {
 		return nil
 	}}}
 
+	now := time.Now()
+	c.options.Traffic = NewTraffic(nil, nil, func() time.Time { return now })
+
 	documents := []*apijail.Ingress{{Spec: apijail.IngressSpec{Backend: apijail.Backend{Service: "web", Port: 80}}}}
 	withSurge := map[string]jailBackend{"web": {name: "web", surge: "web-surge"}}
 
@@ -398,5 +401,19 @@ func TestOpenBackends(t *testing.T) {
 		if got := fmt.Sprint(policy.BackendJails, policy.BackendServices); got != want {
 			t.Errorf("the jails and services are %s, want %s", got, want)
 		}
+	}
+
+	// The Ingress moves from the jail old to web.
+	c.options.Traffic.confirm(backendsNamed("old"), 1)
+
+	for _, want := range []string{"[old web]", "[old web]", "[web]"} {
+		must.Do(c.openBackends(t.Context(), documents, &desired{jails: backendsNamed("web")}))
+
+		if got := fmt.Sprint(policy.BackendJails); got != want {
+			t.Errorf("the jails are %s, want %s", got, want)
+		}
+
+		c.options.Traffic.confirm(backendsNamed("web"), 1)
+		now = now.Add(recentTime / 2)
 	}
 }

@@ -15,6 +15,9 @@ const (
 	// may have accepted a client whose request has not arrived yet, and will send that request to the old backend.
 	settleTime = 500 * time.Millisecond
 
+	// recentTime is how long a jail is still listed as a recent backend after nginx has switched away from it.
+	recentTime = time.Minute
+
 	// maxGrace is the longest grace period that a jail can have.
 	maxGrace = time.Hour
 )
@@ -63,6 +66,31 @@ func (t *Traffic) IsBackend(jail string) bool {
 	}
 
 	return false
+}
+
+// WasBackend reports whether a jail has recently received requests, but no Ingress routes to it any more.
+func (t *Traffic) WasBackend(jail string) bool {
+	t.mu.Lock()
+	wasUsed := t.active[jail] || !t.left[jail].IsZero()
+	t.mu.Unlock()
+
+	return wasUsed && !t.IsBackend(jail)
+}
+
+// recent returns the jails to which a current or an outgoing nginx worker may still connect, in no particular order.
+func (t *Traffic) recent() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	jails := slices.Collect(maps.Keys(t.active))
+
+	for jail, since := range t.left {
+		if t.now().Sub(since).Abs() < recentTime {
+			jails = append(jails, jail)
+		}
+	}
+
+	return jails
 }
 
 // IsDrained reports whether a jail can be stopped without interrupting requests. Two conditions must hold. First, nginx

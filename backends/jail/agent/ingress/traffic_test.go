@@ -76,6 +76,21 @@ func TestTraffic_IsBackend(t *testing.T) {
 	}
 }
 
+func TestTraffic_WasBackend(t *testing.T) {
+	s, _ := openStandalone(t)
+	must.Get(s.Apply(t.Context(), toWeb("a", "a.example.com")))
+
+	traffic := NewTraffic(s, nil, time.Now)
+
+	for _, active := range []string{"old", "web"} {
+		traffic.confirm(backendsNamed(active), 1)
+
+		if !traffic.WasBackend("old") || traffic.WasBackend("web") || traffic.WasBackend("worker") {
+			t.Errorf("while nginx uses %s, only old is a former backend", active)
+		}
+	}
+}
+
 func TestConfirmTraffic_trustsNoFailedReload(t *testing.T) {
 	f := withFiles(t)
 	f.jail = jailapi.JailStatus{Phase: jailapi.Running, Running: true, PID: 1}
