@@ -200,11 +200,11 @@ func remove(ctx context.Context, env plugin.Env, name string) error {
 
 const (
 	// pollInterval is how often a waiting command polls the server.
-	pollInterval = 200 * time.Millisecond
+	pollInterval = 100 * time.Millisecond
 
 	// pollStep is the first delay between two polls of a jail. Each further delay is longer by this amount, up to
 	// pollInterval. The delays start short because most changes take less than a second.
-	pollStep = 10 * time.Millisecond
+	pollStep = 2 * time.Millisecond
 )
 
 // poller returns a copy of c for polling the status of a jail. In a cluster, the copy asks the

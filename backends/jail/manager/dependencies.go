@@ -134,6 +134,19 @@ func (p *plan) awaitDependencies() error {
 	return nil
 }
 
+// wakeDependants makes the jails that are waiting for the named jail check it now, instead of at their next poll.
+func (p *workerPool) wakeDependants(name string) {
+	namesIt := func(d apijail.Dependency) bool { return d.Name == name }
+
+	for _, other := range p.registry.all() {
+		latest := other.record.latest()
+
+		if latest.AwaitsDependencies && slices.ContainsFunc(latest.Spec.Spec.DependsOn, namesIt) {
+			p.wake(latest.name())
+		}
+	}
+}
+
 func (o obstacle) wait(now time.Time) error {
 	delay := time.Second
 	if o.transient && !o.isSurge { // no need to poll for a surge replica: the surgeController wakes the jail

@@ -81,7 +81,7 @@ const (
 	// For startupPeriod after its start, a new version that does not answer yet is probed every startupInterval. A
 	// release waits for two starts, and would otherwise lose up to a second at each.
 	startupPeriod   = 5 * time.Second
-	startupInterval = 200 * time.Millisecond
+	startupInterval = 100 * time.Millisecond
 )
 
 func (m *monitor) run(ctx context.Context, p *prober, w *watch) {

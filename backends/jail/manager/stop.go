@@ -45,7 +45,7 @@ func (p *plan) stop() (done bool, err error) {
 		return true, nil
 	}
 
-	delay := min(max(passed, 20*time.Millisecond), time.Second, grace-passed)
+	delay := min(max(passed, 35*time.Millisecond), time.Second, grace-passed)
 
 	return false, &drift.Wait{Until: t.Now().Add(delay), Reason: "the command of " + p.host + " is stopping"}
 }

@@ -31,7 +31,7 @@ type Traffic interface {
 
 const (
 	// surgeInterval is how often the surgeController checks the jails while a surge replica is needed.
-	surgeInterval = 100 * time.Millisecond
+	surgeInterval = 50 * time.Millisecond
 
 	// switchTimeout is how long nginx may take to send the requests to a surge replica that has passed.
 	switchTimeout = time.Minute

@@ -196,6 +196,10 @@ func (w *worker) run(ctx context.Context) drift.Result {
 	w.pool.hostsFiles.refresh()
 	w.pool.options.Done(result)
 
+	if result.Changed {
+		w.pool.wakeDependants(w.name)
+	}
+
 	return result
 }
 
