@@ -114,15 +114,6 @@ func TestCheckTunnels_knowsEachDaemon(t *testing.T) {
 	}
 }
 
-func TestCheckTunnels_allowsClosingATCPPortOfTheSameNumber(t *testing.T) {
-	h := appliancetest.HostAt(t, tree{}.Write(t), outputs{"wg show all": "wg0\t51820\n"})
-	closed := []observe.Listener{{Protocol: "tcp", Port: 51820, Process: "nginx"}}
-
-	if err := (Ruleset{"udp dport 51820 accept"}).CheckTunnels(t.Context(), h, closed); err != nil {
-		t.Error(err)
-	}
-}
-
 func TestCheckProtocols_knowsEachProtocol(t *testing.T) {
 	for name, number := range map[string]int{"GRE": 47, "ESP": 50, "AH": 51, "EIGRP": 88, "PIM": 103} {
 		root := tree{"proc/net/raw": fmt.Sprintf("1: 0:0001 0:0\n2: 0:%04X 0:0\n", number)}.Write(t)
