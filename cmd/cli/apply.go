@@ -57,6 +57,7 @@ of them until all have passed. With --wait, the waiting begins after all of them
 are stored.
 
 Keel protects this host against a bad change in several ways:
+
   - Each change is recorded in keel history, and keel undo reverts it.
   - A change that would leave no administrator able to log in is refused.
   - A NodeConfig with spec.rollout is rolled back if its health checks fail.
