@@ -106,7 +106,9 @@ keel cluster label a zone- | grep changed
 keel get nodes a -o wide | grep ' disk=ssd '
 
 keel cluster login bob --context-file bob.json --join "$server" --token "$(keel cluster token --role viewer)"
-keel get jails --node a --context-file bob.json | grep local
+keel get jails --node b --context-file bob.json | grep ^db
+keel get jails --node a --context-file bob.json >list
+if grep ^local list; then exit 1; fi # that jail belongs to the host, not to the cluster
 fails 'may not' keel delete jail/db --context-file bob.json
 fails 'may not' keel exec db --context-file bob.json -- /connect web:80
 fails 'may not' keel cluster label a disk=hdd --context-file bob.json
