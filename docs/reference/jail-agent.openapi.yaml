@@ -387,7 +387,7 @@ components:
                 - port
             type: object
         HandedOver:
-            description: HandedOver is the response to SetVolumeOwner.
+            description: HandedOver is the response to SetVolumeOwner. It says whether the volume's owner has changed.
             properties:
                 changed:
                     description: false if the volume already had that owner
@@ -785,7 +785,7 @@ components:
             required: []
             type: object
         Release:
-            description: A Release is one change of an application on a single host. Its lists hold the names of jails.
+            description: A Release is the status of one deployment of a Compose application on a single host, which the agent can roll back as a whole.
             properties:
                 automatic:
                     description: Automatic is true if the agent rolls the release back by itself when it fails.
@@ -885,7 +885,7 @@ components:
             required: []
             type: object
         Rollback:
-            description: A Rollback is the body of RollBackRelease.
+            description: A Rollback is the body of a RollBackRelease request, which undoes a deployment of an application. It says why the deployment is rolled back.
             properties:
                 culprit:
                     description: Culprit is the jail whose new version has failed.
