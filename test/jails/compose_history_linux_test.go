@@ -408,13 +408,19 @@ func (h *composeHistory) release(monitor string) (rollDockerBack func()) {
 	h.docker.sh("cd " + h.dir + "; " + up)
 	h.comparePages()
 
-	// Keel excuses a crash while a database of the application is still starting.
-	h.keel.eventually("cd " + h.dir + "; compose ps --format {{.Health}} db | grep -x healthy")
+	h.awaitSites()
 
 	h.sites = previous
 	h.writeFile()
 
 	return func() { h.docker.sh("cd " + h.dir + "; " + up) }
+}
+
+// awaitSites waits until all sites are ready. Each has a volume, and Keel excuses a crash while another service with
+// data is still starting.
+func (h *composeHistory) awaitSites() {
+	h.keel.eventually("cd " + h.dir + `; compose ps --format {{.Health}} db | grep -x healthy
+		keel get jails >jails; ! grep -E "^${PWD##*/}-.* (Running|Pending) +false" jails`)
 }
 
 // crashOnKeel crashes the new version of a site on Keel's host only.
@@ -440,7 +446,7 @@ func (h *composeHistory) killRelease(service string) {
 	rollDockerBack := h.release("5m")
 
 	h.keel.sh("pkill -KILL -f '^keel compose up'; systemctl kill -s KILL --kill-whom=main keel-jail-agent")
-	h.keel.eventually("cd " + h.dir + "; compose ps --format {{.Health}} db | grep -x healthy")
+	h.awaitSites()
 	h.crashOnKeel(service)
 
 	rollDockerBack()
