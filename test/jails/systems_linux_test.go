@@ -267,7 +267,7 @@ func (s stockServer) deploy() {
 	s.sudo(s.step("Update every night") + "systemctl start keel-update@srv-notes; systemctl disable --now keel-update@srv-notes.timer")
 
 	s.storeBackupsInS3("/srv/notes")
-	s.sudo("keel compose up --wait; rm -r /var/backups/keel/notes")
+	s.sudo("keel compose up --wait; rm -rf /var/backups/keel/notes")
 	s.eventually("keel volume backups notes-data | grep '^[0-9a-f]'")
 
 	// The surge replica does not listen on the new port, so the release is rolled back before a visitor notices.
