@@ -40,6 +40,14 @@ func (l *live) storePart(count int, jails ...*apijail.Jail) jailapi.Release {
 	begun, err := l.manager.Releases.Begin(l.Context(), "shop", &jailapi.Set{Jails: jails}, false)
 	l.do(err)
 
+	// Like the agent's handlers, keep a rollback from overtaking a document when an earlier jail fails at once.
+	if begun.Number > 0 {
+		leave, err := l.manager.Releases.Enter("shop", begun.Number)
+		l.do(err)
+
+		defer leave()
+	}
+
 	for _, j := range jails[:count] {
 		_, err := l.manager.ApplyWith(l.Context(), j, manager.ApplyOptions{Start: true})
 		l.do(err)
