@@ -285,8 +285,9 @@ func TestPool_backupKeepsLinksAndIsConfined(t *testing.T) {
 
 	// A restic that is misled could do the same.
 	h.afterwards("mv /usr/local/bin/restic.real /usr/local/bin/restic")
-	h.run(`cd /usr/local/bin; cp restic restic.real
-		printf '%s\n' '#!/bin/sh' 'test -e /root || test -e /etc/master.passwd || test -w /bin || exec restic.real "$@"' 'exit 1' >new
+	h.run(`touch /etc/ssl/server.key; cd /usr/local/bin; cp restic restic.real
+		printf '%s\n' '#!/bin/sh' 'test ! -e /etc/ssl/server.key && test -d /etc/ssl/certs || exit 1' \
+			'test -e /root || test -e /etc/master.passwd || test -w /bin || exec restic.real "$@"' 'exit 1' >new
 		chmod +x new; mv new restic`)
 
 	h.run("cd " + volumeDir + "; ln rows link; mkfifo fifo; setextattr user note top .")

@@ -61,7 +61,9 @@ func systemShares() []share {
 		"/bin", "/lib", "/libexec", "/usr/bin", "/usr/lib", "/usr/local/bin", "/usr/local/lib",
 		"/var/run/ld-elf.so.hints", "/etc/passwd", "/etc/pwd.db", "/etc/group",
 		"/etc/hosts", "/etc/nsswitch.conf", "/etc/resolv.conf",
-		"/etc/ssl", "/usr/share/certs", "/usr/local/etc/ssl", "/usr/local/share/certs",
+
+		// The rest of the two ssl directories is not shared, because hosts keep their private keys there.
+		"/etc/ssl/certs", "/etc/ssl/cert.pem", "/usr/local/etc/ssl/cert.pem", "/usr/share/certs", "/usr/local/share/certs",
 	)
 }
 
