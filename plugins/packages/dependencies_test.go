@@ -125,14 +125,16 @@ func TestNewServices_omitsEarlierServicesAndSSH(t *testing.T) {
 	}
 }
 
-func TestCheckMetapackages(t *testing.T) {
+func TestPreviewPrune_keepsAMetapackageWhoseServiceWouldRemain(t *testing.T) {
 	for host, want := range map[metapackageHost]bool{
 		{freed: "server", needed: "library"}:  false,
 		{needed: "old-server openssh-server"}: false,
 		{needed: "server"}:                    true,
 		{freed: "server openssh-server"}:      true,
 	} {
-		err := checkMetapackages(t.Context(), host.request(t), []string{"meta"})
+		states := []handler.ObjectState{{"name": "meta", "ensure": "absent", "manager": "apt"}}
+
+		_, err := with(map[string]Manager{"apt": {Tool: apt{}}}).PreviewPrune(t.Context(), host.request(t), states)
 		if _, isKept := errors.AsType[*handler.KeptError](err); isKept != want || (err != nil) != want {
 			t.Errorf("%+v: got %v", host, err)
 		}
