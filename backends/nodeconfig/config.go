@@ -67,6 +67,7 @@ type Config struct {
 	// The following fields are set by Resolve.
 	Excluded        bool
 	Leaving         bool // set instead of Excluded if the node has objects to prune
+	retiresService  bool // set with Leaving if those objects include a package or a unit
 	sensitive       bool
 	secretResources map[string]bool // by name: the resources with sensitive parameters
 	sensitiveUnits  []string        // units that may log sensitive values

@@ -38,9 +38,23 @@ func (c *Config) leave(list *inventory.List) {
 	c.DataKeys = nil
 	c.sensitive = slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool { return e.Sensitive })
 
+	c.retiresService = slices.ContainsFunc(list.Entries, func(e inventory.Entry) bool {
+		return e.Claim.Kind == handler.KindPackage || e.Claim.Kind == handler.KindUnit
+	})
+
 	// Pruning gets its own revision ID, because its success says nothing about the revision that the selected nodes
 	// get.
 	c.inputs += " leaving"
+}
+
+// HealthChecks returns the commands of spec.rollout that must pass after c is applied. A NodeConfig that leaves the
+// host together with its packages or services has none, because its checks test what is being removed.
+func (c *Config) HealthChecks() []string {
+	if c.Rollout == nil || c.retiresService {
+		return nil
+	}
+
+	return c.Rollout.HealthChecks
 }
 
 func (a *Applier) inventory() *inventory.Store { return inventory.Open(a.Tree, a.Handlers) }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/test/support/parts"
 )
 
@@ -87,6 +88,18 @@ func TestRunPrune_removesNothingUnlessAsked(t *testing.T) {
 		list, _ := w.open(t).inventoryOf("one")
 		if _, err := os.Stat(w.Env.Root + "/motd"); (err == nil) != tt.file || (list != nil) != tt.listed {
 			t.Errorf("%+v: got %v and the inventory %v", tt.settings, err, list)
+		}
+	}
+}
+
+func TestTombstone_dropsTheChecksOfARetiredService(t *testing.T) {
+	for kind, want := range map[handler.Kind]int{handler.KindPackage: 0, handler.KindUnit: 0, handler.KindFile: 1} {
+		list := &inventory.List{Name: "web", Entries: make([]inventory.Entry, 1)}
+		list.Entries[0].Claim.Kind = kind
+		list.Owner.Rollout = &v1alpha1.Rollout{HealthChecks: []string{"curl localhost"}}
+
+		if got := Tombstone(list, false).HealthChecks(); len(got) != want {
+			t.Errorf("%s: got %q", kind, got)
 		}
 	}
 }

@@ -13,6 +13,9 @@ import (
 // pass health checks.
 func (r *Run) HasRollout() bool { return r.config.Rollout != nil }
 
+// IsDeleted reports whether the NodeConfig no longer exists, so that the run can only prune.
+func (r *Run) IsDeleted() bool { return r.config.Deleted }
+
 // Document returns what a transaction needs to know about the NodeConfig in order to record, check and roll back its
 // changes.
 func (r *Run) Document() *history.Document {
@@ -40,7 +43,7 @@ func (r *Run) Document() *history.Document {
 
 	if r := c.Rollout; r != nil {
 		d.HealthChecks = &history.HealthChecks{
-			Checks:           r.HealthChecks,
+			Checks:           c.HealthChecks(),
 			Required:         a.RequiredUnits(c).All(),
 			MinReady:         r.MinReady(),
 			UnhealthyTimeout: r.UnhealthyTimeout(),

@@ -209,3 +209,16 @@ func TestFolder_dryRunDoesNotClearAFailure(t *testing.T) {
 
 	s.expect("status --backend host", 14, "is missing")
 }
+
+func TestFolder_keepsADeletedDocumentWhoseSuccessorFails(t *testing.T) {
+	s := newSite(t)
+	s.declare("site.yaml", "news", "prune: true, reload: [nginx], "+fileSpec("news", "content: a"))
+	s.declare("other.yaml", "other", "prune: true, "+fileSpec("other", "content: a"))
+	s.expect("apply -f site --no-restart", 0)
+
+	s.remove("other.yaml")
+	s.declare("site.yaml", "press", "rollout: {}, reload: [nginx.service], "+fileSpec("hosts/press", "content: a"))
+	s.expect("apply -f site", 16, "not pruned, because press also configures nginx.service")
+	s.expectFile("news", "a")
+	s.expectFile("other", "")
+}

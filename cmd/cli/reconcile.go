@@ -32,6 +32,7 @@ type batchRun struct {
 	all       map[string]drift.Target
 	waits     map[string]string // the reason why each blocked target is waiting
 	succeeded []drift.Target
+	rejected  []drift.Target // failed targets with health checks, whose changes did not stay
 	// postponed holds the targets that were refused because they would lock all administrators out. They get one more
 	// try at the end, because a later target may add another administrator.
 	postponed []drift.Target
@@ -121,6 +122,11 @@ func (b *batchRun) withFirstTry(r drift.Result) drift.Result {
 // the earlier targets finish before it starts, and the later targets wait for it.
 func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
 	for _, t := range targets {
+		if err := b.checkSuccessors(t); err != nil {
+			b.results.Add(drift.Result{Target: t.ID(), Err: err})
+			continue
+		}
+
 		planner, isPlanner := t.(drift.Planner)
 		if !isPlanner || !b.transaction.HasHealthChecks(t) {
 			b.put(ctx, t)
@@ -137,6 +143,35 @@ func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
 	}
 
 	b.runScheduled(ctx)
+}
+
+// checkSuccessors returns an error if t prunes a deleted document, and a document for the same service has just been
+// rejected. That document may be t under a new name, so pruning would leave the host with neither of them.
+func (b *batchRun) checkSuccessors(t drift.Target) error {
+	if document, ok := t.(interface{ IsDeleted() bool }); !ok || !document.IsDeleted() {
+		return nil
+	}
+
+	for _, successor := range b.rejected {
+		for _, unit := range unitsOf(successor) {
+			if slices.Contains(unitsOf(t), unit) {
+				return fmt.Errorf("not pruned, because %s also configures %s, and has failed: correct that document, "+
+					"or, if it conflicts with this one, give it the name %s so that both change in one step",
+					successor.ID(), unit, t.ID())
+			}
+		}
+	}
+
+	return nil
+}
+
+// unitsOf returns the full names of the units that a target restarts or reloads.
+func unitsOf(t drift.Target) (units []string) {
+	for _, unit := range transaction.DocumentOf(t).Units.All() {
+		units = append(units, systemd.FullName(unit))
+	}
+
+	return units
 }
 
 // runScheduled reconciles the queued targets, and retries those that have to wait, until every target has a result or
@@ -282,6 +317,10 @@ func (b *batchRun) record(ctx context.Context, r drift.Result) {
 
 	if r.Err == nil && r.Last().InSync() {
 		b.succeeded = append(b.succeeded, t)
+	}
+
+	if r.Err != nil && b.transaction.HasHealthChecks(t) {
+		b.rejected = append(b.rejected, t)
 	}
 }
 

@@ -247,7 +247,7 @@ func TestGuide_serversFromGit(t *testing.T) {
 	f.expect(allWell)
 
 	f.follow("Recover from a bad commit")
-	f.expect(map[string]string{"web-1": "ann", "web-2": "serves ann healthy", "db-1": "ann healthy"})
+	f.expect(map[string]string{"web-1": "serves ann", "web-2": "serves ann healthy", "db-1": "ann healthy"})
 
 	f.follow("Revert the commit")
 	f.expect(allWell)
@@ -317,11 +317,16 @@ func TestGuide_serversFromGitRepairsNginx(t *testing.T) {
 
 	f.must("sed -i 's/listen 82/listen 22/' nodeconfigs/web/shop.yaml; git commit -qam bad")
 	f.expectStop("nginx rejected the new configuration")
-	f.must("ssh web-1 sudo keel undo; git revert --no-edit HEAD")
+	f.must("git revert --no-edit HEAD")
 	deploy()
 
 	// With health checks, the failed start is rolled back before the site is repaired.
-	f.must(`echo '  rollout: {healthChecks: ["true"]}' >>nodeconfigs/web/nginx.yaml`)
+	f.must(`echo '  rollout: {minReadySeconds: 1, healthChecks: [systemctl is-active nginx]}' >>nodeconfigs/web/nginx.yaml`)
 	web.must(breakSite)
 	deploy()
+	web.must("journalctl -t keel-deploy | grep " + f.must("git rev-parse HEAD"))
+
+	// The role's own check does not prevent its removal.
+	f.must("git rm -q -r nodeconfigs/web; git commit -qm retire; ./deploy.sh HEAD web-1")
+	f.expect(map[string]string{"web-1": "ann bob healthy"})
 }

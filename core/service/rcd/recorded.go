@@ -2,6 +2,7 @@ package rcd
 
 import (
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
@@ -28,12 +29,16 @@ func ParseCommand(argv []string) (verb, unit string) {
 
 // Replay runs a command from an undo log. If the command starts, stops or reloads an rc.d service, Replay first checks
 // the service's state. It skips the start of a running service, and the stop or reload of a stopped service, because
-// the script would fail.
+// the script would fail. Likewise, disabling a systemd unit that no longer exists counts as done.
 func Replay(ctx context.Context, run command.Runner, c command.Cmd) error {
 	verb, unit := ParseCommand(c.Argv)
 
 	if verb != "start" && verb != "stop" && verb != "reload" {
 		_, err := run.Run(ctx, c)
+		if disablesMissingUnit(c.Argv, err) {
+			return nil
+		}
+
 		return err
 	}
 
@@ -49,4 +54,13 @@ func Replay(ctx context.Context, run command.Runner, c command.Cmd) error {
 	}
 
 	return client.Do(ctx, verb, unit)
+}
+
+// disablesMissingUnit reports whether a command is a systemctl disable that has failed because the unit file is gone,
+// as it is after the removal of the unit's package.
+func disablesMissingUnit(argv []string, err error) bool {
+	exit, hasExited := errors.AsType[*command.ExitError](err)
+	disables := len(argv) > 1 && argv[0] == "systemctl" && argv[1] == "disable"
+
+	return disables && hasExited && strings.Contains(exit.Stderr, "does not exist")
 }

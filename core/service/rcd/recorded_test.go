@@ -1,6 +1,7 @@
 package rcd_test
 
 import (
+	"context"
 	"os"
 	"strings"
 	"testing"
@@ -26,4 +27,27 @@ func TestReplay_mayBeRepeated(t *testing.T) {
 
 	h.OnCommand = func(command.Cmd) ([]byte, error) { return nil, os.ErrInvalid }
 	h.ExpectError(replay("start"), "invalid")
+}
+
+func TestReplay_disablesAMissingUnit(t *testing.T) {
+	const missing = "Unit nginx.service does not exist"
+
+	for _, tt := range []struct {
+		verb    string
+		stderr  string
+		wantErr bool
+	}{
+		{"disable", missing, false},
+		{"disable", "Access denied", true},
+		{"enable", missing, true},
+	} {
+		run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) {
+			return nil, &command.ExitError{Code: 1, Stderr: tt.stderr}
+		})
+
+		err := rcd.Replay(t.Context(), run, command.Cmd{Argv: []string{"systemctl", tt.verb, "--", "nginx.service"}})
+		if (err != nil) != tt.wantErr {
+			t.Errorf("%+v: got %v", tt, err)
+		}
+	}
 }

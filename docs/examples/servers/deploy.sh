@@ -106,6 +106,17 @@ receive='umask 077
 	rm -rf ../site
 	mv site facts.yaml ..'
 
+# This script applies the commit on a host. If that fails, it reverts the changes without waiting for their two minutes
+# to pass. It checks for an unconfirmed change before and after, so that it does not undo an earlier one.
+apply='is_unconfirmed() { systemctl --quiet is-active keel-confirm-rollback; }
+	if is_unconfirmed; then
+		echo "An earlier change is not confirmed yet. See keel status." >&2
+		exit 1
+	fi
+	keel apply -f /etc/keel/site --confirm-within 2m && exit
+	if is_unconfirmed; then keel undo; fi
+	exit 1'
+
 for host; do
 	echo "== $host"
 
@@ -123,8 +134,8 @@ for host; do
 	login "$host" "sudo sh -ec '$receive'" <"$work/for-$host.tar" ||
 		stop "the host is unreachable, or refuses the commit. Keel has not changed it."
 
-	login -n "$host" sudo keel apply -f /etc/keel/site --confirm-within 2m ||
-		stop "keel apply has failed. The host reverts its changes in two minutes."
+	login -n "$host" "sudo sh -c 'logger -t keel-deploy applying $commit; $apply'" ||
+		stop "keel apply has failed. Changes that the host has not undone yet are reverted in two minutes."
 
 	login -n "$host" sudo keel confirm ||
 		stop "a new login could not confirm the changes. The host reverts them in two minutes."

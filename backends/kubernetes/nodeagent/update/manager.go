@@ -335,6 +335,7 @@ func (m *Manager) update(ctx context.Context, s v1alpha1.SlotSpec) []string {
 // pause is ignored, and s determines whether to drain or reboot.
 func rolloutUnder(s v1alpha1.SlotSpec, c *nodeconfig.Config) v1alpha1.Rollout {
 	spec := *c.Rollout
+	spec.HealthChecks = c.HealthChecks()
 
 	if c.Deleted {
 		spec.Paused = false

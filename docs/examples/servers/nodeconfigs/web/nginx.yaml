@@ -17,4 +17,4 @@ spec:
       validate: nginx -t -c %s
   - type: service
     params: {unit: nginx, active: "true", enabled: "true"}
-  services: [nginx]
+  reload: [nginx]
