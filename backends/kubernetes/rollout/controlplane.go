@@ -3,6 +3,10 @@ package rollout
 import (
 	"fmt"
 	"slices"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/tlspu/keel/api/v1alpha1"
 )
 
 const (
@@ -62,7 +66,7 @@ func (p planner) awaitWorkers(r *revision, n *Node) error {
 	}
 
 	selector := Selector(r.config)
-	mayYetReport := p.Now.Sub(r.ObservedTime.Time) < acceptTimeout && !r.Leaving
+	isRecent := p.Now.Sub(r.ObservedTime.Time) < acceptTimeout
 
 	for _, worker := range p.Nodes {
 		if worker.IsControlPlane() || worker.Starting || worker.Leaving {
@@ -71,7 +75,8 @@ func (p planner) awaitWorkers(r *revision, n *Node) error {
 
 		report := worker.Report(r.config)
 		hasReported := report.Concerns(r.Revision) && report.ObservedGeneration == r.config.Generation
-		isLate := mayYetReport && !hasReported && selector.Matches(worker.Labels)
+		mayYetReport := isRecent || p.isChanging(worker) // an agent reports no new revision during an update
+		isLate := mayYetReport && !hasReported && r.isMeantFor(worker, selector)
 
 		hadItsSlot := worker.State.AcceptedSlot(r.NodeConfig).Revision == r.Revision
 		isDue := !hadItsSlot && slices.Contains(r.waiting, worker)
@@ -83,6 +88,19 @@ func (p planner) awaitWorkers(r *revision, n *Node) error {
 	}
 
 	return nil
+}
+
+// isMeantFor reports whether a node can be expected to report the revision. A revision that prunes a whole NodeConfig
+// is meant for the nodes that still have that NodeConfig, and should not.
+func (r *revision) isMeantFor(n *Node, selector labels.Selector) bool {
+	isSelected := !r.config.IsTombstone() && selector.Matches(n.Labels)
+	if !r.Leaving {
+		return isSelected
+	}
+
+	status, hasStatus := n.State.Status.Configs[r.NodeConfig]
+
+	return !isSelected && hasStatus && status.Reason != v1alpha1.ReasonNotSelected
 }
 
 // awaitOnlyAPIServer applies to a cluster with a single control-plane node. It returns an error if the given node's

@@ -128,3 +128,17 @@ func TestUnverifiedNode_isNamedInTheStatus(t *testing.T) {
 	expect(t, w.step(), "1")
 	expect(t, w.progress("a"), ".*the waves do not grow, because n000 could not verify the revision: a quota")
 }
+
+func TestControlPlane_waitsForAWorkerThatIsTooBusyToReport(t *testing.T) {
+	w := controlPlaneWorld(3, 1)
+	w.apply("a", "good", v1alpha1.Rollout{})
+	expect(t, w.step(), "3")
+	w.accept(3)
+
+	w.unreachable = append(w.unreachable, 3)
+	w.apply("b", "other", v1alpha1.Rollout{})
+	expect(t, w.step(), "")
+
+	w.now = w.now.Add(acceptTimeout)
+	expect(t, w.step(), "")
+}

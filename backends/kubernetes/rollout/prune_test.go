@@ -119,3 +119,18 @@ func TestSlowPruning_isRememberedAfterItsEnd(t *testing.T) {
 	expect(t, recordsAfter(prunedRetention), "1")
 	expect(t, recordsAfter(time.Second), "0")
 }
+
+func TestPruning_reachesTheControlPlaneLast(t *testing.T) {
+	for reason, wantSlots := range map[v1alpha1.Reason]string{v1alpha1.ReasonApplied: "0", v1alpha1.ReasonNotSelected: "1"} {
+		c := leavingCluster(v1alpha1.Tombstone("a", "uid", nil))
+		c.Policy.Status.Prunable = []v1alpha1.Prunable{{Name: "a", UID: "uid", DeletionTime: new(metav1.NewTime(c.Now))}}
+		c.Nodes[0].Labels = map[string]string{controlPlaneLabel: ""}
+
+		// The workers have not noticed the deletion yet.
+		for _, worker := range c.Nodes[1:] {
+			worker.State.Status = v1alpha1.NodeStateStatus{Configs: map[string]v1alpha1.NodeStatus{"a": {Reason: reason}}}
+		}
+
+		expect(t, len(Decide(c).Slots), wantSlots)
+	}
+}
