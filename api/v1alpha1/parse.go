@@ -97,7 +97,7 @@ func (f *file[_]) validate(kind string, problems document.Problems) document.Pro
 
 type metadataFile struct {
 	Name              string            `json:"name"`
-	Namespace         document.Refused  `json:"namespace,omitempty" refuse:"this kind is cluster-scoped and has no namespace; remove it"`
+	Namespace         document.Ignored  `json:"namespace,omitempty"` // kustomize adds one, and the API server drops it
 	Labels            map[string]string `json:"labels,omitempty"`
 	Annotations       map[string]string `json:"annotations,omitempty"`
 	CreationTimestamp metav1.Time       `json:"creationTimestamp,omitempty"`

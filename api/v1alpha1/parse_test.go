@@ -174,8 +174,6 @@ func TestParseNodeConfig_refuses(t *testing.T) {
 		{"a suspend in quotes", head + "spec: {type: file, suspend: 'true'}\n", "line 4, column 29: spec.suspend: must be true or false"},
 		{"a name in capitals", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: ../Motd}\nspec: {type: file}\n",
 			`line 3, column 18: metadata.name: "../Motd" is not a valid name: use lower case letters, digits, '-' and '.', begin and end with a letter or digit, at most 253 characters`},
-		{"a namespace", strings.Replace(head, "motd}", "motd, namespace: default}", 1) + "spec: {type: file}\n",
-			"line 3, column 24: metadata.namespace: this kind is cluster-scoped and has no namespace; remove it"},
 		{"a wrong time", strings.Replace(head, "motd}", "motd, creationTimestamp: yesterday}", 1) + "spec: {type: file}\n",
 			"line 3, column 43: metadata.creationTimestamp: must be a time like 2026-10-15T12:00:00Z"},
 		{"a wrong generation", strings.Replace(head, "motd}", "motd, generation: two}", 1) + "spec: {type: file}\n",
@@ -371,5 +369,12 @@ func TestRead_returnsNoNameThatIsUnsafeInAPath(t *testing.T) {
 		if err == nil || nc.Name != "" {
 			t.Errorf("%s: got the name %q, %v", name, nc.Name, err)
 		}
+	}
+}
+
+func TestParse_dropsTheNamespaceThatKustomizeAdds(t *testing.T) {
+	nc, err := parseOne([]byte(strings.Replace(head, "motd}", "motd, namespace: default}", 1) + "spec: {type: file}\n"))
+	if err != nil || nc.Namespace != "" {
+		t.Errorf("got %+v, %v", nc, err)
 	}
 }
