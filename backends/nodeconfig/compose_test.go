@@ -213,6 +213,7 @@ func TestRetaining_keepsSharing(t *testing.T) {
 	for _, pair := range [][]*Config{
 		{config("a", "/shared", "new"), config("b", "/shared", "new")},
 		{config("a", "/shared", "old"), config("b", "/other", "old")},
+		{config("a", "/shared", "new"), config("b", "/other", "old")},
 	} {
 		applier, err := OpenApplier(r.Env)
 		if err != nil {

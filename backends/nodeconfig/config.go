@@ -497,6 +497,9 @@ func (c *Config) Claimant() *claims.Claimant {
 
 		if c.retained != nil {
 			claimant.Claims = slices.Concat(c.claims, c.retained)
+			claimant.Retained = slices.DeleteFunc(slices.Clone(c.retained), func(claim handler.Claim) bool {
+				return slices.Contains(c.claims, claim)
+			})
 		}
 	}
 

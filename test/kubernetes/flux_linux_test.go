@@ -37,10 +37,13 @@ func TestFlux(t *testing.T) {
 	f.writeFile(t, "repo/kustomization.yaml", manifests[1])
 	f.writeFile(t, "repo/references.yaml", manifests[2])
 
+	f.run(t, "cd repo; "+doctest.Section(t, "docs/"+gitOpsGuide, "Validate each commit in CI").Code(t, "sh"))
 	f.run(t, fluxCommit)
 	f.expectOnAllNodes(t, sshdDropIn, "^PasswordAuthentication no\n$")
 
-	_ = t.Run("bad-file-and-fix", f.testFluxBadFile) && t.Run("one-bad-of-three", f.testFluxOneBadNodeConfig)
+	_ = t.Run("bad-file-and-fix", f.testFluxBadFile) &&
+		t.Run("one-bad-of-three", f.testFluxOneBadNodeConfig) &&
+		t.Run("move-a-file", f.testFluxMovesAFile)
 }
 
 func (f *fixture) buildFlux(t *testing.T) {
@@ -101,5 +104,23 @@ spec:
 
 	if slot := state.AcceptedSlot("bad"); slot.ID != 0 {
 		t.Errorf("the bad NodeConfig has reached a second node: %+v", slot)
+	}
+}
+
+// A file moves to an older NodeConfig and back, and gets new content each time.
+func (f *fixture) testFluxMovesAFile(t *testing.T) {
+	declare := func(name, path string) {
+		const manifest = `{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: %s},
+  spec: {prune: true, type: file, params: {path: %s, content: %[1]s}, rollout: {minReadySeconds: 0}}}`
+
+		f.writeFile(t, "repo/"+name+".yaml", "---\n"+fmt.Sprintf(manifest, name, path))
+	}
+
+	for _, move := range []struct{ from, to string }{{"two", "one"}, {"one", "two"}} {
+		declare(move.from, "/etc/spare-"+move.from)
+		declare(move.to, "/etc/two")
+
+		f.run(t, fluxCommit)
+		f.expectOnAllNodes(t, "/etc/two", "^"+move.to+"$")
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/metrics"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
@@ -89,7 +90,11 @@ func (o outcome) heldIn(phase v1alpha1.Phase) bool {
 	return ok && held.Phase == phase
 }
 
-func (o outcome) waiting() bool { return o.heldIn(v1alpha1.PhaseWaiting) }
+// waiting reports whether the NodeConfig waits for its own rollout, or for that of a NodeConfig whose resource it takes
+// over.
+func (o outcome) waiting() bool {
+	return o.heldIn(v1alpha1.PhaseWaiting) || (o.Err != nil && errors.Is(o.conflict, claims.ErrHandover))
+}
 
 // uncorrected reports whether the run found drift that it was not allowed to correct, as in Audit mode or while repairs
 // are backing off.
@@ -145,7 +150,7 @@ func (o outcome) errorMessage() string {
 
 func (o outcome) reason() v1alpha1.Reason {
 	switch {
-	case o.Err != nil && o.conflict != nil:
+	case o.Err != nil && o.conflict != nil && !errors.Is(o.conflict, claims.ErrHandover):
 		return v1alpha1.ReasonConflict
 	case o.waiting():
 		return v1alpha1.ReasonWaiting

@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/service/restart"
 )
@@ -92,5 +93,13 @@ func TestOutcome_afterAnUpdateThatHasPruned(t *testing.T) {
 		if left := o.orphaned(); left != "" {
 			t.Errorf("the status says %q", left)
 		}
+	}
+}
+
+func TestOutcome_handoverIsNoConflict(t *testing.T) {
+	o := outcome{Result: drift.Result{Err: claims.ErrHandover}, entry: entry{conflict: claims.ErrHandover}}
+
+	if got := o.reason(); got != v1alpha1.ReasonWaiting {
+		t.Errorf("got %s", got)
 	}
 }

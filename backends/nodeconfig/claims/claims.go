@@ -28,6 +28,10 @@ type Claimant struct {
 	Partial      bool  // Claims may be incomplete
 	Err          error // set if the NodeConfig is invalid
 
+	// Retained lists those Claims that the NodeConfig no longer declares. They belong to an earlier revision, which
+	// stays in effect until a rollout replaces it.
+	Retained []handler.Claim
+
 	// Commands maps the digest of each trait of a script (see handler.Script.Traits) to the script's ID in the
 	// inventory.
 	Commands map[string]string

@@ -43,13 +43,14 @@ type Registry struct {
 
 // member is one NodeConfig in the Registry, with the resources on the host that it manages.
 type member struct {
-	id       string
-	config   *Claimant
-	known    []handler.Claim // the last complete list of claims
-	declared Declarations    // the declarations of the claims in known
-	seen     int             // Registry.changes when the claims were resolved
-	claims   []claim
-	conflict error
+	id        string
+	config    *Claimant
+	known     []handler.Claim // the last complete list of claims
+	declared  Declarations    // the declarations of the claims in known
+	seen      int             // Registry.changes when the claims were resolved
+	claims    []claim
+	conflict  error
+	displaced bool // see Registry.Displaced
 }
 
 // claim says that a NodeConfig manages one file, package or other thing. Unlike in a handler.Claim,
@@ -147,6 +148,7 @@ func (r *Registry) setResolved(id string, config *Claimant, resolved []claim) {
 	m.config = config
 	m.claims = resolved
 	m.seen = r.changes
+	m.displaced = false
 
 	if config.Partial {
 		paths := resolver{view: r.view, directories: r.directories}
@@ -199,6 +201,21 @@ func (r *Registry) release(m *member) {
 
 		r.dirty = append(r.dirty, on.resource)
 	}
+}
+
+// ErrHandover marks a conflict that ends by itself, because the owner no longer declares the resource.
+var ErrHandover = errors.New("waiting for the rollout that releases it")
+
+// Displaced reports whether an older NodeConfig has taken over a resource that the given one only retains. That is no
+// conflict, but the earlier revision must not be enforced any longer, or the two would overwrite each other.
+func (r *Registry) Displaced(id string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.resolveConflicts()
+	m := r.members[id]
+
+	return m != nil && m.displaced
 }
 
 // Conflict returns an error if the given NodeConfig claims a resource that an older NodeConfig owns.
@@ -306,7 +323,7 @@ func (r *Registry) isUncontested(on resource) bool {
 	claimants := r.byResource[on]
 
 	for m := range claimants {
-		if len(claimants) > 1 || m.conflict != nil {
+		if len(claimants) > 1 || m.conflict != nil || m.displaced {
 			return false
 		}
 	}
@@ -332,12 +349,18 @@ func (m *member) compare(other *member) int {
 // of them already has an owner that cannot share it, m gets none, and acquire returns the conflict.
 // It returns nil instead if m is invalid anyway.
 func (m *member) acquire(owners map[resource]owner) (conflict error) {
+	m.displaced = false
+
 	for _, on := range m.claims {
-		by, ok := owners[on.resource]
-		if ok && !by.goesWith(on) {
-			if m.config.Err != nil {
-				return nil
-			}
+		by, isOwned := owners[on.resource]
+
+		switch {
+		case !isOwned || by.goesWith(on):
+		case slices.Contains(m.config.Retained, on.named):
+			m.displaced = true // a conflict would block the very revision that releases the claim
+		case m.config.Err != nil:
+			return nil
+		default:
 			return by.conflictError(on.named)
 		}
 	}
@@ -358,6 +381,10 @@ type owner struct {
 }
 
 func (o owner) conflictError(claim handler.Claim) error {
+	if o.config.Err == nil && slices.Contains(o.config.Retained, o.named) {
+		return fmt.Errorf("%s still belongs to NodeConfig %s: %w", claim.Short(), o.config.Name, ErrHandover)
+	}
+
 	as := ""
 	if o.named.Short() != claim.Short() {
 		as = ", as " + o.named.Short()

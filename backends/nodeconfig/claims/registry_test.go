@@ -51,3 +51,34 @@ func TestSave_keepsClaimsPrivatelyAcrossARestart(t *testing.T) {
 		t.Error("a corrupt file counts as no claims")
 	}
 }
+
+func TestRetained_movesToAnotherNodeConfig(t *testing.T) {
+	r := NewRegistry(nil)
+
+	giver := claiming("giver", 2, "user:bob")
+	giver.Retained = giver.Claims
+	r.Set("giver", giver)
+
+	r.Set("older", claiming("older", 1, "user:bob"))
+
+	if err := r.Conflict("giver"); err != nil || !r.Displaced("giver") {
+		t.Errorf("conflict %v, displaced %t", err, r.Displaced("giver"))
+	}
+
+	if r.Remove("older"); r.Displaced("giver") {
+		t.Error("displaced by a deleted NodeConfig")
+	}
+
+	r.Set("newer", claiming("newer", 3, "user:bob"))
+
+	if err := r.Conflict("newer"); !errors.Is(err, ErrHandover) {
+		t.Errorf("got %v", err)
+	}
+
+	giver.Err = errors.New("invalid")
+	r.Set("giver", giver)
+
+	if err := r.Conflict("newer"); err == nil || errors.Is(err, ErrHandover) {
+		t.Errorf("an invalid NodeConfig releases nothing, but got %v", err)
+	}
+}

@@ -118,9 +118,12 @@ func (m *Manager) hold(
 	e := evaluation{state: s, revision: revision}
 	e.Enforce = m.current(c, s)
 
-	if s.lost != nil {
+	switch {
+	case s.lost != nil:
 		message += "; the current revision is lost and not enforced: " + report.OneLine(s.lost)
-	} else if s.Current == nil && phase == v1alpha1.PhaseWaiting && s.Unrecovered == nil {
+	case m.host.Claims.Displaced(c.Name):
+		message += "; the current revision is not enforced, because another NodeConfig now declares a part of it"
+	case s.Current == nil && phase == v1alpha1.PhaseWaiting && s.Unrecovered == nil:
 		message += "; no earlier revision is stored, so none is enforced"
 	}
 
@@ -255,11 +258,11 @@ func (m *Manager) release(ctx context.Context, s *state) {
 }
 
 // current returns c with the content that was last rolled out successfully on this node, so that
-// the agent can keep correcting drift from it. It returns nil if there is no such content, or if c
-// may only change a drained node.
+// the agent can keep correcting drift from it. It returns nil if there is no such content, if c may
+// only change a drained node, or if another NodeConfig has taken over a part of that content.
 func (m *Manager) current(c *nodeconfig.Config, s *state) (stored *nodeconfig.Config) {
 	drains := c.Rollout != nil && c.Rollout.Disruption.Drains()
-	if s.Current != nil && !s.Disruptive && !drains {
+	if s.Current != nil && !s.Disruptive && !drains && !m.host.Claims.Displaced(c.Name) {
 		stored, s.lost = c.At(s.Current)
 	}
 

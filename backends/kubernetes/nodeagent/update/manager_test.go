@@ -173,6 +173,22 @@ func TestUpdateNeedsAMatchingSlot(t *testing.T) {
 	}
 }
 
+func TestWaitingNodeYieldsWhatHasMoved(t *testing.T) {
+	n := newNode(t, "rollout: {}")
+	n.spec = "type: setting, params: {path: /etc/two, value: new}, rollout: {}"
+	n.others = map[string]string{"older": "type: setting, params: {path: /etc/one, value: moved}"}
+
+	desired := n.Desired("one")
+	desired = desired.Retaining(n.manager.Enforced(desired), n.Env.Handlers)
+
+	n.manager.host.Claims.Set("one", desired.Claimant())
+	n.manager.host.Claims.Set("older", n.Desired("older").Claimant())
+
+	if s := n.manager.Select(t.Context(), desired); s.Enforce != nil || n.report.Phase != v1alpha1.PhaseWaiting {
+		t.Errorf("enforces %+v, and reports %+v", s.Enforce, n.report)
+	}
+}
+
 func TestWaitingNodeKeepsItsRevision(t *testing.T) {
 	n := newNode(t, "rollout: {}")
 	n.spec = "type: setting, params: {path: /etc/two, value: new}, rollout: {}"
