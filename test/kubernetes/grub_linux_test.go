@@ -19,6 +19,7 @@ func TestGRUB(t *testing.T) {
 	parts.Need(t, "root", "grub-root")
 
 	f := &fixture{Cluster: &kubetest.Cluster{Server: kubetest.Start(t, kubetest.Options{})}, dir: t.TempDir(), keel: parts.Keel(t)}
+	f.internet = strings.NewReplacer() // this test downloads nothing
 	f.kubeconfig = f.Kubeconfig(t, f.Admin())
 
 	f.Kubectl(t, "", "apply", "-f", repoRoot+"/deploy/kubernetes/crd")
