@@ -103,3 +103,15 @@ func TestTombstone_dropsTheChecksOfARetiredService(t *testing.T) {
 		}
 	}
 }
+
+func TestKeptObject_isReportedDuringARollout(t *testing.T) {
+	applier := newRecipeHost(t).open(t)
+	kept := inventory.Entry{Claim: handler.Claim{Kind: handler.KindPackage, Name: "curl"}}
+
+	updating := &Config{Name: "base", retained: []handler.Claim{kept.Claim}}
+	applier.Claims.Set("base", updating.Claimant())
+
+	if !applier.storedInventorySync("base").isStillKept(t.Context(), kept) {
+		t.Error("the claim of the replaced revision hides the object")
+	}
+}

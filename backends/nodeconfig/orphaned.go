@@ -147,7 +147,7 @@ func (s *inventorySync) isStillKept(ctx context.Context, e inventory.Entry) bool
 	}
 
 	if !e.Shared {
-		return s.applier.Claims.Holder(e.Claim) == ""
+		return !s.applier.Claims.IsDeclared(e.Claim)
 	}
 
 	successor, err := s.successorOf(e)

@@ -39,6 +39,11 @@ type Claimant struct {
 	SensitiveUnits []string // the services of a sensitive NodeConfig
 }
 
+// declaredClaims returns the claims that are not merely retained.
+func (c *Claimant) declaredClaims() []handler.Claim {
+	return slices.DeleteFunc(slices.Clone(c.Claims), func(claim handler.Claim) bool { return slices.Contains(c.Retained, claim) })
+}
+
 // older reports whether the NodeConfig c wins over other if both want to manage the same file or
 // package. The earlier creation time wins, and then the lower name. A NodeConfig without a creation
 // time loses to one that has it.

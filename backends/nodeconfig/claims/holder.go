@@ -38,6 +38,16 @@ func (r *Registry) Clone() *Registry {
 // Holder returns the name of a NodeConfig that manages the file, package or other thing that id
 // names, or "" if none does.
 func (r *Registry) Holder(id handler.Claim) string {
+	return r.holder(id, func(c *Claimant) []handler.Claim { return c.Claims })
+}
+
+// IsDeclared reports whether the latest version of any NodeConfig manages the thing that id names. Unlike Holder, it
+// ignores the claims in Claimant.Retained.
+func (r *Registry) IsDeclared(id handler.Claim) bool {
+	return r.holder(id, (*Claimant).declaredClaims) != ""
+}
+
+func (r *Registry) holder(id handler.Claim, claimsOf func(*Claimant) []handler.Claim) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -46,11 +56,11 @@ func (r *Registry) Holder(id handler.Claim) string {
 
 	for _, name := range slices.Sorted(maps.Keys(r.members)) {
 		config := r.members[name].config
-		if id.Kind == handler.KindArchive && slices.Contains(config.Claims, id) {
+		if id.Kind == handler.KindArchive && slices.Contains(claimsOf(config), id) {
 			return cmp.Or(config.Name, config.Source)
 		}
 
-		for _, held := range paths.of(config.Claims) {
+		for _, held := range paths.of(claimsOf(config)) {
 			for _, want := range wanted {
 				if want.resource == held.resource && (!want.shares || !held.shares) {
 					return cmp.Or(config.Name, config.Source)
