@@ -367,6 +367,9 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 	if o.uncorrected() && !o.selection.Enforce.Audit {
 		a.scheduler.runAfter(o.Target, o.finished, a.files.backoff(o.Target, o.revision(), o.finished))
 	}
+	if o.mayBeRenamed() {
+		a.scheduler.runAfter(o.Target, o.finished, renameGrace)
+	}
 	if o.waiting() && o.conflict == nil {
 		a.candidates = append(a.candidates, o.Target)
 	}

@@ -93,7 +93,20 @@ func (o outcome) heldIn(phase v1alpha1.Phase) bool {
 // waiting reports whether the NodeConfig waits for its own rollout, or for that of a NodeConfig whose resource it takes
 // over.
 func (o outcome) waiting() bool {
-	return o.heldIn(v1alpha1.PhaseWaiting) || (o.Err != nil && errors.Is(o.conflict, claims.ErrHandover))
+	return o.heldIn(v1alpha1.PhaseWaiting) || o.awaitsHandover()
+}
+
+// awaitsHandover reports whether the run has met a conflict that is likely to end by itself.
+func (o outcome) awaitsHandover() bool {
+	return o.Err != nil && (errors.Is(o.conflict, claims.ErrHandover) || o.mayBeRenamed())
+}
+
+// renameGrace is how long a new NodeConfig may conflict with another before that counts as a failure. To rename a
+// NodeConfig, a tool such as Flux creates the new object shortly before it deletes the old one.
+const renameGrace = 15 * time.Second
+
+func (o outcome) mayBeRenamed() bool {
+	return o.conflict != nil && o.config != nil && o.finished.Sub(o.config.Created).Abs() < renameGrace
 }
 
 // uncorrected reports whether the run found drift that it was not allowed to correct, as in Audit mode or while repairs
@@ -150,7 +163,7 @@ func (o outcome) errorMessage() string {
 
 func (o outcome) reason() v1alpha1.Reason {
 	switch {
-	case o.Err != nil && o.conflict != nil && !errors.Is(o.conflict, claims.ErrHandover):
+	case o.Err != nil && o.conflict != nil && !o.awaitsHandover():
 		return v1alpha1.ReasonConflict
 	case o.waiting():
 		return v1alpha1.ReasonWaiting

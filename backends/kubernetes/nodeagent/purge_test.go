@@ -160,3 +160,24 @@ func TestAgent_purgeInASinglePass(t *testing.T) {
 		}
 	}
 }
+
+func TestAgent_newNodeConfigMayBeARename(t *testing.T) {
+	f := newDirFixture(t)
+
+	for name, age := range map[string]time.Duration{"old": time.Hour, "new": 0} {
+		metadata := "name: " + name + ", creationTimestamp: '" + f.clock.Add(-age).UTC().Format(time.RFC3339) + "'"
+
+		f.write(t, name+".yaml", "apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {"+metadata+"}\n"+
+			"spec: {type: setting, params: {path: /etc/same, value: "+name+"}}\n")
+	}
+
+	f.pass(t)
+
+	for _, want := range []string{"Waiting", "Conflict"} {
+		if got := f.status(t, "new").Reason; string(got) != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+
+		f.later(t, 2*renameGrace)
+	}
+}
