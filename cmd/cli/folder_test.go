@@ -222,3 +222,20 @@ func TestFolder_keepsADeletedDocumentWhoseSuccessorFails(t *testing.T) {
 	s.expectFile("news", "a")
 	s.expectFile("other", "")
 }
+
+func TestValidate_skipsOtherKinds(t *testing.T) {
+	s := newSite(t)
+
+	for text, code := range map[string]int{
+		"{apiVersion: node.k8s.io/v1, kind: RuntimeClass}":          0,
+		"{apiVersion: v1, kind: Service}":                           0,
+		"{apiVersion: v1, kind: Secret, sops: {}}":                  0,
+		"{apiVersion: keel.tlspu.io/v1alpha1, kind: RolloutPolicy}": 0,
+		"{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfg}":     3,
+		"{apiVersion: v1, kind: NodeConfig}":                        3,
+	} {
+		s.write("site/object.yaml", text)
+		s.expect("validate -f site", 3)
+		s.expect("validate -f site --skip-other-kinds", code)
+	}
+}

@@ -3,6 +3,8 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -26,6 +28,8 @@ func (s documentSettings) requireFiles() error {
 type validateSettings struct {
 	documentSettings
 	Output string `flag:"output" short:"o" usage:"output format" enum:"text|json"`
+
+	SkipOtherKinds bool `flag:"skip-other-kinds" usage:"skip the Kubernetes objects that only a cluster can validate, such as a Deployment or a RolloutPolicy"`
 }
 
 func (a *app) validateCommand() *cobra.Command {
@@ -75,6 +79,10 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 		return err
 	}
 
+	if s.SkipOtherKinds {
+		docs = slices.DeleteFunc(docs, document.needsACluster)
+	}
+
 	if err := a.validateDocuments(ctx, docs, kindSettings); err != nil {
 		return err
 	}
@@ -115,6 +123,27 @@ func (a *app) validate(ctx context.Context, s *validateSettings, kindSettings ma
 	}
 
 	return silentExit(code)
+}
+
+// needsACluster reports whether a document is a Kubernetes object that Keel cannot validate. A misspelling of one of
+// Keel's own kinds does not count, so it remains an error.
+func (d document) needsACluster() bool {
+	if d.doc.Value == nil {
+		return false
+	}
+
+	switch d.kind {
+	case "", "NodeConfig", "ConfigMap":
+		return false
+	case "RolloutPolicy", "KataConfig":
+		return true
+	case "Secret":
+		return d.doc.Value.Get("sops") != nil // only the cluster can decrypt it
+	default:
+		version := d.doc.Value.Get("apiVersion")
+
+		return version != nil && !strings.HasPrefix(version.Text, "keel")
+	}
 }
 
 // validateDocuments lets each kind validate its documents, and stores the errors in the documents. The last argument

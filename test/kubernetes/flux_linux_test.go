@@ -37,7 +37,7 @@ func TestFlux(t *testing.T) {
 	f.writeFile(t, "repo/kustomization.yaml", manifests[1])
 	f.writeFile(t, "repo/references.yaml", manifests[2])
 
-	f.run(t, "cd repo; "+doctest.Section(t, "docs/"+gitOpsGuide, "Validate each commit in CI").Code(t, "sh"))
+	f.run(t, "cd repo\n"+strings.Join(doctest.Section(t, "docs/"+gitOpsGuide, "Validate each commit in CI").Blocks(t, "sh"), "\n"))
 	f.run(t, fluxCommit)
 	f.expectOnAllNodes(t, sshdDropIn, "^PasswordAuthentication no\n$")
 
