@@ -5,8 +5,6 @@ import (
 	"slices"
 
 	"k8s.io/apimachinery/pkg/labels"
-
-	"github.com/tlspu/keel/api/v1alpha1"
 )
 
 const (
@@ -93,14 +91,14 @@ func (p planner) awaitWorkers(r *revision, n *Node) error {
 // isMeantFor reports whether a node can be expected to report the revision. A revision that prunes a whole NodeConfig
 // is meant for the nodes that still have that NodeConfig, and should not.
 func (r *revision) isMeantFor(n *Node, selector labels.Selector) bool {
-	isSelected := !r.config.IsTombstone() && selector.Matches(n.Labels)
-	if !r.Leaving {
-		return isSelected
+	switch {
+	case r.config.IsTombstone():
+		return true // the results of the nodes were deleted with the NodeConfig, so any node may have it
+	case r.Leaving:
+		return !selector.Matches(n.Labels) && n.Report(r.config).CurrentRevision != ""
+	default:
+		return selector.Matches(n.Labels)
 	}
-
-	status, hasStatus := n.State.Status.Configs[r.NodeConfig]
-
-	return !isSelected && hasStatus && status.Reason != v1alpha1.ReasonNotSelected
 }
 
 // awaitOnlyAPIServer applies to a cluster with a single control-plane node. It returns an error if the given node's

@@ -120,15 +120,33 @@ func TestSlowPruning_isRememberedAfterItsEnd(t *testing.T) {
 	expect(t, recordsAfter(time.Second), "0")
 }
 
-func TestPruning_reachesTheControlPlaneLast(t *testing.T) {
-	for reason, wantSlots := range map[v1alpha1.Reason]string{v1alpha1.ReasonApplied: "0", v1alpha1.ReasonNotSelected: "1"} {
-		c := leavingCluster(v1alpha1.Tombstone("a", "uid", nil))
-		c.Policy.Status.Prunable = []v1alpha1.Prunable{{Name: "a", UID: "uid", DeletionTime: new(metav1.NewTime(c.Now))}}
+func TestDeletion_reachesTheControlPlaneLast(t *testing.T) {
+	c := leavingCluster(v1alpha1.Tombstone("a", "uid", nil))
+	c.Policy.Status.Prunable = []v1alpha1.Prunable{{Name: "a", UID: "uid", DeletionTime: new(metav1.NewTime(c.Now))}}
+	c.Nodes[0].Labels = map[string]string{controlPlaneLabel: ""}
+
+	// The workers have not noticed the deletion yet, or have nothing to prune.
+	for _, worker := range c.Nodes[1:] {
+		worker.State.Status.Rollouts = nil
+	}
+
+	first := Decide(c)
+	expect(t, len(first.Slots), "0")
+
+	c.Policy.Status = first.Status
+	c.Now = c.Now.Add(acceptTimeout)
+	expect(t, len(Decide(c).Slots), "1")
+}
+
+func TestDeselection_reachesTheControlPlaneLast(t *testing.T) {
+	for current, wantSlots := range map[string]string{"applied": "0", "": "1"} {
+		nc := prunable()
+		c := leavingCluster(&nc)
+		c.Configs = []v1alpha1.NodeConfig{nc}
 		c.Nodes[0].Labels = map[string]string{controlPlaneLabel: ""}
 
-		// The workers have not noticed the deletion yet.
 		for _, worker := range c.Nodes[1:] {
-			worker.State.Status = v1alpha1.NodeStateStatus{Configs: map[string]v1alpha1.NodeStatus{"a": {Reason: reason}}}
+			worker.State.Status.Rollouts[nc.Name] = v1alpha1.NodeRollout{UID: nc.UID, CurrentRevision: current}
 		}
 
 		expect(t, len(Decide(c).Slots), wantSlots)
