@@ -91,6 +91,18 @@ func newCgroupIn(top string) (string, error) {
 	return os.MkdirTemp(top, fmt.Sprintf("%s%d-", prefix, os.Getpid()))
 }
 
+// thawCgroup thaws a cgroup v1 tree, because a frozen process does not die. Keel freezes a jail for a snapshot, and
+// runc briefly freezes a container while it creates it.
+func thawCgroup(dir string) {
+	_ = filepath.WalkDir(dir, func(name string, d os.DirEntry, err error) error {
+		if err == nil && d.Name() == "freezer.state" {
+			_ = os.WriteFile(name, []byte("THAWED"), 0) // the cgroup may be gone
+		}
+
+		return nil
+	})
+}
+
 // removeCgroup removes a cgroup tree. It retries while processes are exiting, then leaves
 // the rest to newCgroup.
 func removeCgroup(dir string) {

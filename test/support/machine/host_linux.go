@@ -276,12 +276,8 @@ func (h *Host) powerOn(ctx context.Context) error {
 		// namespace.
 		_ = os.WriteFile(filepath.Join(cgroup, "cgroup.kill"), []byte("1"), 0)
 
-		// Under cgroup v1, a jail that is paused for a snapshot does not die.
 		for _, dir := range v1Cgroups {
-			freezers, _ := filepath.Glob(dir + "/keel-jails/*/freezer.state") // the pattern is valid
-			for _, file := range freezers {
-				_ = os.WriteFile(file, []byte("THAWED"), 0)
-			}
+			thawCgroup(dir)
 		}
 
 		systemd.Kill()

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/test/support/must"
 	"github.com/tlspu/keel/test/support/parts"
 )
 
@@ -43,6 +44,20 @@ func TestBoot_isAMachineOfItsOwn(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(path, "etc/mine")); (err == nil) != want {
 			t.Errorf("%s/etc/mine: %v, want it there: %t", path, err, want)
 		}
+	}
+}
+
+func TestThawCgroup_reachesTheContainersOfPods(t *testing.T) {
+	top := t.TempDir()
+	state := filepath.Join(top, "kubepods.slice/pod/container/freezer.state")
+
+	must.NoError(t, os.MkdirAll(filepath.Dir(state), 0o755))
+	must.NoError(t, os.WriteFile(state, []byte("FROZEN"), 0o644))
+
+	thawCgroup(top)
+
+	if got, err := os.ReadFile(state); string(got) != "THAWED" {
+		t.Errorf("got %q, %v", got, err)
 	}
 }
 
