@@ -117,7 +117,7 @@ until test /proc/$(systemctl show -P MainPID keel-node-agent)/exe -ef /usr/bin/k
 	expectMatch(t, sh(inUse), "^$")
 
 	// This root is a Debian with dnf, so the script has to be told that it is no Debian.
-	expectMatch(t, sh("rm /etc/debian_version; sh install.sh --from ."), "To remove it, run: rpm -e keel$")
+	expectMatch(t, sh("rm /etc/debian_version; sh install.sh --from ."), "To remove it, run as root: rpm -e keel$")
 	sh("rpm -e keel")
 
 	sh(commands(t, installGuide, "Other systems") + "systemd-analyze verify keel-node-agent.service; keel version")
@@ -145,7 +145,7 @@ dpkg-deb -b other; dpkg -i other.deb`)
 	t.Log("a fresh host has no package lists, and the second run finds Keel's own package")
 
 	for range 2 {
-		expectMatch(t, sh("sh install.sh --from ."), "Installed keel "+version+" as /usr/bin/keel.\nTo remove it, run: apt-get purge keel$")
+		expectMatch(t, sh("sh install.sh --from ."), "Installed keel "+version+" as /usr/bin/keel.\nTo remove it, run as root: apt-get purge keel$")
 	}
 
 	sh("runc --version")

@@ -37,7 +37,7 @@ func TestInstallScript(t *testing.T) {
 		want    string
 		wantErr bool
 	}{
-		{name: "Linux", uname: "Linux x86_64", want: "Installed keel for linux-amd64 as bin/keel.\nTo remove it, run: rm bin/keel"},
+		{name: "Linux", uname: "Linux x86_64", want: "Installed keel for linux-amd64 as bin/keel.\nTo remove it, run as root: rm bin/keel"},
 		{name: "Linux on ARM", uname: "Linux aarch64", want: "for linux-arm64"},
 		{name: "FreeBSD", uname: "FreeBSD amd64", want: "for freebsd-amd64"},
 		{name: "FreeBSD on ARM", uname: "FreeBSD arm64", want: "for freebsd-arm64"},

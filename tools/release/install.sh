@@ -105,7 +105,7 @@ report() {
 	version=$("$1" version)
 
 	echo "Installed $(echo "$version" | head -n 1) as $1."
-	echo "To remove it, run: $2"
+	echo "To remove it, run as root: $2"
 
 	if has keel && ! cmp -s "$(command -v keel)" "$1"; then
 		echo "The command keel runs a different file, $(command -v keel), because of your PATH."
