@@ -69,7 +69,8 @@ func TestNodeConfigs_waitGuide(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(page), -1)
+	_, section, _ := strings.Cut(string(page), "## Wait for a change")
+	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1)
 	e := newTestEnv(t)
 	run := func(block int, wantReady bool) {
 		t.Helper()
