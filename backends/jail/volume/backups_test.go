@@ -302,6 +302,38 @@ func TestVerifier(t *testing.T) {
 			f.equal("failed", f.Backups.Statuses()["data"].VerifyError != "", true)
 		},
 
+		"a failure does not count against settings that have changed meanwhile": func(f *fixture) {
+			f.backUpAndLeave()
+			f.declare("data")
+
+			f.repository.during = func() error {
+				f.secret = apijail.SecretData{apijail.RepositoryKey: []byte("s3:https://s3.example.org/new")}
+
+				return errFault
+			}
+
+			f.is(errorOf(f.Verifier.Verify(f.ctx, "data", time.Minute)), errFault)
+			f.equal("the recorded error", f.Backups.Statuses()["data"].VerifyError, "")
+		},
+
+		"the schedule does not repeat a verification that is running": func(f *fixture) {
+			f.declare("data").Backups[0].VerifyEvery = "24h"
+			f.backUpAfter(0)
+
+			verifications := 0
+			f.copies.onPrepare = func() {
+				verifications++
+				time.Sleep(20 * time.Second)
+			}
+
+			manual := make(chan error)
+			go func() { manual <- errorOf(f.Verifier.Verify(f.ctx, "data", time.Minute)) }()
+
+			f.runFor(time.Minute)
+			f.do(<-manual)
+			f.equal("verifications", verifications, 1)
+		},
+
 		"the backup of a namesake proves nothing": func(f *fixture) {
 			f.backUpAndLeave()
 			f.lose("data")

@@ -79,16 +79,16 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 		defer v.removeLeftovers(context.WithoutCancel(ctx))
 
 		return v.locks.With(ctx, plan.jail.Name, func() (err error) {
+			tested := v.plansOf(plan.jailID())
+
 			used, err = v.verify(ctx, plan.jail.Name, timeout)
 
 			if err != nil && v.awaitsFirstBackup(volume) {
 				return err // there is no backup yet, so record no failed verification
 			}
 
-			for _, other := range v.store.plans() {
-				if other.jailID() == plan.jailID() && ctx.Err() == nil {
-					v.backups.verifications.record(other, err, v.store.Now())
-				}
+			if ctx.Err() == nil {
+				v.record(plan.jailID(), tested, err)
 			}
 
 			return err
@@ -96,6 +96,24 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 	})
 
 	return used, err
+}
+
+// plansOf returns the current backup settings of a jail's volumes.
+func (v *Verifier) plansOf(jail jailID) []backupPlan {
+	return slices.DeleteFunc(v.store.plans(), func(plan backupPlan) bool { return plan.jailID() != jail })
+}
+
+// record stores the result of a verification that began with the settings in tested. It drops a failure if the settings
+// have changed since, because an operator who has moved to a new repository may already have deleted the old one.
+func (v *Verifier) record(jail jailID, tested []backupPlan, err error) {
+	isCurrent := slices.EqualFunc(tested, v.plansOf(jail), func(a, b backupPlan) bool { return a.settings() == b.settings() })
+	if err != nil && !isCurrent {
+		return
+	}
+
+	for _, plan := range tested {
+		v.backups.verifications.record(plan, err, v.store.Now())
+	}
 }
 
 // awaitsFirstBackup reports whether a volume has never been backed up. It reads the metadata again, because the first
@@ -249,6 +267,10 @@ func (v *Verifier) isDue(plan backupPlan) bool {
 
 	if due.IsZero() || plan.jail.Trial != nil || v.backups.verifications.failureOf(plan.Volume).isPausing(now) {
 		return false
+	}
+
+	if v.locks.IsHeld(plan.jail.Name) {
+		return false // an operator's verification is running, and its result counts for the schedule
 	}
 
 	if v.backups.scheduler.status(plan).Last == nil {

@@ -78,3 +78,10 @@ func (l *Locks) With(ctx context.Context, name string, f func() error) error {
 
 	return f()
 }
+
+// IsHeld reports whether someone holds the lock for name at this moment.
+func (l *Locks) IsHeld(name string) bool {
+	_, isHeld := l.held.Load(name)
+
+	return isHeld
+}
