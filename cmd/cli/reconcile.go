@@ -153,25 +153,14 @@ func (b *batchRun) checkSuccessors(t drift.Target) error {
 	}
 
 	for _, successor := range b.rejected {
-		for _, unit := range unitsOf(successor) {
-			if slices.Contains(unitsOf(t), unit) {
-				return fmt.Errorf("not pruned, because %s also configures %s, and has failed: correct that document, "+
-					"or, if it conflicts with this one, give it the name %s so that both change in one step",
-					successor.ID(), unit, t.ID())
-			}
+		if unit := transaction.DocumentOf(successor).Units.Shared(transaction.DocumentOf(t).Units); unit != "" {
+			return fmt.Errorf("not pruned, because %s also configures %s, and has failed: correct that document, "+
+				"or, if it conflicts with this one, give it the name %s so that both change in one step",
+				successor.ID(), unit, t.ID())
 		}
 	}
 
 	return nil
-}
-
-// unitsOf returns the full names of the units that a target restarts or reloads.
-func unitsOf(t drift.Target) (units []string) {
-	for _, unit := range transaction.DocumentOf(t).Units.All() {
-		units = append(units, systemd.FullName(unit))
-	}
-
-	return units
 }
 
 // runScheduled reconciles the queued targets, and retries those that have to wait, until every target has a result or

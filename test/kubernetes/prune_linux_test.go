@@ -18,6 +18,7 @@ func TestPrune(t *testing.T) {
 	f.run(t, "kubectl label nodes --all tuned=true")
 
 	t.Run("keys", f.testPruneKeys)
+	t.Run("replacement", f.testFailedReplacement)
 	t.Run("harmful", f.testHarmfulPruning)
 	t.Run("uninstall", f.testUninstallPrunesNothing)
 }
@@ -86,6 +87,36 @@ func (f *fixture) testPruneKeys(t *testing.T) {
 	}
 }
 
+// A deleted NodeConfig stays on all nodes until its replacement has succeeded, even on a node that the failed
+// replacement has never reached.
+func (f *fixture) testFailedReplacement(t *testing.T) {
+	const spec = `{prune: %t, services: [containerd], type: file, params: {path: /etc/%s, content: x},
+  rollout: {minReadySeconds: 3, unhealthySeconds: 40, healthChecks: ['%s']}}`
+
+	f.applySpec(t, "former", fmt.Sprintf(spec, true, "former", "true"))
+	f.run(t, "keel rollout status nodeconfig/former")
+
+	f.applySpec(t, "latter", fmt.Sprintf(spec, false, "latter", "test ! -e /etc/latter"))
+	f.run(t, "kubectl delete nodeconfig former")
+	f.run(t, "! keel rollout status nodeconfig/latter")
+
+	for _, n := range f.Nodes {
+		await.Until(t, n.Name+" postpones the pruning", func() bool {
+			return strings.Contains(f.nodeState(t, n).Status.Rollouts["former"].Message, "latter also configures containerd")
+		})
+		expectMatch(t, hostFile(t, n, "/etc/former"), "^x$")
+	}
+
+	f.applySpec(t, "latter", fmt.Sprintf(spec, false, "latter", "true"))
+	expectMatch(t, f.run(t, "keel rollout status nodeconfig/former"), "not pruned yet")
+	f.run(t, "keel rollout status nodeconfig/latter; kubectl delete nodeconfig latter")
+
+	for _, n := range f.Nodes {
+		n.Exec(t, "sh", "-c", "test -e /etc/latter && test ! -e /etc/former")
+		await.Until(t, "the rollouts are over", func() bool { return len(f.nodeState(t, n).Status.Rollouts) == 0 })
+	}
+}
+
 // Pruning a deleted NodeConfig fails on the first node, and so never reaches the second.
 func (f *fixture) testHarmfulPruning(t *testing.T) {
 	f.applySpec(t, "needed", `{prune: true, type: file, params: {path: /etc/needed, content: x},
@@ -96,7 +127,7 @@ func (f *fixture) testHarmfulPruning(t *testing.T) {
 	f.run(t, "kubectl delete nodeconfig needed")
 
 	await.Until(t, "the pruning halts", func() bool {
-		return f.run(t, "kubectl get rolloutpolicy default -o jsonpath={.status.rollouts[*].state}") == "Halted"
+		return strings.Contains(f.run(t, "kubectl get rolloutpolicy default -o jsonpath={.status.rollouts[*].state}"), "Halted")
 	})
 
 	after := f.changeTimes(t, "/etc/needed")

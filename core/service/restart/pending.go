@@ -96,6 +96,19 @@ type Units struct {
 // All returns the units to restart, and then those to reload.
 func (u Units) All() []string { return slices.Concat(u.Restart, u.Reload) }
 
+// Shared returns the full name of the first unit that both u and other list, or "" if there is none.
+func (u Units) Shared(other Units) string {
+	for _, unit := range u.All() {
+		name := systemd.FullName(unit)
+
+		if slices.ContainsFunc(other.All(), func(o string) bool { return systemd.FullName(o) == name }) {
+			return name
+		}
+	}
+
+	return ""
+}
+
 // With returns the union of two sets of units. If one set reloads a unit and the other restarts it, the result restarts
 // the unit, because a reload may not pick up every change.
 func (u Units) With(other Units) Units {

@@ -39,6 +39,13 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	s := m.store.stateOf(c)
 	s.leaving = c.Leaving
 
+	// The node reports that it is idle, so that the controller gives it no slot.
+	if err := m.awaitReplacement(c); err != nil {
+		idle := s.report(c.Generation, "", v1alpha1.PhaseIdle, err.Error())
+
+		return evaluation{state: s, Selection: Selection{Outdated: err}, report: idle}
+	}
+
 	revision, err := m.revisionOf(c)
 	if revision == nil {
 		return m.idle(ctx, c, s, err)

@@ -68,6 +68,9 @@ type Manager struct {
 	soakMonitor *soakMonitor
 	applied     map[string]*Applied             // not yet returned by Select
 	reports     map[string]v1alpha1.NodeRollout // the published reports that are in phase Updated
+
+	// replacements maps a deleted NodeConfig to the NodeConfig that must succeed before it is pruned.
+	replacements map[string]string
 }
 
 // Applied describes the changes of a committed update.
@@ -109,6 +112,7 @@ func (m *Manager) Open(a *nodeconfig.Applier) (err error) {
 	m.host = a
 	m.applied = map[string]*Applied{}
 	m.reports = map[string]v1alpha1.NodeRollout{}
+	m.replacements = map[string]string{}
 	m.health = healthChecker{env: m.Env, checker: m.NodeChecker}
 	m.store, err = openStore(a.Tree, m.Env, m.owns)
 
@@ -176,6 +180,10 @@ func (m *Manager) Select(ctx context.Context, c *nodeconfig.Config) Selection {
 			m.publish(c.Name, nil)
 		} else if c != nil {
 			m.forget(c.Name)
+		}
+
+		if err := m.awaitReplacement(c); err != nil {
+			return Selection{Outdated: err}
 		}
 
 		return Selection{Enforce: c}
@@ -248,7 +256,7 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 		}
 	}
 
-	return finished
+	return append(finished, m.takeReplaced()...)
 }
 
 // slots returns the updates that this node may begin now. In a cluster, that is the one that the

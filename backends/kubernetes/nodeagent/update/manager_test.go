@@ -107,7 +107,7 @@ func (n *node) Accept(context.Context, v1alpha1.SlotSpec, map[string]v1alpha1.No
 }
 
 func (n *node) Desired(name string) *nodeconfig.Config {
-	if n.tombstone != nil {
+	if n.tombstone != nil && n.others[name] == "" {
 		return n.tombstone
 	}
 

@@ -64,6 +64,7 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 
 	// An agent removes its report once it has handled the deletion, so a node with a report is still pending.
 	var pending, alive []string
+	var postponed string // why a node does not ask to prune yet
 
 	for _, n := range nodes {
 		if report, ok := n.State.Status.Rollouts[s.name]; ok {
@@ -72,6 +73,10 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 			if n.Ready && !report.Leaving {
 				alive = append(alive, n.Name)
 			}
+
+			if report.Leaving && report.Phase == v1alpha1.PhaseIdle {
+				postponed = n.Name + ": " + report.Message
+			}
 		}
 	}
 
@@ -79,7 +84,7 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 
 	switch {
 	case i >= 0:
-		return s.progressOfPruning(ctx, policy, policy.Status.Prunable[i], pending)
+		return s.progressOfPruning(ctx, policy, policy.Status.Prunable[i], pending, postponed)
 	case len(alive) > 0:
 		return "the NodeConfig is deleted; waiting for " + handler.Listed(alive), false, nil
 	default:
@@ -92,6 +97,7 @@ func (s *session) progressOfPruning(
 	policy *v1alpha1.RolloutPolicy,
 	deleted v1alpha1.Prunable,
 	pending []string,
+	postponed string,
 ) (line string, done bool, err error) {
 	progress := rollout.Progress(policy, v1alpha1.Tombstone(deleted.Name, deleted.UID, deleted.Rollout))
 
@@ -105,6 +111,8 @@ func (s *session) progressOfPruning(
 	switch {
 	case deleted.DeletionTime == nil:
 		return "the NodeConfig is deleted; waiting for the controller to confirm the deletion", false, nil
+	case postponed != "" && !progress.Is(v1alpha1.RolloutHalted):
+		return "the NodeConfig is deleted; " + postponed, false, nil
 	case progress.Is(v1alpha1.RolloutHalted), progress.Is(v1alpha1.RolloutStalled), onlyFailuresLeft:
 		err := fmt.Errorf("the pruning of the deleted NodeConfig has stopped: %s; apply the NodeConfig again, or run: keel rollout prune %s",
 			progress.Message, s.name)

@@ -1,0 +1,103 @@
+package update
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/test/support/must"
+)
+
+const newSite = "type: whole, params: {path: /etc/two, content: new}, "
+
+// replacing returns a node on which "one" has configured nginx and was deleted, and "two" is new and has the given
+// settings.
+func replacing(t *testing.T, settings string, needsSlot bool) *pair {
+	p := renaming(t)
+	store := inventory.Open(p.manager.host.Tree, p.manager.host.Handlers)
+
+	list, err := store.Load(nodeconfig.FileName("one"))
+	must.NoError(t, err)
+
+	list.Owner.Rollout = nil
+	list.Entries[0].Units.Reload = []string{"nginx"}
+	must.NoError(t, store.Save(t.Context(), nodeconfig.FileName("one"), list))
+
+	p.tombstone = nodeconfig.Tombstone(list, needsSlot)
+	p.others["two"] = newSite + settings
+
+	return p
+}
+
+func TestReplacement_holdsBackPruning(t *testing.T) {
+	for settings, wantHeld := range map[string]bool{
+		"rollout: {}, services: [nginx.service]":      true,
+		"rollout: {}, reload: [nginx]":                true,
+		"rollout: {}, reload: [postfix]":              false,
+		"rollout: {}, reload: [nginx], suspend: true": false,
+		"rollout: {}, reload: [nginx], mode: Audit":   false,
+	} {
+		t.Run(settings, func(t *testing.T) {
+			p := replacing(t, settings, false)
+
+			if s := p.manager.Select(t.Context(), p.tombstone); (s.Enforce == nil) != wantHeld {
+				t.Errorf("got %+v, want it held back: %t", s, wantHeld)
+			}
+		})
+	}
+}
+
+func TestReplacement_releasesPruningWhenItSucceeds(t *testing.T) {
+	p := replacing(t, "rollout: {}, reload: [nginx]", true)
+	replacement := p.manager.store.stateOf(p.Desired("two"))
+
+	expectHeld := func() {
+		t.Helper()
+
+		if r := p.reportOn("one"); r.Phase != v1alpha1.PhaseIdle || !strings.Contains(r.Message, "two also configures nginx") {
+			t.Fatalf("got %+v", r)
+		}
+
+		if due := p.manager.Advance(t.Context(), nil); len(due) > 0 {
+			t.Fatalf("due: %v", due)
+		}
+	}
+
+	expectHeld()
+
+	replacement.Current = &nodeconfig.Revision{ID: "earlier"}
+	replacement.LastFailed = true
+	must.NoError(t, p.manager.store.save(t.Context(), replacement))
+	expectHeld()
+
+	replacement.LastFailed = false
+	must.NoError(t, p.manager.store.save(t.Context(), replacement))
+
+	due := p.manager.Advance(t.Context(), nil)
+	if r := p.reportOn("one"); !slices.Equal(due, []string{"one"}) || r.Phase != v1alpha1.PhaseWaiting {
+		t.Errorf("due: %v, with %+v", due, r)
+	}
+}
+
+func TestReplacement_isNeverAnotherDeletedNodeConfig(t *testing.T) {
+	p := replacing(t, "rollout: {}", true)
+	p.others["one"] = ""
+
+	if r := p.reportOn("one"); r.Phase != v1alpha1.PhaseWaiting {
+		t.Errorf("got %+v", r)
+	}
+}
+
+func TestRetiredService_isNotChecked(t *testing.T) {
+	list := &inventory.List{Name: "web", Entries: make([]inventory.Entry, 1)}
+	list.Entries[0].Claim.Kind = handler.KindUnit
+	list.Owner.Rollout = &v1alpha1.Rollout{HealthChecks: []string{"curl localhost"}}
+
+	if got := rolloutUnder(v1alpha1.SlotSpec{}, nodeconfig.Tombstone(list, true)).HealthChecks; got != nil {
+		t.Errorf("got %q", got)
+	}
+}
