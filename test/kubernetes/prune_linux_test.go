@@ -91,12 +91,12 @@ func (f *fixture) testPruneKeys(t *testing.T) {
 // replacement has never reached.
 func (f *fixture) testFailedReplacement(t *testing.T) {
 	const spec = `{prune: %t, services: [containerd], type: file, params: {path: /etc/%s, content: x},
-  rollout: {minReadySeconds: 3, unhealthySeconds: 40, healthChecks: ['%s']}}`
+  rollout: {minReadySeconds: 3, unhealthySeconds: 40, healthChecks: [test ! -e /etc/mistake]}}`
 
-	f.applySpec(t, "former", fmt.Sprintf(spec, true, "former", "true"))
+	f.applySpec(t, "former", fmt.Sprintf(spec, true, "former"))
 	f.run(t, "keel rollout status nodeconfig/former")
 
-	f.applySpec(t, "latter", fmt.Sprintf(spec, false, "latter", "test ! -e /etc/latter"))
+	f.applySpec(t, "latter", fmt.Sprintf(spec, false, "mistake"))
 	f.run(t, "kubectl delete nodeconfig former")
 	f.run(t, "! keel rollout status nodeconfig/latter")
 
@@ -107,7 +107,7 @@ func (f *fixture) testFailedReplacement(t *testing.T) {
 		expectMatch(t, hostFile(t, n, "/etc/former"), "^x$")
 	}
 
-	f.applySpec(t, "latter", fmt.Sprintf(spec, false, "latter", "true"))
+	f.applySpec(t, "latter", fmt.Sprintf(spec, false, "latter"))
 	expectMatch(t, f.run(t, "keel rollout status nodeconfig/former"), "not pruned yet")
 	f.run(t, "keel rollout status nodeconfig/latter; kubectl delete nodeconfig latter")
 
