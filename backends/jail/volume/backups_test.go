@@ -323,7 +323,8 @@ func TestVerifier(t *testing.T) {
 			verifications := 0
 			f.copies.onPrepare = func() {
 				verifications++
-				time.Sleep(20 * time.Second)
+
+				<-time.After(20 * time.Second) // on the simulated clock
 			}
 
 			manual := make(chan error)
