@@ -359,6 +359,12 @@ func (r *backupRun) transfer(ctx context.Context, u *upload, store func() (id st
 // instead.
 func (r *backupRun) remember(ctx context.Context, u *upload) error {
 	note := func(h *backup.History) {
+		// A verification of the previous repository says nothing about this one.
+		if h.Repository != "" && h.Repository != u.repository.fingerprint {
+			h.Verified = time.Time{}
+			h.Since = r.taken
+		}
+
 		h.Repository = u.repository.fingerprint
 		h.Last = r.taken
 		h.Epoch = u.meta.Epoch

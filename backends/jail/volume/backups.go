@@ -40,9 +40,12 @@ func (b *Backups) Statuses() map[string]jailapi.BackupStatus {
 
 	for _, plan := range b.store.activePlans() {
 		status := b.scheduler.status(plan)
-		status.Verified = plan.meta.History.Verified
 		status.VerifyDue = plan.verifyDue()
 		status.VerifyError = report.OneLine(b.verifications.failureOf(plan.Volume).err)
+
+		if status.Last != nil { // otherwise, any verification was of another repository
+			status.Verified = plan.meta.History.Verified
+		}
 
 		statuses[plan.Volume] = status
 	}

@@ -3,6 +3,7 @@ package volume_test
 import (
 	"context"
 	"errors"
+	"maps"
 	"os"
 	"testing"
 	"time"
@@ -314,6 +315,39 @@ func TestVerifier(t *testing.T) {
 
 			f.is(errorOf(f.Verifier.Verify(f.ctx, "data", time.Minute)), errFault)
 			f.equal("the recorded error", f.Backups.Statuses()["data"].VerifyError, "")
+		},
+
+		"a success does not count for settings that have changed meanwhile": func(f *fixture) {
+			f.backUpAndLeave()
+			f.declare("data")
+
+			original := f.secret
+			f.repository.during = func() error {
+				f.secret = apijail.SecretData{apijail.RepositoryKey: []byte("s3:https://s3.example.org/new")}
+
+				return nil
+			}
+
+			f.do(errorOf(f.Verifier.Verify(f.ctx, "data", time.Minute)))
+
+			f.secret = original
+			f.equal("verified", f.Backups.Statuses()["data"].Verified, time.Time{})
+		},
+
+		"a new repository needs its own verification": func(f *fixture) {
+			f.declare("data")
+			f.backUpAfter(0)
+			f.do(errorOf(f.Verifier.Verify(f.ctx, "data", time.Minute)))
+
+			f.secret = maps.Clone(f.secret)
+			f.secret[apijail.RepositoryKey] = []byte(string(f.secret[apijail.RepositoryKey]) + "/new")
+			f.equal("before its first backup", f.Backups.Statuses()["data"].Verified, time.Time{})
+
+			f.backUpAfter(time.Hour)
+
+			status := f.Backups.Statuses()["data"]
+			f.equal("backed up", status.Last != nil, true)
+			f.equal("after its first backup", status.Verified, time.Time{})
 		},
 
 		"the schedule does not repeat a verification that is running": func(f *fixture) {

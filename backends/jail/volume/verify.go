@@ -81,14 +81,18 @@ func (v *Verifier) Verify(ctx context.Context, volume string, timeout time.Durat
 		return v.locks.With(ctx, plan.jail.Name, func() (err error) {
 			tested := v.plansOf(plan.jailID())
 
-			used, err = v.verify(ctx, plan.jail.Name, timeout)
+			// A result is not recorded if the settings have changed meanwhile, because it says nothing about them. An
+			// operator who has moved to a new repository may even have deleted the old one already.
+			isCurrent := func() bool { return slices.EqualFunc(tested, v.plansOf(plan.jailID()), haveSameSettings) }
+
+			used, err = v.verify(ctx, plan.jail.Name, timeout, isCurrent)
 
 			if err != nil && v.awaitsFirstBackup(volume) {
 				return err // there is no backup yet, so record no failed verification
 			}
 
-			if ctx.Err() == nil {
-				v.record(plan.jailID(), tested, err)
+			if ctx.Err() == nil && isCurrent() {
+				v.record(tested, err)
 			}
 
 			return err
@@ -103,14 +107,10 @@ func (v *Verifier) plansOf(jail jailID) []backupPlan {
 	return slices.DeleteFunc(v.store.plans(), func(plan backupPlan) bool { return plan.jailID() != jail })
 }
 
-// record stores the result of a verification that began with the settings in tested. It drops a failure if the settings
-// have changed since, because an operator who has moved to a new repository may already have deleted the old one.
-func (v *Verifier) record(jail jailID, tested []backupPlan, err error) {
-	isCurrent := slices.EqualFunc(tested, v.plansOf(jail), func(a, b backupPlan) bool { return a.settings() == b.settings() })
-	if err != nil && !isCurrent {
-		return
-	}
+func haveSameSettings(a, b backupPlan) bool { return a.settings() == b.settings() }
 
+// record stores the result of a verification of the given volumes.
+func (v *Verifier) record(tested []backupPlan, err error) {
 	for _, plan := range tested {
 		v.backups.verifications.record(plan, err, v.store.Now())
 	}
@@ -137,7 +137,12 @@ func (v *Verifier) removeLeftovers(ctx context.Context) {
 	}
 }
 
-func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duration) (used []jailapi.Backup, err error) {
+func (v *Verifier) verify(
+	ctx context.Context,
+	jail string,
+	timeout time.Duration,
+	isCurrent func() bool,
+) (used []jailapi.Backup, err error) {
 	v.store.copiesInUse.RLock()
 	defer v.store.copiesInUse.RUnlock()
 
@@ -171,6 +176,10 @@ func (v *Verifier) verify(ctx context.Context, jail string, timeout time.Duratio
 
 	if err := temporary.AwaitReady(ctx, timeout); err != nil {
 		return nil, fmt.Errorf("jail %s does not work on backup %s: %w", jail, used[0].ID, err)
+	}
+
+	if !isCurrent() {
+		return used, nil
 	}
 
 	for _, backup := range used {

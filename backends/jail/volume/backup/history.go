@@ -30,7 +30,7 @@ type History struct {
 	Trusted  []string  `json:"trusted,omitempty"`
 	Verified time.Time `json:"verified,omitzero"`
 
-	Since  time.Time `json:"since,omitzero"` // when the volume first needed a backup
+	Since  time.Time `json:"since,omitzero"` // when the volume first needed a backup, or last changed its repository
 	Pruned time.Time `json:"pruned,omitzero"`
 
 	// The following fields describe the last backup.
