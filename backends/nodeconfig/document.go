@@ -6,6 +6,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -13,8 +14,20 @@ import (
 // pass health checks.
 func (r *Run) HasRollout() bool { return r.config.Rollout != nil }
 
-// IsDeleted reports whether the NodeConfig no longer exists, so that the run can only prune.
-func (r *Run) IsDeleted() bool { return r.config.Deleted }
+// IsLeaving reports whether the NodeConfig no longer exists or no longer selects the host, so that the run can only
+// prune.
+func (r *Run) IsLeaving() bool { return r.config.Leaving }
+
+// SharedUnit returns a unit that both this NodeConfig and that of other configure, or "" if there is none. Unlike the
+// units of Document, it does not depend on whether this run restarts anything.
+func (r *Run) SharedUnit(other drift.Target) string {
+	run, ok := other.(*Run)
+	if !ok {
+		return ""
+	}
+
+	return r.applier.Units(r.config).Shared(run.applier.Units(run.config))
+}
 
 // Document returns what a transaction needs to know about the NodeConfig in order to record, check and roll back its
 // changes.

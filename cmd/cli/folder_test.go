@@ -223,6 +223,26 @@ func TestFolder_keepsADeletedDocumentWhoseSuccessorFails(t *testing.T) {
 	s.expectFile("other", "")
 }
 
+func TestFolder_keepsADeselectedDocumentWhoseSuccessorFails(t *testing.T) {
+	old := "prune: true, reload: [nginx], " + fileSpec("news", "content: a")
+
+	s := newSite(t)
+	s.declare("a.yaml", "news", old)
+	s.expect("apply -f site --no-restart", 0)
+
+	s.write("facts.yaml", "node: {labels: {role: this}}")
+	apply := "apply -f site --no-restart --facts " + s.dir + "/facts.yaml"
+
+	s.declare("a.yaml", "news", "nodeSelector: {matchLabels: {role: other}}, "+old)
+	s.declare("b.yaml", "press", "reload: [nginx], "+fileSpec("hosts/press", "content: a"))
+	s.expect(apply, 16, "not pruned, because press also configures nginx.service")
+	s.expectFile("news", "a")
+
+	s.declare("b.yaml", "press", "reload: [nginx], "+fileSpec("press", "content: a"))
+	s.expect(apply, 0)
+	s.expectFile("news", "")
+}
+
 func TestValidate_skipsOtherKinds(t *testing.T) {
 	s := newSite(t)
 

@@ -13,7 +13,6 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
@@ -32,7 +31,7 @@ type batchRun struct {
 	all       map[string]drift.Target
 	waits     map[string]string // the reason why each blocked target is waiting
 	succeeded []drift.Target
-	rejected  []drift.Target // failed targets with health checks, whose changes did not stay
+	rejected  []drift.Target // failed targets whose changes were not made, or did not stay
 	// postponed holds the targets that were refused because they would lock all administrators out. They get one more
 	// try at the end, because a later target may add another administrator.
 	postponed []drift.Target
@@ -66,7 +65,9 @@ func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind p
 	b.loop.Options = run.transaction.EngineOptions()
 	b.loop.Done = func(r drift.Result) { b.done(ctx, r) }
 
-	b.runAll(ctx, targets)
+	first, last := splitReplaceable(targets)
+	b.runAll(ctx, first)
+	b.runAll(ctx, last)
 
 	b.isLastTry = true
 	b.retryUnitDown(ctx)
@@ -93,15 +94,10 @@ func (b *batchRun) retryUnitDown(ctx context.Context) {
 	}
 }
 
-// isRestart reports whether a step restarts or reloads the services of a document.
-func isRestart(o drift.Outcome) bool {
-	return slices.ContainsFunc(o.Step.Writes, func(p drift.Path) bool { return len(p) > 0 && p[0] == restart.Field })
-}
-
 // foundUnitDown reports whether a step failed because of a unit that was already down. That excludes a failed restart,
 // where a second try could cause a second outage.
 func foundUnitDown(o drift.Outcome) bool {
-	return errors.As(o.Err, new(*systemd.UnitError)) && !isRestart(o)
+	return errors.As(o.Err, new(*systemd.UnitError)) && !transaction.IsRestart(o)
 }
 
 // withFirstTry adds the changes of a target's first try, if there was one, to the result of its second try.
@@ -145,22 +141,61 @@ func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
 	b.runScheduled(ctx)
 }
 
-// checkSuccessors returns an error if t prunes a deleted document, and a document for the same service has just been
-// rejected. That document may be t under a new name, so pruning would leave the host with neither of them.
-func (b *batchRun) checkSuccessors(t drift.Target) error {
-	if document, ok := t.(interface{ IsDeleted() bool }); !ok || !document.IsDeleted() {
-		return nil
+// A replaceable is a target that is pruned when its document leaves the host.
+type replaceable interface {
+	// IsLeaving reports whether the document was deleted, or no longer selects this host.
+	IsLeaving() bool
+	// SharedUnit returns a unit that both targets configure, or "" if there is none.
+	SharedUnit(other drift.Target) string
+}
+
+func isLeaving(t drift.Target) bool {
+	document, ok := t.(replaceable)
+
+	return ok && document.IsLeaving()
+}
+
+// findSuccessor returns the first candidate that may take the place of t, and the unit that both configure. It returns
+// nil unless t is leaving.
+func findSuccessor(t drift.Target, candidates []drift.Target) (successor drift.Target, unit string) {
+	if !isLeaving(t) {
+		return nil, ""
 	}
 
-	for _, successor := range b.rejected {
-		if unit := transaction.DocumentOf(successor).Units.Shared(transaction.DocumentOf(t).Units); unit != "" {
-			return fmt.Errorf("not pruned, because %s also configures %s, and has failed: correct that document, "+
-				"or, if it conflicts with this one, give it the name %s so that both change in one step",
-				successor.ID(), unit, t.ID())
+	for _, candidate := range candidates {
+		if unit := t.(replaceable).SharedUnit(candidate); unit != "" && !isLeaving(candidate) {
+			return candidate, unit
 		}
 	}
 
-	return nil
+	return nil, ""
+}
+
+// splitReplaceable sets apart the leaving targets that another target may replace. They must run last, when the results
+// of the others are known.
+func splitReplaceable(targets []drift.Target) (first, last []drift.Target) {
+	for _, t := range targets {
+		if successor, _ := findSuccessor(t, targets); successor != nil {
+			last = append(last, t)
+		} else {
+			first = append(first, t)
+		}
+	}
+
+	return first, last
+}
+
+// checkSuccessors returns an error if t prunes a leaving document, and a document for the same service has just been
+// rejected. That document may be t under a new name, so pruning would leave the host with neither of them.
+func (b *batchRun) checkSuccessors(t drift.Target) error {
+	successor, unit := findSuccessor(t, b.rejected)
+	if successor == nil {
+		return nil
+	}
+
+	return fmt.Errorf("not pruned, because %s also configures %s, and has failed: correct that document, "+
+		"or, if it conflicts with this one, give it the name %s so that both change in one step",
+		successor.ID(), unit, t.ID())
 }
 
 // runScheduled reconciles the queued targets, and retries those that have to wait, until every target has a result or
@@ -302,13 +337,14 @@ func (b *batchRun) record(ctx context.Context, r drift.Result) {
 	}
 
 	b.changed = b.changed || r.Changed
-	b.restarted = b.restarted || (r.Err == nil && slices.ContainsFunc(r.Steps, isRestart))
+	b.restarted = b.restarted || (r.Err == nil && slices.ContainsFunc(r.Steps, transaction.IsRestart))
 
 	if r.Err == nil && r.Last().InSync() {
 		b.succeeded = append(b.succeeded, t)
 	}
 
-	if r.Err != nil && b.transaction.HasHealthChecks(t) {
+	isRolledBack := r.Err != nil && b.transaction.HasHealthChecks(t)
+	if isRolledBack || transaction.IsUnapplied(r) {
 		b.rejected = append(b.rejected, t)
 	}
 }

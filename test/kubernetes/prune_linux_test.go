@@ -97,15 +97,25 @@ func (f *fixture) testFailedReplacement(t *testing.T) {
 	f.run(t, "keel rollout status nodeconfig/former")
 
 	f.applySpec(t, "latter", fmt.Sprintf(spec, false, "mistake"))
-	f.run(t, "kubectl delete nodeconfig former")
+	f.run(t, `kubectl patch nodeconfig former --type merge -p '{"spec": {"nodeSelector": {"matchLabels": {"role": "none"}}}}'`)
 	f.run(t, "! keel rollout status nodeconfig/latter")
 
-	for _, n := range f.Nodes {
-		await.Until(t, n.Name+" postpones the pruning", func() bool {
-			return strings.Contains(f.nodeState(t, n).Status.Rollouts["former"].Message, "latter also configures containerd")
-		})
-		expectMatch(t, hostFile(t, n, "/etc/former"), "^x$")
+	expectPostponed := func(isDeleted bool) {
+		for _, n := range f.Nodes {
+			await.Until(t, n.Name+" postpones the pruning", func() bool {
+				report := f.nodeState(t, n).Status.Rollouts["former"]
+				isCurrent := strings.HasSuffix(string(report.UID), "-deleted") == isDeleted
+
+				return isCurrent && strings.Contains(report.Message, "latter also configures containerd")
+			})
+			expectMatch(t, hostFile(t, n, "/etc/former"), "^x$")
+		}
 	}
+
+	expectPostponed(false)
+
+	f.run(t, "kubectl delete nodeconfig former")
+	expectPostponed(true)
 
 	f.applySpec(t, "latter", fmt.Sprintf(spec, false, "latter"))
 	expectMatch(t, f.run(t, "keel rollout status nodeconfig/former"), "not pruned yet")

@@ -290,6 +290,9 @@ func (s *stager) Desired(name string) *nodeconfig.Config {
 // Deleted implements update.Catalog.
 func (s *stager) Deleted(name string) bool { return s.synced && s.Desired(name) == nil }
 
+// IsUnapplied implements update.Catalog. It returns false, because a KataConfig is never pruned in favour of another.
+func (*stager) IsUnapplied(string) bool { return false }
+
 // Invalidate implements update.Catalog, and does nothing. The method exists to recheck which
 // NodeConfig owns which file, but the kata agent manages only one file.
 func (*stager) Invalidate(string) {}

@@ -148,13 +148,7 @@ func TestAgent_prunesNothingAfterAnAccident(t *testing.T) {
 func TestAgent_leavesTheSelector(t *testing.T) {
 	const elsewhere = "nodeSelector: {matchLabels: {role: other}}"
 
-	f := newDirFixture(t)
-	f.settings.Facts = t.TempDir() + "/facts.yaml"
-
-	if err := os.WriteFile(f.settings.Facts, []byte("node: {labels: {role: this}}"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-
+	f := newLabelledFixture(t)
 	f.write(t, "a.yaml", pruningDoc("a"))
 	f.write(t, "b.yaml", nodetest.Doc("b", "one"))
 	f.pass(t)

@@ -43,6 +43,16 @@ func (a *agent) Deleted(name string) bool {
 	return a.catalog.entries[name].config == nil && a.catalog.incomplete() == nil
 }
 
+// IsUnapplied reports whether a NodeConfig has not run yet, or has failed to put its resources in place.
+func (a *agent) IsUnapplied(name string) bool {
+	if state := a.scheduler.states[name]; state != nil && state.hasRun {
+		return state.unapplied
+	}
+
+	// With --once, the rollouts precede the only pass, so a rollout that waited for a run would never happen.
+	return !a.settings.Once
+}
+
 // Invalidate makes the next sync work out again which files and other objects a NodeConfig manages, for example after
 // an update has changed its revision on this node.
 func (a *agent) Invalidate(name string) {

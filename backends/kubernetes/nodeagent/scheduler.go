@@ -12,6 +12,7 @@ import (
 
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/drift"
 )
 
@@ -23,10 +24,12 @@ const maxSpread = time.Minute
 const spreadPerNode = 500 * time.Millisecond
 
 // The priorities of scheduled work, lowest value first. Service restarts left over from a deleted
-// or unusable NodeConfig run before all NodeConfigs.
+// or unusable NodeConfig run before all NodeConfigs. A NodeConfig that leaves the node runs
+// after those that may replace it.
 const (
 	orphanRank = iota
 	nodeConfigRank
+	leavingRank
 )
 
 // scheduler decides when each NodeConfig is due after a change. Intervals and retries are
@@ -51,6 +54,7 @@ type scheduleState struct {
 	urgent     bool     // skip the spread: after startup, during a run, or after a failure
 	hasRun     bool
 	unitFailed bool
+	unapplied  bool // see transaction.IsUnapplied
 	packages   bool // the last run found its packages as declared
 	recheck    bool // the next run only follows another NodeConfig's package change
 }
@@ -62,6 +66,14 @@ type trigger struct {
 	interval time.Duration
 	bootID   string
 	errs     string
+}
+
+func (t trigger) rank() int {
+	if t.excluded {
+		return leavingRank
+	}
+
+	return nodeConfigRank
 }
 
 // update schedules a NodeConfig if its revision, its interval, its errors or the host's boot ID have changed. A
@@ -101,7 +113,7 @@ func (s *scheduler) update(name string, e entry, now time.Time) {
 		s.delayed[name] = now
 	}
 
-	s.schedule.Put(s.item(name, nodeConfigRank, t.interval), now, delay)
+	s.schedule.Put(s.item(name, t.rank(), t.interval), now, delay)
 
 	if delay >= time.Second {
 		s.log.Info("run delayed to spread the change across nodes", "target", name, "in", delay.Round(time.Second))
@@ -117,7 +129,7 @@ func (s *scheduler) shortenDelays(now time.Time) {
 		due := arrived.Add(s.spread(name, t))
 
 		if !due.After(now) {
-			s.schedule.Put(s.item(name, nodeConfigRank, t.interval), now, 0)
+			s.schedule.Put(s.item(name, t.rank(), t.interval), now, 0)
 			delete(s.delayed, name)
 		}
 	}
@@ -134,8 +146,8 @@ func (s *scheduler) edited(name string, now time.Time) {
 
 // runAfter makes a scheduled NodeConfig due after the given delay at the latest.
 func (s *scheduler) runAfter(name string, now time.Time, delay time.Duration) {
-	if interval := s.states[name].scheduled.interval; interval > 0 {
-		s.schedule.Put(s.item(name, nodeConfigRank, interval), now, delay)
+	if t := s.states[name].scheduled; t.interval > 0 {
+		s.schedule.Put(s.item(name, t.rank(), t.interval), now, delay)
 	}
 }
 
@@ -189,6 +201,7 @@ func (s *scheduler) finished(o outcome) {
 		state.urgent = held.FailedBefore // spread as usual, unless this node failed and so updates first
 	}
 
+	state.unapplied = transaction.IsUnapplied(o.Result)
 	state.unitFailed = o.unitFailed()
 	s.recheckPackages(o, state)
 

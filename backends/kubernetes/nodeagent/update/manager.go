@@ -45,6 +45,8 @@ type Catalog interface {
 	Desired(name string) *nodeconfig.Config
 	// Deleted reports whether a NodeConfig is known not to exist.
 	Deleted(name string) bool
+	// IsUnapplied reports whether a NodeConfig without a rollout has yet to put its resources in place on this node.
+	IsUnapplied(name string) bool
 	// Invalidate tells the Catalog that the result of Manager.Enforced has changed for a NodeConfig.
 	Invalidate(name string)
 }
@@ -69,7 +71,7 @@ type Manager struct {
 	applied     map[string]*Applied             // not yet returned by Select
 	reports     map[string]v1alpha1.NodeRollout // the published reports that are in phase Updated
 
-	// replacements maps a deleted NodeConfig to the NodeConfig that must succeed before it is pruned.
+	// replacements maps a leaving NodeConfig to the NodeConfig that must succeed before it is pruned.
 	replacements map[string]string
 }
 

@@ -76,6 +76,7 @@ func (n *node) Sync(ctx context.Context) {
 
 func (n *node) Deleted(name string) bool                     { return name == n.deleted }
 func (n *node) Names() []string                              { return slices.Sorted(maps.Keys(n.others)) }
+func (n *node) IsUnapplied(string) bool                      { return true }
 func (n *node) Invalidate(string)                            {}
 func (n *node) Rollouts() []string                           { return nil }
 func (n *node) Slot() (v1alpha1.SlotSpec, bool)              { return n.slot, n.slot.ID > 0 }

@@ -1,27 +1,28 @@
 package update
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig/claims"
 )
 
-// awaitReplacement returns an error if c stands for a deleted NodeConfig that must not be pruned yet, because the
-// NodeConfig that may replace it has not succeeded on this node. Pruning would leave the service with neither of them.
+// awaitReplacement returns an error if c is leaving this node but must not be pruned yet, because the NodeConfig that
+// may replace it has not succeeded here. Pruning would leave the service with neither of them.
 func (m *Manager) awaitReplacement(c *nodeconfig.Config) error {
-	if c == nil || !c.Deleted {
+	if !isAboutToBePruned(c) {
 		return nil
 	}
 
 	for _, name := range m.Catalog.Names() {
-		if unit := m.unitAwaiting(name, c); unit != "" {
+		if reason := m.reasonToAwait(name, c); reason != "" {
 			m.replacements[c.Name] = name
 
 			return &OutdatedError{
-				Phase: v1alpha1.PhaseWaiting,
-				Message: fmt.Sprintf("not pruned yet, because %s also configures %s, and has not succeeded on this node; "+
-					"if that NodeConfig cannot succeed, correct or delete it", name, unit),
+				Phase:   v1alpha1.PhaseWaiting,
+				Message: "not pruned yet, because " + reason + "; if that NodeConfig cannot succeed, correct or delete it",
 			}
 		}
 	}
@@ -29,27 +30,55 @@ func (m *Manager) awaitReplacement(c *nodeconfig.Config) error {
 	return nil
 }
 
-// unitAwaiting returns a unit that the named NodeConfig shares with a deleted one, if the rollout of the named
-// NodeConfig has failed on this node, or has never reached the node. Otherwise it returns "".
-func (m *Manager) unitAwaiting(name string, deleted *nodeconfig.Config) string {
-	c := m.Catalog.Desired(name)
-	if !m.manages(c) || c.Leaving || c.Idle() != "" {
-		return ""
-	}
-
-	if s := m.store.stateOf(c); s.Current != nil && !s.LastFailed {
-		return ""
-	}
-
-	return m.host.Units(c).Shared(m.host.Units(deleted))
+func isAboutToBePruned(c *nodeconfig.Config) bool {
+	return c != nil && c.Leaving && !c.Audit && c.Idle() == ""
 }
 
-// takeReplaced returns the names of the deleted NodeConfigs that no longer wait for their replacements.
+// reasonToAwait explains why a leaving NodeConfig must wait for the named one. It returns "" if it need not wait.
+func (m *Manager) reasonToAwait(name string, leaving *nodeconfig.Config) string {
+	units := m.host.Units(leaving)
+	if len(units.All()) == 0 || m.Catalog.Deleted(name) {
+		return ""
+	}
+
+	c := m.Catalog.Desired(name)
+	if c == nil {
+		return "the ConfigMaps and Secrets of " + name + " have not been loaded, so its services are unknown"
+	}
+
+	if !m.hasYetToSucceed(c) {
+		return ""
+	}
+
+	if unit := m.host.Units(c).Shared(units); unit != "" {
+		return fmt.Sprintf("%s also configures %s, and has not succeeded on this node", name, unit)
+	}
+
+	return ""
+}
+
+// hasYetToSucceed reports whether c is free to be applied to this node, and has either failed or never been tried.
+func (m *Manager) hasYetToSucceed(c *nodeconfig.Config) bool {
+	switch {
+	case c.Leaving, c.Audit, c.Idle() != "":
+		return false
+	case errors.Is(m.host.Claims.Conflict(c.Name), claims.ErrHandover):
+		return false // it waits for the pruning to release an object, so the two would wait for each other
+	case !m.manages(c):
+		return m.Catalog.IsUnapplied(c.Name)
+	}
+
+	s := m.store.stateOf(c)
+
+	return s.Current == nil || s.LastFailed
+}
+
+// takeReplaced returns the names of the leaving NodeConfigs that no longer wait for their replacements.
 func (m *Manager) takeReplaced() (names []string) {
 	for name, replacement := range m.replacements {
 		c := m.Catalog.Desired(name)
 
-		if c == nil || !c.Deleted || m.unitAwaiting(replacement, c) == "" {
+		if !isAboutToBePruned(c) || m.reasonToAwait(replacement, c) == "" {
 			delete(m.replacements, name)
 			names = append(names, name)
 		}

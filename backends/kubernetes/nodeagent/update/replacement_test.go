@@ -37,6 +37,7 @@ func TestReplacement_holdsBackPruning(t *testing.T) {
 	for settings, wantHeld := range map[string]bool{
 		"rollout: {}, services: [nginx.service]":      true,
 		"rollout: {}, reload: [nginx]":                true,
+		"reload: [nginx]":                             true,
 		"rollout: {}, reload: [postfix]":              false,
 		"rollout: {}, reload: [nginx], suspend: true": false,
 		"rollout: {}, reload: [nginx], mode: Audit":   false,
@@ -89,6 +90,43 @@ func TestReplacement_isNeverAnotherDeletedNodeConfig(t *testing.T) {
 
 	if r := p.reportOn("one"); r.Phase != v1alpha1.PhaseWaiting {
 		t.Errorf("got %+v", r)
+	}
+}
+
+func TestReplacement_thatNeedsThePruningIsNotAwaited(t *testing.T) {
+	p := replacing(t, "rollout: {}, reload: [nginx]", true)
+	p.others["two"] = "type: whole, params: {path: /etc/one, content: other}, rollout: {}, reload: [nginx]"
+
+	// Unlike a deleted NodeConfig, one that no longer selects the node keeps its UID, and with it its claims.
+	p.tombstone.UID = ""
+	p.tombstone.Deleted = false
+
+	leaving := p.tombstone.Retaining(p.manager.Enforced(p.tombstone), p.Env.Handlers)
+	p.manager.host.Claims.Set("one", leaving.Claimant())
+	p.manager.host.Claims.Set("two", p.Desired("two").Claimant())
+
+	if r := p.reportOn("one"); r.Phase != v1alpha1.PhaseWaiting {
+		t.Errorf("got %+v, while the replacement has the conflict %v", r, p.manager.host.Claims.Conflict("two"))
+	}
+}
+
+// unloaded is a Catalog in which the NodeConfigs still wait for their Secrets.
+type unloaded struct{ Catalog }
+
+func (unloaded) Desired(string) *nodeconfig.Config { return nil }
+
+func TestReplacement_isAwaitedWhileItIsUnknown(t *testing.T) {
+	p := replacing(t, "rollout: {}", false)
+	p.manager.Catalog = unloaded{p.manager.Catalog}
+
+	if s := p.manager.Select(t.Context(), p.tombstone); s.Enforce != nil {
+		t.Errorf("got %+v", s)
+	}
+
+	p.deleted = "two"
+
+	if s := p.manager.Select(t.Context(), p.tombstone); s.Enforce == nil {
+		t.Errorf("after the other was deleted: %+v", s)
 	}
 }
 

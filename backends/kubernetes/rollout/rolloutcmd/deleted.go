@@ -64,7 +64,6 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 
 	// An agent removes its report once it has handled the deletion, so a node with a report is still pending.
 	var pending, alive []string
-	var postponed string // why a node does not ask to prune yet
 
 	for _, n := range nodes {
 		if report, ok := n.State.Status.Rollouts[s.name]; ok {
@@ -73,10 +72,6 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 			if n.Ready && !report.Leaving {
 				alive = append(alive, n.Name)
 			}
-
-			if report.Leaving && report.Phase == v1alpha1.PhaseIdle {
-				postponed = n.Name + ": " + report.Message
-			}
 		}
 	}
 
@@ -84,12 +79,35 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 
 	switch {
 	case i >= 0:
-		return s.progressOfPruning(ctx, policy, policy.Status.Prunable[i], pending, postponed)
+		return s.progressOfPruning(ctx, policy, policy.Status.Prunable[i], pending, s.postponedPruning(nodes))
 	case len(alive) > 0:
 		return "the NodeConfig is deleted; waiting for " + handler.Listed(alive), false, nil
 	default:
 		return "", false, s.withLeftovers(ctx, notFound)
 	}
+}
+
+// postponedPruning explains why one of the nodes that the NodeConfig leaves does not ask to prune it yet. It returns ""
+// if there is no such node.
+func (s *session) postponedPruning(nodes []*rollout.Node) string {
+	for _, n := range nodes {
+		if report := n.State.Status.Rollouts[s.name]; report.Leaving && report.Phase == v1alpha1.PhaseIdle {
+			return n.Name + ": " + report.Message
+		}
+	}
+
+	return ""
+}
+
+// progressOfDeselected returns a status line if a node that the NodeConfig no longer selects has postponed its pruning.
+func (s *session) progressOfDeselected(ctx context.Context, nc *v1alpha1.NodeConfig) (string, error) {
+	if !nc.Spec.Prune || nc.Spec.Suspend {
+		return "", nil
+	}
+
+	nodes, err := s.selectedNodes(ctx, new(v1alpha1.NodeConfig))
+
+	return s.postponedPruning(nodes), err
 }
 
 func (s *session) progressOfPruning(

@@ -183,3 +183,18 @@ func TestPrune_keepNeverTurnsPruningOn(t *testing.T) {
 		t.Errorf("got %v, %v", cluster.writes, err)
 	}
 }
+
+func TestStatus_waitsForAPostponedPruning(t *testing.T) {
+	p, cluster := newPruner()
+	cluster.config.Spec.Prune = true
+	cluster.config.Spec.Rollout = nil
+	cluster.config.Spec.NodeSelector = &metav1.LabelSelector{MatchLabels: map[string]string{"role": "other"}}
+	cluster.reports = map[string]v1alpha1.NodeRollout{
+		"node-1": {Leaving: true, Phase: v1alpha1.PhaseIdle, Message: "not pruned yet"},
+	}
+
+	line, done, err := p.outcome(t.Context(), &cluster.config, new(v1alpha1.RolloutPolicy))
+	if line != "node-1: not pruned yet" || done || err != nil {
+		t.Errorf("got %q, %t, %v", line, done, err)
+	}
+}

@@ -1,0 +1,76 @@
+package nodeagent
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/nodetest"
+)
+
+// departures are the ways in which the NodeConfig in a.yaml, whose text is doc, can leave a node.
+var departures = map[string]func(t *testing.T, f *dirFixture, doc string){
+	"deleted": func(t *testing.T, f *dirFixture, _ string) { f.remove(t, "a.yaml") },
+
+	"deselected": func(t *testing.T, f *dirFixture, doc string) {
+		f.write(t, "a.yaml", withFields(doc, "nodeSelector: {matchLabels: {role: other}}"))
+	},
+}
+
+func newLabelledFixture(t *testing.T) *dirFixture {
+	f := newDirFixture(t)
+	f.settings.Facts = t.TempDir() + "/facts.yaml"
+	must.NoError(t, os.WriteFile(f.settings.Facts, []byte("node: {labels: {role: this}}"), 0o600))
+
+	return f
+}
+
+func TestAgent_prunesOnlyAfterTheReplacementHasSucceeded(t *testing.T) {
+	old := withFields(pruningDoc("a"), "services: [a.service]")
+	replacement := withFields(nodetest.Doc("b", "one"), "services: [a.service]")
+	broken := strings.Replace(replacement, "/etc/b", "/etc/blocker/b", 1)
+
+	for name, depart := range departures {
+		t.Run(name, func(t *testing.T) {
+			f := newLabelledFixture(t)
+			f.write(t, "a.yaml", old)
+			f.pass(t)
+			must.NoError(t, os.WriteFile(f.Env.Root+"/etc/blocker", nil, 0o600))
+
+			f.write(t, "b.yaml", broken)
+			depart(t, f, old)
+			f.later(t, time.Minute)
+			f.expectFiles(t, map[string]bool{"a": true})
+
+			f.stop(t)
+			f.later(t, time.Minute)
+			f.expectFiles(t, map[string]bool{"a": true})
+
+			f.write(t, "b.yaml", replacement)
+			f.later(t, time.Minute)
+			f.expectFiles(t, map[string]bool{"a": false, "b": true})
+		})
+	}
+}
+
+func TestAgent_IsUnapplied_untilTheFirstRun(t *testing.T) {
+	f := newDirFixture(t)
+	f.pass(t)
+
+	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
+	must.NoError(t, f.agent.sync(t.Context()))
+
+	if !f.agent.IsUnapplied("a") {
+		t.Error("a NodeConfig that has never run counts as applied")
+	}
+}
+
+func TestScheduler_runsALeavingNodeConfigLast(t *testing.T) {
+	leaving := trigger{revision: revision{excluded: true}}
+
+	if leaving.rank() <= (trigger{}).rank() {
+		t.Error("a single pass would prune before it has tried the replacement")
+	}
+}

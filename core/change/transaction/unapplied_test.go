@@ -1,0 +1,36 @@
+package transaction
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
+)
+
+func TestIsUnapplied(t *testing.T) {
+	failure := errors.New("failed")
+
+	failedIn := func(field string) drift.Result {
+		step := drift.Step{Writes: []drift.Path{{field}}}
+
+		return drift.Result{Err: failure, Steps: []drift.Outcome{{Step: step, Err: failure}}}
+	}
+
+	for name, tc := range map[string]struct {
+		result drift.Result
+		want   bool
+	}{
+		"success":          {drift.Result{}, false},
+		"a failed write":   {failedIn("content"), true},
+		"a failed restart": {failedIn(restart.Field), false},
+		"a failed unit":    {drift.Result{Err: new(systemd.UnitError)}, false},
+		"a pending reboot": {drift.Result{Err: new(handler.RebootRequiredError)}, false},
+	} {
+		if got := IsUnapplied(tc.result); got != tc.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
