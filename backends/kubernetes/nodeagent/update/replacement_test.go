@@ -93,6 +93,19 @@ func TestReplacement_isNeverAnotherDeletedNodeConfig(t *testing.T) {
 	}
 }
 
+func TestReplacement_holdsBackADeselectedNodeConfigThatWouldPrune(t *testing.T) {
+	p := replacing(t, "rollout: {}, reload: [nginx]", false)
+	p.tombstone.Deleted = false
+
+	for _, isSuspended := range []bool{false, true} {
+		p.tombstone.Suspend = isSuspended
+
+		if s := p.manager.Select(t.Context(), p.tombstone); (s.Outdated == nil) != isSuspended {
+			t.Errorf("suspended: %t, got %+v", isSuspended, s)
+		}
+	}
+}
+
 func TestReplacement_thatNeedsThePruningIsNotAwaited(t *testing.T) {
 	p := replacing(t, "rollout: {}, reload: [nginx]", true)
 	p.others["two"] = "type: whole, params: {path: /etc/one, content: other}, rollout: {}, reload: [nginx]"
