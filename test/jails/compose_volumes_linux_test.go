@@ -27,6 +27,11 @@ func bootNotesCluster(t *testing.T) notesCluster {
 		members.prepare(c.host, node, i, "new")
 		node.write("/etc/systemd/system/keel-controlplane.service.d/test.conf",
 			"[Service]\nEnvironment=KEEL_CONTROLPLANE_HEARTBEAT_INTERVAL=1s KEEL_CONTROLPLANE_SECRET_KEY_FILE=/root/key")
+
+		// Other tests keep the disk busy, and a worker that waits for the disk cannot be paused.
+		node.write("/etc/systemd/system/keel-jail-agent.service.d/pause.conf",
+			"[Service]\nEnvironment=KEEL_JAIL_AGENT_BACKUP_MAX_PAUSE=30s")
+
 		node.sh("umask 077; echo " + key + " >key")
 		node.sh("systemctl daemon-reload\n" + node.commands(haGuide, "Start the control planes"))
 	}
