@@ -60,6 +60,11 @@ func TestManagers_lockedKilledAndBroken(t *testing.T) {
 				if r := <-done; r.Err == nil {
 					return
 				}
+
+				if r.packages == "rpm" {
+					t.Log("after the kill: " + h.sh("rpm -q "+name))
+				}
+
 				well(name, "2-1")
 			}
 
@@ -111,10 +116,15 @@ func killIn(t *testing.T, root string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
+	// One command kills them all. A package manager that outlived its script could still finish the transaction.
+	kill := command.Cmd{Argv: []string{"kill", "-KILL"}}
+
 	for _, process := range processes {
 		if at, err := os.Readlink(process + "/root"); err == nil && at == root {
-			script := command.Cmd{Argv: []string{"kill", "-KILL", filepath.Base(process)}}
-			_, _ = command.Exec{}.Run(context.WithoutCancel(t.Context()), script) // it may have exited already
+			kill.Argv = append(kill.Argv, filepath.Base(process))
 		}
 	}
+
+	_, _ = command.Exec{}.Run(context.WithoutCancel(t.Context()), kill) // some may have exited already
 }
