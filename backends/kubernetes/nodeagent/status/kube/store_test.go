@@ -311,7 +311,11 @@ func TestStore_before(t *testing.T) {
 		f.after(0)
 		f.setMetadata("motd", kubesource.Metadata{UID: "c", ResourceVersion: "20", Status: own("of b")})
 		before("of b")
+
+		f.api.SetHandler(kubetest.InOrder(metadata("c", "21")))
 		f.Enqueue("motd", "c", statusOf("of c", 1))
+		before("of c")
+		f.after(0)
 		before("of c")
 	})
 }
