@@ -106,7 +106,7 @@ type nodeResult struct {
 }
 
 // selectedResults returns the results of the nodes that nc selects, sorted by name. It also includes nodes that are no
-// longer selected but have failed to prune nc.
+// longer selected but have yet to prune nc.
 func selectedResults(
 	nc *v1alpha1.NodeConfig,
 	nodes map[string]*nodeInfo,
@@ -120,16 +120,22 @@ func selectedResults(
 		}
 
 		s, ok := latestResult(nc, name, r.node, states[name])
-		if ok && s.ObservedGeneration == nc.Generation && s.Reason != v1alpha1.ReasonNotSelected {
+		hasNodeConfig := ok && s.Reason != v1alpha1.ReasonNotSelected
+
+		if hasNodeConfig && s.ObservedGeneration == nc.Generation {
 			r.NodeStatus = s
 		}
 
-		unpruned := nc.Spec.Prune && r.LastResult == v1alpha1.Error
-		if !selector.Matches(r.node.labels) && !unpruned {
-			continue
-		}
+		isHeldBack := nc.Spec.Prune && r.LastResult == v1alpha1.Error // the pruning has failed, or is waiting
+		isAboutToPrune := nc.Spec.Prune && hasNodeConfig && r.node.ready && !r.node.agentDown
 
-		selected = append(selected, r)
+		switch {
+		case selector.Matches(r.node.labels), isHeldBack:
+			selected = append(selected, r)
+		case isAboutToPrune:
+			r.NodeStatus = v1alpha1.NodeStatus{} // the agent wrote it before it noticed that the node is deselected
+			selected = append(selected, r)
+		}
 	}
 
 	return selected

@@ -226,3 +226,42 @@ func TestSummarize_orphaned(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestSummarize_waitsForADeselectedNodeToPrune(t *testing.T) {
+	pruned := func(s *v1alpha1.NodeStatus) { s.Reason = v1alpha1.ReasonNotSelected }
+
+	postponed := func(s *v1alpha1.NodeStatus) {
+		s.LastResult = v1alpha1.Error
+		s.Reason = v1alpha1.ReasonWaiting
+	}
+
+	for name, tt := range map[string]struct {
+		entries     results
+		noPrune     bool
+		nodeDown    bool
+		agentDown   bool
+		wantPending bool
+	}{
+		"has not seen the new selector": {entries: results{"c": resultAt(0, older)}, wantPending: true},
+		"has not seen its new labels":   {entries: results{"c": resultAt(0, nil)}, wantPending: true},
+		"waits for the replacement":     {entries: results{"c": resultAt(0, postponed)}, wantPending: true},
+		"has pruned":                    {entries: results{"c": resultAt(0, pruned)}},
+		"was never selected":            {entries: results{}},
+		"need not prune":                {entries: results{"c": resultAt(0, older)}, noPrune: true},
+		"is down":                       {entries: results{"c": resultAt(0, older)}, nodeDown: true},
+		"has no agent":                  {entries: results{"c": resultAt(0, older)}, agentDown: true},
+	} {
+		tt.entries["a"] = resultAt(0, nil)
+		tt.entries["b"] = resultAt(0, nil)
+
+		nc, nodes := web(tt.entries)
+		nc.Spec.Prune = !tt.noPrune
+		nodes["c"].ready = !tt.nodeDown
+		nodes["c"].agentDown = tt.agentDown
+
+		counts := summarize(nc, nodes, nil, new(v1alpha1.RolloutPolicy), noon).Counts
+		if counts.Ready != 2 || (counts.Pending == 1) != tt.wantPending {
+			t.Errorf("a node that %s: got %+v", name, counts)
+		}
+	}
+}

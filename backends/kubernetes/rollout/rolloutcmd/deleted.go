@@ -91,23 +91,13 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 // if there is no such node.
 func (s *session) postponedPruning(nodes []*rollout.Node) string {
 	for _, n := range nodes {
-		if report := n.State.Status.Rollouts[s.name]; report.Leaving && report.Phase == v1alpha1.PhaseIdle {
+		report := n.State.Status.Rollouts[s.name]
+		if n.Ready && report.Leaving && report.Phase == v1alpha1.PhaseIdle {
 			return n.Name + ": " + report.Message
 		}
 	}
 
 	return ""
-}
-
-// progressOfDeselected returns a status line if a node that the NodeConfig no longer selects has postponed its pruning.
-func (s *session) progressOfDeselected(ctx context.Context, nc *v1alpha1.NodeConfig) (string, error) {
-	if !nc.Spec.Prune || nc.Spec.Suspend {
-		return "", nil
-	}
-
-	nodes, err := s.selectedNodes(ctx, new(v1alpha1.NodeConfig))
-
-	return s.postponedPruning(nodes), err
 }
 
 func (s *session) progressOfPruning(

@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
 // editedCluster records the writes to its NodeConfig. It has no controller.
@@ -184,17 +185,17 @@ func TestPrune_keepNeverTurnsPruningOn(t *testing.T) {
 	}
 }
 
-func TestStatus_waitsForAPostponedPruning(t *testing.T) {
-	p, cluster := newPruner()
-	cluster.config.Spec.Prune = true
-	cluster.config.Spec.Rollout = nil
-	cluster.config.Spec.NodeSelector = &metav1.LabelSelector{MatchLabels: map[string]string{"role": "other"}}
-	cluster.reports = map[string]v1alpha1.NodeRollout{
-		"node-1": {Leaving: true, Phase: v1alpha1.PhaseIdle, Message: "not pruned yet"},
+func TestStatus_explainsAPostponedPruningUnlessTheNodeIsDown(t *testing.T) {
+	p, _ := newPruner()
+
+	state := new(v1alpha1.NodeState)
+	state.Status.Rollouts = map[string]v1alpha1.NodeRollout{
+		"a": {Leaving: true, Phase: v1alpha1.PhaseIdle, Message: "not pruned yet"},
 	}
 
-	line, done, err := p.outcome(t.Context(), &cluster.config, new(v1alpha1.RolloutPolicy))
-	if line != "node-1: not pruned yet" || done || err != nil {
-		t.Errorf("got %q, %t, %v", line, done, err)
+	for isReady, want := range map[bool]string{true: "node-1: not pruned yet", false: ""} {
+		if got := p.postponedPruning([]*rollout.Node{{Name: "node-1", Ready: isReady, State: state}}); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }

@@ -188,10 +188,6 @@ func (s *session) outcome(
 	case unfinished >= 0:
 		return "waiting for " + handler.Listed(groups[unfinished].Nodes), false, nil
 	default:
-		if line, err := s.progressOfDeselected(ctx, nc); line != "" || err != nil {
-			return line, false, err
-		}
-
 		for _, g := range groups {
 			if g.Message != "" { // such as skipped checks
 				s.warn(handler.Listed(g.Nodes) + ": " + g.Message)
