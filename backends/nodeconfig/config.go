@@ -485,6 +485,7 @@ func (c *Config) Claimant() *claims.Claimant {
 		Source:         c.Source,
 		Created:        c.Created,
 		Err:            c.Err,
+		Leaving:        c.Leaving && !c.Suspend,
 		SensitiveUnits: c.sensitiveUnits,
 	}
 

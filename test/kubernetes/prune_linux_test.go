@@ -90,7 +90,8 @@ func (f *fixture) testPruneKeys(t *testing.T) {
 // A deleted NodeConfig stays on all nodes until its replacement has succeeded, even on a node that the failed
 // replacement has never reached.
 func (f *fixture) testFailedReplacement(t *testing.T) {
-	const spec = `{prune: %t, services: [containerd], type: file, params: {path: /etc/%s, content: x},
+	const spec = `{prune: %t, services: [containerd],
+  resources: [{type: file, params: {path: /etc/%s, content: x}}, {type: file, params: {path: /etc/role, content: %[2]s}}],
   rollout: {minReadySeconds: 3, unhealthySeconds: 40, healthChecks: [test ! -e /etc/mistake]}}`
 
 	f.applySpec(t, "former", fmt.Sprintf(spec, true, "former"))
@@ -98,7 +99,10 @@ func (f *fixture) testFailedReplacement(t *testing.T) {
 
 	f.applySpec(t, "latter", fmt.Sprintf(spec, false, "mistake"))
 	f.run(t, `kubectl patch nodeconfig former --type merge -p '{"spec": {"nodeSelector": {"matchLabels": {"role": "none"}}}}'`)
-	f.run(t, "! keel rollout status nodeconfig/latter")
+
+	await.Until(t, "the replacement has been tried and rolled back", func() bool {
+		return strings.Contains(f.run(t, "kubectl get rolloutpolicy default -o jsonpath={.status.rollouts[*].state}"), "Halted")
+	})
 
 	expectPostponed := func(isDeleted bool) {
 		for _, n := range f.Nodes {
@@ -109,10 +113,12 @@ func (f *fixture) testFailedReplacement(t *testing.T) {
 				return isCurrent && strings.Contains(report.Message, "latter also configures containerd")
 			})
 			expectMatch(t, hostFile(t, n, "/etc/former"), "^x$")
+			expectMatch(t, hostFile(t, n, "/etc/role"), "^former$")
 		}
 	}
 
 	expectPostponed(false)
+	expectMatch(t, f.run(t, "! keel rollout status nodeconfig/former --timeout 10s 2>&1"), "not pruned yet")
 
 	f.run(t, "kubectl delete nodeconfig former")
 	expectPostponed(true)
@@ -122,7 +128,7 @@ func (f *fixture) testFailedReplacement(t *testing.T) {
 	f.run(t, "keel rollout status nodeconfig/latter; kubectl delete nodeconfig latter")
 
 	for _, n := range f.Nodes {
-		n.Exec(t, "sh", "-c", "test -e /etc/latter && test ! -e /etc/former")
+		n.Exec(t, "sh", "-c", "test -e /etc/latter && test ! -e /etc/former && grep -q latter /etc/role")
 		await.Until(t, "the rollouts are over", func() bool { return len(f.nodeState(t, n).Status.Rollouts) == 0 })
 	}
 }

@@ -55,15 +55,23 @@ func TestAgent_prunesOnlyAfterTheReplacementHasSucceeded(t *testing.T) {
 	}
 }
 
-func TestAgent_IsUnapplied_untilTheFirstRun(t *testing.T) {
+func TestAgent_IsUnapplied_untilTheLatestVersionHasRun(t *testing.T) {
 	f := newDirFixture(t)
 	f.pass(t)
 
-	f.write(t, "a.yaml", nodetest.Doc("a", "one"))
-	must.NoError(t, f.agent.sync(t.Context()))
+	for _, version := range []string{"first", "edited"} {
+		f.write(t, "a.yaml", nodetest.Doc("a", version))
+		must.NoError(t, f.agent.sync(t.Context()))
 
-	if !f.agent.IsUnapplied("a") {
-		t.Error("a NodeConfig that has never run counts as applied")
+		if !f.agent.IsUnapplied("a") {
+			t.Errorf("the %s version counts as applied before it has run", version)
+		}
+
+		f.later(t, time.Minute)
+
+		if f.agent.IsUnapplied("a") {
+			t.Errorf("the %s version has run, but does not count as applied", version)
+		}
 	}
 }
 

@@ -43,10 +43,13 @@ func (a *agent) Deleted(name string) bool {
 	return a.catalog.entries[name].config == nil && a.catalog.incomplete() == nil
 }
 
-// IsUnapplied reports whether a NodeConfig has not run yet, or has failed to put its resources in place.
+// IsUnapplied reports whether the latest version of a NodeConfig has not run yet, or has failed to put its resources in
+// place.
 func (a *agent) IsUnapplied(name string) bool {
 	if state := a.scheduler.states[name]; state != nil && state.hasRun {
-		return state.unapplied
+		isEdited := state.scheduled.revision != state.lastRun
+
+		return isEdited || state.unapplied
 	}
 
 	// With --once, the rollouts precede the only pass, so a rollout that waited for a run would never happen.

@@ -32,6 +32,10 @@ type Claimant struct {
 	// stays in effect until a rollout replaces it.
 	Retained []handler.Claim
 
+	// Leaving is set if the NodeConfig is about to be pruned from this node. It then gives way to all other NodeConfigs,
+	// so that its replacement can be tried before anything is removed.
+	Leaving bool
+
 	// Commands maps the digest of each trait of a script (see handler.Script.Traits) to the script's ID in the
 	// inventory.
 	Commands map[string]string
@@ -44,11 +48,13 @@ func (c *Claimant) declaredClaims() []handler.Claim {
 	return slices.DeleteFunc(slices.Clone(c.Claims), func(claim handler.Claim) bool { return slices.Contains(c.Retained, claim) })
 }
 
-// older reports whether the NodeConfig c wins over other if both want to manage the same file or
-// package. The earlier creation time wins, and then the lower name. A NodeConfig without a creation
-// time loses to one that has it.
-func (c *Claimant) older(other *Claimant) bool {
+// precedes reports whether the NodeConfig c wins over other if both want to manage the same file or package. A leaving
+// NodeConfig loses to one that stays. Otherwise the earlier creation time wins, and then the lower name. A NodeConfig
+// without a creation time loses to one that has it.
+func (c *Claimant) precedes(other *Claimant) bool {
 	switch {
+	case c.Leaving != other.Leaving:
+		return other.Leaving
 	case c.Created.IsZero() != other.Created.IsZero():
 		return other.Created.IsZero()
 	case !c.Created.Equal(other.Created):

@@ -206,7 +206,7 @@ func (r *Registry) release(m *member) {
 // ErrHandover marks a conflict that ends by itself, because the owner no longer declares the resource.
 var ErrHandover = errors.New("waiting for the rollout that releases it")
 
-// Displaced reports whether an older NodeConfig has taken over a resource that the given one only retains. That is no
+// Displaced reports whether another NodeConfig has taken over a resource that the given one only retains. That is no
 // conflict, but the earlier revision must not be enforced any longer, or the two would overwrite each other.
 func (r *Registry) Displaced(id string) bool {
 	r.mu.Lock()
@@ -331,13 +331,13 @@ func (r *Registry) isUncontested(on resource) bool {
 	return true
 }
 
-// compare orders NodeConfigs oldest first. If several want to manage the same file or package, the
+// compare orders NodeConfigs by precedence. If several want to manage the same file or package, the
 // first in this order owns it.
 func (m *member) compare(other *member) int {
 	switch {
-	case m.config.older(other.config):
+	case m.config.precedes(other.config):
 		return -1
-	case other.config.older(m.config):
+	case other.config.precedes(m.config):
 		return 1
 	}
 

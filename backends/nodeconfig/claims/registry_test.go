@@ -86,3 +86,17 @@ func TestRetained_movesToAnotherNodeConfig(t *testing.T) {
 		t.Errorf("an invalid NodeConfig releases nothing, but got %v", err)
 	}
 }
+
+func TestLeaving_givesWayToANewerNodeConfig(t *testing.T) {
+	leaving := claiming("leaving", 1, "user:bob")
+	leaving.Retained = leaving.Claims
+	leaving.Leaving = true
+
+	r := NewRegistry(nil)
+	r.Set("leaving", leaving)
+	r.Set("newer", claiming("newer", 2, "user:bob"))
+
+	if err := errors.Join(r.Conflict("newer"), r.Conflict("leaving")); err != nil || !r.Displaced("leaving") {
+		t.Errorf("conflict %v, displaced %t", err, r.Displaced("leaving"))
+	}
+}

@@ -1,12 +1,10 @@
 package update
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
-	"github.com/tlspu/keel/backends/nodeconfig/claims"
 )
 
 // awaitReplacement returns an error if c is leaving this node but must not be pruned yet, because the NodeConfig that
@@ -57,20 +55,20 @@ func (m *Manager) reasonToAwait(name string, leaving *nodeconfig.Config) string 
 	return ""
 }
 
-// hasYetToSucceed reports whether c is free to be applied to this node, and has either failed or never been tried.
+// hasYetToSucceed reports whether c is meant to be applied to this node, and its latest version has either failed or
+// not been tried.
 func (m *Manager) hasYetToSucceed(c *nodeconfig.Config) bool {
 	switch {
 	case c.Leaving, c.Audit, c.Idle() != "":
 		return false
-	case errors.Is(m.host.Claims.Conflict(c.Name), claims.ErrHandover):
-		return false // it waits for the pruning to release an object, so the two would wait for each other
 	case !m.manages(c):
 		return m.Catalog.IsUnapplied(c.Name)
 	}
 
-	s := m.store.stateOf(c)
+	current := m.Enforced(c)
+	desired, err := m.revisionOf(c)
 
-	return s.Current == nil || s.LastFailed
+	return err != nil || current == nil || current.Checksum != desired.Checksum
 }
 
 // takeReplaced returns the names of the leaving NodeConfigs that no longer wait for their replacements.

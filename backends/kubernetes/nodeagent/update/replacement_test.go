@@ -70,12 +70,17 @@ func TestReplacement_releasesPruningWhenItSucceeds(t *testing.T) {
 
 	expectHeld()
 
+	// The success of an earlier revision says nothing about the edit that takes over from "one".
 	replacement.Current = &nodeconfig.Revision{ID: "earlier"}
-	replacement.LastFailed = true
 	must.NoError(t, p.manager.store.save(t.Context(), replacement))
 	expectHeld()
 
-	replacement.LastFailed = false
+	// Nor does the failure of an edit matter after it has been withdrawn.
+	desired, err := p.Desired("two").Revision()
+	must.NoError(t, err)
+
+	replacement.Current = desired
+	replacement.LastFailed = true
 	must.NoError(t, p.manager.store.save(t.Context(), replacement))
 
 	due := p.manager.Advance(t.Context(), nil)
@@ -106,7 +111,7 @@ func TestReplacement_holdsBackADeselectedNodeConfigThatWouldPrune(t *testing.T) 
 	}
 }
 
-func TestReplacement_thatNeedsThePruningIsNotAwaited(t *testing.T) {
+func TestReplacement_takesOverAnObjectBeforeThePruning(t *testing.T) {
 	p := replacing(t, "rollout: {}, reload: [nginx]", true)
 	p.others["two"] = "type: whole, params: {path: /etc/one, content: other}, rollout: {}, reload: [nginx]"
 
@@ -114,12 +119,20 @@ func TestReplacement_thatNeedsThePruningIsNotAwaited(t *testing.T) {
 	p.tombstone.UID = ""
 	p.tombstone.Deleted = false
 
-	leaving := p.tombstone.Retaining(p.manager.Enforced(p.tombstone), p.Env.Handlers)
-	p.manager.host.Claims.Set("one", leaving.Claimant())
+	p.tombstone = p.tombstone.Retaining(p.manager.Enforced(p.tombstone), p.Env.Handlers)
+	p.manager.host.Claims.Set("one", p.tombstone.Claimant())
 	p.manager.host.Claims.Set("two", p.Desired("two").Claimant())
 
-	if r := p.reportOn("one"); r.Phase != v1alpha1.PhaseWaiting {
-		t.Errorf("got %+v, while the replacement has the conflict %v", r, p.manager.host.Claims.Conflict("two"))
+	for name, want := range map[string]v1alpha1.Phase{"one": v1alpha1.PhaseIdle, "two": v1alpha1.PhaseWaiting} {
+		if r := p.reportOn(name); r.Phase != want {
+			t.Errorf("%s: got %+v, want the phase %s", name, r, want)
+		}
+	}
+
+	p.deleted = "two" // ends the wait, but leaves the claim in place
+
+	if s := p.manager.Select(t.Context(), p.tombstone); s.Enforce != nil {
+		t.Error("the old revision would overwrite the file of its replacement")
 	}
 }
 
