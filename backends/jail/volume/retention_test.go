@@ -251,10 +251,16 @@ func TestDumps(t *testing.T) {
 			f.is(f.Moves.Send(f.ctx, "data", io.Discard, closed()), driver.ErrBusy)
 			f.hasMade(1, time.Hour)
 
+			mayLoad := make(chan struct{})
+			f.copies.onPrepare = func() { <-mayLoad }
+
 			f.jails.all = []volume.Jail{db}
 			f.is(f.admit(), volume.ErrPreparing)
 			f.is(f.Admission.Admit(f.ctx, f.use()), volume.ErrPreparing)
+			synctest.Wait()
 			f.is(f.admit(), volume.ErrPreparing)
+
+			close(mayLoad)
 			synctest.Wait()
 
 			f.do(f.admit())
