@@ -106,12 +106,13 @@ type nodeResult struct {
 }
 
 // selectedResults returns the results of the nodes that nc selects, sorted by name. It also includes nodes that are no
-// longer selected but have yet to prune nc.
+// longer selected but have yet to prune nc. If such a node cannot prune now, because it or its agent is down, only its
+// name is returned, in unpruned.
 func selectedResults(
 	nc *v1alpha1.NodeConfig,
 	nodes map[string]*nodeInfo,
 	states map[string]*nodeState,
-) (selected []nodeResult) {
+) (selected []nodeResult, unpruned []string) {
 	selector := rollout.Selector(nc)
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		r := nodeResult{name: name, node: nodes[name]}
@@ -127,18 +128,20 @@ func selectedResults(
 		}
 
 		isHeldBack := nc.Spec.Prune && r.LastResult == v1alpha1.Error // the pruning has failed, or is waiting
-		isAboutToPrune := nc.Spec.Prune && hasNodeConfig && r.node.ready && !r.node.agentDown
+		hasYetToPrune := nc.Spec.Prune && hasNodeConfig
 
 		switch {
 		case selector.Matches(r.node.labels), isHeldBack:
 			selected = append(selected, r)
-		case isAboutToPrune:
-			r.NodeStatus = v1alpha1.NodeStatus{} // the agent wrote it before it noticed that the node is deselected
+		case hasYetToPrune && r.node.ready && !r.node.agentDown:
+			r.NodeStatus = v1alpha1.NodeStatus{} // the result dates from before the deselection
 			selected = append(selected, r)
+		case hasYetToPrune:
+			unpruned = append(unpruned, name)
 		}
 	}
 
-	return selected
+	return selected, unpruned
 }
 
 // currentDigest works out which version of a NodeConfig's ConfigMaps and Secrets is the current
@@ -257,7 +260,7 @@ func summarize(
 	now time.Time,
 ) summary {
 	progress := rollout.Progress(policy, nc)
-	results := selectedResults(nc, nodes, states)
+	results, unpruned := selectedResults(nc, nodes, states)
 	counts, examples := countResults(results, nc.Spec.Suspend, now)
 
 	ready := readyCondition(nc, counts, examples, progress)
@@ -268,6 +271,10 @@ func summarize(
 		ready.Reason = string(v1alpha1.ReasonApplied)
 		ready.Message = fmt.Sprintf("%d of %d nodes have applied generation %d; not waiting for NotReady nodes: %s",
 			counts.Ready, counts.Matched, nc.Generation, handler.Listed(excused))
+	}
+
+	if len(unpruned) > 0 {
+		ready.Message += "; not yet pruned on deselected nodes that are down or have no agent: " + handler.Listed(unpruned)
 	}
 
 	s := summary{

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
@@ -241,6 +242,7 @@ func TestSummarize_waitsForADeselectedNodeToPrune(t *testing.T) {
 		nodeDown    bool
 		agentDown   bool
 		wantPending bool
+		wantNamed   bool
 	}{
 		"has not seen the new selector": {entries: results{"c": resultAt(0, older)}, wantPending: true},
 		"has not seen its new labels":   {entries: results{"c": resultAt(0, nil)}, wantPending: true},
@@ -248,8 +250,9 @@ func TestSummarize_waitsForADeselectedNodeToPrune(t *testing.T) {
 		"has pruned":                    {entries: results{"c": resultAt(0, pruned)}},
 		"was never selected":            {entries: results{}},
 		"need not prune":                {entries: results{"c": resultAt(0, older)}, noPrune: true},
-		"is down":                       {entries: results{"c": resultAt(0, older)}, nodeDown: true},
-		"has no agent":                  {entries: results{"c": resultAt(0, older)}, agentDown: true},
+		"is down":                       {entries: results{"c": resultAt(0, older)}, nodeDown: true, wantNamed: true},
+		"is down after pruning":         {entries: results{"c": resultAt(0, pruned)}, nodeDown: true},
+		"has no agent":                  {entries: results{"c": resultAt(0, older)}, agentDown: true, wantNamed: true},
 	} {
 		tt.entries["a"] = resultAt(0, nil)
 		tt.entries["b"] = resultAt(0, nil)
@@ -259,9 +262,14 @@ func TestSummarize_waitsForADeselectedNodeToPrune(t *testing.T) {
 		nodes["c"].ready = !tt.nodeDown
 		nodes["c"].agentDown = tt.agentDown
 
-		counts := summarize(nc, nodes, nil, new(v1alpha1.RolloutPolicy), noon).Counts
-		if counts.Ready != 2 || (counts.Pending == 1) != tt.wantPending {
-			t.Errorf("a node that %s: got %+v", name, counts)
+		got := summarize(nc, nodes, nil, new(v1alpha1.RolloutPolicy), noon)
+		if got.Counts.Ready != 2 || (got.Counts.Pending == 1) != tt.wantPending {
+			t.Errorf("a node that %s: got %+v", name, got.Counts)
+		}
+
+		message := meta.FindStatusCondition(got.Conditions, v1alpha1.ReadyCondition).Message
+		if strings.HasSuffix(message, "have no agent: c") != tt.wantNamed {
+			t.Errorf("a node that %s: got the message %q", name, message)
 		}
 	}
 }

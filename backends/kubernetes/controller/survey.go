@@ -81,7 +81,7 @@ func Survey(
 	for i := range configs.Items {
 		nc := &configs.Items[i]
 		s := summarize(nc, nodes, states, policy, now)
-		results := selectedResults(nc, nodes, states)
+		results, _ := selectedResults(nc, nodes, states)
 
 		surveys[i] = ConfigSurvey{
 			Name:    nc.Name,
