@@ -33,7 +33,8 @@ type Claimant struct {
 	Retained []handler.Claim
 
 	// Leaving is set if the NodeConfig is about to be pruned from this node. It then gives way to all other NodeConfigs,
-	// so that its replacement can be tried before anything is removed.
+	// so that its replacement can be tried before anything is removed. A pause of its rollout must not clear Leaving,
+	// because the old revision would then take back what the replacement has already written.
 	Leaving bool
 
 	// Commands maps the digest of each trait of a script (see handler.Script.Traits) to the script's ID in the

@@ -17,8 +17,8 @@ import (
 )
 
 // Registry detects NodeConfigs that claim the same resource, such as /etc/motd. The oldest NodeConfig owns the
-// resource, and shares it with any that declare the same content. Paths are compared after resolving symlinks and
-// mounts.
+// resource, and shares it with any that declare the same content. A NodeConfig that is leaving the node counts as the
+// youngest. Paths are compared after resolving symlinks and mounts.
 //
 // A NodeConfig that loses a conflict owns nothing. Suspended and invalid NodeConfigs keep
 // their resources, and no conflict is reported for an invalid one.

@@ -131,8 +131,13 @@ func TestReplacement_takesOverAnObjectBeforeThePruning(t *testing.T) {
 
 	p.deleted = "two" // ends the wait, but leaves the claim in place
 
-	if s := p.manager.Select(t.Context(), p.tombstone); s.Enforce != nil {
-		t.Error("the old revision would overwrite the file of its replacement")
+	for _, isPaused := range []bool{false, true} {
+		p.tombstone.Rollout.Paused = isPaused
+		p.manager.host.Claims.Set("one", p.tombstone.Claimant())
+
+		if s := p.manager.Select(t.Context(), p.tombstone); s.Enforce != nil {
+			t.Errorf("the old revision would overwrite the file of its replacement; paused: %t", isPaused)
+		}
 	}
 }
 
