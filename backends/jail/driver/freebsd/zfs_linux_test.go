@@ -134,7 +134,11 @@ func newPool(t *testing.T) zfsHost {
 // TestDatasets_onARealPool runs every zfs command of the driver.
 func TestDatasets_onARealPool(t *testing.T) {
 	z := newPool(t)
-	d := New(z.options(500 * time.Millisecond)).Datasets
+
+	// zfs-fuse may take its time to release a dataset, so only the steps that expect a refusal give up early.
+	d := New(z.options(time.Minute)).Datasets
+	impatient := New(z.options(500 * time.Millisecond)).Datasets
+
 	const image, web, data = "tank/keel/base/x", "tank/keel/jails/web", "tank/keel/volumes/data"
 	is := func(what string, err, want error) {
 		t.Helper()
@@ -214,7 +218,7 @@ func TestDatasets_onARealPool(t *testing.T) {
 	if _, err := out.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
-	is("destroy while a process uses it", d.Destroy(t.Context(), web), driver.ErrBusy)
+	is("destroy while a process uses it", impatient.Destroy(t.Context(), web), driver.ErrBusy)
 	_ = in.Close()
 	_ = user.Wait()
 	is("destroy", d.Destroy(t.Context(), web), nil)
@@ -235,17 +239,14 @@ func TestDatasets_onARealPool(t *testing.T) {
 		{"create -o mountpoint=none " + web + "2/child", "destroy " + web + "2/child"},
 	} {
 		zfs(obstacle[0])
-		is("destroy after "+obstacle[0], d.Destroy(t.Context(), web+"2"), driver.ErrBusy)
+		is("destroy after "+obstacle[0], impatient.Destroy(t.Context(), web+"2"), driver.ErrBusy)
 		zfs(obstacle[1])
 	}
 	is("check with a snapshot", d.CanDestroy(t.Context(), web+"2"), nil)
 	zfs("snapshot " + data + "@backup")
-	if err := d.Destroy(t.Context(), data); err == nil {
+	if err := impatient.Destroy(t.Context(), data); err == nil {
 		t.Error("the backup of a volume was destroyed")
 	}
-
-	// Nothing is meant to be busy from here on, but zfs-fuse may take its time to release a dataset.
-	d = New(z.options(time.Minute)).Datasets
 
 	is("fill", d.Create(t.Context(), data+"2", 32<<20, func(dir string) error { return os.Mkdir(dir+"/seed", 0o700) }), nil)
 	if modes := run("stat", "-c", "%a", "/"+data+"2/seed", "/tank/keel/jails", "/tank/keel/volumes"); modes != "700\n700\n700\n" {

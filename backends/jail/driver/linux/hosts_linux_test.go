@@ -127,7 +127,7 @@ func TestDriver_withLimitedCgroups(t *testing.T) {
 	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
 		tree := shell(t, `cd /sys/fs/cgroup
 			if [ -d memory ]; then
-				umount memory; cd pids
+				umount --lazy memory; cd pids
 			else
 				echo cpu pids >/run/controllers; mount --bind /run/controllers cgroup.controllers
 			fi
