@@ -335,7 +335,7 @@ func TestVerifier(t *testing.T) {
 		},
 
 		"a new repository needs its own verification": func(f *fixture) {
-			f.declare("data")
+			f.declare("data").Backups[0].VerifyEvery = "24h"
 			f.backUpAfter(0)
 			f.do(errorOf(f.Verifier.Verify(f.ctx, "data", time.Minute)))
 
@@ -348,6 +348,7 @@ func TestVerifier(t *testing.T) {
 			status := f.Backups.Statuses()["data"]
 			f.equal("backed up", status.Last != nil, true)
 			f.equal("after its first backup", status.Verified, time.Time{})
+			f.equal("not overdue", status.VerifyDue, *status.Last)
 		},
 
 		"the schedule does not repeat a verification that is running": func(f *fixture) {
