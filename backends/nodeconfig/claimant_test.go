@@ -1,6 +1,10 @@
 package nodeconfig
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/tlspu/keel/api/v1alpha1"
+)
 
 func TestClaimant_isLeavingUnlessSuspended(t *testing.T) {
 	for _, isSuspended := range []bool{false, true} {
@@ -9,5 +13,13 @@ func TestClaimant_isLeavingUnlessSuspended(t *testing.T) {
 		if got := c.Claimant().Leaving; got == isSuspended {
 			t.Errorf("suspended: %t, but leaving: %t", isSuspended, got)
 		}
+	}
+}
+
+func TestClaimant_isLeavingDuringAPause(t *testing.T) {
+	c := &Config{Leaving: true, Rollout: &v1alpha1.Rollout{Paused: true}}
+
+	if !c.Claimant().Leaving {
+		t.Error("a pause would take back what the replacement has written")
 	}
 }

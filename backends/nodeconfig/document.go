@@ -18,15 +18,14 @@ func (r *Run) HasRollout() bool { return r.config.Rollout != nil }
 // prune.
 func (r *Run) IsLeaving() bool { return r.config.Leaving }
 
-// SharedUnit returns a unit that both this NodeConfig and that of other configure, or "" if there is none. Unlike the
-// units of Document, it does not depend on whether this run restarts anything.
-func (r *Run) SharedUnit(other drift.Target) string {
+// ExplainReplacement says why other may replace this NodeConfig, or returns "". See Applier.ExplainReplacement.
+func (r *Run) ExplainReplacement(other drift.Target) string {
 	run, ok := other.(*Run)
 	if !ok {
 		return ""
 	}
 
-	return r.applier.Units(r.config).Shared(run.applier.Units(run.config))
+	return r.applier.ExplainReplacement(r.config, run.config)
 }
 
 // Document returns what a transaction needs to know about the NodeConfig in order to record, check and roll back its

@@ -243,6 +243,20 @@ func TestFolder_keepsADeselectedDocumentWhoseSuccessorFails(t *testing.T) {
 	s.expectFile("news", "")
 }
 
+func TestFolder_keepsADeletedDocumentWhoseSuccessorIsInvalid(t *testing.T) {
+	for _, mistake := range []string{"reload: [nginx], interval: 1ms", "reloads: [nginx]", "reload: ['{{ .Node.Labels.missing }}']"} {
+		t.Run(mistake, func(t *testing.T) {
+			s := newSite(t)
+			s.declare("site.yaml", "news", "prune: true, reload: [nginx], "+fileSpec("news", "content: a"))
+			s.expect("apply -f site --no-restart", 0)
+
+			s.declare("site.yaml", "press", mistake+", "+fileSpec("press", "content: a"))
+			s.expect("apply -f site --no-restart", 3, "the invalid NodeConfig press may also configure nginx.service")
+			s.expectFile("news", "a")
+		})
+	}
+}
+
 func TestValidate_skipsOtherKinds(t *testing.T) {
 	s := newSite(t)
 

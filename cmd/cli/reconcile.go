@@ -145,8 +145,8 @@ func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
 type replaceable interface {
 	// IsLeaving reports whether the document was deleted, or no longer selects this host.
 	IsLeaving() bool
-	// SharedUnit returns a unit that both targets configure, or "" if there is none.
-	SharedUnit(other drift.Target) string
+	// ExplainReplacement says why other may take the place of this target. It returns "" if the two are unrelated.
+	ExplainReplacement(other drift.Target) string
 }
 
 func isLeaving(t drift.Target) bool {
@@ -155,27 +155,27 @@ func isLeaving(t drift.Target) bool {
 	return ok && document.IsLeaving()
 }
 
-// findSuccessor returns the first candidate that may take the place of t, and the unit that both configure. It returns
-// nil unless t is leaving.
-func findSuccessor(t drift.Target, candidates []drift.Target) (successor drift.Target, unit string) {
+// explainSuccessor says which candidate may take the place of t, and why. It returns "" if there is none, or if t is
+// not leaving.
+func explainSuccessor(t drift.Target, candidates []drift.Target) string {
 	if !isLeaving(t) {
-		return nil, ""
+		return ""
 	}
 
 	for _, candidate := range candidates {
-		if unit := t.(replaceable).SharedUnit(candidate); unit != "" && !isLeaving(candidate) {
-			return candidate, unit
+		if reason := t.(replaceable).ExplainReplacement(candidate); reason != "" && !isLeaving(candidate) {
+			return reason
 		}
 	}
 
-	return nil, ""
+	return ""
 }
 
 // splitReplaceable sets apart the leaving targets that another target may replace. They must run last, when the results
 // of the others are known.
 func splitReplaceable(targets []drift.Target) (first, last []drift.Target) {
 	for _, t := range targets {
-		if successor, _ := findSuccessor(t, targets); successor != nil {
+		if explainSuccessor(t, targets) != "" {
 			last = append(last, t)
 		} else {
 			first = append(first, t)
@@ -188,14 +188,14 @@ func splitReplaceable(targets []drift.Target) (first, last []drift.Target) {
 // checkSuccessors returns an error if t prunes a leaving document, and a document for the same service has just been
 // rejected. That document may be t under a new name, so pruning would leave the host with neither of them.
 func (b *batchRun) checkSuccessors(t drift.Target) error {
-	successor, unit := findSuccessor(t, b.rejected)
-	if successor == nil {
+	reason := explainSuccessor(t, b.rejected)
+	if reason == "" {
 		return nil
 	}
 
-	return fmt.Errorf("not pruned, because %s also configures %s, and has failed: correct that document, "+
+	return fmt.Errorf("not pruned, because %s, and has failed: correct that document, "+
 		"or, if it conflicts with this one, give it the name %s so that both change in one step",
-		successor.ID(), unit, t.ID())
+		reason, t.ID())
 }
 
 // runScheduled reconciles the queued targets, and retries those that have to wait, until every target has a result or

@@ -104,24 +104,27 @@ func (f *fixture) testFailedReplacement(t *testing.T) {
 		return strings.Contains(f.run(t, "kubectl get rolloutpolicy default -o jsonpath={.status.rollouts[*].state}"), "Halted")
 	})
 
-	expectPostponed := func(isDeleted bool) {
+	expectPostponed := func(isDeleted bool, reason string) {
 		for _, n := range f.Nodes {
 			await.Until(t, n.Name+" postpones the pruning", func() bool {
 				report := f.nodeState(t, n).Status.Rollouts["former"]
 				isCurrent := strings.HasSuffix(string(report.UID), "-deleted") == isDeleted
 
-				return isCurrent && strings.Contains(report.Message, "latter also configures containerd")
+				return isCurrent && strings.Contains(report.Message, reason)
 			})
 			expectMatch(t, hostFile(t, n, "/etc/former"), "^x$")
 			expectMatch(t, hostFile(t, n, "/etc/role"), "^former$")
 		}
 	}
 
-	expectPostponed(false)
+	expectPostponed(false, "latter also configures containerd")
 	expectMatch(t, f.run(t, "! keel rollout status nodeconfig/former --timeout 10s 2>&1"), "not pruned yet")
 
 	f.run(t, "kubectl delete nodeconfig former")
-	expectPostponed(true)
+	expectPostponed(true, "latter also configures containerd")
+
+	f.applySpec(t, "latter", strings.Replace(fmt.Sprintf(spec, false, "latter"), "content: x", "content: x, mode: none", 1))
+	expectPostponed(true, "the invalid NodeConfig latter")
 
 	f.applySpec(t, "latter", fmt.Sprintf(spec, false, "latter"))
 	expectMatch(t, f.run(t, "keel rollout status nodeconfig/former"), "not pruned yet")

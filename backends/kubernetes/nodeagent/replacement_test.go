@@ -30,28 +30,39 @@ func newLabelledFixture(t *testing.T) *dirFixture {
 func TestAgent_prunesOnlyAfterTheReplacementHasSucceeded(t *testing.T) {
 	old := withFields(pruningDoc("a"), "services: [a.service]")
 	replacement := withFields(nodetest.Doc("b", "one"), "services: [a.service]")
-	broken := strings.Replace(replacement, "/etc/b", "/etc/blocker/b", 1)
 
-	for name, depart := range departures {
-		t.Run(name, func(t *testing.T) {
-			f := newLabelledFixture(t)
-			f.write(t, "a.yaml", old)
-			f.pass(t)
-			must.NoError(t, os.WriteFile(f.Env.Root+"/etc/blocker", nil, 0o600))
+	faults := map[string]string{
+		"failing":               strings.Replace(replacement, "/etc/b", "/etc/blocker/b", 1),
+		"invalid":               withFields(replacement, "interval: 1ms"),
+		"invalid with rollout":  withFields(withFields(replacement, "interval: 1ms"), "rollout: {}"),
+		"unknown field":         withFields(replacement, "prnue: true"),
+		"wrong type of a field": withFields(replacement, "prune: [true]"),
+		"missing label":      strings.Replace(replacement, "/etc/b", "'/etc/{{ .Node.Labels.missing }}'", 1),
+		"not YAML":              replacement + "\n}",
+	}
 
-			f.write(t, "b.yaml", broken)
-			depart(t, f, old)
-			f.later(t, time.Minute)
-			f.expectFiles(t, map[string]bool{"a": true})
+	for fault, broken := range faults {
+		for name, depart := range departures {
+			t.Run(name+"/"+fault, func(t *testing.T) {
+				f := newLabelledFixture(t)
+				f.write(t, "a.yaml", old)
+				f.pass(t)
+				must.NoError(t, os.WriteFile(f.Env.Root+"/etc/blocker", nil, 0o600))
 
-			f.stop(t)
-			f.later(t, time.Minute)
-			f.expectFiles(t, map[string]bool{"a": true})
+				f.write(t, "b.yaml", broken)
+				depart(t, f, old)
+				f.later(t, time.Minute)
+				f.expectFiles(t, map[string]bool{"a": true})
 
-			f.write(t, "b.yaml", replacement)
-			f.later(t, time.Minute)
-			f.expectFiles(t, map[string]bool{"a": false, "b": true})
-		})
+				f.stop(t)
+				f.later(t, time.Minute)
+				f.expectFiles(t, map[string]bool{"a": true})
+
+				f.write(t, "b.yaml", replacement)
+				f.later(t, time.Minute)
+				f.expectFiles(t, map[string]bool{"a": false, "b": true})
+			})
+		}
 	}
 }
 

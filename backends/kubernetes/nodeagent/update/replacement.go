@@ -1,8 +1,6 @@
 package update
 
 import (
-	"fmt"
-
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
 )
@@ -48,8 +46,8 @@ func (m *Manager) reasonToAwait(name string, leaving *nodeconfig.Config) string 
 		return ""
 	}
 
-	if unit := m.host.Units(c).Shared(units); unit != "" {
-		return fmt.Sprintf("%s also configures %s, and has not succeeded on this node", name, unit)
+	if reason := m.host.ExplainReplacement(leaving, c); reason != "" {
+		return reason + ", and has not succeeded on this node"
 	}
 
 	return ""

@@ -111,6 +111,15 @@ func TestReplacement_holdsBackADeselectedNodeConfigThatWouldPrune(t *testing.T) 
 	}
 }
 
+func TestReplacement_doesNotHoldBackAnAudit(t *testing.T) {
+	p := replacing(t, "rollout: {}, reload: [nginx]", false)
+	p.tombstone.Audit = true
+
+	if s := p.manager.Select(t.Context(), p.tombstone); s.Outdated != nil {
+		t.Errorf("got %+v", s)
+	}
+}
+
 func TestReplacement_takesOverAnObjectBeforeThePruning(t *testing.T) {
 	p := replacing(t, "rollout: {}, reload: [nginx]", true)
 	p.others["two"] = "type: whole, params: {path: /etc/one, content: other}, rollout: {}, reload: [nginx]"
