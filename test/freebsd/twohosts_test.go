@@ -286,10 +286,13 @@ func TestCluster_ingress(t *testing.T) {
 	first.afterwards(operator + "keel delete ingress site")
 	first.run(operator + "keel apply -f site.yaml --wait")
 
-	second.run("echo " + first.address() + " site.test >>/etc/hosts")
+	// A node's connections to its own published ports take another path through pf than those from outside.
+	for _, client := range []host{second, first} {
+		client.run("echo " + first.address() + " site.test >>/etc/hosts")
 
-	for _, replica := range []string{"web-0", "web-1"} {
-		second.eventually("./workload get https://site.test | grep 'v1 " + replica + "'")
+		for _, replica := range []string{"web-0", "web-1"} {
+			client.eventually("./workload get https://site.test | grep 'v1 " + replica + "'")
+		}
 	}
 }
 

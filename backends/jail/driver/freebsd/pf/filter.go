@@ -293,7 +293,8 @@ func (c *compiler) blockMetadata() {
 func (c *compiler) blockArrivals() {
 	unused := c.local().setHosts(false, c.jails()...)
 
-	c.add("block drop in quick from urpf-failed to %s"+unlessRedirected, c.ref(c.local()))
+	// The host's own connections to its published ports arrive on lo0, where they would fail the reverse path check.
+	c.add("block drop in quick on ! lo0 from urpf-failed to %s"+unlessRedirected, c.ref(c.local()))
 	c.add("block drop quick from %s to %s", c.ref(c.remote()), c.ref(unused))
 
 	// Only this host and its own jails may use the virtual IPs.
