@@ -72,7 +72,7 @@ type Manager struct {
 	reports     map[string]v1alpha1.NodeRollout // the published reports that are in phase Updated
 
 	// replacements maps a leaving NodeConfig to the NodeConfig that must succeed before it is pruned.
-	replacements map[string]string
+	replacements map[string]replacement
 }
 
 // Applied describes the changes of a committed update.
@@ -114,7 +114,7 @@ func (m *Manager) Open(a *nodeconfig.Applier) (err error) {
 	m.host = a
 	m.applied = map[string]*Applied{}
 	m.reports = map[string]v1alpha1.NodeRollout{}
-	m.replacements = map[string]string{}
+	m.replacements = map[string]replacement{}
 	m.health = healthChecker{env: m.Env, checker: m.NodeChecker}
 	m.store, err = openStore(a.Tree, m.Env, m.owns)
 

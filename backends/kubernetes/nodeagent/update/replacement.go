@@ -5,6 +5,12 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig"
 )
 
+// A replacement is the NodeConfig for which a leaving one waits.
+type replacement struct {
+	name   string
+	reason string // why the leaving one waits, as it was last reported
+}
+
 // awaitReplacement returns an error if c is leaving this node but must not be pruned yet, because the NodeConfig that
 // may replace it has not succeeded here. Pruning would leave the service with neither of them.
 func (m *Manager) awaitReplacement(c *nodeconfig.Config) error {
@@ -14,7 +20,7 @@ func (m *Manager) awaitReplacement(c *nodeconfig.Config) error {
 
 	for _, name := range m.Catalog.Names() {
 		if reason := m.reasonToAwait(name, c); reason != "" {
-			m.replacements[c.Name] = name
+			m.replacements[c.Name] = replacement{name: name, reason: reason}
 
 			return &OutdatedError{
 				Phase:   v1alpha1.PhaseWaiting,
@@ -69,12 +75,13 @@ func (m *Manager) hasYetToSucceed(c *nodeconfig.Config) bool {
 	return err != nil || current == nil || current.Checksum != desired.Checksum
 }
 
-// takeReplaced returns the names of the leaving NodeConfigs that no longer wait for their replacements.
+// takeReplaced returns the names of the leaving NodeConfigs that no longer wait for their replacements, or that now
+// wait for another reason.
 func (m *Manager) takeReplaced() (names []string) {
-	for name, replacement := range m.replacements {
+	for name, awaited := range m.replacements {
 		c := m.Catalog.Desired(name)
 
-		if !isAboutToBePruned(c) || m.reasonToAwait(replacement, c) == "" {
+		if !isAboutToBePruned(c) || m.reasonToAwait(awaited.name, c) != awaited.reason {
 			delete(m.replacements, name)
 			names = append(names, name)
 		}

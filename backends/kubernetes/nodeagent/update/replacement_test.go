@@ -89,6 +89,18 @@ func TestReplacement_releasesPruningWhenItSucceeds(t *testing.T) {
 	}
 }
 
+func TestReplacement_reportsANewReasonAtOnce(t *testing.T) {
+	p := replacing(t, "rollout: {}, reload: [nginx]", true)
+	p.reportOn("one")
+
+	p.others["two"] += ", interval: 1ms"
+
+	due := p.manager.Advance(t.Context(), nil)
+	if r := p.reportOn("one"); !slices.Contains(due, "one") || !strings.Contains(r.Message, "the invalid NodeConfig two") {
+		t.Errorf("due: %v, with %+v", due, r)
+	}
+}
+
 func TestReplacement_isNeverAnotherDeletedNodeConfig(t *testing.T) {
 	p := replacing(t, "rollout: {}", true)
 	p.others["one"] = ""
