@@ -37,7 +37,7 @@ func TestAgent_prunesOnlyAfterTheReplacementHasSucceeded(t *testing.T) {
 		"invalid with rollout":  withFields(withFields(replacement, "interval: 1ms"), "rollout: {}"),
 		"unknown field":         withFields(replacement, "prnue: true"),
 		"wrong type of a field": withFields(replacement, "prune: [true]"),
-		"missing label":      strings.Replace(replacement, "/etc/b", "'/etc/{{ .Node.Labels.missing }}'", 1),
+		"missing label":         strings.Replace(replacement, "/etc/b", "'/etc/{{ .Node.Labels.missing }}'", 1),
 		"not YAML":              replacement + "\n}",
 	}
 
