@@ -1,8 +1,9 @@
 SHELL := /bin/sh
 GO ?= go
 export CGO_ENABLED ?= 0
-# Builds, tests and linters share compiled packages only if all of them use -trimpath.
-export GOFLAGS += -trimpath -buildvcs=false
+# Builds, tests and linters share compiled packages only if all of them use the same flags. The
+# linker would discard the debugging data, so the compiler does not write any.
+export GOFLAGS += -trimpath -buildvcs=false -gcflags=all=-dwarf=false
 
 # Built or downloaded once: the tools and the parts of the tests.
 CACHE := $(abspath $(or $(KEEL_CACHE),.cache))

@@ -33,7 +33,7 @@ esac
 
 # The script runs itself again in new namespaces, so that no mount or process outlives it.
 if [ -z "${KEEL_NEWCOMER_DIR:-}" ]; then
-	export CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false'
+	export CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false -gcflags=all=-dwarf=false'
 	go list -export -test work >/dev/null
 	GOWORK=off go -C tools/dev list -export gotest.tools/gotestsum >/dev/null
 
