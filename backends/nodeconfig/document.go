@@ -44,6 +44,7 @@ func (r *Run) Document() *history.Document {
 		Digest:       checksum(spec, c.sensitive),
 		AllowLockout: c.AllowLockout,
 		Journals:     Journals(c.Name),
+		Window:       a.Verifier.Window,
 	}
 
 	if !settings(a.env).NoRestart {

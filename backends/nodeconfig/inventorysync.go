@@ -165,6 +165,7 @@ func (s *inventorySync) next(applied bool) *inventory.List {
 		if !applied {
 			e.Digest = s.known(e.ID).Digest
 			e.Secret = s.known(e.ID).Secret
+			e.Credentials = restart.Union(s.known(e.ID).Credentials, e.Credentials) // the earlier ones may still work
 		}
 
 		if next.Find(e.ID) == nil {

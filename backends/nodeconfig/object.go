@@ -32,6 +32,7 @@ func (c *Config) objects(r describedResource) (objects []object) {
 			Files:         claims.Files(described.Claims()),
 			Digest:        digestOf(r.Type, described.Params),
 			Absent:        described.Absent,
+			Credentials:   described.Credentials,
 			Watches:       r.described.Watches,
 			Sensitive:     c.sensitive,
 			Secret:        c.secretResources[r.Name] && !described.Absent,

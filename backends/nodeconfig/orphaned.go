@@ -108,6 +108,10 @@ func (s *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
 // wasNeverChanged reports whether the file, package or other object of e already was as declared,
 // so that Keel never changed it and has nothing to revert.
 func (s *inventorySync) wasNeverChanged(e inventory.Entry) bool {
+	if len(e.Credentials) > 0 {
+		return false // pruning revokes them, whoever has installed them
+	}
+
 	// Cache a true answer, because the object may have moved to another NodeConfig that changes it
 	// later in this pass.
 	if o, err := s.open(e); err == nil && !o.Changed() {
@@ -193,6 +197,9 @@ func (s *inventorySync) isGone(ctx context.Context, e inventory.Entry, lists []*
 	}
 	if e.Absent && !o.OwnsFiles() {
 		return true
+	}
+	if len(e.Credentials) > 0 {
+		return false
 	}
 
 	condition, err := o.Condition(ctx)

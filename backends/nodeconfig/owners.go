@@ -7,6 +7,7 @@ import (
 
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
+	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 )
@@ -175,7 +176,32 @@ func (d decider) decide(ctx context.Context, e inventory.Entry) (result decision
 		})
 	}
 
+	if err == nil && result.successor.name == "" && len(e.Credentials) > 0 {
+		e.Credentials = d.undeclaredCredentials(e)
+		result.restoration.Revoke(e)
+	}
+
 	return result, err
+}
+
+// undeclaredCredentials returns the credentials of e that no other resource declares, either as a line or by managing
+// the whole file that lists them.
+func (d decider) undeclaredCredentials(e inventory.Entry) []string {
+	credentials := slices.Clone(e.Credentials)
+
+	for _, file := range e.Files {
+		if d.owners.Holder(handler.Shared(file)) != "" {
+			return nil
+		}
+
+		for _, part := range d.owners.Parts(file) {
+			if key, ok := accounts.ParseKey(part.Claim.Name); ok {
+				credentials = slices.DeleteFunc(credentials, func(credential string) bool { return credential == key.String() })
+			}
+		}
+	}
+
+	return credentials
 }
 
 // leave returns the plan for an object that this NodeConfig has dropped, but that a NodeConfig (to)

@@ -16,7 +16,9 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/plugins/service"
+	"github.com/tlspu/keel/plugins/user"
 	"github.com/tlspu/keel/test/support/contract"
+	"github.com/tlspu/keel/test/support/hosttest"
 	"github.com/tlspu/keel/test/support/nodetest"
 )
 
@@ -53,9 +55,55 @@ func TestOrphaned_notWhatKeelNeverChanged(t *testing.T) {
 		w.converge(t, pruned("one", changes()["equal file"]))
 		w.expectOrphaned(t, next)
 
-		if notes := w.converge(t, next); notes != "" {
-			t.Error(notes)
+		if notes := w.converge(t, next); !strings.Contains(notes, "on the host before Keel: /etc/kept;") {
+			t.Errorf("got %q", notes)
 		}
+
+		if notes := w.converge(t, next); notes != "" {
+			t.Errorf("the second run says %s", notes)
+		}
+	}
+}
+
+func TestPrune_revokesAdoptedKeys(t *testing.T) {
+	const keys = "/home/bob/.ssh/authorized_keys"
+
+	bob := func(key int) string {
+		return fmt.Sprintf("{type: user, params: {name: bob, authorizedKeys: %q}}", hosttest.Key(key))
+	}
+
+	for name, tt := range map[string]struct {
+		declared int
+		other    string // a resource of another NodeConfig
+		want     string
+	}{
+		"as it was found":        {declared: 1},
+		"replaced by Keel":       {declared: 2},
+		"moved":                  {declared: 1, other: bob(1), want: hosttest.Key(1)},
+		"now declared as a line": {declared: 1, other: fmt.Sprintf("{type: line, params: {path: %s, line: %q}}", keys, strings.TrimSpace(hosttest.Key(1))), want: hosttest.Key(1)},
+		"now declared as a file": {declared: 1, other: fmt.Sprintf("{type: file, params: {path: %s, content: %q}}", keys, hosttest.Key(1)), want: hosttest.Key(1)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newUsedHost(t)
+			w.Env.Handlers.Register("user", user.Handler{})
+
+			account := fmt.Sprintf("bob:x:%d:%d::/home/bob:/bin/sh\n", os.Geteuid(), os.Getegid())
+			contract.Files("etc/passwd", account, "etc/group", "", "etc/sudoers", "bob ALL=ALL\n", keys, hosttest.Key(1))(t, w.Env.Root)
+
+			w.converge(t, pruned("one", bob(tt.declared)))
+
+			docs := []string{pruned("one")}
+			if tt.other != "" {
+				docs = append(docs, nodeConfig("two", "resources: ["+tt.other+"]"))
+			}
+
+			notes := w.converge(t, docs...)
+			w.expect(t, keys, tt.want)
+
+			if strings.Contains(notes, "a sudo rule") == (name == "moved") || w.converge(t, docs...) != "" {
+				t.Errorf("got %q", notes)
+			}
+		})
 	}
 }
 

@@ -69,6 +69,10 @@ func (r *Run) Reconcile(ctx context.Context, rec *drift.Reconciliation) error {
 		return err
 	}
 
+	if rec.IsDryRun() && len(r.inventory.left()) > 0 {
+		r.inventory.noteAdopted(ctx, r.inventory.afterRun(ctx))
+	}
+
 	if r.config.Suspend || found.InSync() {
 		return r.record(ctx, rec)
 	}

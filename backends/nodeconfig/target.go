@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/change/forecast"
+	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/report"
@@ -117,12 +118,29 @@ func (r *Run) resolveRestarts(spec v1alpha1.NodeConfigSpec, files []string) {
 		}
 	}
 
+	if pending.Final {
+		r.noteEarlierUnits(&pending, spec)
+	}
+
 	r.restarts = &restart.Change{Pending: pending, Observe: r.observeObjects}
 
 	if !settings(r.applier.env).NoRestart {
 		r.restarts.Units = r.inventory.withPruned(spec)
 		r.restarts.Files = files
 	}
+}
+
+// noteEarlierUnits tells a pruning run which units ran before the NodeConfig's changes. A unit that was down then and
+// is down now is not restarted, unless the spec still lists it.
+func (r *Run) noteEarlierUnits(pending *restart.Pending, spec v1alpha1.NodeConfigSpec) {
+	if len(r.inventory.withPruned(spec).All()) == 0 {
+		return
+	}
+
+	ran, down := history.Open(r.applier.Tree).UnitsBefore(r.id)
+
+	pending.RanBefore = ran
+	pending.WasDown = slices.DeleteFunc(down, r.inventory.units.Has)
 }
 
 // A resource is one entry of spec.resources, or the single resource that spec.type and spec.params describe.

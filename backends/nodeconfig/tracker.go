@@ -147,12 +147,12 @@ func (r *Run) HasOutdatedRecords(ctx context.Context) bool {
 }
 
 // noteOrphaned tells the user of keel apply once which objects are orphaned. An agent reports them in the status
-// instead.
+// instead. Objects that pruning has kept were named then, and are left out.
 func (s *inventorySync) noteOrphaned(list *inventory.List) {
 	var labels []string
 
 	for _, e := range list.Entries {
-		if e.Left && !s.list.Find(e.ID).Pruned {
+		if e.Left && e.Kept == "" && !s.list.Find(e.ID).Pruned {
 			labels = append(labels, e.Label)
 		}
 	}
@@ -195,6 +195,8 @@ func (s *inventorySync) afterRun(ctx context.Context) *inventory.List {
 // and stores the list.
 func (s *inventorySync) update(ctx context.Context) error {
 	next := s.afterRun(ctx)
+	s.noteAdopted(ctx, next)
+	s.noteRemainingAccess(ctx, next)
 
 	for _, e := range s.left() {
 		if e.Pruned || next.Find(e.ID) == nil {

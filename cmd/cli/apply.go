@@ -174,7 +174,7 @@ func (run *applyRun) recordPass(ctx context.Context, docs []document) {
 		case isUnreadable:
 			pass.Unreadable = append(pass.Unreadable, r.Target+": "+r.Error)
 		case r.Result != report.Changed && r.Result != report.Unchanged:
-			pass.Failed[r.Target] = cmp.Or(r.Error, "the command was interrupted")
+			pass.Failed[r.Target] = cmp.Or(run.transaction.ErrorOf(r.Target), r.Error, "the command was interrupted")
 		}
 	}
 

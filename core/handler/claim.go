@@ -37,6 +37,10 @@ const (
 	KindKeys Kind = "keys"
 )
 
+// PackageUnit is the transient systemd unit that runs all package changes. It lets a change continue if Keel exits, and
+// prevents two changes from overlapping.
+const PackageUnit = "keel-packages"
+
 // A Claim names an object that a resource manages, such as the file /etc/motd or the package curl. Two resources with
 // the same claim conflict, unless they declare the same state. Claims are shown and stored, so they hold no secrets.
 type Claim struct {

@@ -68,6 +68,9 @@ type Object struct {
 	// Validator is the command that checks the object's file. It is stored, so that Checker.Check can later check
 	// restored content. If it is empty, there is no check.
 	Validator string
+	// Credentials identify what the object lets someone log in with, such as the fingerprints of SSH keys. They are
+	// stored, so they must not be secret. The handler must be a Revoker.
+	Credentials []string
 	// Rewrites lists files that change together with the object, although the object does not claim them. For example,
 	// installing systemd-resolved replaces /etc/resolv.conf. Pruning restores such a file if Ensure has preserved it.
 	Rewrites []string

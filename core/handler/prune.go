@@ -10,6 +10,7 @@ import (
 	"path"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -76,6 +77,17 @@ type Undoer interface {
 
 	// PreviewUndo returns what Undo would do, and changes nothing. See Restorer.PreviewPrune.
 	PreviewUndo(ctx context.Context, req Request) (Preview, error)
+}
+
+// A Revoker is a Describer whose objects give access to the host. Pruning revokes the Object.Credentials of such an
+// object, even if they worked before Keel managed them.
+type Revoker interface {
+	// Revoke makes the credentials stop working. It must be safe to repeat, and must record its changes as Ensure does.
+	Revoke(ctx context.Context, c Call, id Claim, credentials []string) error
+	// PreviewRevoke returns what Revoke would change, and changes nothing.
+	PreviewRevoke(ctx context.Context, req Request, id Claim, credentials []string) ([]drift.Effect, error)
+	// RemainingAccess returns a warning if the person to whom an object belongs can still log in or become root, or "".
+	RemainingAccess(ctx context.Context, req Request, id Claim) string
 }
 
 // A Finder is a Describer that can check whether an object without a path, such as a user, still exists. Once the

@@ -66,6 +66,8 @@ func (read partHandler) Preview(_ context.Context, req handler.Request) (handler
 func partTexts(req handler.Request, p filePart) drift.Texts {
 	edit, err := p.load(req.Files)
 	switch {
+	case host.IsMissing(err): // the field says so, unless an earlier step may create the file
+		return drift.Texts{}
 	case err != nil:
 		return drift.Texts{Withheld: err.Error()}
 	case edit.same:

@@ -37,7 +37,7 @@ func TestTexts(t *testing.T) {
 		{"a line", NewLine(), hosts, line, texts("/etc/hosts", "a\nb", "a\nb\nc")},
 		{"a line that is there", NewLine(), entry{path: "etc/hosts", content: "c\n"}, line, drift.Texts{}},
 		{"a line of a private file", NewLine(), entry{path: "etc/hosts", content: "a\n", mode: 0o600}, line, withheld("not every user may read /etc/hosts (mode 0600)")},
-		{"a line without a file", NewLine(), entry{path: "etc/"}, line, withheld("/etc/hosts does not exist: set create to true, or manage the whole file")},
+		{"a line without a file", NewLine(), entry{path: "etc/"}, line, drift.Texts{}},
 		{"a block", NewBlock(), hosts, block, texts("/etc/hosts", "a\nb", "a\nb\n# BEGIN Keel\nc\n# END Keel")},
 	}
 	for _, tt := range tests {

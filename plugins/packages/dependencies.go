@@ -9,8 +9,10 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/statefile"
 )
 
@@ -25,6 +27,13 @@ func baselineFormat() statefile.Format { return statefile.Format{Version: 1, Max
 
 func baselineFile(name string) string { return path.Join("/var/lib/keel/packages", name+".json") }
 
+// autoremoveFile holds autoremoveSettings, because apt can clear a list only in a file.
+const autoremoveFile = "/var/lib/keel/packages/autoremove.conf"
+
+// autoremoveSettings make apt keep only the packages that something needs. Otherwise it would keep a PostgreSQL server,
+// for example, which adds itself to NeverAutoRemove. apt still protects the running kernel.
+const autoremoveSettings = "#clear APT::NeverAutoRemove;\nAPT::AutoRemove::SuggestsImportant \"false\";\n"
+
 // saveBaselines records which packages are installed now, so that Keel can later tell which dependencies an
 // installation has added. It stores that list once for each package that is about to be added.
 func (j *job) saveBaselines(ctx context.Context) (err error) {
@@ -33,6 +42,8 @@ func (j *job) saveBaselines(ctx context.Context) (err error) {
 	}
 
 	before := baseline{Installed: installedNames(j.found[0].All)}
+
+	_, err = j.call.Tree.Own().Put(ctx, autoremoveFile, strings.NewReader(autoremoveSettings), host.Attr{Parents: 0o755})
 
 	for _, f := range j.found {
 		if !f.Present && err == nil {
@@ -90,8 +101,8 @@ var (
 // serviceDependencies returns the dependencies that must be removed together with the named packages. These are the
 // dependencies that were installed with the packages, and that nothing else needs.
 //
-// The result is empty unless one of them has a service, because leftover libraries and tools do no harm. It is also
-// empty if administrators need one of them to log in, as with sshd.
+// The result is empty unless one of them has a service, because leftover libraries and tools do no harm. It omits
+// what administrators need to log in, such as sshd and its libraries.
 func serviceDependencies(ctx context.Context, req handler.Request, names []string) ([]string, error) {
 	baselines, err := loadBaselines(req, names)
 	if err != nil {
@@ -106,12 +117,23 @@ func serviceDependencies(ctx context.Context, req handler.Request, names []strin
 	unneededNow, nowErr := autoremovable(ctx, req, nil)
 	unneededThen, thenErr := autoremovable(ctx, req, names)
 
+	var protected []string
+
+	for _, name := range unneededThen {
+		if access.ProgramOf(req.Files, name) != "" && !slices.Contains(names, name) {
+			protected = append(protected, name+"+") // the suffix makes apt keep the package
+		}
+	}
+
+	if protected != nil {
+		unneededThen, thenErr = autoremovable(ctx, req, slices.Concat(names, protected))
+	}
+
 	dependencies := slices.DeleteFunc(unneededThen, func(name string) bool {
 		return !isNewSince(baselines, name) || slices.Contains(names, name) || slices.Contains(unneededNow, name)
 	})
 
-	givesAccess := func(name string) bool { return access.ProgramOf(req.Files, name) != "" }
-	if err := errors.Join(nowErr, thenErr); err != nil || len(dependencies) == 0 || slices.ContainsFunc(dependencies, givesAccess) {
+	if err := errors.Join(nowErr, thenErr); err != nil || len(dependencies) == 0 {
 		return nil, err
 	}
 
@@ -125,17 +147,8 @@ func serviceDependencies(ctx context.Context, req handler.Request, names []strin
 // checkMetapackages returns a *handler.KeptError if removing the named packages would leave the service of a
 // metapackage behind, as when another package needs redis-server. Keeping redis then also keeps its configuration.
 func checkMetapackages(ctx context.Context, req handler.Request, names []string) error {
-	arrived, err := newPackages(ctx, req, names)
-	if err != nil {
-		return err
-	}
-
 	for _, name := range names {
-		if !slices.Contains(arrived, name) {
-			continue
-		}
-
-		servers, err := serversBehind(ctx, req, name, arrived)
+		servers, err := serversBehind(ctx, req, name)
 		if err != nil {
 			return err
 		}
@@ -155,26 +168,15 @@ func checkMetapackages(ctx context.Context, req handler.Request, names []string)
 	return nil
 }
 
-// serversBehind returns those candidates that have a service, and on which the named package depends directly. It
-// returns none if the package has a service of its own, and so is no metapackage.
-func serversBehind(ctx context.Context, req handler.Request, name string, candidates []string) (servers []string, _ error) {
-	if own, err := servicesOf(ctx, req, []string{name}); err != nil || len(own) > 0 {
+// serversBehind returns the packages with a service that the named package has brought. It returns none if the package
+// has a service of its own, and so is no metapackage.
+func serversBehind(ctx context.Context, req handler.Request, name string) (servers []string, _ error) {
+	brought, err := newPackages(ctx, req, []string{name})
+	if !slices.Contains(brought, name) {
 		return nil, err
 	}
 
-	depends, err := query(ctx, req, "dpkg-query", "--show", "--showformat=${Depends}", "--", name)
-	if err != nil {
-		return nil, err
-	}
-
-	// The field looks like "redis-server (>= 5:8.0), a:any | b".
-	words := strings.FieldsFunc(depends, func(r rune) bool { return strings.ContainsRune(" ,:", r) })
-
-	for _, candidate := range candidates {
-		if !slices.Contains(words, candidate) {
-			continue
-		}
-
+	for _, candidate := range brought {
 		if services, err := servicesOf(ctx, req, []string{candidate}); err != nil {
 			return nil, err
 		} else if len(services) > 0 {
@@ -182,14 +184,21 @@ func serversBehind(ctx context.Context, req handler.Request, name string, candid
 		}
 	}
 
+	if slices.Contains(servers, name) {
+		return nil, nil
+	}
+
 	return servers, nil
 }
 
 // autoremovable returns the packages that apt-get autoremove would remove together with the named packages.
 func autoremovable(ctx context.Context, req handler.Request, names []string) (removed []string, _ error) {
-	argv := []string{"apt-get", "-q", "--simulate", "-o", "Dir::Log::Planner=", "autoremove", "--"}
+	argv := []string{"apt-get", "-q", "--simulate", "-o", "Dir::Log::Planner="}
+	if _, err := req.Files.Lstat(autoremoveFile); err == nil {
+		argv = append(argv, "-c", autoremoveFile)
+	}
 
-	out, err := query(ctx, req, append(argv, names...)...)
+	out, err := query(ctx, req, slices.Concat(argv, []string{"autoremove", "--"}, names)...)
 	for _, match := range aptRemoval.FindAllStringSubmatch(out, -1) {
 		removed = append(removed, match[1])
 	}
@@ -205,11 +214,13 @@ func (Handler) NewServices(ctx context.Context, req handler.Request, states []ha
 		return nil, err
 	}
 
-	return servicesOf(ctx, req, names)
+	services, err := servicesOf(ctx, req, names)
+
+	return slices.DeleteFunc(services, func(unit string) bool { return strings.HasSuffix(unit, "@.service") }), err // templates
 }
 
-// newPackages returns the packages that were installed together with the named ones, or later. It omits those that
-// administrators need to log in.
+// newPackages returns the named packages and their direct and indirect dependencies, as far as they were installed with
+// them or later. It omits the packages that administrators need to log in.
 func newPackages(ctx context.Context, req handler.Request, names []string) ([]string, error) {
 	baselines, err := loadBaselines(req, names)
 	if err != nil || len(baselines) == 0 {
@@ -221,12 +232,28 @@ func newPackages(ctx context.Context, req handler.Request, names []string) ([]st
 		return nil, err
 	}
 
-	return slices.DeleteFunc(installedNames(now.All), func(name string) bool {
-		return access.ProgramOf(req.Files, name) != "" || !isNewSince(baselines, name)
+	installed := installedNames(now.All)
+
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !slices.Contains(installed, name) })
+	if len(names) == 0 {
+		return nil, nil
+	}
+
+	argv := []string{"apt-cache", "depends", "--recurse", "--installed", "--important", "--"}
+
+	tree, err := query(ctx, req, append(argv, names...)...) // a line without indentation is the name of a package
+	if err != nil {
+		return nil, err
+	}
+
+	needed := slices.Concat(names, strings.Split(tree, "\n"))
+
+	return slices.DeleteFunc(installed, func(name string) bool {
+		return access.ProgramOf(req.Files, name) != "" || !isNewSince(baselines, name) || !slices.Contains(needed, name)
 	}), nil
 }
 
-// servicesOf returns the full names of the systemd units in the named packages, which must be installed.
+// servicesOf returns the full names of the systemd services in the named packages, which must be installed.
 func servicesOf(ctx context.Context, req handler.Request, names []string) (units []string, _ error) {
 	files, err := query(ctx, req, append([]string{"dpkg-query", "-L", "--"}, names...)...)
 	if err != nil {
@@ -237,5 +264,20 @@ func servicesOf(ctx context.Context, req handler.Request, names []string) (units
 		units = append(units, strings.TrimSuffix(path.Base(file), ".service")+".service")
 	}
 
-	return units, nil
+	return restart.Union(units), nil
+}
+
+// stopRemoved stops the given services if they still run after their packages were removed. Not every package has a
+// script that stops its service.
+func stopRemoved(ctx context.Context, c handler.Call, services []string) error {
+	if _, err := c.Files.Lstat("/run/systemd/system"); host.IsMissing(err) || len(services) == 0 {
+		return nil
+	}
+
+	client := command.Systemd(c.Run)
+	if err := client.DaemonReload(ctx); err != nil {
+		return err
+	}
+
+	return errors.Join(restart.Verification{Manager: client, Edited: services, Reverts: true}.Run(ctx)...)
 }

@@ -38,9 +38,11 @@ func (h metapackageHost) Run(_ context.Context, c command.Cmd) ([]byte, error) {
 	case c.Argv[0] == h.failing:
 		return nil, &command.ExitError{Code: 1}
 	case c.Argv[1] == "-W":
-		return linesFor(installedRow, "dpkg old-server meta "+h.freed+" "+h.needed), nil
-	case c.Argv[1] == "--show":
-		return linesFor("NAME (>= 1), ", h.freed+" "+h.needed), nil
+		return linesFor(installedRow, "dpkg old-server later-server meta "+h.freed+" "+h.needed), nil
+	case c.Argv[1] == "depends":
+		return linesFor("NAME\n  Depends: something\n", "meta "+h.freed+" "+h.needed), nil
+	case slices.Contains(c.Argv, "openssh-server+"):
+		return linesFor("Remv NAME [1]\n", "meta "+strings.ReplaceAll(h.freed, "openssh-server", "")), nil
 	case c.Argv[1] == "-L":
 		servers := slices.DeleteFunc(slices.Clone(c.Argv), func(name string) bool { return !strings.HasSuffix(name, "server") })
 		return linesFor("/lib/systemd/system/NAME.service\n", strings.Join(servers, " ")), nil
@@ -73,7 +75,7 @@ func TestServiceDependencies(t *testing.T) {
 		"no service":       {host: metapackageHost{freed: "library"}},
 		"installed before": {host: metapackageHost{freed: "old-server"}},
 		"unrelated":        {host: metapackageHost{unneeded: "server"}},
-		"sshd":             {host: metapackageHost{freed: "server openssh-server"}},
+		"sshd":             {host: metapackageHost{freed: "server openssh-server"}, want: "server"},
 		"meta is needed":   {host: metapackageHost{freed: "server", failing: "dpkg"}},
 		"apt fails":        {host: metapackageHost{freed: "server", failing: "apt-get"}, wantErr: true},
 	} {
@@ -114,7 +116,7 @@ func TestRestore_removesTheServiceOfAMetapackage(t *testing.T) {
 	}
 }
 
-func TestNewServices_omitsEarlierServicesAndSSH(t *testing.T) {
+func TestNewServices_omitsUnrelatedServicesAndSSH(t *testing.T) {
 	var lister handler.ServiceLister = Handler{}
 
 	req := metapackageHost{freed: "server library openssh-server"}.request(t)
@@ -130,7 +132,7 @@ func TestPreviewPrune_keepsAMetapackageWhoseServiceWouldRemain(t *testing.T) {
 		{freed: "server", needed: "library"}:  false,
 		{needed: "old-server openssh-server"}: false,
 		{needed: "server"}:                    true,
-		{freed: "server openssh-server"}:      true,
+		{freed: "server openssh-server"}:      false,
 	} {
 		states := []handler.ObjectState{{"name": "meta", "ensure": "absent", "manager": "apt"}}
 
@@ -138,5 +140,22 @@ func TestPreviewPrune_keepsAMetapackageWhoseServiceWouldRemain(t *testing.T) {
 		if _, isKept := errors.AsType[*handler.KeptError](err); isKept != want || (err != nil) != want {
 			t.Errorf("%+v: got %v", host, err)
 		}
+	}
+}
+
+func TestStopRemoved_stopsAServiceWithoutAFile(t *testing.T) {
+	root := t.TempDir()
+	contract.Files("run/systemd/system/.keep", "")(t, root)
+
+	systemd := contract.Systemd{Dir: t.TempDir()}
+	systemd.Add(t, "server.service", contract.SystemdUnit{Type: "simple"})
+	systemd.Change(t, func(s *contract.SystemdState) {
+		s.Units["server.service"].Shows = map[string]string{"LoadState": "not-found"}
+	})
+
+	must.NoError(t, stopRemoved(t.Context(), contract.Call(t, root, systemd, nil), []string{"server.service"}))
+
+	if log := systemd.Log(t); !slices.Contains(log, "stop server.service") {
+		t.Errorf("ran %q", log)
 	}
 }

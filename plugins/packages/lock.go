@@ -14,14 +14,13 @@ import (
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/wait"
 )
 
 const (
-	// unit is the transient systemd unit that runs all package changes. It lets a change continue if Keel exits, and
-	// prevents two changes from overlapping.
-	unit = "keel-packages"
+	unit = handler.PackageUnit
 	// refreshTimeout limits how long a refresh of the package lists may take.
 	refreshTimeout = 5 * time.Minute
 

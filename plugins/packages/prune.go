@@ -182,6 +182,11 @@ func (h Handler) removeAdded(ctx context.Context, c handler.Call, states []handl
 		return err
 	}
 
+	services, err := h.NewServices(ctx, c.Request, states)
+	if err != nil {
+		return err
+	}
+
 	c.Params = handler.Replace(nil, map[string]string{
 		"names":   strings.Join(slices.Concat(names, dependencies), " "),
 		"ensure":  "absent",
@@ -197,7 +202,7 @@ func (h Handler) removeAdded(ctx context.Context, c handler.Call, states []handl
 		c.Note("also removed " + handler.Listed(dependencies) + ", which came with " + handler.Listed(names))
 	}
 
-	return removeBaselines(c, names)
+	return errors.Join(stopRemoved(ctx, c, services), removeBaselines(c, names))
 }
 
 // releaseHold returns the "hold" parameter needed to remove the packages in states: "false" if one

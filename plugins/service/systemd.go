@@ -305,8 +305,11 @@ func (s *systemdManager) active(ctx context.Context, req handler.Request, want d
 		field.Value = state // starting or stopping
 	}
 
-	if req.Verifier.CrashLooping(client.ParseState(unit)) {
+	switch state := client.ParseState(unit); {
+	case req.Verifier.CrashLooping(state):
 		field.Value = crashLooping
+	case state.Active() && state.Defect() != "":
+		field.Value = state.Defect()
 	}
 
 	missing := !loaded && file == ""

@@ -52,16 +52,17 @@ func (Handler) Describe(params map[string]string) handler.Resource {
 			ID:     handler.Claim{Kind: handler.KindKeys, Name: "of " + name},
 			Also:   []handler.Claim{handler.Path(file), handler.Path(file + "2")},
 			Params: handler.Replace(own, map[string]string{"home": params["home"]}),
+
+			Credentials: fingerprints(keys),
 		})
 	}
 
 	return handler.Resource{Objects: objects, Groups: append(handler.List(params["groups"]), params["group"])}
 }
 
-// Exists implements handler.Finder. It reports whether a user, a membership or a user's SSH keys still exist. A removed
-// user is reported as existing for as long as /home/NAME exists.
+// Exists implements handler.Finder. It reports whether a user, a membership or a user's SSH keys still exist.
 func (Handler) Exists(ctx context.Context, req handler.Request, id handler.Claim) (bool, error) {
-	name, group, _ := strings.Cut(strings.TrimPrefix(id.Name, "of "), " in ")
+	name, group := namesIn(id)
 
 	found, err := desired{name: name, absent: true}.observe(ctx, req)
 
@@ -72,11 +73,15 @@ func (Handler) Exists(ctx context.Context, req handler.Request, id handler.Claim
 		return slices.Contains(found.member, group), nil
 	case id.Kind == handler.KindKeys:
 		return found.entry != nil && mayHaveKeys(req.Files, found.entry), nil
+	default:
+		return found.entry != nil, nil
 	}
+}
 
-	_, err = req.Files.Lstat("/home/" + name)
-
-	return found.entry != nil || !host.IsMissing(err), nil
+// namesIn returns the user of a claim, and the group if the claim is for a membership.
+func namesIn(id handler.Claim) (user, group string) {
+	user, group, _ = strings.Cut(strings.TrimPrefix(id.Name, "of "), " in ")
+	return user, group
 }
 
 func mayHaveKeys(files *host.View, entry []string) bool {

@@ -129,7 +129,7 @@ func TestExists_findsEachGrant(t *testing.T) {
 		}
 	}
 
-	if want := []string{"user bob", "membership of bob in sudo", "keys of bob", "user gone"}; !slices.Equal(found, want) {
+	if want := []string{"user bob", "membership of bob in sudo", "keys of bob"}; !slices.Equal(found, want) {
 		t.Errorf("got %q", found)
 	}
 }

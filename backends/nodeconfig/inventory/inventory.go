@@ -77,6 +77,8 @@ type Entry struct {
 	Digest string `json:"digest,omitempty"`
 	// Traits are the digests of handler.Script.Traits.
 	Traits []string `json:"traits,omitempty"`
+	// Credentials are the handler.Object.Credentials, which pruning revokes.
+	Credentials []string `json:"credentials,omitempty"`
 	// Watches names the resources whose changes trigger the object's resource.
 	Watches []string `json:"watches,omitempty"`
 

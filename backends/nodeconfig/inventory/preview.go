@@ -35,6 +35,10 @@ func PreviewOf(ctx context.Context, all []*Restoration) (p Preview, err error) {
 		if err := p.addLog(r); err != nil {
 			return p, err
 		}
+
+		if err := p.addRevocation(ctx, r); err != nil {
+			return p, err
+		}
 	}
 
 	err = p.addHandler(ctx, all)
@@ -89,6 +93,26 @@ func (p *Preview) addLog(r *Restoration) error {
 	}
 
 	return nil
+}
+
+// addRevocation must be called after addLog, because the revocation edits the restored files.
+func (p *Preview) addRevocation(ctx context.Context, r *Restoration) error {
+	if r.revoked == nil {
+		return nil
+	}
+
+	effects, err := r.handler.(handler.Revoker).PreviewRevoke(ctx, r.request, r.revoked.Claim, r.revoked.Credentials)
+
+	for _, e := range effects {
+		isRemoved := slices.ContainsFunc(p.Effects, func(other drift.Effect) bool { return other.Path == e.Path && other.Absent })
+		if !isRemoved {
+			e.Base = nil
+			p.Effects = append(p.Effects, e)
+			p.add("remove the declared keys from %s", e.Path)
+		}
+	}
+
+	return err
 }
 
 func (p *Preview) addFile(r *Restoration, record *host.UndoRecord) error {

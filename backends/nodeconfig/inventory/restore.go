@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/rcd"
+	"github.com/tlspu/keel/core/service/restart"
 )
 
 // commandTimeout bounds a command that reverts a change, such as stopping a unit.
@@ -33,6 +34,8 @@ type Restoration struct {
 
 	label string
 	files map[string]revert.Change // the files to restore, by path
+	// revoked is the entry whose credentials are revoked after the files are restored, or nil.
+	revoked *Entry
 }
 
 // Prepare plans how to revert Keel's changes to a file, package or other object, and changes
@@ -128,6 +131,15 @@ func (o *Object) Repeat(label, successor string) *Restoration {
 	return &Restoration{Object: o, label: label, Successor: successor, files: map[string]revert.Change{}}
 }
 
+// Revoke makes the restoration revoke the entry's credentials too, if it has any. That ends the access even if the files
+// cannot be restored, so they are no longer reported as kept.
+func (r *Restoration) Revoke(e Entry) {
+	if _, revokes := r.handler.(handler.Revoker); revokes && len(e.Credentials) > 0 {
+		r.revoked = &e
+		r.Kept = nil
+	}
+}
+
 // Decline cancels the restoration for the given reason, so that the whole object stays on the host.
 func (r *Restoration) Decline(why string) {
 	r.files = nil
@@ -138,7 +150,9 @@ func (r *Restoration) Decline(why string) {
 func (r *Restoration) Acts() bool {
 	hasMoreThanFiles := len(r.Edits) > 0 || r.Before != nil || r.Ran || r.hasCommands()
 
-	return r.files != nil && (len(r.files) > 0 || hasMoreThanFiles || r.Pruning)
+	restores := r.files != nil && (len(r.files) > 0 || hasMoreThanFiles || r.Pruning)
+
+	return restores || r.revoked != nil
 }
 
 // Stays reports whether the object itself remains on the host after pruning. It returns false if only a part of the
@@ -177,6 +191,13 @@ func Restore(ctx context.Context, c handler.Call, all []*Restoration) error {
 
 	for _, r := range all {
 		if err := r.restoreLog(ctx, c); err != nil {
+			return err
+		}
+
+		if r.revoked == nil {
+			continue
+		}
+		if err := r.handler.(handler.Revoker).Revoke(ctx, c, r.revoked.Claim, r.revoked.Credentials); err != nil {
 			return err
 		}
 	}
@@ -361,6 +382,11 @@ func (r *Restoration) run(ctx context.Context, c handler.Call, record *host.Undo
 	if err := record.CheckPaths(c.Files); err != nil {
 		r.keep(r.label, err.Error())
 		return nil
+	}
+
+	if unit, starts := strings.CutPrefix(strings.Join(record.Command, " "), "systemctl start -- "); starts {
+		verification := restart.Verification{Manager: command.Systemd(c.Run), Verifier: c.Verifier, Running: []string{unit}}
+		return errors.Join(verification.Run(ctx)...)
 	}
 
 	err := rcd.Replay(ctx, c.Run, command.Cmd{

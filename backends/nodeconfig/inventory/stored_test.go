@@ -45,6 +45,7 @@ func TestRecords_storedFormat(t *testing.T) {
 			Units:         restart.Units{Restart: []string{"a.service"}, Reload: []string{"b.service"}},
 			Digest:        ID("parameters"),
 			Traits:        []string{ID("script")},
+			Credentials:   []string{"ssh-ed25519 SHA256:0f"},
 			Watches:       []string{"other"},
 			Secret:        true,
 			Absent:        true,

@@ -71,7 +71,7 @@ func unitCheck(runner command.Runner, unit string, verifier systemd.Verifier) Ch
 		crashed := s.Restarts > restarts
 		restarts = s.Restarts
 
-		if crashed || s.AutoRestarting() || s.ActiveState == "failed" {
+		if crashed || s.AutoRestarting() || s.ActiveState == "failed" || s.Defect() != "" {
 			return verifier.Diagnose(ctx, client, unit, s)
 		}
 		if s.ActiveState == "inactive" {

@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/tlspu/keel/core/change/history"
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/wait"
 )
 
@@ -104,4 +107,20 @@ func AwaitRecovery(
 
 		_ = wait.Sleep(ctx, Interval) // the next round checks ctx
 	}
+}
+
+// AwaitDocument repeats the health checks that passed before a document's change, after that change was undone or rolled
+// back. It returns an error if one of them does not pass again; see AwaitRecovery.
+func AwaitDocument(ctx context.Context, run command.Runner, d *history.Document, now func() time.Time) error {
+	if d.HealthChecks == nil {
+		return nil
+	}
+
+	checks := Scripts(run, d.HealthChecks.Checks, d.HidesOutput())
+
+	if err := AwaitRecovery(ctx, checks, d.HealthChecks.Deadline, now, func(context.Context) {}); err != nil {
+		return fmt.Errorf("still failing: %w", err)
+	}
+
+	return nil
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // An Entry is one numbered change in keel history: everything that one command, or one pass of an agent, has changed.
@@ -63,9 +64,14 @@ type Document struct {
 
 	// Units are the units that read the document's files. They are restarted or reloaded after an undo or a rollback.
 	Units restart.Units `json:"units,omitzero"`
-	// Running holds the full names of the units that were running before the change. It is only set on hosts with rc.d,
-	// which cannot tell a service that has failed from a service that was stopped on purpose.
+	// Running holds the full names of the units that the change affects, and that ran before it. Stopped holds those of
+	// them that were down when the change ended. Any other unit that is stopped now was stopped by somebody else.
 	Running []string `json:"running,omitempty"`
+	Stopped []string `json:"stopped,omitempty"`
+	// Failed holds the listed units that had already failed before the change.
+	Failed []string `json:"failed,omitempty"`
+	// Window is how long a restarted unit must stay up.
+	Window time.Duration `json:"window,omitempty"`
 	// QuietUnits is set if the logs of Units may quote the Secrets of another document.
 	QuietUnits bool `json:"quietUnits,omitempty"`
 	// Journals are the paths of the files in which the change records unfinished work, such as pending restarts.
@@ -75,7 +81,7 @@ type Document struct {
 
 	Result Result `json:"result,omitempty"`
 	Error  string `json:"error,omitempty"`
-	// Left says what keel undo has left on the host. It is only meaningful while Result is PartlyUndone.
+	// Left says what an undo or a rollback has left on the host. It only applies while Result is PartlyUndone.
 	Left string `json:"left,omitempty"`
 	// Watchdog is the name of the watchdog that may still roll the change back. It is empty once the outcome is
 	// decided.
@@ -133,6 +139,34 @@ const UndoneByHand = "keel undo was run"
 
 // HidesOutput reports whether errors about this document must not quote a command or the log of a unit.
 func (d *Document) HidesOutput() bool { return d.Sensitive || d.QuietUnits }
+
+// Verifier returns the systemd.Verifier for the document's units after an undo or a rollback. Its errors
+// quote only the logs of d.Units, because the log of another unit could reveal another document's Secrets.
+func (d *Document) Verifier() systemd.Verifier {
+	return systemd.Verifier{
+		Window:    max(d.Window, time.Second),
+		Sensitive: func(unit string) bool { return d.HidesOutput() || !d.Units.Has(unit) },
+	}
+}
+
+// NoteRollback sets the result of a rollback, and what that has left on the host.
+func (d *Document) NoteRollback(result Result, left string) {
+	d.Result = result
+	d.Left = left
+
+	if result == PartlyUndone { // the rollback itself may have left any unit down
+		d.Stopped = d.Running
+	}
+}
+
+// LeftDown returns the units that ran before the change, and that the change may have stopped.
+func (d *Document) LeftDown() []string {
+	if d.Result == Interrupted { // the end of the change was not recorded
+		return d.Running
+	}
+
+	return d.Stopped
+}
 
 // State returns the result to show for the change. That is d.Result, except that an applied change is Unconfirmed while
 // a watchdog may still roll it back.

@@ -249,7 +249,7 @@ func TestSettle_ofAnUndoReopensItsChange(t *testing.T) {
 	w := f.store.Write(Entry{Undoes: 1})
 	f.Must(f.Put(as(undo, w), "/etc/a", ""))
 	f.Must(w.Close(t.Context(), &undo))
-	f.Must(f.store.Settle(t.Context(), "w", RolledBack, "a test"))
+	f.Must(f.store.Settle(t.Context(), "w", RolledBack, "a test", ""))
 
 	latest := f.store.Latest()
 	records, _ = f.store.Records(1)
@@ -304,6 +304,9 @@ func TestStore_storedFormat(t *testing.T) {
 			AffectsAccess: true,
 			Units:         restart.Units{Restart: []string{"a.service"}, Reload: []string{"b.service"}},
 			Running:       []string{"a.service"},
+			Stopped:       []string{"a.service"},
+			Failed:        []string{"b.service"},
+			Window:        time.Second,
 			QuietUnits:    true,
 			Journals:      []string{"/var/lib/keel/restart/motd.json"},
 			Result:        Failed,

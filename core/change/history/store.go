@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/service/restart"
+	"github.com/tlspu/keel/core/service/systemd"
 	"github.com/tlspu/keel/core/statefile"
 )
 
@@ -230,9 +232,9 @@ func (s *Store) update(ctx context.Context, edit func(*Entry) (changed bool)) er
 }
 
 // Settle records in the history that the named watchdog no longer supervises its changes. After a
-// rollback, pass the result and the cause to store for those changes. Pass an empty result to keep
-// their current results.
-func (s *Store) Settle(ctx context.Context, watchdog string, result Result, cause string) error {
+// rollback, pass the result, the cause and what the rollback has left, to store for those changes. Pass an empty
+// result to keep their current results.
+func (s *Store) Settle(ctx context.Context, watchdog string, result Result, cause, left string) error {
 	undone := 0
 
 	err := s.update(ctx, func(e *Entry) (changed bool) {
@@ -245,7 +247,7 @@ func (s *Store) Settle(ctx context.Context, watchdog string, result Result, caus
 			d.Watchdog = ""
 
 			if result != "" {
-				d.Result = result
+				d.NoteRollback(result, left)
 				d.Error = cause
 				undone = max(undone, e.Undoes)
 			}
@@ -330,6 +332,27 @@ func (s *Store) Latest() map[string]Version {
 	}
 
 	return latest
+}
+
+// UnitsBefore returns the full names of the units that the recorded changes of a document have affected. ran holds the
+// units that were running before one of those changes, and down holds the listed units that never were.
+func (s *Store) UnitsBefore(document string) (ran, down []string) {
+	var listed []string
+
+	for e := range s.All() {
+		if d := e.Document(document); d != nil && e.Live {
+			ran = restart.Union(ran, d.Running)
+			listed = restart.Union(listed, d.Units.All())
+		}
+	}
+
+	for _, unit := range listed {
+		if !slices.Contains(ran, systemd.FullName(unit)) {
+			down = append(down, systemd.FullName(unit))
+		}
+	}
+
+	return ran, down
 }
 
 // SecretPaths returns the paths to which Keel has written a Secret. The content of those files must not be shown.

@@ -174,3 +174,11 @@ func TestResolve_completesAnInterruptedChange(t *testing.T) {
 		}
 	}
 }
+
+func TestNoteRollback_thatIsIncompleteMayHaveStoppedAnyUnit(t *testing.T) {
+	d := Document{Running: []string{"a.service"}}
+
+	if d.NoteRollback(PartlyUndone, "a.service: it does not start"); len(d.LeftDown()) != 1 {
+		t.Errorf("got %+v", d)
+	}
+}

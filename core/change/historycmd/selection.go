@@ -9,6 +9,7 @@ import (
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/service/restart"
 )
 
 // newestAttempt chooses the change that keel undo reverts when the user gives no number: the one
@@ -80,6 +81,8 @@ type selection struct {
 	// superseded holds each subject, such as a sysctl, that a later change has set too. The value is a message that
 	// names that change.
 	superseded map[string]string
+	// leftDown holds the units that the change, or a failed attempt to undo it, may have stopped.
+	leftDown []string
 }
 
 // selectChange collects what keel undo must revert for the history entry with the given number,
@@ -131,6 +134,15 @@ func (s *selection) add(e *history.Entry, only []string) {
 
 	s.versions = append(versions, s.versions...)
 
+	for _, d := range e.Documents {
+		isSelected := slices.ContainsFunc(versions, func(v history.Version) bool { return v.Document == d })
+		isFailedUndo := e.Undoes == s.entry.Number && d.Result.WentWrong()
+
+		if isSelected || isFailedUndo {
+			s.leftDown = restart.Union(s.leftDown, d.LeftDown())
+		}
+	}
+
 	if e.Number == s.entry.Number || e.Undoes != 0 {
 		return
 	}
@@ -181,6 +193,7 @@ func (s *selection) Document() *history.Document {
 		sum.Units = sum.Units.With(v.Units)
 		sum.Sensitive = sum.Sensitive || v.Sensitive
 		sum.QuietUnits = sum.QuietUnits || v.QuietUnits
+		sum.Window = max(sum.Window, v.Window)
 		sum.Redacted = sum.Redacted || v.Redacted
 
 		if v.HealthChecks == nil {
@@ -197,18 +210,4 @@ func (s *selection) Document() *history.Document {
 	}
 
 	return sum
-}
-
-// interruptedUnits returns the rc.d services that were running before a change that failed. The change may have left
-// them stopped, so the undo must start them.
-func (s *selection) interruptedUnits() (units []string) {
-	for _, v := range s.versions {
-		if v.Result != history.Applied {
-			units = append(units, v.Running...)
-		}
-	}
-
-	slices.Sort(units)
-
-	return slices.Compact(units)
 }

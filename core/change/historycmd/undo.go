@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/change/watchdog"
@@ -216,13 +217,18 @@ func (u *undo) run(ctx context.Context) error {
 	res := u.transaction.Ensure(ctx, u)
 	summary, err := u.transaction.Finish(ctx)
 
+	// The transaction skips a health check that was failing before the undo, but the undo is meant to repair that.
+	if u.units != nil && u.ran && res.Err == nil && !u.SkipRollout {
+		res.Err = health.AwaitDocument(ctx, u.env.Run, u.versions[0].Document, u.env.Now)
+	}
+
 	if u.ran && ctx.Err() == nil {
 		err = errors.Join(err, u.recordOutcome(ctx, res, summary.Number))
 	}
 
 	if res.Err != nil && res.Changed && summary.Number != 0 {
-		res.Err = fmt.Errorf("%w; to return to the state before this "+
-			"undo, run %s", res.Err, transaction.UndoCommand(u.env, summary.Number))
+		res.Err = fmt.Errorf("%w\nto try again, run %s; to return to the state before this undo, run %s",
+			res.Err, transaction.UndoCommand(u.env, u.entry.Number), transaction.UndoCommand(u.env, summary.Number))
 	}
 
 	// Defer the notice, so that it is printed last.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/change/history"
@@ -17,7 +16,7 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
-	"github.com/tlspu/keel/core/service/systemd"
+	"github.com/tlspu/keel/core/service/restart"
 )
 
 // An undo is one run of keel undo. It implements drift.Target, so that it runs in a transaction
@@ -125,14 +124,21 @@ func (u *undo) prepare(ctx context.Context, records []*host.UndoRecord) {
 	onlyKeeps := len(u.plan.Problems()) > 0 && !slices.ContainsFunc(u.plan.Actions(), (*revert.Action).Acts)
 
 	if transaction.RunsServices(u.env, &u.tree.View) && !onlyKeeps {
-		verifier := systemd.Verifier{Window: time.Second, Sensitive: func(string) bool { return doc.HidesOutput() }}
 		u.units = &revert.Units{
 			Run:      u.env.Run,
 			Listed:   doc.Units,
-			Active:   u.interruptedUnits(),
-			Verifier: verifier,
+			LeftDown: u.leftDown,
+			Verifier: doc.Verifier(),
 			Strict:   true,
 			Note:     func(text string) { warn(u.env, text) },
+		}
+
+		for _, v := range u.versions {
+			u.units.Ran = restart.Union(u.units.Ran, v.Running)
+
+			if v.Number == u.entry.Number { // a retry finds what the first attempt has broken
+				u.units.Failed = restart.Union(u.units.Failed, v.Failed)
+			}
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -199,10 +200,10 @@ func TestSelection_isAsCarefulAsAnyOfItsDocuments(t *testing.T) {
 	}
 }
 
-func TestUndo_startsOnlyWhatAFailedChangeHasLeftDownUnderRC(t *testing.T) {
+func TestUndo_startsOnlyWhatAnInterruptedChangeHasLeftDownUnderRC(t *testing.T) {
 	for result, want := range map[history.Result]string{
-		history.Applied: "service sshd onereload",
-		history.Failed:  "service sshd onereload; service a onestart",
+		history.Applied:     "service sshd onereload",
+		history.Interrupted: "service sshd onereload; service a onestart",
 	} {
 		rc := hosttest.NewFreeBSD(t)
 
@@ -243,5 +244,84 @@ func TestUndo_recordsWhatItCannotUndo(t *testing.T) {
 		if unresolved, err := store.Unresolved(); err != nil || (len(unresolved) == 0) != force {
 			t.Errorf("with force %t, keel status would report %q, %v", force, unresolved, err)
 		}
+	}
+}
+
+func TestUndo_bringsBackWhatRanBefore(t *testing.T) {
+	ran := []string{"a.service"}
+
+	for name, tt := range map[string]struct {
+		doc     history.Document
+		state   string
+		fails   int
+		want    string
+		wantErr string
+	}{
+		"it has failed":           {doc: history.Document{Running: ran}, state: "failed", want: "active"},
+		"it cannot start":         {doc: history.Document{Running: ran}, state: "failed", fails: 9, want: "failed", wantErr: "a.service"},
+		"the change stopped it":   {doc: history.Document{Running: ran, Stopped: ran}, state: "inactive", want: "active"},
+		"somebody has stopped it": {doc: history.Document{Running: ran}, state: "inactive", want: "inactive"},
+		"it had failed before":    {state: "failed", fails: 9, want: "failed"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.Boot()
+			f.Systemd.Add(t, "a.service", contract.SystemdUnit{Reloads: true, Fails: tt.fails})
+			f.Systemd.Change(t, func(s *contract.SystemdState) { s.Units["a.service"].Active = tt.state })
+
+			tt.doc.Name = "a"
+			tt.doc.Result = history.Failed
+			tt.doc.Units.Reload = ran
+
+			f.add(tt.doc, "/etc/a", "1")
+			f.undo(trusted, tt.wantErr)
+
+			f.Systemd.Change(t, func(s *contract.SystemdState) {
+				if got := s.Units["a.service"].Active; got != tt.want {
+					t.Errorf("the unit is %s", got)
+				}
+			})
+		})
+	}
+}
+
+func TestUndo_failsWhileAHealthCheckStillFails(t *testing.T) {
+	f := newFixture(t)
+	f.Boot()
+	f.Write("/etc/systemd/system/.keep", "")
+	f.Systemd.Add(t, watchdog.ApplyUnit, contract.SystemdUnit{})
+
+	f.OnCommand = func(c command.Cmd) ([]byte, error) {
+		if c.Argv[0] == "sh" {
+			return nil, &command.ExitError{Code: 1}
+		}
+
+		return nil, nil
+	}
+
+	// The deadline of the first document limits the wait, and that of the second lets the undo itself finish.
+	f.addRecord(host.UndoRecord{Command: []string{"run"}},
+		&history.Document{Name: "a", HealthChecks: &history.HealthChecks{Checks: []string{"check"}}},
+		&history.Document{Name: "b", HealthChecks: &history.HealthChecks{Deadline: time.Hour, UnhealthyTimeout: time.Hour}})
+
+	f.undo(trusted, "still failing: healthChecks[0]")
+}
+
+func TestUndo_startsWhatItsFirstAttemptHasLeftDown(t *testing.T) {
+	f := newFixture(t)
+	f.Boot()
+	f.Systemd.Add(t, "a.service", contract.SystemdUnit{Type: "simple"})
+	f.Systemd.Change(t, func(s *contract.SystemdState) { s.Units["a.service"].Fails = 2 })
+
+	unit := []string{"a.service"}
+	f.add(history.Document{Name: "a", Result: history.Applied, Units: restart.Units{Restart: unit}, Running: unit}, "/etc/a", "1")
+	f.undo(trusted, "to try again, run keel undo 1")
+
+	// After systemctl reset-failed, the unit looks as if somebody had stopped it.
+	f.Systemd.Change(t, func(s *contract.SystemdState) { s.Units["a.service"].Active = "inactive" })
+	f.undo(trusted, "", "1")
+
+	if log := f.Systemd.Log(t); log[len(log)-1] != "start a.service" {
+		t.Errorf("ran %q", log)
 	}
 }

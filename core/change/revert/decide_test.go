@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -328,13 +329,50 @@ func TestUnits_leaveDownWhatTheChangeHadStarted(t *testing.T) {
 			t.Errorf("the plan shows %s", shown)
 		}
 
-		p.Apply(t.Context(), &Units{Run: f, Listed: listed})
+		p.Apply(t.Context(), &Units{Run: f, Listed: listed, Ran: []string{"app.service"}})
 
 		f.Systemd.Change(t, func(s *contract.SystemdState) {
 			if got := s.Units["app.service"].Active; got != want {
 				t.Errorf("after the start of %s: app is %s", started, got)
 			}
 		})
+	}
+}
+
+func TestUnits_startWhatRanBeforeTheFirstAttempt(t *testing.T) {
+	f := newFixture(t)
+	f.Systemd.Add(t, "app.service", contract.SystemdUnit{})
+
+	f.add(host.UndoRecord{Command: []string{"first"}, Source: []byte(`{"running":["app.service"]}`)})
+	f.add(host.UndoRecord{Command: []string{"stop"}, Redo: []string{"systemctl", "start", "--", "app"}})
+	f.Must(errors.Join(f.plan(Options{}).Apply(t.Context(), &Units{Run: f, Ran: []string{"app.service"}})...))
+
+	if log := f.Systemd.Log(t); !slices.Contains(log, "start app.service") {
+		t.Errorf("ran %q", log)
+	}
+}
+
+func TestUnits_runAOneshotAgain(t *testing.T) {
+	job := []string{"job.service"}
+
+	for name, tt := range map[string]struct {
+		units           Units
+		restarts, fails bool
+	}{
+		"it has finished":         {restarts: true, fails: true},
+		"it had failed before":    {units: Units{Failed: job}, restarts: true},
+		"somebody has stopped it": {units: Units{Ran: job}},
+	} {
+		f := newFixture(t)
+		f.Systemd.Add(t, job[0], contract.SystemdUnit{Type: "oneshot", Fails: 9})
+
+		tt.units.Run = f
+		tt.units.Listed.Restart = job
+
+		err := errors.Join(f.plan(Options{}).Apply(t.Context(), &tt.units)...)
+		if log := f.Systemd.Log(t); slices.Contains(log, "restart job.service") != tt.restarts || (err != nil) != tt.fails {
+			t.Errorf("%s: ran %q, %v", name, log, err)
+		}
 	}
 }
 

@@ -122,12 +122,13 @@ type Plan struct {
 	actions []*Action
 	draft   *host.Draft
 	started []string // the units that the recorded changes started
+	brought []string // those of them that were not running before
 }
 
 // New plans how to revert records, which must be in the order in which the changes were made. It changes nothing. The
 // caller must hold the host lock until the plan has been applied.
 func New(ctx context.Context, o Options, records []*host.UndoRecord) *Plan {
-	p := &Plan{Options: o, actions: actionsFor(records), started: startedBy(records...)}
+	p := &Plan{Options: o, actions: actionsFor(records), started: startedBy(records...), brought: broughtBy(records)}
 
 	p.simulate(ctx)
 	if p.holdDependents() {

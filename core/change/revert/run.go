@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/rcd"
+	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/wait"
 )
 
@@ -36,9 +37,10 @@ func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	p.pass(ctx, func(a *Action) bool { return !a.Record.Deferred })
 
 	if units != nil {
-		units.stopped = p.started
-		units.usesRC, _ = rcd.Installed(&p.Tree.View) // after an error, assume systemd, whose commands then fail
-		errs = append(errs, units.reload(ctx))
+		units.started = p.started
+		units.files = &p.Tree.View
+		units.usesRC, _ = rcd.Installed(units.files) // after an error, assume systemd, whose commands then fail
+		errs = append(errs, units.manager().DaemonReload(ctx))
 	}
 
 	p.pass(ctx, func(*Action) bool { return true }) // the deferred actions, and a retry of those that failed
@@ -49,13 +51,28 @@ func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 
 	if units != nil {
 		errs = append(errs, p.stopUnconfigured(ctx, units)...)
-		errs = append(errs, units.restore(ctx)...)
+
+		units.expect(ctx, p)
+		errs = append(errs, units.restore(ctx, p.editedUnits())...)
 
 		// Retry the accounts, because a service may have been running as a new user until its restart.
 		p.pass(ctx, func(a *Action) bool { return a.Account != nil })
 	}
 
 	return errs
+}
+
+// editedUnits returns the units whose files the plan has restored or removed.
+func (p *Plan) editedUnits() []string {
+	var files []string
+
+	for _, a := range p.actions {
+		if !a.Stays() {
+			files = append(files, a.Record.Path())
+		}
+	}
+
+	return restart.UnitsOf(&p.Tree.View, files)
 }
 
 // pass runs each unfinished undo action for which selected returns true. Once a file fails to be

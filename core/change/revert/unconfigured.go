@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // stopUnconfigured stops the services of the new packages that a rollback could not remove, so that they do not run
@@ -27,13 +25,13 @@ func (p *Plan) stopUnconfigured(ctx context.Context, units *Units) (errs []error
 			errs = append(errs, fmt.Errorf("the services of %s may run without their configuration: %w", a.Object, err))
 		}
 
-		errs = append(errs, units.disableListed(ctx, services)...)
+		errs = append(errs, units.disable(ctx, services)...)
 	}
 
 	return errs
 }
 
-// newServices returns the full names of the units that were installed together with the action's packages, or later.
+// newServices returns the full names of the units that were installed together with the action's packages.
 func (p *Plan) newServices(ctx context.Context, a *Action) ([]string, error) {
 	h, _ := p.Handlers.Lookup(a.Record.Reversal.Handler) // the action itself reports an unknown handler
 
@@ -53,9 +51,10 @@ func (p *Plan) newServices(ctx context.Context, a *Action) ([]string, error) {
 	return lister.NewServices(ctx, p.call(ctx, a).Request, states)
 }
 
-// disableListed stops and disables those of the given services that are in u.Listed, unless they must be running. It
-// returns an error for each such service even if it succeeds, because the user has to enable the service again.
-func (u *Units) disableListed(ctx context.Context, services []string) (errs []error) {
+// disable stops and disables those of the given services that are up, unless they ran before the change. It spares an
+// unlisted service that another running unit needs. It returns an error for each service that it stops, because the
+// user has to enable that service again.
+func (u *Units) disable(ctx context.Context, services []string) (errs []error) {
 	if len(services) == 0 {
 		return nil
 	}
@@ -67,15 +66,20 @@ func (u *Units) disableListed(ctx context.Context, services []string) (errs []er
 		return []error{err}
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(listed)) {
-		unit := systemd.FullName(name)
-		if !slices.Contains(services, unit) || slices.Contains(u.Active, unit) {
+	ranBefore := func(unit string) bool { return slices.Contains(u.Active, unit) }
+
+	for _, unit := range services {
+		s, err := client.State(ctx, unit)
+
+		isUnaffected := s.ActiveState == "inactive" || slices.ContainsFunc(s.Dependents, ranBefore)
+		if ranBefore(unit) || (listed[unit] == nil && isUnaffected) {
 			continue
 		}
 
-		u.stopped = append(slices.Clone(u.stopped), unit)
+		u.started = append(slices.Clone(u.started), unit)
+		u.Ran = slices.DeleteFunc(slices.Clone(u.Ran), func(other string) bool { return other == unit })
 
-		if err := errors.Join(client.Do(ctx, "stop", unit), client.Do(ctx, "disable", unit)); err != nil {
+		if err := errors.Join(err, client.Do(ctx, "stop", unit), client.Do(ctx, "disable", unit)); err != nil {
 			errs = append(errs, fmt.Errorf("%s may run without its configuration: %w", unit, err))
 		} else {
 			errs = append(errs, fmt.Errorf("stopped and disabled %s, because its package remains without its configuration: "+

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/service/rcd"
@@ -18,26 +19,31 @@ import (
 // Units are the systemd units or rc.d services that depend on the restored files.
 type Units struct {
 	Run command.Runner
-	// Listed are the units to restart or reload. Units that were stopped on purpose are skipped.
+	// Listed are the units to restart or reload. Units that are down are skipped, unless they must run.
 	Listed restart.Units
-	// Active holds the full names of the units that must be running afterwards.
-	Active   []string
+	// Active holds the full names of the units that must run afterwards.
+	Active []string
+	// Ran holds further units that ran before a part of the change. They must run too, unless an earlier part had
+	// started them, or somebody has stopped them. LeftDown holds those of them that the change itself has stopped.
+	Ran      []string
+	LeftDown []string
+	// Failed holds the listed units that had already failed before the change.
+	Failed []string
+
 	Verifier systemd.Verifier
 	// BeforeRestart, if set, is called after everything else is restored, and before the first restart.
 	BeforeRestart func(context.Context) error
-	// Strict adds each listed unit that is restarted or reloaded to Active, so that its failure is an error. Oneshot
-	// units are not added.
+	// Strict makes it an error if a listed unit that runs now does not survive its restart, even if the unit was down
+	// before the change.
 	Strict bool
 
-	// Note, if set, receives a message for each listed rc.d service that is left stopped, because the service may have
-	// crashed.
+	// Note, if set, receives a message for each listed unit that stays down although it may have crashed.
 	Note func(text string)
 
+	files  *host.View
 	usesRC bool
-	errs   []error
-	// stopped are the units that the change had started, and that the plan therefore stops. If such a unit is down it
-	// is not restarted, even if it is a oneshot or has failed.
-	stopped []string
+	// started are the units that the change had started, and that the plan therefore stops.
+	started []string
 }
 
 // startedBy returns the full names of the units that the recorded changes started.
@@ -46,6 +52,22 @@ func startedBy(records ...*host.UndoRecord) (units []string) {
 		if unit, ok := strings.CutPrefix(strings.Join(r.Redo, " "), "systemctl start -- "); ok {
 			units = append(units, systemd.FullName(unit))
 		}
+	}
+
+	return units
+}
+
+// broughtBy returns those of the started units that were not running before. It omits a unit that a retry has started
+// after the first attempt had taken the unit down.
+func broughtBy(records []*host.UndoRecord) (units []string) {
+	var ran []string
+
+	for _, r := range records {
+		for _, d := range history.DocumentsOf([]*host.UndoRecord{r}) {
+			ran = append(ran, d.Running...)
+		}
+
+		units = append(units, slices.DeleteFunc(startedBy(r), func(unit string) bool { return slices.Contains(ran, unit) })...)
 	}
 
 	return units
@@ -73,128 +95,112 @@ func (u *Units) manager() restart.Manager {
 	return command.Systemd(u.Run).WithTimeout(Timeout)
 }
 
-func (u *Units) reload(ctx context.Context) error { return u.manager().DaemonReload(ctx) }
+// expect adds to u.Active the units of u.Ran that must run, now that the plan's actions are done.
+func (u *Units) expect(ctx context.Context, p *Plan) {
+	// If the plan keeps a command's effect, that effect may be to stop a unit.
+	keepsCommand := slices.ContainsFunc(p.actions, func(a *Action) bool { return a.Verb == Keep && a.Record.Command != nil })
 
-func (u *Units) note(err error) {
-	if err != nil {
-		u.errs = append(u.errs, err)
+	for _, unit := range restart.Union(u.Ran, u.LeftDown) {
+		s, err := u.manager().State(ctx, unit)
+
+		stoppedByKeel := slices.Contains(u.started, unit) || (slices.Contains(u.LeftDown, unit) && !keepsCommand)
+		stoppedByOthers := err == nil && s.ActiveState == "inactive" && !stoppedByKeel
+
+		if !stoppedByOthers && !slices.Contains(p.brought, unit) {
+			u.Active = restart.Union(u.Active, []string{unit})
+		}
 	}
 }
 
-// restore restarts or reloads the listed units, so that they read the restored files. It then starts any unit that must
-// be running (u.Active) but is down, and verifies that the units stay up.
-func (u *Units) restore(ctx context.Context) []error {
+// restore restarts or reloads the listed units, so that they read the restored files. It then verifies the result,
+// which includes the units whose own files were restored (edited).
+func (u *Units) restore(ctx context.Context, edited []string) (errs []error) {
 	defer wait.Announce(ctx, cmp.Or(u.Listed.String(), "start the units again"))()
 
 	if u.BeforeRestart != nil {
-		u.note(u.BeforeRestart(ctx))
+		errs = append(errs, u.BeforeRestart(ctx))
 	}
 
-	touched := u.restartListedUnits(ctx)
-	started := u.startActiveUnits(ctx, touched)
+	verification := restart.Verification{Manager: u.manager(), Verifier: u.Verifier, Edited: edited, Reverts: true}
 
-	verifier := u.Verifier
-	for _, invocation := range started {
-		if err := verifier.Await(ctx, u.manager(), invocation); err != nil {
-			u.note(fmt.Errorf("%s: %w", invocation.Unit, err))
-		}
-	}
-
-	return u.errs
-}
-
-// restartListedUnits restarts or reloads the listed units, and returns their full names. It skips units that were
-// stopped on purpose.
-func (u *Units) restartListedUnits(ctx context.Context) (touched []string) {
-	client := u.manager()
-	units := u.Listed
-
-	for i, unit := range units.All() {
-		s, err := client.State(ctx, unit)
+	for i, name := range u.Listed.All() {
+		affected, err := u.refresh(ctx, name, i >= len(u.Listed.Restart))
 		if err != nil {
-			u.note(err)
-			continue
+			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 		}
 
-		reload := i >= len(units.Restart)
-		nothingToReload := reload && s.Down()
-		isStopped := s.Stopped() || (s.Down() && slices.Contains(u.stopped, systemd.FullName(unit)))
+		verification.Watched = append(verification.Watched, affected...)
+	}
 
-		if s.LoadState != "loaded" || isStopped || nothingToReload {
-			u.noteStopped(unit, s)
-			continue
-		}
+	verification.Running = u.Active
 
-		u.note(client.ResetFailed(ctx, unit))
-		err = u.refresh(ctx, unit, s, reload)
+	return append(errs, verification.Run(ctx)...)
+}
 
-		touched = append(touched, systemd.FullName(unit))
-		if u.Strict && s.Type != "oneshot" && !slices.Contains(u.Active, systemd.FullName(unit)) {
-			u.Active = append(u.Active, systemd.FullName(unit))
-		}
+// refresh restarts or reloads a listed unit, and returns the full names of the units that this has affected.
+func (u *Units) refresh(ctx context.Context, name string, reload bool) (affected []string, _ error) {
+	unit := systemd.FullName(name)
 
-		if slices.Contains(u.Active, systemd.FullName(unit)) || s.Type == "oneshot" {
-			u.note(err) // any other unit was broken before the change, so its error is ignored
+	s, err := u.manager().State(ctx, name)
+	if err != nil || s.LoadState != "loaded" {
+		return nil, err
+	}
+
+	isUp := s.Active() && !u.Verifier.CrashLooping(s)
+	if u.Strict && isUp && s.Type != "oneshot" {
+		u.Active = restart.Union(u.Active, []string{unit})
+	}
+
+	mustRun := slices.Contains(u.Active, unit)
+
+	// A oneshot that is down has usually just finished, and must run again to apply the restored files.
+	isMeantToBeDown := slices.Contains(u.started, unit) || slices.Contains(u.Ran, unit)
+	appliesFiles := s.Type == "oneshot" && !reload && !isMeantToBeDown
+
+	// A failed unit is restarted here, in the listed order. The verification starts a stopped one if it must run.
+	mustRecover := mustRun && s.ActiveState == "failed"
+	if s.Down() && !mustRecover && !appliesFiles {
+		u.noteDown(name, s)
+		return nil, nil
+	}
+
+	diesOnReload, err := systemd.DiesOnReload(ctx, u.manager(), s)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := u.manager().ResetFailed(ctx, name); err != nil {
+		return nil, err
+	}
+
+	if reload && isUp && !s.CannotReload && !diesOnReload {
+		err = restart.NewReloader(u.manager(), u.Verifier, u.files, s).Reload(ctx, name)
+	} else {
+		err = u.restart(ctx, name)
+	}
+
+	if !mustRun && (!appliesFiles || slices.Contains(u.Failed, unit)) {
+		err = nil // the unit was broken before the change
+	}
+
+	// If the unit is down, the verification tries once more, and explains a failure with the unit's log.
+	if err != nil && mustRun {
+		if now, _ := u.manager().State(ctx, name); now.Down() || u.Verifier.IsBroken(now) {
+			err = nil
 		}
 	}
 
-	return touched
+	return append(s.Dependents, unit), err
 }
 
-// startActiveUnits starts each unit in u.Active that is down or crash-looping. It returns the units
-// that the caller must watch to see that they stay up: those it started, and those of u.Active that
-// the caller has just restarted or reloaded (touched).
-func (u *Units) startActiveUnits(ctx context.Context, touched []string) (started []*systemd.Invocation) {
-	client := u.manager()
-	verifier := u.Verifier
-
-	for _, unit := range u.Active {
-		s, err := client.State(ctx, unit)
-		switch {
-		case err != nil:
-			// The error is recorded after the switch.
-		case !s.Active() || verifier.CrashLooping(s):
-			u.note(client.ResetFailed(ctx, unit))
-			if s.AutoRestarting() { // a start would wait for RestartSec
-				u.note(client.Do(ctx, "stop", unit))
-			}
-
-			s, err = verifier.Start(ctx, client, unit)
-		case !slices.Contains(touched, unit):
-			continue
-		}
-
-		if err != nil {
-			u.note(fmt.Errorf("start %s: %w", unit, err))
-		} else if !s.Skipped() {
-			started = append(started, verifier.Track(unit, s))
-		}
-	}
-
-	return started
-}
-
-func (u *Units) noteStopped(unit string, s systemd.State) {
-	staysDown := s.Stopped() && !slices.Contains(u.Active, systemd.FullName(unit))
-
-	if u.usesRC && staysDown && u.Note != nil {
-		u.Note(fmt.Sprintf("%s is not running, and Keel does not start it: if it has crashed, "+
-			"run service %[1]s onestart", rcd.Name(unit)))
-	}
-}
-
-func (u *Units) refresh(ctx context.Context, unit string, s systemd.State, reload bool) error {
-	needsRestart, err := systemd.DiesOnReload(ctx, u.manager(), s)
-
+func (u *Units) noteDown(name string, s systemd.State) {
 	switch {
-	case err != nil:
-		return err
-	case !reload || needsRestart:
-		return u.restart(ctx, unit)
+	case u.Note == nil, slices.Contains(u.Active, systemd.FullName(name)):
 	case u.usesRC:
-		return u.manager().Do(ctx, "reload", unit)
-	default:
-		return u.manager().Do(ctx, "reload-or-restart", unit)
+		u.Note(fmt.Sprintf("%s is not running, and Keel does not start it: if it has crashed, "+
+			"run service %[1]s onestart", rcd.Name(name)))
+	case s.ActiveState == "failed" && slices.Contains(u.Failed, systemd.FullName(name)):
+		u.Note(fmt.Sprintf("%s had already failed before the change, so Keel does not start it", name))
 	}
 }
 

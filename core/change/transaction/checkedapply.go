@@ -168,7 +168,7 @@ func (a *checkedApply) prepare(ctx context.Context) (err error) {
 		UnhealthyTimeout: spec.UnhealthyTimeout,
 		Deadline:         spec.Deadline,
 		Units:            c.Units,
-		Window:           verifier(c.HidesOutput()).Window,
+		Window:           c.Verifier().Window,
 		Sensitive:        c.HidesOutput(),
 	}
 
@@ -259,7 +259,7 @@ func (a *checkedApply) verify(ctx context.Context) error {
 		return err
 	}
 
-	checks := health.Units(a.env.Run, slices.Concat(units, spec.Required), verifier(a.change.HidesOutput()))
+	checks := health.Units(a.env.Run, slices.Concat(units, spec.Required), a.change.Verifier())
 	checks = append(checks, a.checks...)
 
 	if len(checks) > 0 {
@@ -311,13 +311,7 @@ func (a *checkedApply) abortAndRollBack(ctx context.Context, unlock func(), caus
 		return fmt.Errorf("rollback incomplete (%w) after: %w", err, cause)
 	}
 
-	if len(result.Problems) == 0 {
-		if err := health.AwaitRecovery(ctx, a.checks, c.HealthChecks.Deadline, a.env.Now, func(context.Context) {}); err != nil {
-			result.Problems = []string{"still failing: " + report.OneLine(err)}
-		}
-	}
-
-	c.Result = result.InHistory()
+	c.NoteRollback(result.InHistory(), strings.Join(result.Problems, "; "))
 
 	return errors.New(result.String())
 }

@@ -2,6 +2,7 @@ package transaction
 
 import (
 	"context"
+	"errors"
 	"io/fs"
 	"strings"
 	"testing"
@@ -89,12 +90,15 @@ func TestEnsure_reportsAHostThatDoesNotRecover(t *testing.T) {
 	doc := withChecks("check")
 	doc.Sensitive = true
 
-	err := f.run(fake{doc: doc, do: func() error {
+	target := &fake{doc: doc}
+	target.do = func() error {
 		f.Write("/broken", "")
 		f.tx.current.HealthChecks.Deadline = 0
 
-		return fs.ErrInvalid
-	}})
+		return errors.Join(f.Put(f.tx, "/etc/motd", "new"), fs.ErrInvalid)
+	}
+
+	err := f.tx.Ensure(t.Context(), target).Err
 
 	if f.ExpectError(err, "still failing"); strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("got %v", err)

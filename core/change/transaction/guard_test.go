@@ -286,7 +286,7 @@ func TestSupervise_withholdsOutputForQuietUnits(t *testing.T) {
 			}
 		})})
 
-		if !IsLockout(err) || strings.Contains(err.Error(), "hunter2") == quiet || verifier(quiet).Sensitive("a") != quiet {
+		if !IsLockout(err) || strings.Contains(err.Error(), "hunter2") == quiet {
 			t.Errorf("quiet: %t; got %v", quiet, err)
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/service/rcd"
-	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // runsRC reports whether the root belongs to a running FreeBSD host.
@@ -21,23 +20,6 @@ func runsRC(env plugin.Env, files *host.View) bool {
 
 // RunsServices reports whether the root belongs to a running host whose services are managed by systemd or rc.d.
 func RunsServices(env plugin.Env, files *host.View) bool { return Booted(files) || runsRC(env, files) }
-
-// noteRunning records in history.Document.Running which of the document's rc.d services are running. It must be called
-// before the first step of the change.
-func (t *Transaction) noteRunning(ctx context.Context, c *change) {
-	if c.touched || len(c.Units.All()) == 0 || !runsRC(t.env, &t.tree.View) {
-		return
-	}
-
-	c.Running = nil
-
-	for _, unit := range c.Units.All() {
-		// Ignore an error here, because the restart reports it later.
-		if state, _ := (rcd.Client{Run: t.env.Run}).State(ctx, unit); state.Active() {
-			c.Running = append(c.Running, systemd.FullName(unit))
-		}
-	}
-}
 
 // readRCServer returns the state of FreeBSD's sshd.
 func readRCServer(ctx context.Context, run command.Runner) (s servers) {

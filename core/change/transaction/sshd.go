@@ -18,11 +18,6 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// serverUnits returns the units that serve SSH on the common distributions.
-func serverUnits() []string {
-	return []string{"ssh.service", "ssh.socket", "sshd.service", "sshd.socket", "dropbear.service"}
-}
-
 // isServerFile reports whether a path belongs to the SSH server, like a host key or a unit file. Only the server itself
 // can tell what a change to such a path does.
 func isServerFile(path string) bool {
@@ -30,7 +25,7 @@ func isServerFile(path string) bool {
 		return true
 	}
 
-	return slices.ContainsFunc(serverUnits(), func(unit string) bool { return strings.Contains(path, "/"+unit) })
+	return slices.ContainsFunc(systemd.SSHUnits(), func(unit string) bool { return strings.Contains(path, "/"+unit) })
 }
 
 // servers is the state of the SSH servers on a running host. It is the zero value if the host is not running or has no
@@ -109,10 +104,10 @@ func syntaxError(ctx context.Context, env plugin.Env, tree *host.Tree, file stri
 }
 
 func readServerUnits(ctx context.Context, run command.Runner) (s servers) {
-	units, err := command.Systemd(run).Show(ctx, "ActiveState,SubState,UnitFileState", serverUnits()...)
+	units, err := command.Systemd(run).Show(ctx, "ActiveState,SubState,UnitFileState", systemd.SSHUnits()...)
 	s.known = err == nil
 
-	for _, name := range serverUnits() {
+	for _, name := range systemd.SSHUnits() {
 		unit, exists := units[name] // an alias is listed under the name of its real unit
 
 		isDown := !exists || unit["ActiveState"] == "inactive" || unit["ActiveState"] == "failed"
@@ -162,7 +157,7 @@ func serverOf(argv []string) (verb, unit string) {
 		unit = argv[len(argv)-1]
 	}
 
-	if !slices.Contains(serverUnits(), systemd.FullName(unit)) {
+	if !slices.Contains(systemd.SSHUnits(), systemd.FullName(unit)) {
 		return "", ""
 	}
 

@@ -8,7 +8,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/change/history"
@@ -19,7 +18,6 @@ import (
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/service/restart"
-	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // Admit implements drift.Supervisor. It refuses a plan that would lock the administrators out, and any plan while an
@@ -67,13 +65,14 @@ func (t *Transaction) Admit(ctx context.Context, target drift.Target, steps []dr
 	}
 
 	t.warnOfFinalSteps(ctx, c, steps, effects)
+	t.warnOfIgnoredFiles(c, effects)
 
 	if t.DryRun {
 		return nil
 	}
 
 	t.current = c
-	t.noteRunning(ctx, c)
+	t.noteRunning(ctx, c, effects)
 	c.restarted = c.restarted || slices.ContainsFunc(steps, restartsAtOnce)
 
 	return nil
@@ -204,6 +203,8 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 	}
 
 	ctx = context.WithoutCancel(ctx)
+	t.noteStopped(ctx, c)
+
 	before, lockout := t.guard.review(ctx, c.HidesOutput())
 
 	if lockout != nil {
@@ -267,7 +268,7 @@ func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, 
 
 	var units *revert.Units
 	if RunsServices(t.env, &t.tree.View) && c.touched {
-		units = &revert.Units{Run: t.env.Run, Active: slices.Concat(active, c.Running), Verifier: verifier(c.HidesOutput())}
+		units = &revert.Units{Run: t.env.Run, Active: slices.Concat(active, c.Running), Failed: c.Failed, Verifier: c.Verifier()}
 
 		if c.restarted || t.Undoes != 0 {
 			units.Listed = c.Units
@@ -301,17 +302,13 @@ func (t *Transaction) rollBack(ctx context.Context, c *change, active []string, 
 	t.guard.forget()
 
 	if err := errors.Join(append(plan.Problems(), problems...)...); err != nil {
-		c.Result = history.PartlyUndone
+		c.NoteRollback(history.PartlyUndone, report.OneLine(err))
 		return false, fmt.Errorf("rollback incomplete (%s) after: %w", report.OneLine(err), cause)
 	}
 
 	c.Result = history.RolledBack
 
 	return true, fmt.Errorf("rolled back: %w", cause)
-}
-
-func verifier(sensitive bool) systemd.Verifier {
-	return systemd.Verifier{Window: time.Second, Sensitive: func(string) bool { return sensitive }}
 }
 
 // RemoveJournals deletes the given journals, the files in which Keel lists unfinished work such as
@@ -366,4 +363,14 @@ func (t *Transaction) Conclude(target drift.Target, err error) error {
 	}
 
 	return err
+}
+
+// ErrorOf returns the error of a target's run without the advice to undo the change, which is wrong once the change is
+// reverted. It must be called before Finish.
+func (t *Transaction) ErrorOf(id string) string {
+	if c := t.changes[id]; c != nil {
+		return c.Error
+	}
+
+	return ""
 }

@@ -107,6 +107,8 @@ type change struct {
 	restarted bool
 	// touchedAccess is set after a change to sshd, a firewall, the network, SSH keys or the rules of sudo.
 	touchedAccess bool
+	// active holds all units that were up before the change. It is empty if the change cannot affect any unit.
+	active []string
 	// kernel is the snapshot from before this document's changes. It is nil unless they may affect the firewall or the
 	// network.
 	kernel *netstate.Snapshot

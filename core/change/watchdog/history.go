@@ -2,6 +2,7 @@ package watchdog
 
 import (
 	"context"
+	"strings"
 
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/host"
@@ -14,7 +15,7 @@ import (
 // supervised.
 func (g group) settle(ctx context.Context, r Result) {
 	for _, w := range g {
-		_ = history.Open(w.tree).Settle(ctx, w.name, r.InHistory(), r.Cause)
+		_ = history.Open(w.tree).Settle(ctx, w.name, r.InHistory(), r.Cause, strings.Join(r.Problems, "; "))
 	}
 }
 
@@ -22,7 +23,7 @@ func (g group) settle(ctx context.Context, r Result) {
 // they supervised.
 func (g group) release(ctx context.Context) {
 	for _, w := range g {
-		_ = history.Open(w.tree).Settle(ctx, w.name, "", "")
+		_ = history.Open(w.tree).Settle(ctx, w.name, "", "", "")
 	}
 }
 

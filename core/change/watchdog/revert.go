@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"slices"
@@ -11,10 +12,12 @@ import (
 	"time"
 
 	"github.com/tlspu/keel/core/accounts/access"
+	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
+	"github.com/tlspu/keel/core/service/restart"
 	"github.com/tlspu/keel/core/service/systemd"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -36,7 +39,7 @@ const (
 // which units are running, and whether an administrator can log in. It also removes files that
 // already exist from u.Journals, the list of files that a rollback deletes.
 func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
-	const properties = "ActiveState,UnitFileState,Transient,PartOf,BindsTo,Requires"
+	const properties = "UnitFileState,Transient,PartOf,BindsTo,Requires," + systemd.StateProperties
 
 	units, err := w.systemd().Show(ctx, properties, "*.service", "*.socket", "*.timer", "*.path")
 	if err != nil {
@@ -51,8 +54,8 @@ func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 		// started on demand, and may stop by themselves.
 		unit := units[name]
 		dependencies := strings.Fields(unit["PartOf"] + " " + unit["BindsTo"] + " " + unit["Requires"])
-		persistent := unit["UnitFileState"] == "enabled" || slices.ContainsFunc(dependencies, u.lists)
-		running := unit["ActiveState"] == "active" && unit["Transient"] != "yes"
+		persistent := unit["UnitFileState"] == "enabled" || slices.ContainsFunc(dependencies, u.Units.Has)
+		running := unit["ActiveState"] == "active" && unit["Transient"] != "yes" && w.systemd().ParseState(unit).Defect() == ""
 		isWatchdog := name == Unit || name == ConfirmUnit || name == ApplyUnit
 
 		if running && persistent && !isWatchdog && !slices.Contains(u.Active, name) {
@@ -66,7 +69,7 @@ func (w *Watchdog) noteRunningState(ctx context.Context, u *Update) error {
 			return err
 		}
 
-		healthy := s.Active() && !u.verifier().CrashLooping(s)
+		healthy := s.Active() && !u.verifier().IsBroken(s)
 		if healthy && !slices.Contains(u.Active, systemd.FullName(name)) {
 			u.Active = append(u.Active, systemd.FullName(name))
 		}
@@ -155,6 +158,8 @@ func (w *Watchdog) revert(ctx context.Context, early bool) error {
 // holds the lock after agentGracePeriod, lock kills that process.
 func (w *Watchdog) lock(ctx context.Context) (unlock func(), err error) {
 	for {
+		wasInstalling := w.isInstalling()
+
 		attempt, cancel := context.WithTimeout(ctx, agentGracePeriod)
 		unlock, err = w.tree.Lock(attempt, watchdogLockHolder)
 		cancel()
@@ -166,6 +171,10 @@ func (w *Watchdog) lock(ctx context.Context) (unlock func(), err error) {
 
 		if phase, _ := w.Phase(); phase != Aborted {
 			continue // the lock holder is working on another update
+		}
+
+		if wasInstalling || w.isInstalling() {
+			continue // the rollback must wait for the package manager anyway, and the lock holder then reports the result
 		}
 
 		agent, err := os.FindProcess(held.PID)
@@ -248,10 +257,12 @@ func (r *reverter) revertLog(ctx context.Context, early bool) Result {
 	default:
 		if len(records)+len(r.problems) > 0 { // with an empty log, nothing was changed, so no unit needs a restart
 			r.note(r.kernel().Around(ctx, r.run, func() {
-				errs := plan.Apply(ctx, r.units())
+				errs := plan.Apply(ctx, r.units(documents))
 				r.note(append(plan.Problems(), errs...)...)
 			}))
 		}
+
+		r.note(r.awaitHealthChecks(ctx, documents))
 
 		r.removeJournals(ctx)
 	}
@@ -278,14 +289,73 @@ func (r *reverter) guard(plan *revert.Plan) error {
 	return access.CheckDraft(&r.tree.View, plan.Draft(), r.now())
 }
 
-func (r *reverter) units() *revert.Units {
-	return &revert.Units{
-		Run:           r.run,
-		Listed:        r.update.Units,
-		Active:        r.update.Active,
-		Verifier:      r.update.verifier(),
-		BeforeRestart: r.undoReboot,
+func (r *reverter) units(documents []*history.Document) *revert.Units {
+	units := &revert.Units{
+		Run:      r.run,
+		Listed:   r.update.Units,
+		Active:   r.update.Active,
+		Verifier: r.update.verifier(),
+		BeforeRestart: func(ctx context.Context) error {
+			return errors.Join(r.undoReboot(ctx), r.finishBoot(ctx))
+		},
 	}
+
+	for i, d := range documents {
+		units.Failed = restart.Union(units.Failed, d.Failed)
+
+		// Only the first document has seen the host as it was before the update.
+		if i == 0 && !r.update.Late {
+			units.Active = restart.Union(units.Active, d.Running)
+		} else {
+			units.Ran = restart.Union(units.Ran, d.Running)
+		}
+	}
+
+	return units
+}
+
+// awaitHealthChecks returns an error unless the health checks that passed before a command's change pass again. It uses
+// only the checks of the first document, because those of a later one may need what the rollback has removed. An agent
+// repeats its checks itself.
+func (r *reverter) awaitHealthChecks(ctx context.Context, documents []*history.Document) error {
+	isOfCommand := r.name == Apply || r.name == Confirm
+	if !isOfCommand || len(documents) == 0 || len(r.problems) > 0 {
+		return nil
+	}
+
+	return health.AwaitDocument(ctx, r.run, documents[0], r.now)
+}
+
+// finishBoot leaves emergency mode, into which the reverted change has sent the host, for example with a bad line in
+// fstab. Until the boot is complete, /run/nologin lets only root log in.
+func (r *reverter) finishBoot(ctx context.Context) error {
+	const emergency = "emergency.target"
+
+	if s, err := r.systemd().State(ctx, emergency); err != nil || (!s.Active() && !s.HasJob) {
+		return err
+	}
+
+	// Forget the failures of the first attempt. A unit that is still wanted is started again, and may fail again.
+	if err := r.systemd().ResetFailed(ctx, "*"); err != nil {
+		return err
+	}
+
+	var failure error
+
+	// systemd refuses the start while it is still entering emergency mode.
+	err := wait.Poll{Interval: time.Second, Timeout: revert.Timeout}.Until(ctx, func() (bool, error) {
+		failure = r.systemd().Do(ctx, "start", "default.target")
+
+		s, err := r.systemd().State(ctx, emergency)
+
+		return failure == nil && !s.Active() && !s.HasJob, err
+	})
+	if err != nil {
+		return fmt.Errorf("the host is still in emergency mode, in which only root can log in; "+
+			"see systemctl --failed, and then run systemctl default: %w", cmp.Or(failure, err))
+	}
+
+	return nil
 }
 
 func (r *reverter) removeJournals(ctx context.Context) {

@@ -187,7 +187,10 @@ func TestRevert_waitsForAPackageManager(t *testing.T) {
 }
 
 func TestRevert_killsOnlyAnAgentThatHoldsTheLock(t *testing.T) {
-	for who, killed := range map[string]bool{AgentLockHolder: true, "keel apply": false} {
+	const installing = AgentLockHolder + ", installing"
+
+	for name, killed := range map[string]bool{AgentLockHolder: true, "keel apply": false, installing: false} {
+		who := strings.TrimSuffix(name, ", installing")
 		holder := exec.CommandContext(t.Context(), "cat")
 
 		input, err := holder.StdinPipe()
@@ -199,6 +202,10 @@ func TestRevert_killsOnlyAnAgentThatHoldsTheLock(t *testing.T) {
 			defer cancel()
 
 			f := newFixture(t)
+
+			if name == installing {
+				f.write("/run/systemd/transient/keel-packages.service", "")
+			}
 
 			unlock, err := f.tx.tree.Lock(ctx, who)
 			must.NoError(t, err)
@@ -216,7 +223,7 @@ func TestRevert_killsOnlyAnAgentThatHoldsTheLock(t *testing.T) {
 		must.NoError(t, input.Close())
 
 		if err := holder.Wait(); (err != nil) != killed {
-			t.Errorf("%s ended with %v", who, err)
+			t.Errorf("%s ended with %v", name, err)
 		}
 	}
 }
@@ -346,4 +353,42 @@ func TestRevert_thatIsInterruptedIsNotFinished(t *testing.T) {
 	}
 
 	f.expectPhase(Aborted)
+}
+
+func TestRevert_leavesEmergencyMode(t *testing.T) {
+	for _, bootFails := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.begin(Update{})
+			f.change("/etc/a", "new")
+			f.systemd.Add(t, "emergency.target", contract.SystemdUnit{Type: "simple"})
+
+			f.tx.run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+				if slices.Contains(c.Argv, "default.target") && !bootFails {
+					c.Argv = []string{"systemctl", "stop", "--", "emergency.target"}
+				}
+
+				return f.Run(ctx, c)
+			})
+
+			problems := f.rollBack()
+			hasLeft := slices.Contains(f.systemd.Log(t), "stop emergency.target")
+
+			if hasLeft == bootFails || strings.Contains(problems, "emergency mode") != bootFails {
+				t.Errorf("it has left: %t; the problems are %q", hasLeft, problems)
+			}
+		})
+	}
+}
+
+func TestRevert_startsWhatADocumentFoundRunning(t *testing.T) {
+	f := newFixture(t)
+	f.systemd.Add(t, "a.service", contract.SystemdUnit{})
+
+	f.begin(Update{}) // a confirmation does not know the documents yet
+	f.record(host.UndoRecord{Command: []string{"true"}, Source: []byte(`{"running":["a.service"]}`)})
+
+	if problems := f.rollBack(); problems != "" || !slices.Contains(f.systemd.Log(t), "start a.service") {
+		t.Errorf("the unit was not started; the problems are %q", problems)
+	}
 }

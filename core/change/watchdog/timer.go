@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/service/restart"
@@ -113,6 +113,8 @@ func (w *Watchdog) expired(ctx context.Context) error {
 
 	err = w.load(w.service().heartbeatFile(), &h)
 	now := w.systemd().Monotonic()
+	unhealthyFor := now - max(h.Healthy, w.lastInstallation(ctx, now))
+
 	switch {
 	case host.IsMissing(err) && rebooting:
 		if err := w.tree.Rename(w.path(rebootRequested), w.path(rebootDone)); err != nil {
@@ -127,12 +129,36 @@ func (w *Watchdog) expired(ctx context.Context) error {
 	case now-h.Started > u.Deadline:
 		cause := cmp.Or(w.diagnose(ctx, u), h.Failure, "the update was not confirmed")
 		return fmt.Errorf("%s (deadline of %s exceeded)", cause, u.Deadline)
-	case !rebooting && h.Healthy > 0 && now-h.Healthy > u.UnhealthyTimeout:
+	case !rebooting && h.Healthy > 0 && unhealthyFor > u.UnhealthyTimeout:
 		cause := cmp.Or(w.diagnose(ctx, u), h.Failure, "Keel or a health check stopped responding")
 		return fmt.Errorf("%s (unhealthy for %s)", cause, u.UnhealthyTimeout)
 	}
 
 	return nil
+}
+
+// isInstalling reports whether Keel's package manager is running. systemd keeps the file of a transient unit for as long
+// as the unit runs.
+func (w *Watchdog) isInstalling() bool {
+	_, err := w.tree.Lstat("/run/systemd/transient/" + handler.PackageUnit + ".service")
+	return err == nil
+}
+
+// lastInstallation returns when Keel's package manager was last seen running, or 0. A package may stop its service
+// for the whole installation, so Update.UnhealthyTimeout begins only afterwards.
+func (w *Watchdog) lastInstallation(ctx context.Context, now time.Duration) time.Duration {
+	seen := heartbeat{Healthy: now}
+
+	if w.isInstalling() {
+		_ = w.save(ctx, w.service().installationFile(), seen) // without the file, the timeout only ends earlier
+		return now
+	}
+
+	if err := w.load(w.service().installationFile(), &seen); err != nil {
+		return 0
+	}
+
+	return seen.Healthy
 }
 
 // diagnose returns the error of the first crashed unit of the update, or "". The watchdog checks the units itself,
@@ -151,18 +177,11 @@ func (w *Watchdog) diagnose(ctx context.Context, u Update) string {
 	return ""
 }
 
-// lists reports whether unit is in u.Units.
-func (u Update) lists(unit string) bool {
-	return slices.ContainsFunc(u.Units.All(), func(name string) bool {
-		return systemd.FullName(name) == systemd.FullName(unit)
-	})
-}
-
 // verifier returns the Verifier that checks whether units stay up. Its errors quote logs only for
 // units in u.Units, because the logs of other units could reveal another NodeConfig's Secrets.
 func (u Update) verifier() systemd.Verifier {
 	return systemd.Verifier{
 		Window:    u.Window,
-		Sensitive: func(unit string) bool { return u.Sensitive || !u.lists(unit) },
+		Sensitive: func(unit string) bool { return u.Sensitive || !u.Units.Has(unit) },
 	}
 }

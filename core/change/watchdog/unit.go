@@ -94,6 +94,8 @@ func (s service) heartbeatFile() string {
 	return "/run/keel/" + strings.TrimPrefix(path.Base(s.binaryPath()), "keel-") + "-heartbeat"
 }
 
+func (s service) installationFile() string { return s.heartbeatFile() + ".packages" }
+
 func (s service) install(ctx context.Context) error {
 	self, err := os.Open("/proc/self/exe")
 	if err != nil {
@@ -147,7 +149,7 @@ func (s service) start(ctx context.Context) error {
 
 func (s service) uninstall(ctx context.Context) error {
 	removed := false
-	for _, file := range []string{s.wantsPath(), s.unitPath(), s.binaryPath(), s.heartbeatFile()} {
+	for _, file := range []string{s.wantsPath(), s.unitPath(), s.binaryPath(), s.heartbeatFile(), s.installationFile()} {
 		changed, err := s.tree.Remove(file)
 		removed = removed || changed
 

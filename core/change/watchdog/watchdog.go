@@ -123,6 +123,7 @@ func (u *Update) include(documents []*history.Document) {
 	for _, d := range documents {
 		u.Units = u.Units.With(d.Units)
 		u.Sensitive = u.Sensitive || d.HidesOutput()
+		u.Window = max(u.Window, d.Verifier().Window)
 
 		if !u.Late {
 			u.Journals = append(u.Journals, d.Journals...)

@@ -158,7 +158,7 @@ func TestUpdate_includesQuietUnitsButNoLaterJournals(t *testing.T) {
 		u := Update{Late: late}
 		u.include([]*history.Document{{}, {QuietUnits: true, Journals: []string{"/journal"}, Units: restart.Units{Reload: []string{"ssh"}}}})
 
-		if !u.Sensitive || !u.lists("ssh") || (u.Journals == nil) != late {
+		if !u.Sensitive || !u.Units.Has("ssh") || (u.Journals == nil) != late {
 			t.Errorf("got %+v", u)
 		}
 	}
@@ -211,4 +211,28 @@ func TestWatchdogs_shareNoFile(t *testing.T) {
 			seen[file] = true
 		}
 	}
+}
+
+func TestCheck_judgesNoServiceWhileAPackageIsInstalled(t *testing.T) {
+	const transient = "/run/systemd/transient/keel-packages.service"
+
+	f := newFixture(t)
+	f.begin(Update{})
+
+	// The checks last passed long ago.
+	now := f.tx.systemd().Monotonic()
+	must.NoError(t, f.tx.save(t.Context(), heartbeatFile, heartbeat{Started: now, Healthy: 1}))
+	must.NoError(t, f.tx.Save(t.Context(), string(Pending), Update{Deadline: time.Hour, UnhealthyTimeout: now - 2}))
+
+	f.write(transient, "")
+	f.expectPhase(Pending)
+
+	// The timeout begins at the end of the installation.
+	must.NoError(t, os.Remove(f.root+transient))
+	f.expectPhase(Pending)
+
+	// The deadline applies all the time.
+	f.write(transient, "")
+	must.NoError(t, f.tx.Save(t.Context(), string(Pending), Update{UnhealthyTimeout: time.Hour}))
+	f.expectPhase(Aborted)
 }

@@ -3,7 +3,6 @@ package restart
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/tlspu/keel/core/service/systemd"
@@ -15,7 +14,7 @@ const maxDependents = 64
 
 // recordDependents saves the list of active units that systemd will stop along with the unit s when
 // s is restarted. If the restart fails, systemd leaves them stopped, so Keel needs the list to
-// start them later.
+// start them later. The list also has the failed dependents in Pending.RanBefore.
 func (r *restarter) recordDependents(ctx context.Context, s systemd.State) error {
 	if r.Plain {
 		return nil
@@ -36,7 +35,9 @@ func (r *restarter) recordDependents(ctx context.Context, s systemd.State) error
 			return err
 		}
 
-		if dependent.Active() && !slices.Contains(r.rec.Dependents, name) {
+		mustReturn := dependent.ActiveState == "failed" && slices.Contains(r.RanBefore, name)
+
+		if (dependent.Active() || mustReturn) && !slices.Contains(r.rec.Dependents, name) {
 			r.rec.Dependents = append(r.rec.Dependents, name)
 			queue = append(queue, dependent.Dependents...)
 		}
@@ -49,34 +50,20 @@ func (r *restarter) recordDependents(ctx context.Context, s systemd.State) error
 	return r.save(ctx)
 }
 
-// startDependents starts the units that were left stopped by the restart of a unit they depend on,
-// and checks that they stay up. It also checks dependents that are running but have crashed
-// recently.
-func (r *restarter) startDependents(ctx context.Context) error {
-	var started []*systemd.Invocation
-	for _, name := range r.rec.Dependents {
-		state, err := r.manager().State(ctx, name)
-		if err != nil {
-			return err
-		}
-		if state.Active() && r.Verifier.CrashLooping(state) {
-			started = append(started, r.Verifier.Track(name, state))
-		}
-		if state.LoadState != "loaded" || state.Active() || state.Skipped() {
-			continue
-		}
-
-		state, err = r.Verifier.Start(ctx, r.manager(), name)
-		if err != nil {
-			return r.withDropHint(fmt.Errorf("start dependent unit %s: %w", name, err))
-		}
-
-		started = append(started, r.Verifier.Track(name, state))
+// verifyOthers starts the units that were left stopped by the restart of a unit they depend on, and checks the units
+// whose files the change has written.
+func (r *restarter) verifyOthers(ctx context.Context) error {
+	verification := Verification{
+		Manager:  r.manager(),
+		Verifier: r.Verifier,
+		Running:  r.rec.Dependents,
+		Edited:   r.edited,
+		Reverts:  r.Final,
 	}
 
-	err := r.Verifier.Await(ctx, r.manager(), started...)
-	if failure, ok := errors.AsType[*systemd.UnitError](err); ok {
-		return fmt.Errorf("start dependent unit %s: %w", failure.Unit, err)
+	err := errors.Join(verification.Run(ctx)...)
+	if err != nil && len(r.rec.Dependents) > 0 {
+		return r.withDropHint(err)
 	}
 
 	return err

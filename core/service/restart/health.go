@@ -2,6 +2,7 @@ package restart
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/tlspu/keel/core/command"
@@ -13,14 +14,17 @@ import (
 // only reports these units, because without a configuration change a restart would fail again.
 const HealthField = "units"
 
-// health reports each failed or crash-looping unit as drift, with one field below HealthField. It skips the units that
-// the change may stop (p.Stops).
+// health reports each broken unit as drift, with one field below HealthField. It skips the units that the change may
+// stop (p.Stops). A unit that is not listed, but whose file the change writes, is reported only for a
+// systemd.State.Defect.
 func (p Pending) health(ctx context.Context, units Units) (declared, observed drift.State) {
-	if len(units.All()) == 0 || !booted(p.View) {
+	if len(units.All())+len(p.edited) == 0 || !booted(p.View) {
 		return nil, nil
 	}
 
-	for _, name := range units.All() {
+	unlisted := slices.DeleteFunc(slices.Clone(p.edited), units.Has)
+
+	for _, name := range append(units.All(), unlisted...) {
 		if slices.Contains(p.Stops, systemd.FullName(name)) {
 			continue
 		}
@@ -28,8 +32,14 @@ func (p Pending) health(ctx context.Context, units Units) (declared, observed dr
 		var value any
 		s, err := command.Systemd(p.Query).State(ctx, name)
 		switch {
+		case errors.As(err, new(*systemd.UnreachableError)) && !units.Has(name):
+			continue // a file can be managed without access to systemd
 		case err != nil:
 			value = drift.UnknownFrom(systemd.WithHint(err, systemd.ExecModeHint))
+		case s.Defect() != "":
+			value = s.Defect()
+		case !units.Has(name), p.staysDown(name, s):
+			continue
 		case s.ActiveState == "failed":
 			value = "failed"
 		case p.Verifier.CrashLooping(s):
@@ -85,7 +95,7 @@ func isHealthField(f drift.Finding) bool {
 	return len(f.Path) == 2 && f.Path[0] == HealthField
 }
 
-// CheckUnit returns a *systemd.UnitError if a unit is failed or crash-looping.
+// CheckUnit returns a *systemd.UnitError if a unit is broken; see systemd.Verifier.IsBroken.
 func (p Pending) CheckUnit(ctx context.Context, name string) error {
 	s, err := p.manager().State(ctx, name)
 	if p.Plain {
@@ -93,8 +103,7 @@ func (p Pending) CheckUnit(ctx context.Context, name string) error {
 		s.Restarts = min(s.Restarts, 1)
 	}
 
-	crashed := s.ActiveState == "failed" || p.Verifier.CrashLooping(s)
-	if err == nil && crashed {
+	if err == nil && p.Verifier.IsBroken(s) {
 		return p.Verifier.Diagnose(ctx, p.manager(), name, s)
 	}
 

@@ -12,13 +12,7 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-const (
-	// nginxPolls limits the wait for a busy nginx to about 30 seconds.
-	nginxPolls = 120
-	// nginxIdlePolls is how many times in a row nginx must be idle before its reload counts as rejected.
-	nginxIdlePolls = 5
-	maxProcFile    = 1 << 20 // bytes
-)
+const maxProcFile = 1 << 20 // bytes
 
 // nginxIdle matches /proc/PID/status of a sleeping process with no pending or blocked signals. The master process of
 // nginx blocks signals whenever it works, even while it waits for DNS or for a port.
@@ -60,7 +54,7 @@ func (m nginxMaster) awaitReload(ctx context.Context, v systemd.Verifier) error 
 	isNew := func(pid string) bool { return !slices.Contains(m.workers, pid) }
 	idle := 0
 
-	for range nginxPolls {
+	for range reloadPolls {
 		idle++
 		if !nginxIdle.MatchString(m.read("status")) {
 			idle = 0
@@ -70,7 +64,7 @@ func (m nginxMaster) awaitReload(ctx context.Context, v systemd.Verifier) error 
 			return nil
 		}
 
-		if idle == nginxIdlePolls {
+		if idle == verdictPolls {
 			return errors.New("nginx rejected the new configuration, and still runs with the previous one: " +
 				"look for [emerg] in its error log, usually /var/log/nginx/error.log, or in the journal")
 		}

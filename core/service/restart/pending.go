@@ -72,7 +72,15 @@ type Pending struct {
 	// Stops holds the full names of the units that the change may stop. If such a unit is down after the change, it is
 	// not restarted, even if it is a oneshot or has failed while stopping.
 	Stops []string
+	// RanBefore is set for pruning. It holds the full names of the units that ran before the pruned changes. Those that
+	// depend on a restarted or reloaded unit, as the clusters of postgresql.service do, must run afterwards.
+	RanBefore []string
+	// WasDown is set for pruning too, and holds the units that did not run then. If such a unit has failed, pruning does
+	// not try to restart it.
+	WasDown []string
 
+	// edited holds the full names of the units whose files the change writes.
+	edited []string
 	// ordered enforces the order of this record's units. If another record has already restarted a unit, but before the
 	// unit that should precede it, the unit is restarted again. ordered is not set for retries, which must leave
 	// healthy units alone.
@@ -96,14 +104,15 @@ type Units struct {
 // All returns the units to restart, and then those to reload.
 func (u Units) All() []string { return slices.Concat(u.Restart, u.Reload) }
 
+// Has reports whether u lists the unit, with or without its suffix.
+func (u Units) Has(unit string) bool {
+	return slices.ContainsFunc(u.All(), func(listed string) bool { return systemd.FullName(listed) == systemd.FullName(unit) })
+}
+
 // Shared returns the full name of the first unit that both u and other list, or "" if there is none.
 func (u Units) Shared(other Units) string {
-	for _, unit := range u.All() {
-		name := systemd.FullName(unit)
-
-		if slices.ContainsFunc(other.All(), func(o string) bool { return systemd.FullName(o) == name }) {
-			return name
-		}
+	if at := slices.IndexFunc(u.All(), other.Has); at >= 0 {
+		return systemd.FullName(u.All()[at])
 	}
 
 	return ""

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // StepField is the drift.Step.Field that puts the steps of a change and its service restarts in one
@@ -46,6 +47,8 @@ func (c *Change) WithUnits(ctx context.Context, declared, observed drift.State) 
 		return nil, nil, err
 	}
 
+	c.noteEdited()
+
 	none, units := c.Pending.field(ctx)
 	var healthy, health drift.State
 	if units.Value == nil { // a pending restart verifies the units itself
@@ -53,6 +56,26 @@ func (c *Change) WithUnits(ctx context.Context, declared, observed drift.State) 
 	}
 
 	return slices.Concat(declared, drift.State{none}, healthy), slices.Concat(observed, drift.State{units}, health), nil
+}
+
+// noteEdited tells c.Pending which units the change's files define.
+func (c *Change) noteEdited() {
+	c.Pending.edited = UnitsOf(c.Pending.View, c.Files)
+
+	if len(c.Pending.edited) > 0 && !booted(c.Pending.View) {
+		c.Pending.edited = nil
+	}
+}
+
+// staysDown reports whether a unit with the state s is meant to be down after the change.
+func (p Pending) staysDown(name string, s systemd.State) bool {
+	unit := systemd.FullName(name)
+	failedBefore := s.ActiveState == "failed" && slices.Contains(p.WasDown, unit)
+
+	// A oneshot that was active, such as postgresql.service, is inactive only if somebody has stopped it.
+	isStopped := s.Succeeded() && slices.Contains(p.RanBefore, unit)
+
+	return failedBefore || isStopped || (s.Down() && slices.Contains(p.Stops, unit))
 }
 
 // A Plan says whether a run must apply a Change and which services it must restart, given the

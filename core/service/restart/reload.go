@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/service/systemd"
 )
 
 // reload runs systemctl daemon-reload if one is pending, saves that it is done, and reports whether
@@ -84,6 +85,26 @@ func IsUnitFile(machine *host.View, name string) bool {
 
 		rest = "/" + path.Base(at) + rest
 	}
+}
+
+// UnitsOf returns the full names of the units that the given files define or extend, such as "a.timer" for
+// /etc/systemd/system/a.timer.d/when.conf. It omits templates, and prefixes such as user-.slice.
+func UnitsOf(machine *host.View, files []string) (units []string) {
+	for _, file := range files {
+		unit := path.Base(file)
+		if path.Ext(file) == ".conf" {
+			unit = strings.TrimSuffix(path.Base(path.Dir(file)), ".d")
+		}
+
+		isUnit := strings.Contains(unit, ".") && systemd.FullName(unit) == unit && systemd.ValidUnit(unit) == nil
+		standsForMany := strings.Contains(unit, "@.") || strings.Contains(unit, "-.")
+
+		if isUnit && !standsForMany && IsUnitFile(machine, file) {
+			units = append(units, unit)
+		}
+	}
+
+	return Union(units)
 }
 
 // inUnitDirectory reports whether name is in a directory of units, drop-ins, generators or

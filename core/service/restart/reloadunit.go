@@ -69,6 +69,13 @@ func (r *restarter) reloadUnit(ctx context.Context, name string) error {
 	if skipsReload(s) {
 		return r.drop(ctx, name, skipReason(notRunning(true)))
 	}
+
+	if len(r.RanBefore) > 0 {
+		if err := r.recordDependents(ctx, s); err != nil {
+			return err
+		}
+	}
+
 	if s.Down() {
 		return r.restart(ctx, name)
 	}
@@ -97,8 +104,9 @@ func (r *restarter) reloadUnit(ctx context.Context, name string) error {
 
 // requestReload makes systemd reload a running unit with the state s, and begins to watch whether the unit stays up.
 func (r *restarter) requestReload(ctx context.Context, name string, s systemd.State) error {
-	nginx, isNginx := findNginx(r.View, s.MainPID)
-	if isNginx {
+	reloader := NewReloader(r.manager(), r.Verifier, r.View, s)
+
+	if reloader.hidesRejection() {
 		// systemd records a rejected reload as a success, which the next run must not take as proof.
 		r.rec.ReloadUnits[name] = ""
 		if err := r.save(ctx); err != nil {
@@ -106,22 +114,16 @@ func (r *restarter) requestReload(ctx context.Context, name string, s systemd.St
 		}
 	}
 
-	err := r.Verifier.Do(ctx, r.manager(), "reload", name)
+	err := reloader.Reload(ctx, name)
 	if why := refused(err); why != "" {
 		return r.withDropHint(errors.New(why + ", or remove it from reload"))
 	}
 
 	if errors.As(err, new(*command.ExitError)) {
-		return errors.Join(r.Verifier.ExplainReload(ctx, r.manager(), name, err), r.checkDown(ctx, name))
+		return errors.Join(err, r.checkDown(ctx, name))
 	}
 	if err != nil {
 		return err
-	}
-
-	if isNginx {
-		if err := nginx.awaitReload(ctx, r.Verifier); err != nil {
-			return err
-		}
 	}
 
 	r.started = append(r.started, r.Verifier.Track(name, s))

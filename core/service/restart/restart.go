@@ -72,7 +72,7 @@ type Journal interface {
 // condition.
 //
 // A unit that is listed for reload is reloaded unless it was started or reloaded since the change, or is stopped.
-// Here too, Verify relies on the exit code, except for nginx. A failed unit is restarted instead.
+// Here too, Verify relies on the exit code, except as a Reloader describes. A failed unit is restarted instead.
 //
 // After an error with one unit, Verify continues with the others, but after a failed daemon-reload it stops. A unit
 // remains in the record as long as it may be running with its previous configuration, even if systemd refuses to
@@ -150,7 +150,7 @@ func (r *restarter) finish(ctx context.Context) error {
 	}
 
 	if err == nil {
-		return r.close(ctx, r.startDependents(ctx))
+		return r.close(ctx, r.verifyOthers(ctx))
 	}
 
 	failure, failed := errors.AsType[*systemd.UnitError](err)
@@ -291,7 +291,7 @@ func (p Pending) recordChange(ctx context.Context, rec *Record, names []string) 
 			rec.setDown(name, false)
 		}
 
-		if s.Down() && slices.Contains(p.Stops, systemd.FullName(name)) {
+		if p.staysDown(name, s) {
 			delete(rec.Units, name)
 			rec.setDown(name, false)
 

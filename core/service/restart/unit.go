@@ -187,6 +187,8 @@ func (r *restarter) afterFailedRestart(ctx context.Context, name, service string
 	refusal := refused(failed)
 
 	switch {
+	case s.Defect() == systemd.BadSetting:
+		return r.Verifier.Diagnose(ctx, r.manager(), name, s)
 	case started && service != "" && s.ActiveState == "active":
 		r.rec.Units[name] = s.InvocationID // so that the next Verify restarts both again
 		if err := r.save(ctx); err != nil {

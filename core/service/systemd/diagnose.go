@@ -21,7 +21,7 @@ const (
 	lineTail = 140
 )
 
-// UnitError describes a unit that failed, exited or is crash-looping.
+// UnitError describes a unit that failed, exited, is crash-looping or has a State.Defect.
 type UnitError struct {
 	Unit  string
 	State State
@@ -34,7 +34,12 @@ type UnitError struct {
 // Error returns the cause and the last log lines. It does not prefix the unit's name, and omits timestamps and
 // counters, so that the text is the same across retries.
 func (e *UnitError) Error() string {
-	if e.noJournal {
+	switch {
+	case e.State.Defect() == BadSetting:
+		return "the unit's file has a bad setting: to find it, run systemd-analyze verify " + e.Unit
+	case e.State.Defect() == NotScheduled:
+		return "the timer is not scheduled: correct its triggers, or run systemctl restart " + e.Unit
+	case e.noJournal:
 		return "service failed (" + e.Cause + "): see its own log, or /var/log/messages"
 	}
 
@@ -52,7 +57,7 @@ func (v Verifier) Diagnose(ctx context.Context, m Manager, unit string, s State)
 	failure := &UnitError{Unit: unit, State: s, Cause: cmp.Or(s.Exit, s.Result)}
 
 	c, hasJournal := m.(Client)
-	if !hasJournal {
+	if !hasJournal || s.Defect() != "" {
 		failure.noJournal = true
 		return failure
 	}

@@ -60,3 +60,8 @@ func TemplateOf(unit string) string {
 
 	return unit
 }
+
+// SSHUnits returns the units that serve SSH on the common distributions.
+func SSHUnits() []string {
+	return []string{"ssh.service", SSHSocket, "sshd.service", "sshd.socket", "dropbear.service"}
+}

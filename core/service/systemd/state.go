@@ -23,6 +23,10 @@ type State struct {
 	ConditionFailed bool // a condition prevented the last start
 	CannotReload    bool
 	HasJob          bool // a start, stop or restart is queued or running
+	// Unscheduled is set for a repeating timer that is active, but will never fire again.
+	Unscheduled bool
+	// StatusText is what a service of Type=notify has last reported about itself.
+	StatusText string
 
 	SubState    string
 	MainPID     int           // 0 without a main process
@@ -37,6 +41,25 @@ type State struct {
 // Active reports whether the unit is up, which includes reloading.
 func (s State) Active() bool {
 	return s.ActiveState == "active" || s.ActiveState == "reloading" || s.ActiveState == "refreshing"
+}
+
+// The results of State.Defect.
+const (
+	BadSetting   = "bad setting"
+	NotScheduled = "not scheduled"
+)
+
+// Defect returns why the unit cannot do its work, although systemd may list it as active, or "". systemd keeps a
+// running unit active even if it rejects the unit's new file.
+func (s State) Defect() string {
+	switch {
+	case s.LoadState == "bad-setting", s.LoadState == "error":
+		return BadSetting
+	case s.Unscheduled && s.LoadState == "loaded":
+		return NotScheduled
+	default:
+		return ""
+	}
 }
 
 // AutoRestarting reports whether the unit has exited and systemd is about to restart it.
@@ -103,7 +126,7 @@ func DiesOnReload(ctx context.Context, m Manager, s State) (bool, error) {
 // StateProperties lists the properties that ParseState reads.
 const StateProperties = "LoadState,ActiveState,SubState,Type,Result,ConditionResult,ConditionTimestampMonotonic,InvocationID," +
 	"StateChangeTimestampMonotonic,ReloadResult,Job,NRestarts,ExecMainStartTimestampMonotonic,ExecMainCode,ExecMainStatus,RequiredBy,BoundBy,ConsistsOf,CanReload," +
-	"TriggeredBy,MainPID"
+	"TriggeredBy,MainPID,StatusText,TimersCalendar,TimersMonotonic"
 
 // State returns the state of a unit.
 func (c Client) State(ctx context.Context, unit string) (State, error) {
@@ -124,6 +147,8 @@ func (c Client) ParseState(p map[string]string) State {
 		ConditionFailed: set("ConditionTimestampMonotonic") && p["ConditionResult"] == "no",
 		CannotReload:    p["CanReload"] == "no",
 		HasJob:          set("Job"),
+		Unscheduled:     p["SubState"] == "elapsed" && repeats(p["TimersCalendar"]+p["TimersMonotonic"]),
+		StatusText:      p["StatusText"],
 		SubState:        p["SubState"],
 		TriggeredBy:     p["TriggeredBy"],
 		Dependents:      slices.Sorted(strings.FieldsSeq(p["RequiredBy"] + " " + p["BoundBy"] + " " + p["ConsistsOf"])),
@@ -148,6 +173,27 @@ func (c Client) ParseState(p map[string]string) State {
 	}
 
 	return s
+}
+
+// repeats reports whether a timer is meant to fire more than once. systemctl prints each trigger in a normalized form,
+// as in "{ OnCalendar=Mon *-*-* 00:00:00 ; next_elapse=(null) }", in which a repeating date begins with "*-".
+func repeats(triggers string) bool {
+	return strings.Contains(triggers, "=*-") || strings.Contains(triggers, " *-") || strings.Contains(triggers, "OnUnit")
+}
+
+// ActiveUnits returns the full names of the services, sockets, timers and paths that are up. It is about ten times
+// faster than Show with a pattern.
+func (c Client) ActiveUnits(ctx context.Context) (units []string, _ error) {
+	out, err := c.query(ctx, "list-units", "--type=service,socket,timer,path", "--state=active,reloading",
+		"--plain", "--full", "--no-legend")
+
+	for line := range strings.Lines(out) {
+		if fields := strings.Fields(line); len(fields) > 0 {
+			units = append(units, fields[0])
+		}
+	}
+
+	return units, err
 }
 
 // ActiveState returns only the ActiveState property of a unit.
@@ -248,7 +294,10 @@ func (c Client) show(ctx context.Context, required []string, args ...string) (ma
 func parseProperties(text string) map[string]string {
 	p := map[string]string{}
 	for line := range strings.Lines(text) {
-		if key, value, ok := strings.Cut(strings.TrimSuffix(line, "\n"), "="); ok {
+		key, value, ok := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
+		if strings.HasPrefix(key, "Timers") {
+			p[key] += value // a timer has one line for each trigger
+		} else if ok {
 			p[key] = value
 		}
 	}

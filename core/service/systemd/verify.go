@@ -59,6 +59,12 @@ func (v Verifier) CrashLooping(s State) bool {
 	return s.ActiveState == "activating" || s.Uptime < v.Window || stillRecovering
 }
 
+// IsBroken reports whether a unit has failed, is crash-looping or has a State.Defect. A unit that somebody has stopped
+// is not broken.
+func (v Verifier) IsBroken(s State) bool {
+	return s.ActiveState == "failed" || v.CrashLooping(s) || s.Defect() != ""
+}
+
 // Invocation tracks one start of a unit, until the unit has stayed up for Verifier.Window.
 type Invocation struct {
 	Unit string
@@ -71,7 +77,7 @@ type Invocation struct {
 // Track starts the period for which a unit must stay up (Verifier.Window), given the unit's current state. Pass the
 // result to Await. The periods of several units run concurrently.
 func (v Verifier) Track(unit string, s State) *Invocation {
-	stable := s.Succeeded() || (s.Active() && v.Window == 0)
+	stable := s.Succeeded() || (s.Active() && s.Defect() == "" && v.Window == 0)
 
 	invocation := &Invocation{Unit: unit, state: s, stable: stable}
 	if s.Active() {
@@ -82,7 +88,7 @@ func (v Verifier) Track(unit string, s State) *Invocation {
 }
 
 // Await blocks until all units have stayed active for Verifier.Window. It returns a *UnitError as soon as one fails,
-// exits or is restarted automatically.
+// exits, is restarted automatically or has a State.Defect.
 func (v Verifier) Await(ctx context.Context, manager Manager, units ...*Invocation) error {
 	timeout := time.After(startTimeout + v.Window)
 	units = slices.DeleteFunc(slices.Clone(units), func(i *Invocation) bool { return i.stable })
@@ -117,6 +123,8 @@ func (v Verifier) poll(ctx context.Context, manager Manager, i *Invocation) erro
 	switch {
 	case err != nil:
 		return err
+	case s.Defect() != "":
+		return v.Diagnose(ctx, manager, i.Unit, s)
 	case s.Succeeded():
 		i.stable = true
 	case s.AutoRestarting(), s.Restarts > i.state.Restarts:
@@ -187,14 +195,22 @@ func (v Verifier) Do(ctx context.Context, manager Manager, verb, unit string) er
 // Start starts a unit and returns its state, which can be passed to Track. If the start fails because the unit has
 // crashed, the error is a *UnitError.
 func (v Verifier) Start(ctx context.Context, manager Manager, unit string) (State, error) {
-	failed := v.Do(ctx, manager, "start", unit)
+	s, err := v.launch(ctx, manager, "start", unit)
+	if err == nil && s.Unscheduled { // systemd schedules a timer that has elapsed only when it is restarted
+		return v.launch(ctx, manager, "restart", unit)
+	}
+
+	return s, err
+}
+
+func (v Verifier) launch(ctx context.Context, manager Manager, verb, unit string) (State, error) {
+	failed := v.Do(ctx, manager, verb, unit)
 	if failed != nil && !errors.As(failed, new(exitError)) {
 		return State{}, failed
 	}
 
 	s, err := manager.State(ctx, unit)
-	crashed := s.ActiveState == "failed" || v.CrashLooping(s)
-	if err == nil && failed != nil && crashed {
+	if err == nil && failed != nil && v.IsBroken(s) {
 		return s, v.Diagnose(ctx, manager, unit, s)
 	}
 

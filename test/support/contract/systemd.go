@@ -34,6 +34,8 @@ type SystemdUnit struct {
 	Fails     int    // number of next starts that fail
 	Reloads   bool   // it can be reloaded
 	Masked    bool
+	// Shows overrides properties in the output of systemctl show, until the unit is started again.
+	Shows map[string]string
 
 	// As systemctl shows them; set by Systemd.
 	Active  string
@@ -141,6 +143,9 @@ func (s *SystemdState) respond(c command.Cmd) ([]byte, error) {
 		}
 
 		return []byte(strings.Join(blocks, "\n")), nil
+	case argv[1] == "list-units":
+		isDown := func(name string) bool { return s.Units[name].Active != "active" }
+		return []byte(strings.Join(slices.DeleteFunc(s.match([]string{"*"}), isDown), "\n")), nil
 	case isShow && len(argv) == 4:
 		return fmt.Appendf(nil, "Version=252\nUnitsLoadTimestampMonotonic=%d\n", s.Loads), nil
 	case isUnitVerb && slices.Contains([]string{"start", "stop", "restart", "reload", "mask", "unmask"}, argv[1]):
@@ -237,6 +242,10 @@ func (s *SystemdState) show(name string, properties []string) string {
 		}
 	}
 
+	if u := s.unit(name); u != nil {
+		maps.Copy(props, u.Shows)
+	}
+
 	var b strings.Builder
 	for _, p := range properties {
 		if value, ok := props[p]; ok {
@@ -288,6 +297,7 @@ func (s *SystemdState) act(c command.Cmd, verb, name string) error {
 func (s *SystemdState) start(u *SystemdUnit) {
 	s.Starts++
 	u.Starts++
+	u.Shows = nil
 
 	u.ID = fmt.Sprintf("%032x", s.Starts)
 	switch {

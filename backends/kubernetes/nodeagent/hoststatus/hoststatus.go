@@ -103,6 +103,7 @@ func (s *survey) changes() error {
 	}
 
 	seen := map[string]bool{}
+	seenAtUndo := map[int]map[string]bool{} // by the number of the change that was undone
 
 	for e, err := range store.All() {
 		if err != nil {
@@ -111,12 +112,22 @@ func (s *survey) changes() error {
 
 		isNewest := len(seen) == 0
 
+		if _, ok := seenAtUndo[e.Undoes]; !ok {
+			seenAtUndo[e.Undoes] = maps.Clone(seen)
+		}
+
 		for _, d := range e.Documents {
 			// A rollback leaves the host in a good state. Report it only while it is the newest change, and not at all
 			// if an operator requested it.
 			isOver := d.Result == history.RolledBack && (!isNewest || strings.HasPrefix(d.Error, history.UndoneByHand))
 
-			if !seen[d.Name] && !isOver && !e.Agent {
+			// A later change of the document hides this one, unless an undo of this one has failed even later.
+			isHidden := seen[d.Name]
+			if seenThen, ok := seenAtUndo[e.Number]; ok && d.Result == history.PartlyUndone {
+				isHidden = seenThen[d.Name]
+			}
+
+			if !isHidden && !isOver && !e.Agent {
 				s.change(e.Number, d, slices.Contains(unresolved, d.Name))
 			}
 
@@ -144,7 +155,9 @@ func (s *survey) change(number int, d *history.Document, isUnresolved bool) {
 		s.add(ui.Warning, title, d.Error, show)
 	case isUnresolved && d.Result == history.PartlyUndone && d.Left != "":
 		force := s.keel("Revert what was kept, even the configuration of a running service, and accept the rest", "undo", strconv.Itoa(number), "--force")
-		s.add(ui.Failed, title, d.Left, show, force)
+		again := s.keel("Remove the cause, and try again", "undo", strconv.Itoa(number))
+		s.add(ui.Failed, title, d.Left, show, again, force)
+		s.reported[d.Name] = true
 	case isUnresolved && d.Result.WentWrong():
 		s.add(ui.Failed, title, d.Error, show, undo)
 		s.reported[d.Name] = true

@@ -23,6 +23,9 @@ func TestStatus(t *testing.T) {
 	var (
 		failed     = history.Document{Name: "a", Result: history.Failed, Error: "typo"}
 		rolledBack = history.Document{Name: "a", Result: history.RolledBack}
+		partly     = history.Document{Name: "a", Result: history.PartlyUndone, Left: "nginx"}
+		applied    = history.Document{Name: "a", Result: history.Applied}
+		undo       = history.Document{Name: "change 1", Result: history.Failed}
 		other      = history.Document{Name: "b", Result: history.Applied}
 	)
 
@@ -33,11 +36,13 @@ func TestStatus(t *testing.T) {
 		want          string
 		wantCode      int
 	}{
-		"a new host":        {want: "no problems"},
-		"failed":            {changes: []history.Document{failed, other}, want: "keel undo 1", wantCode: 14},
-		"in sync since":     {changes: []history.Document{failed}, resolved: []string{"a"}},
-		"rolled back":       {changes: []history.Document{rolledBack}, want: "rolled back", wantCode: 14},
-		"an older rollback": {changes: []history.Document{rolledBack, other}},
+		"a new host":                         {want: "no problems"},
+		"failed":                             {changes: []history.Document{failed, other}, want: "keel undo 1", wantCode: 14},
+		"in sync since":                      {changes: []history.Document{failed}, resolved: []string{"a"}},
+		"rolled back":                        {changes: []history.Document{rolledBack}, want: "rolled back", wantCode: 14},
+		"an older rollback":                  {changes: []history.Document{rolledBack, other}},
+		"the failed undo of an older change": {changes: []history.Document{partly, applied, undo}, want: "keel undo 1", wantCode: 14},
+		"a change after a failed undo":       {changes: []history.Document{partly, undo, applied}},
 		"unconfirmed": {
 			changes: []history.Document{{Name: "a", Result: history.Applied, Watchdog: watchdog.Confirm}},
 			want:    "keel confirm", wantCode: 13,
@@ -56,7 +61,7 @@ func TestStatus(t *testing.T) {
 		store := history.Open(h.Tree)
 
 		for _, d := range tt.changes {
-			w := store.Write(history.Entry{})
+			w := store.Write(history.Entry{Undoes: map[string]int{undo.Name: 1}[d.Name]})
 			h.Must(w.Record(t.Context(), host.Change{UndoRecord: host.UndoRecord{Document: d.Name, Irreversible: "x"}}))
 			h.Must(w.Close(t.Context(), &d))
 		}

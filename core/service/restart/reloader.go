@@ -1,0 +1,93 @@
+package restart
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/service/systemd"
+)
+
+const (
+	// reloadPolls limits the wait for a service's verdict on its new configuration to about 30 seconds.
+	reloadPolls = 120
+	// verdictPolls is how many times in a row a service must be idle before its verdict counts. A service that has not
+	// handled the signal yet looks idle too.
+	verdictPolls = 5
+)
+
+// A Reloader reloads one running service, and finds out whether the service has accepted its configuration. The exit
+// code of systemctl is not enough, because many reload commands only send a signal.
+type Reloader struct {
+	manager  Manager
+	verifier systemd.Verifier
+
+	nginx         nginxMaster
+	isNginx       bool
+	reportsStatus bool
+}
+
+// NewReloader returns the Reloader for a service with the state s. files may be nil.
+func NewReloader(manager Manager, verifier systemd.Verifier, files *host.View, s systemd.State) Reloader {
+	r := Reloader{manager: manager, verifier: verifier, reportsStatus: s.StatusText != ""}
+	r.nginx, r.isNginx = findNginx(files, s.MainPID)
+
+	return r
+}
+
+// hidesRejection reports whether systemctl may succeed although the service rejects its configuration.
+func (r Reloader) hidesRejection() bool { return r.isNginx || r.reportsStatus }
+
+// Reload reloads the unit. If systemctl fails, the error wraps a *command.ExitError.
+func (r Reloader) Reload(ctx context.Context, unit string) error {
+	err := r.verifier.Do(ctx, r.manager, "reload", unit)
+
+	switch {
+	case errors.As(err, new(*command.ExitError)):
+		return r.verifier.ExplainReload(ctx, r.manager, unit, err)
+	case err != nil:
+		return err
+	case r.isNginx:
+		return r.nginx.awaitReload(ctx, r.verifier)
+	case r.reportsStatus:
+		return r.awaitStatus(ctx, unit)
+	default:
+		return nil
+	}
+}
+
+// awaitStatus waits for the end of a reload, and returns an error if the service then reports that the reload has
+// failed, as HAProxy does. An unknown result is no error.
+func (r Reloader) awaitStatus(ctx context.Context, unit string) error {
+	idle := 0
+
+	for range reloadPolls {
+		s, err := r.manager.State(ctx, unit)
+		if err != nil {
+			return err
+		}
+
+		idle++
+		if s.ActiveState == "reloading" {
+			idle = 0
+		}
+
+		if idle == verdictPolls && strings.Contains(strings.ToLower(s.StatusText), "reload failed") {
+			return fmt.Errorf("the service rejected the new configuration, and still runs with the previous one: "+
+				"see journalctl -u %s", unit)
+		}
+
+		if idle == verdictPolls {
+			return nil
+		}
+
+		if err := r.verifier.Pause(ctx); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
