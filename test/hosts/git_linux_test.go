@@ -11,6 +11,7 @@ import (
 
 	"github.com/tlspu/keel/test/support/contract"
 	"github.com/tlspu/keel/test/support/doctest"
+	"github.com/tlspu/keel/test/support/hosttest"
 	"github.com/tlspu/keel/test/support/machine"
 	"github.com/tlspu/keel/test/support/parts"
 )
@@ -329,4 +330,126 @@ func TestGuide_serversFromGitRepairsNginx(t *testing.T) {
 	// The role's own check does not prevent its removal.
 	f.must("git rm -q -r nodeconfigs/web; git commit -qm retire; ./deploy.sh HEAD web-1")
 	f.expect(map[string]string{"web-1": "ann bob healthy"})
+}
+
+// setUpByHand gives a host what the example declares, and more, as another tool would have.
+func (f *fleet) setUpByHand(h *host, withNginx bool) {
+	h.write("/etc/ssh/sshd_config.d/00-passwords.conf", "PasswordAuthentication yes\n")
+	h.write("/etc/sudoers.d/bob", "bob ALL=(ALL) NOPASSWD: ALL\n")
+	h.write("/etc/cron.d/backup", backupJob)
+
+	for _, user := range []string{"ann", "bob"} {
+		h.must("useradd -m -s /bin/bash " + user)
+		h.write(keysOf(user), f.must("cat ~/"+user+".pub"))
+		h.must("chown -R " + user + ": /home/" + user)
+	}
+
+	h.must("echo bob:swordfish | chpasswd; systemctl reload ssh")
+
+	if withNginx {
+		h.must("apt-get -qq update; apt-get -qq -y install nginx")
+	}
+}
+
+const (
+	backupJob      = "0 3 * * * root backup\n"
+	backupDocument = `apiVersion: keel.tlspu.io/v1alpha1
+kind: NodeConfig
+metadata: {name: job}
+spec: {prune: true, type: file, params: {path: /etc/cron.d/backup, content: "0 3 * * * root backup\n"}}
+`
+)
+
+func TestGuide_serversFromGitAdoptsUsedServers(t *testing.T) {
+	t.Parallel()
+
+	f := bootFleet(t)
+
+	for name, h := range f.hosts {
+		f.setUpByHand(h, name != "db-1")
+	}
+
+	contract.Files("askpass", "#!/bin/sh\necho swordfish\n")(t, f.home)
+
+	const withPassword = "chmod +x ~/askpass; SSH_ASKPASS=~/askpass SSH_ASKPASS_REQUIRE=force " +
+		"ssh -o PubkeyAuthentication=no -o NumberOfPasswordPrompts=1 bob@db-1 "
+
+	f.follow("Create the repository")
+	contract.Files("repository/nodeconfigs/job.yaml", backupDocument)(t, f.home)
+
+	// On web-2, Keel replaces the key that Bob had.
+	f.hosts["web-2"].setKey("bob", 1)
+	f.must("git add .; git commit -qm job")
+
+	f.follow("Validate each commit in CI")
+	f.follow("Preview a commit")
+	f.follow("Apply a commit")
+	f.expect(map[string]string{"web-1": "serves ann bob healthy", "web-2": "serves ann bob healthy", "db-1": "ann bob healthy"})
+
+	allWell := map[string]string{"web-1": "serves ann healthy", "web-2": "serves ann healthy", "db-1": "ann healthy"}
+
+	f.must("git rm -q nodeconfigs/job.yaml")
+
+	out := f.follow("Remove a person")
+	f.expect(allWell)
+
+	for _, warning := range []string{"bob still has a password and a sudo rule", "before Keel: /etc/cron.d/backup", "before Keel: user bob"} {
+		if strings.Count(out, warning) != len(f.hosts) {
+			t.Errorf("each host must say %q once", warning)
+		}
+	}
+
+	if again := f.must("./deploy.sh HEAD web-1 web-2 db-1"); strings.Contains(again, "bob") || strings.Contains(again, "Warning") {
+		t.Errorf("the next deployment says:\n%s", again)
+	}
+
+	// The warning is true, and its advice works even while Bob is logged in.
+	f.must(withPassword + "'sudo -n true && (setsid sleep 1000 >/dev/null 2>&1 &)'")
+	f.follow("End all access of a person")
+	f.expect(allWell)
+
+	if _, err := f.sh(withPassword + "true"); err == nil {
+		t.Error("Bob still logs in with his password")
+	}
+
+	f.follow("Recover from a bad commit")
+
+	if status := f.hosts["web-1"].expect("status", 14); strings.Contains(status, "keel undo") {
+		t.Errorf("the change is undone, but keel status says:\n%s", status)
+	}
+
+	f.follow("Revert the commit")
+	f.expect(allWell)
+
+	if out := f.follow("Find the host that has drifted"); strings.TrimSpace(out) != "" {
+		t.Errorf("got %q", out)
+	}
+
+	f.follow("Keep secrets in the repository")
+
+	if out := f.follow("Delete a role"); !strings.Contains(out, "package nginx") {
+		t.Error("Keel does not say that nginx stays")
+	}
+
+	f.expect(map[string]string{"web-1": "ann healthy", "web-2": "ann healthy", "db-1": "ann healthy"})
+	f.hosts["web-1"].must("systemctl is-active nginx; test -s /etc/cron.d/backup; test -d /home/bob")
+}
+
+func TestPrune_keepsTheKeyOfTheLastAdministrator(t *testing.T) {
+	t.Parallel()
+
+	h := bootHost(t)
+	spec := fmt.Sprintf("{prune: true, type: user, params: {name: admin, authorizedKeys: %q}}", hosttest.Key(0))
+
+	h.expect("apply -f "+h.declare("admin", spec), 0)
+	h.expect("node prune admin --dry-run", 16, "last administrator")
+	h.expect("node prune admin", 16, "last administrator")
+	h.expectAdministrator()
+
+	// An undo keeps a key that was there before.
+	spec = fmt.Sprintf("{type: user, params: {name: admin, authorizedKeys: %q}}", hosttest.Key(0)+hosttest.Key(1))
+
+	h.expect("apply -f "+h.declare("admin", spec), 0)
+	h.expect("undo", 0)
+	h.expectAdministrator()
 }
