@@ -16,23 +16,30 @@ keel=$3
 shift 3
 ln -s $$ parent
 
-# Opening the FIFO for both directions first keeps the other two from waiting.
-# shellcheck disable=SC2094
-exec 3<>"$pipe" 4<"$pipe" 5>"$pipe" 3<&-
+if [ -z "$keel" ]; then
+	# Only a failure of COMMAND itself appears here, such as a missing program. A pipe would cost two processes.
+	writer=
+	command exec >>"$log" || exec >/dev/null
+	exec </dev/null 2>&1
+else
+	# Opening the FIFO for both directions first keeps the other two from waiting.
+	# shellcheck disable=SC2094
+	exec 3<>"$pipe" 4<"$pipe" 5>"$pipe" 3<&-
 
-# Without a reader the command would die of SIGPIPE, so the writer is started again after a signal.
-# If it cannot run, as after a downgrade, the output is stored as it is, or else discarded.
-(
-	trap '' HUP INT QUIT TERM
-	cd / || exit
-	while [ -n "$keel" ]; do
-		GOMAXPROCS=1 "$keel" jail-log-writer "$log" && exit
-		[ $? -gt 128 ] || break
-	done
-	cat >>"$log" || cat
-) <&4 4<&- 5>&- >/dev/null 2>&1 &
-writer=$!
-exec </dev/null >&5 2>&1 4<&- 5>&-
+	# Without a reader the command would die of SIGPIPE, so the writer is started again after a signal.
+	# If it cannot run, as after a downgrade, the output is stored as it is, or else discarded.
+	(
+		trap '' HUP INT QUIT TERM
+		cd / || exit
+		while :; do
+			GOMAXPROCS=1 "$keel" jail-log-writer "$log" && exit
+			[ $? -gt 128 ] || break
+		done
+		cat >>"$log" || cat
+	) <&4 4<&- 5>&- >/dev/null 2>&1 &
+	writer=$!
+	exec </dev/null >&5 2>&1 4<&- 5>&-
+fi
 
 # The command gets these signals as usual. This shell outlives them.
 trap : HUP INT QUIT TERM
@@ -45,7 +52,7 @@ status=$?
 # behind keeps the writer running, so this waits for about a second at most.
 exec >/dev/null 2>&1
 tries=50
-while [ $tries -gt 0 ] && kill -0 $writer; do
+while [ -n "$writer" ] && [ $tries -gt 0 ] && kill -0 "$writer"; do
 	sleep 0.02
 	tries=$((tries - 1))
 done

@@ -259,7 +259,7 @@ func (sup *Supervisor) CancelStart(name string) error {
 }
 
 // removePipe removes the FIFO that Start created for the named jail, which makes a pending launch
-// fail. A command that is already running is unaffected, because it has the FIFO open.
+// fail. A command that is already running is unaffected.
 func (sup *Supervisor) removePipe(name string) error {
 	entries, err := os.ReadDir(sup.path + pathOf(name, ""))
 	if err != nil {

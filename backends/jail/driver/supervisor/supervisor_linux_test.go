@@ -436,3 +436,37 @@ func TestCancelStart_readOnly(t *testing.T) {
 
 	s.must(s.CancelStart("late"))
 }
+
+// The monitor writes the log of a runtime, so no second shell is needed to copy the output.
+func TestStartRuntime_needsOneShell(t *testing.T) {
+	s := open(t, t.TempDir())
+	pidFile := s.dir + "/a/pid"
+
+	script := "echo $$ >" + pidFile + "; echo begun; " + s.waitFor("counted") + "; exit 3"
+	s.must(s.StartRuntime(t.Context(), "a", pidFile, []string{"sh", "-c", script}, detach))
+	s.until("begun", func() bool { return s.output("a") == "begun\n" })
+
+	shells := parents(t, s.dir)
+	if len(shells) != 1 {
+		t.Errorf("the shells are %v, want one", shells)
+	}
+
+	s.proceed("counted")
+
+	if got := s.exited("a"); got != 3 {
+		t.Errorf("status %d, want 3", got)
+	}
+}
+
+func TestStartRuntime_logsAFailureOfTheMonitor(t *testing.T) {
+	s := open(t, t.TempDir())
+
+	// The signal makes the monitor print a trace and exit.
+	script := "kill -ABRT $PPID; while kill -0 $PPID 2>/dev/null; do sleep 0.01; done"
+	s.must(s.StartRuntime(t.Context(), "a", s.dir+"/a/pid", []string{"sh", "-c", script}, detach))
+	s.exited("a")
+
+	if got := s.output("a"); !strings.Contains(got, "SIGABRT") {
+		t.Errorf("output %.200q, want the monitor's trace", got)
+	}
+}

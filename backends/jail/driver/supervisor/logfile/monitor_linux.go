@@ -32,7 +32,7 @@ func monitor(log *Writer, pidFile string, argv []string) (status int, err error)
 
 	// Start the standby before becoming a subreaper. Otherwise this process would adopt the standby, and would always
 	// have a child left to wait for.
-	dismiss, err := startStandby(log.path, out[0])
+	dismiss, err := startStandby(log.file.path, out[0])
 	if err != nil {
 		return 0, fmt.Errorf("start the standby of the log: %w", err)
 	}

@@ -49,7 +49,9 @@ type Record struct {
 }
 
 // FormatTime formats t for the field Record.Time.
-func FormatTime(t time.Time) []byte { return t.UTC().AppendFormat(nil, TimeFormat) }
+func FormatTime(t time.Time) []byte { return appendTime(nil, t) }
+
+func appendTime(buf []byte, t time.Time) []byte { return t.UTC().AppendFormat(buf, TimeFormat) }
 
 // Append appends the record to buf as one line, including the newline, and returns the extended buffer.
 func (r Record) Append(buf []byte) []byte {
@@ -79,6 +81,6 @@ func Parse(line []byte) Record {
 }
 
 // FileID returns the inode number of a file, which identifies the file for as long as it exists or is open.
-func FileID(info fs.FileInfo) string {
-	return strconv.FormatUint(info.Sys().(*syscall.Stat_t).Ino, 10)
-}
+func FileID(info fs.FileInfo) string { return idOf(info.Sys().(*syscall.Stat_t)) }
+
+func idOf(info *syscall.Stat_t) string { return strconv.FormatUint(info.Ino, 10) }

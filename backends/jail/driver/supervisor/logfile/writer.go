@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"sync"
 	"time"
@@ -29,10 +28,10 @@ const (
 //
 // Several Writers may use the same log, for example while the children of an earlier command are still running.
 type Writer struct {
-	path string
-	now  func() time.Time
+	now func() time.Time
 
 	mu      sync.Mutex
+	file    file
 	pending []byte // records that are not written yet
 	dropped int    // bytes of output that were dropped after the last pending record
 	cause   error  // the error of the last failed write
@@ -41,7 +40,8 @@ type Writer struct {
 
 // NewWriter returns a Writer for the log at path.
 func NewWriter(path string, now func() time.Time) *Writer {
-	return &Writer{path: path, now: now}
+	// Growing the buffer would leave garbage behind, whereas the unused part of a large buffer takes no memory.
+	return &Writer{now: now, file: newFile(path), pending: make([]byte, 0, maxPending)}
 }
 
 // Write appends output to the log. It always reports success.
@@ -78,7 +78,7 @@ func (w *Writer) Close() {
 
 // add splits output into timestamped log lines, and queues them for writing.
 func (w *Writer) add(output []byte) {
-	now := FormatTime(w.now())
+	now := appendTime(make([]byte, 0, len(TimeFormat)), w.now())
 
 	for len(output) > 0 {
 		text, _, complete := bytes.Cut(output[:min(len(output), maxText)], []byte("\n"))
@@ -129,42 +129,29 @@ func (w *Writer) flushLater() {
 }
 
 // write appends as many whole records as belong in the current file, and returns the number of bytes written. If the
-// file is full, write rotates it instead and returns 0. It opens the file on every call, because another Writer or an
-// operator may have moved the file.
+// file is full, write rotates it instead and returns 0.
 func (w *Writer) write(records []byte) (int, error) {
-	file, err := w.open()
-	if err != nil {
-		return 0, err
-	}
-	defer file.Close() //nolint:errcheck // logs are not synced
-
-	info, err := file.Stat()
-	if err != nil {
+	if err := w.file.open(); err != nil {
 		return 0, err
 	}
 
-	size := info.Size()
-	last := lastRecord(file, size)
-
-	endsWithLine := last.Kind != Partial || size >= MaxSize+maxOvershoot
-	if size >= MaxSize && endsWithLine {
-		return 0, w.rotate(info)
+	if w.isFull() {
+		w.file.close()
+		return 0, w.rotate(idOf(&w.file.info))
 	}
 
+	defer w.file.close()
+
+	size := w.file.info.Size
 	batch := fitting(records, MaxSize-size)
 
-	written, err := file.Write(batch)
+	written, err := w.file.write(batch)
 	if err != nil && written > 0 {
 		whole := bytes.LastIndexByte(batch[:written], '\n') + 1
-		return whole, errors.Join(err, file.Truncate(size+int64(whole)))
+		return whole, errors.Join(err, w.file.truncate(size+int64(whole)))
 	}
 
 	return written, err
-}
-
-func (w *Writer) open() (*os.File, error) {
-	//nolint:forbidigo // core/host would be initialized too late; see program.go
-	return os.OpenFile(w.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 }
 
 // fitting cuts records, a buffer of whole log lines, down to about room bytes. It cuts at the end
@@ -179,35 +166,39 @@ func fitting(records []byte, room int64) []byte {
 	return records[:start+bytes.IndexByte(records[start:], '\n')+1]
 }
 
-// lastRecord parses the last line of a log file that is full, meaning that size has reached
-// MaxSize. It returns the zero Record for a smaller or unreadable file.
-func lastRecord(file *os.File, size int64) Record {
-	if size < MaxSize {
-		return Record{}
-	}
+// isFull reports whether the open file must be rotated before the next record.
+func (w *Writer) isFull() bool {
+	size := w.file.info.Size
+	return size >= MaxSize+maxOvershoot || (size >= MaxSize && !w.endsWithinLine())
+}
 
+// endsWithinLine reports whether the last record of the open file is a partial line.
+func (w *Writer) endsWithinLine() bool {
 	end := make([]byte, 2*maxText)
-	if _, err := file.ReadAt(end, size-int64(len(end))); err != nil {
-		return Record{}
+	if !w.file.readEnd(end) {
+		return false
 	}
 
 	end = bytes.TrimSuffix(end, []byte("\n"))
 
-	return Parse(end[bytes.LastIndexByte(end, '\n')+1:])
+	return Parse(end[bytes.LastIndexByte(end, '\n')+1:]).Kind == Partial
 }
 
-// rotate renames the current file to NAME.1, and begins a new file with a Rotated record. Readers that have the old
-// file open can still read it to the end.
-func (w *Writer) rotate(current fs.FileInfo) error {
-	if info, err := os.Stat(w.path); err != nil || !os.SameFile(info, current) {
+// rotate renames the file with the given FileID to NAME.1, and begins a new file with a Rotated record. Readers that
+// have the old file open can still read it to the end.
+func (w *Writer) rotate(id string) error {
+	path := w.file.path
+
+	if info, err := os.Stat(path); err != nil || FileID(info) != id {
 		return nil //nolint:nilerr // another Writer has just rotated the file
 	}
 
-	if err := os.Rename(w.path, w.path+OlderSuffix); err != nil { //nolint:forbidigo // as in open
+	//nolint:forbidigo // core/host would be initialized too late; see program.go
+	if err := os.Rename(path, path+OlderSuffix); err != nil {
 		return err
 	}
 
-	_, err := w.write(Record{Time: FormatTime(w.now()), Kind: Rotated, Text: []byte(FileID(current))}.Append(nil))
+	_, err := w.write(Record{Time: FormatTime(w.now()), Kind: Rotated, Text: []byte(id)}.Append(nil))
 
 	return err
 }
@@ -215,19 +206,12 @@ func (w *Writer) rotate(current fs.FileInfo) error {
 // endLastLine queues a newline if the log does not end with one, as can happen after a power cut. The next record then
 // begins on its own line.
 func (w *Writer) endLastLine() {
-	file, err := w.open()
-	if err != nil {
+	if w.file.open() != nil {
 		return // write will run into the same error
 	}
-	defer file.Close() //nolint:errcheck // logs are not synced
+	defer w.file.close()
 
-	info, err := file.Stat()
-	if err != nil || info.Size() == 0 {
-		return
-	}
-
-	last := make([]byte, 1)
-	if _, err := file.ReadAt(last, info.Size()-1); err == nil && last[0] != '\n' {
+	if last := make([]byte, 1); w.file.readEnd(last) && last[0] != '\n' {
 		w.pending = append(w.pending, '\n')
 	}
 }

@@ -83,7 +83,7 @@ func TestWriter_rotatesOnceAndBetweenLines(t *testing.T) {
 
 	older, err := os.Stat(path + OlderSuffix)
 	must.NoError(t, err)
-	must.NoError(t, newLog(t, path).rotate(older)) // a second Writer that comes too late
+	must.NoError(t, newLog(t, path).rotate(FileID(older))) // a second Writer that comes too late
 
 	if got := outputIn(t, path+OlderSuffix); got != long {
 		t.Errorf("the older file has %d bytes of output, want %d", len(got), len(long))
@@ -108,5 +108,35 @@ func TestWriter_buffersUpToALimitAndReportsTheLoss(t *testing.T) {
 	rest, found := strings.CutPrefix(outputIn(t, dir+"/log"), kept)
 	if !found || !strings.HasPrefix(rest, "\nkeel: 7 bytes of output were lost") {
 		t.Errorf("buffered output kept: %v, followed by %.80q", found, rest)
+	}
+}
+
+// Garbage would stay in memory until there is 4 MiB of it, in one process for each jail.
+func TestWriter_allocatesNothing(t *testing.T) {
+	w := newLog(t, t.TempDir()+"/log")
+	output := []byte("one line\nand a part of another")
+
+	if got := testing.AllocsPerRun(100, func() { _, _ = w.Write(output) }); got != 0 {
+		t.Errorf("a write allocates %v times, want 0", got)
+	}
+}
+
+func TestWriter_beginsANewFileIfTheLogIsGone(t *testing.T) {
+	for name, remove := range map[string]func(path string) error{
+		"renamed": func(path string) error { return os.Rename(path, path+".saved") },
+		"deleted": os.Remove,
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := t.TempDir() + "/log"
+
+			w := newLog(t, path)
+			write(t, w, "before\n")
+			must.NoError(t, remove(path))
+			write(t, w, "after\n")
+
+			if got := outputIn(t, path); got != "after\n" {
+				t.Errorf("output = %q", got)
+			}
+		})
 	}
 }
