@@ -2,7 +2,7 @@ SHELL := /bin/sh
 GO ?= go
 export CGO_ENABLED ?= 0
 # Builds, tests and linters share compiled packages only if all of them use the same flags. The
-# linker would discard the debugging data, so the compiler does not write any.
+# linker would discard the debugging data, so the compiler does not write any; see make debug.
 export GOFLAGS += -trimpath -buildvcs=false -gcflags=all=-dwarf=false
 
 # Built or downloaded once: the tools and the parts of the tests.
@@ -32,7 +32,7 @@ GORELEASER = $(FETCH) goreleaser helm syft && rm -rf dist && \
 	PATH='$(CACHE)/bin':"$$PATH" GOWORK=off GORELEASER_CURRENT_TAG='$(TAG)' MAKE='$(MAKE)' COMMIT='$(COMMIT)' \
 	DESCRIBED='$(VERSION)' SOURCE_DATE_EPOCH='$(TIME)' IMAGE='$(IMAGE)' PLATFORMS='$(PLATFORMS)' goreleaser release --timeout 2h
 
-.PHONY: go help build run test test-system test-freebsd test-short soak parts lint generate verify docs recording bench dist install release image push clean
+.PHONY: go help build debug run test test-root test-system test-freebsd test-short soak parts lint generate verify docs recording bench dist install release image push clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "%-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -41,17 +41,23 @@ help: ## list the targets
 go:
 	@tools/prerequisites.sh '$(GO)'
 
-build run test test-system test-freebsd test-short soak parts lint generate verify bench dist install release image push: | go
+build debug run test test-root test-system test-freebsd test-short soak parts lint generate verify bench dist install release image push: | go
 
 build: ## bin/keel, a static binary stamped with the version
 	@echo 'Compiling bin/keel. The first build has about 1,400 packages and takes minutes; later ones take seconds.' >&2
 	@tools/progress.sh env $(BUILD) -v -o bin/keel ./cmd/keel
+
+debug: ## bin/keel-debug, for a debugger: with debugging data and source paths, and not optimized
+	GOWORK=off $(GO) build -trimpath=false -gcflags='all=-N -l' -o bin/keel-debug ./cmd/keel
 
 run: build ## show a refused change, a rollback, a manual edit and an undo, in a scratch directory
 	@test/e2e/run.sh
 
 test: $(TOOLS)/gotestsum ## run the unit, contract and model tests, and each product's main scenario
 	@PATH='$(TOOLS)':"$$PATH" test/run.sh main
+
+test-root: $(TOOLS)/gotestsum ## like make test, but only the packages in which a test needs root
+	@PATH='$(TOOLS)':"$$PATH" test/run.sh root
 
 test-system: $(TOOLS)/gotestsum ## run the system suites in full; for one, add SUITE=jails; needs make parts
 	@PATH='$(TOOLS)':"$$PATH" test/run.sh system $(SUITE)

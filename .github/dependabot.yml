@@ -10,7 +10,7 @@ updates:
         patterns: ["*"]
         exclude-patterns: [k8s.io/*, sigs.k8s.io/*]
   - package-ecosystem: github-actions
-    directory: /
+    directories: [/, /.github/actions/*]
     schedule: {interval: weekly}
     groups:
       actions:

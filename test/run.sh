@@ -3,9 +3,11 @@
 # checks of builds, and makes a skipped test a failure.
 #
 # Usage: run.sh main               all unit, contract and model tests, and the main scenarios
+#        run.sh root               the same, but only in the packages in which a test needs root
 #        run.sh system [SUITE...]  the given system suites, or all of them
 #
 # test/suites.txt lists the system suites and their main scenarios, and test/slow.txt the suite "slow".
+# test/generated.txt lists the tests that run without the race detector.
 #
 # Lists of packages and suites are split into words on purpose.
 # shellcheck disable=SC2046,SC2086
@@ -15,7 +17,6 @@ set -eu
 umask 022
 
 suites=$(awk '/^[a-z]/ { print $1 }' test/suites.txt | uniq)
-slow_tests="^($(awk '/^[a-z]/ { print $2 }' test/slow.txt | paste -s -d '|' -))\$"
 cores=$(getconf _NPROCESSORS_ONLN)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -23,6 +24,27 @@ status=0
 timeout=60m # for one package
 
 is_ci() { [ "${CI:-}" = true ]; }
+
+# tests_in and packages_in print the arguments for go test that select the tests in a list.
+tests_in() { echo "^($(awk '/^[a-z]/ { print $2 }' "$1" | paste -s -d '|' -))\$"; }
+packages_in() { awk '/^[a-z]/ { print "./" $1 }' "$1" | uniq; }
+
+slow_tests=$(tests_in test/slow.txt)
+generated_tests=$(tests_in test/generated.txt)
+
+# list_packages prints the import paths of the packages that this run covers.
+list_packages() {
+	if [ "$mode" != root ]; then
+		go list work
+		return
+	fi
+
+	go list -f '{{.ImportPath}} {{.Dir}}' work | while read -r package dir; do
+		if grep -q -s -E 'Needs?[(:].*"root"' "$dir"/*_test.go; then
+			echo "$package"
+		fi
+	done
+}
 
 # run passes its arguments to go test. A failure is remembered, so that the rest still runs.
 # make lint runs vet. Many tests wait for a real part, so more packages run than there are cores.
@@ -70,14 +92,17 @@ shm_is_usable() (
 
 run_unit_tests() {
 	printf '/test/%s$\n' $suites >"$work/system"
-	go list work | grep -v -f "$work/system" >"$work/unit"
+	grep -v -f "$work/system" "$work/packages" >"$work/unit"
 
 	# Collecting garbage less often saves a few percent. The race detector needs the memory itself.
 	is_ci || export GOGC=400
 
-	if is_ci || [ "$(id -u)" = 0 ] || [ -n "${TMPDIR:-}" ] || ! shm_is_usable; then
+	if is_ci && [ "$mode" = main ]; then
 		run -p "$((cores + 1))" $(grep -E "$sequential" "$work/unit")
-		run_packages -skip "$slow_tests" $(grep -v -E "$sequential" "$work/unit")
+		run_packages -skip "$slow_tests|$generated_tests" $(grep -v -E "$sequential" "$work/unit")
+		run -p "$((cores + 1))" -run "$generated_tests" $(packages_in test/generated.txt)
+	elif [ "$(id -u)" = 0 ] || [ -n "${TMPDIR:-}" ] || ! shm_is_usable; then
+		run_packages -skip "$slow_tests" $(cat "$work/unit")
 	else
 		# Keel syncs each file that it writes, which is slow on a disk. But a jail may mount no
 		# directory below /dev, and root's tests need the features of a disk.
@@ -104,16 +129,18 @@ run_suites() {
 
 mode=${1:-}
 case $mode in
-main)
+main | root)
 	echo 'Running tests. The first run also compiles the Kubernetes libraries, which takes minutes.'
 	prebuild
+	list_packages >"$work/packages"
 	run_unit_tests
 
 	# A main scenario may leave some cases of a long table to its full suite.
 	export KEEL_TEST_SAMPLE=1
 
 	scenarios=$(awk '/^[a-z]/ { for (i = 2; i <= NF; i++) print $i }' test/suites.txt | paste -s -d '|' -)
-	run_suites 3 "^($scenarios)\$" $(awk '/^[a-z]/ && NF > 1 { print $1 }' test/suites.txt | uniq)
+	awk '/^[a-z]/ && NF > 1 { print $1 }' test/suites.txt >"$work/with-scenarios"
+	run_suites 3 "^($scenarios)\$" $(sed -n 's|.*/keel/test/||p' "$work/packages" | grep -x -F -f "$work/with-scenarios")
 	;;
 system)
 	timeout=4h
@@ -136,11 +163,11 @@ system)
 	fi
 
 	if printf '%s\n' "$@" | grep -qx slow; then
-		run_packages -count=1 -run "$slow_tests" $(awk '/^[a-z]/ { print "./" $1 }' test/slow.txt | uniq)
+		run_packages -count=1 -run "$slow_tests" $(packages_in test/slow.txt)
 	fi
 	;;
 *)
-	echo 'Usage: run.sh main | system [SUITE...]' >&2
+	echo 'Usage: run.sh main | root | system [SUITE...]' >&2
 	exit 2
 	;;
 esac

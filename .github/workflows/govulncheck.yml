@@ -3,6 +3,7 @@ on:
   push:
     branches: [main]
   pull_request:
+    paths-ignore: [docs/**, "*.md"]
   schedule:
     - cron: 17 5 * * *
   workflow_call:

@@ -8,10 +8,12 @@ permissions:
 jobs:
   ci:
     uses: ./.github/workflows/ci.yml
+  suites:
+    uses: ./.github/workflows/suites.yml
   govulncheck:
     uses: ./.github/workflows/govulncheck.yml
   release:
-    needs: [ci, govulncheck]
+    needs: [ci, suites, govulncheck]
     runs-on: ubuntu-latest
     timeout-minutes: 60
     permissions:

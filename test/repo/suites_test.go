@@ -48,8 +48,8 @@ func TestSuites_listScenariosThatExist(t *testing.T) {
 }
 
 // make test skips these by name in all packages, so a namesake in another one would never run.
-func TestSuites_listSlowScenariosWithUniqueNames(t *testing.T) {
-	declaration := regexp.MustCompile(`\nfunc (Test\w+)\(`)
+func TestSuites_listSkippedTestsWithUniqueNames(t *testing.T) {
+	declaration := regexp.MustCompile(`\nfunc ((?:Test|Fuzz)\w+)\(`)
 
 	packages := map[string][]string{} // by test
 	goFiles(t, func(name, source string) {
@@ -58,7 +58,7 @@ func TestSuites_listSlowScenariosWithUniqueNames(t *testing.T) {
 		}
 	})
 
-	for line := range strings.Lines(read(t, "test/slow.txt")) {
+	for line := range strings.Lines(read(t, "test/slow.txt") + read(t, "test/generated.txt")) {
 		if strings.HasPrefix(line, "#") {
 			continue
 		}
@@ -80,18 +80,18 @@ func TestSuites_allRunInTheWorkflow(t *testing.T) {
 			}
 		}
 	}
-	if err := yaml.Unmarshal([]byte(read(t, ".github/workflows/ci.yml")), &workflow); err != nil {
+	if err := yaml.Unmarshal([]byte(read(t, ".github/workflows/suites.yml")), &workflow); err != nil {
 		t.Fatal(err)
 	}
 
-	want := []string{"", "slow"} // the first is lint, verify and make test
+	want := []string{"slow"}
 	for suite := range systemSuites(t) {
 		want = append(want, suite)
 	}
 	slices.Sort(want)
 
 	if diff := cmp.Diff(want, workflow.Jobs["test"].Strategy.Matrix["suite"]); diff != "" {
-		t.Errorf("the matrix of ci.yml (-want +got):\n%s", diff)
+		t.Errorf("the matrix of suites.yml (-want +got):\n%s", diff)
 	}
 }
 
