@@ -39,6 +39,7 @@ type inventorySync struct {
 	noted   bool // see noteOrphaned
 
 	neverChanged sync.Map // by ID; see wasNeverChanged
+	deciders     deciderCache
 }
 
 // inventorySync returns the inventorySync for a rendered spec, with the stored list loaded. A KataConfig has no

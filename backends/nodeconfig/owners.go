@@ -14,7 +14,7 @@ import (
 // owners says which NodeConfig declares which object on a host. It combines the claims of the given documents with the
 // inventory lists of all other NodeConfigs. Both pruning and purging use it.
 type owners struct {
-	*claims.Registry
+	*claims.Snapshot
 	// notGiven names the NodeConfigs that are known only from the inventory. They may have changed since their last
 	// run, or may no longer exist.
 	notGiven []string
@@ -24,7 +24,7 @@ type owners struct {
 // owners returns which NodeConfig manages each file, package and so on. It covers the loaded
 // NodeConfigs, and those that were applied to the host separately, as by an earlier keel apply.
 func (a *Applier) owners() (owners, error) {
-	all := owners{Registry: a.Claims.Clone()}
+	all := owners{Snapshot: a.Claims.Snapshot()}
 
 	stored, err := a.inventory().Lists()
 	if err != nil {
@@ -85,7 +85,7 @@ func (s *inventorySync) decider() (decider, error) {
 	all.notGiven = slices.DeleteFunc(all.notGiven, func(name string) bool { return name == s.config.Name })
 
 	if s.applier.cli {
-		all.Complete(s.applier.env.ReadErr, s.applier.env.Now())
+		all.Missing = s.applier.env.ReadErr
 	}
 
 	return decider{inv: s, owners: all}, err

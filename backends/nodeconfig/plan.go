@@ -180,6 +180,8 @@ func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
 	}
 
 	step.Do = func(ctx context.Context) (changed bool, err error) {
+		r.inventory.deciders.drop()
+
 		changed, err = ensure(ctx)
 		res.succeeded = err == nil
 
@@ -195,6 +197,10 @@ func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
 func (r *Run) planPruning(ctx context.Context, p *plan, journal *restart.Plan) error {
 	pruner := pruner{inv: r.inventory, triggers: r.triggers}
 	resources := p.beforeRestart.resources
+
+	// The previews share a decider, but neither with an earlier plan nor with the steps.
+	r.inventory.deciders.drop()
+	defer r.inventory.deciders.drop()
 
 	for i, group := range pruner.groups(ctx) {
 		step, err := pruner.plan(ctx, group, i > 0)
@@ -226,7 +232,7 @@ func (r *Run) asChange(step drift.Step) drift.Step {
 	step.Do = func(ctx context.Context) (changed bool, err error) {
 		changed, err = do(ctx)
 		if changed {
-			r.applier.Claims.HostChanged(r.id, r.config.Claimant())
+			r.applier.Claims.HostChanged(r.id)
 		}
 
 		return changed, err

@@ -205,6 +205,10 @@ func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPrunin
 			return redacted(p.try(ctx, group[0], preview.Effects))
 		},
 		Do: func(ctx context.Context) (bool, error) {
+			if mayBeSuperseded { // a deferred step runs after the lock has been released
+				p.inv.deciders.drop()
+			}
+
 			if previewErr != nil {
 				if _, _, err := p.preview(ctx, group); err != nil {
 					return false, redacted(err)
@@ -321,7 +325,7 @@ func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decisio
 // names the NodeConfigs that were applied to the host earlier, but whose documents are not loaded
 // now. decide fails if it cannot tell what all NodeConfigs manage.
 func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []decision, notGiven []string, err error) {
-	d, err := p.inv.decider()
+	d, err := p.inv.deciders.get(p.inv)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -413,6 +417,10 @@ func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (change
 	}
 
 	restorations := acting(decisions)
+	if slices.ContainsFunc(restorations, (*inventory.Restoration).MayRedirectPaths) {
+		p.inv.deciders.drop()
+	}
+
 	if len(restorations) > 0 {
 		if err := p.restore(ctx, group, restorations); err != nil {
 			return true, err

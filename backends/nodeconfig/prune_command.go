@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
@@ -193,6 +194,8 @@ func (a *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun
 	inv := a.storedInventorySync(list.Name)
 	next := &inventory.List{Name: list.Name, Owner: list.Owner}
 
+	getDecider := sync.OnceValues(inv.decider)
+
 	for _, e := range list.Entries {
 		if !e.Left {
 			next.Entries = append(next.Entries, e)
@@ -204,7 +207,7 @@ func (a *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun
 		if dryRun {
 			continue
 		}
-		if err := inv.forget(ctx, e); err != nil {
+		if err := inv.forget(ctx, e, getDecider); err != nil {
 			return err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
@@ -195,10 +196,11 @@ func (s *inventorySync) afterRun(ctx context.Context) *inventory.List {
 // and stores the list.
 func (s *inventorySync) update(ctx context.Context) error {
 	next := s.afterRun(ctx)
+	getDecider := sync.OnceValues(s.decider)
 
 	for _, e := range s.left() {
 		if e.Pruned || next.Find(e.ID) == nil {
-			if err := s.forget(ctx, e); err != nil {
+			if err := s.forget(ctx, e, getDecider); err != nil {
 				return err
 			}
 		}
@@ -237,10 +239,15 @@ func (s *inventorySync) seal(ctx context.Context, o object) error {
 
 // forget deletes the record of how Keel has changed the file, package or other object of e. If
 // another NodeConfig now declares that object, the record passes to that NodeConfig instead.
-func (s *inventorySync) forget(ctx context.Context, e inventory.Entry) error {
-	successor, err := s.successorOf(e)
-	if err != nil || successor.sharesHistory() {
+func (s *inventorySync) forget(ctx context.Context, e inventory.Entry, getDecider func() (decider, error)) error {
+	d, err := getDecider()
+	if err != nil {
 		return err
+	}
+
+	successor := d.successorOf(e)
+	if successor.sharesHistory() {
+		return nil
 	}
 
 	o, err := s.open(e)

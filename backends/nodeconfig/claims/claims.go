@@ -2,8 +2,8 @@
 // overwrite each other and a purge spares managed files.
 //
 // Package nodeconfig and the node agent describe each NodeConfig as a [Claimant], and add it to the host's [Registry].
-// The registry reports conflicts, and finds the files that nobody claims. NodeConfigs with equal [Declarations] for a
-// resource share it without a conflict.
+// The registry reports conflicts, and its [Snapshot] finds the files that nobody claims. NodeConfigs with equal
+// [Declarations] for a resource share it without a conflict.
 package claims
 
 import (

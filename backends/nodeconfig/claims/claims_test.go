@@ -309,7 +309,9 @@ func TestClaims_againAfterAnEdit(t *testing.T) {
 	claims.Set("b", claiming("b", 0, "path:/y"))
 	claims.Remove("a")
 	claims.Set("b", claiming("b", 0, "path:/z"))
-	claims.HostChanged("c", claiming("c", 1, "path:/x"))
+	claims.Set("c", claiming("c", 1, "path:/x"))
+	claims.HostChanged("a")
+	claims.HostChanged("b")
 	err := errors.Join(claims.Recheck("a"), claims.Recheck("b"), claims.Conflict("c"))
 	claims.Set("d", claiming("d", 2, "path:/y"))
 	if err = errors.Join(err, claims.Conflict("d")); err != nil {

@@ -3,7 +3,6 @@ package claims
 import (
 	"cmp"
 	"maps"
-	"slices"
 
 	"github.com/tlspu/keel/core/handler"
 )
@@ -20,56 +19,16 @@ func Identity(o handler.Object) handler.Claim {
 	return cmp.Or(Known(o.Claims())...)
 }
 
-// Clone returns a copy of the registry.
-func (r *Registry) Clone() *Registry {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	with := NewRegistry(r.view)
-	with.missing = r.missing
-
-	for other, m := range r.members {
-		with.Set(other, m.config)
-	}
-
-	return with
-}
-
-// Holder returns the name of a NodeConfig that manages the file, package or other thing that id
-// names, or "" if none does.
-func (r *Registry) Holder(id handler.Claim) string {
-	return r.holder(id, func(c *Claimant) []handler.Claim { return c.Claims })
-}
-
-// IsDeclared reports whether the latest version of any NodeConfig manages the thing that id names. Unlike Holder, it
-// ignores the claims in Claimant.Retained.
+// IsDeclared reports whether the latest version of any NodeConfig manages the thing that id names. Unlike
+// Snapshot.Holder, it ignores the claims in Claimant.Retained.
 func (r *Registry) IsDeclared(id handler.Claim) bool {
-	return r.holder(id, (*Claimant).declaredClaims) != ""
-}
+	s := r.Snapshot()
 
-func (r *Registry) holder(id handler.Claim, claimsOf func(*Claimant) []handler.Claim) string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	paths := r.freshResolver()
-	wanted := paths.of(handler.Object{ID: id}.Claims())
-
-	for _, name := range slices.Sorted(maps.Keys(r.members)) {
-		config := r.members[name].config
-		if id.Kind == handler.KindArchive && slices.Contains(claimsOf(config), id) {
-			return cmp.Or(config.Name, config.Source)
-		}
-
-		for _, held := range paths.of(claimsOf(config)) {
-			for _, want := range wanted {
-				if want.resource == held.resource && (!want.shares || !held.shares) {
-					return cmp.Or(config.Name, config.Source)
-				}
-			}
-		}
+	for other, config := range s.claimants {
+		s.Set(other, &Claimant{Name: config.Name, Source: config.Source, Claims: config.declaredClaims()})
 	}
 
-	return ""
+	return s.Holder(id) != ""
 }
 
 // Has reports whether the registry contains a NodeConfig with the given name.
@@ -87,11 +46,13 @@ func (r *Registry) Has(name string) bool {
 }
 
 // Uninvolved returns the names of the NodeConfigs that manage none of the files, packages and so on
-// in ids. Unlike Holder, it uses cached symlink targets, so the answer may be out of date. Do not
+// in ids. Unlike a Snapshot, it uses cached symlink targets, so the answer may be out of date. Do not
 // use it to decide that something can be removed.
 func (r *Registry) Uninvolved(ids []handler.Claim) (names []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	r.resolveOutdated()
 
 	paths := r.freshResolver()
 	involved := map[*member]bool{}
@@ -115,17 +76,6 @@ func (r *Registry) Uninvolved(ids []handler.Claim) (names []string) {
 	return names
 }
 
-func (r *Registry) claimants() (all []*Claimant) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	for _, id := range slices.Sorted(maps.Keys(r.members)) {
-		all = append(all, r.members[id].config)
-	}
-
-	return all
-}
-
 // freshResolver returns a resolver that shares no cache with the registry, and so sees the host as it is now.
 func (r *Registry) freshResolver() resolver {
 	return resolver{view: r.view, directories: map[string]resource{}}
@@ -134,9 +84,9 @@ func (r *Registry) freshResolver() resolver {
 // Runner returns the name of a NodeConfig that declares a certain script, and the script's
 // inventory ID, or two empty strings. traits are fingerprints of the script (see
 // handler.Script.Traits), and one match is enough.
-func (r *Registry) Runner(traits ...string) (name, id string) {
+func (s *Snapshot) Runner(traits ...string) (name, id string) {
 	for _, trait := range traits {
-		for _, c := range r.claimants() {
+		for _, c := range s.index().claimants {
 			if id, ok := c.Commands[trait]; ok {
 				return c.Name, id
 			}
@@ -153,11 +103,11 @@ type Part struct {
 }
 
 // Parts returns the claims of all NodeConfigs on parts of the given file.
-func (r *Registry) Parts(file string) (parts []Part) {
-	paths := r.freshResolver()
+func (s *Snapshot) Parts(file string) (parts []Part) {
+	paths := s.index().paths
 	wanted := paths.file(file)
 
-	for _, c := range r.claimants() {
+	for _, c := range s.index().claimants {
 		for _, claim := range c.Claims {
 			if claim.IsPart() && paths.file(paths.location(claim)) == wanted {
 				parts = append(parts, Part{Holder: c.Name, Claim: claim})

@@ -34,8 +34,9 @@ func TestHolder_findsWhoStillDeclaresAnObject(t *testing.T) {
 	r := NewRegistry(linked(t))
 	r.Set("file", holding("file", handler.Path("/etc/a")))
 	r.Set("line", holding("line", line))
-	r = r.Clone()
-	r.Set("archive", holding("archive", archive))
+
+	s := r.Snapshot()
+	s.Set("archive", holding("archive", archive))
 
 	for id, want := range map[handler.Claim]string{
 		handler.Path("/link/a"):             "file",
@@ -46,12 +47,12 @@ func TestHolder_findsWhoStillDeclaresAnObject(t *testing.T) {
 		handler.Part("/etc/b", "line", "y"): "",
 		handler.Path("/etc/c"):              "",
 	} {
-		if got := r.Holder(id); got != want {
+		if got := s.Holder(id); got != want {
 			t.Errorf("%v: got %q, want %q", id, got, want)
 		}
 	}
 
-	if got := r.Parts("/link/b"); !slices.Equal(got, []Part{{"line", line}}) {
+	if got := s.Parts("/link/b"); !slices.Equal(got, []Part{{"line", line}}) {
 		t.Errorf("got the parts %v", got)
 	}
 }
@@ -101,7 +102,7 @@ func TestUnclaimed_isUnknownWhileAClaimMayBeMissing(t *testing.T) {
 	homeless, _ := hostWith(t, "etc/passwd/x", "")
 
 	for name, r := range map[string]*Registry{"not synced": NewRegistry(linked(t)), "partial": partial, "no homes": homeless} {
-		if _, err := r.Clone().Unclaimed([]string{"/a"}); err == nil {
+		if _, err := r.Unclaimed([]string{"/a"}); err == nil {
 			t.Errorf("%s: the file counts as unclaimed", name)
 		}
 	}
@@ -126,14 +127,13 @@ func TestSettled_waitsAfterEachChange(t *testing.T) {
 
 func TestRecheck_resolvesClaimsAgainAfterAChange(t *testing.T) {
 	r, root := hostWith(t, "etc/a", "")
-	first := holding("one", handler.Path("/etc/a"))
-	r.Set("one", first)
+	r.Set("one", holding("one", handler.Path("/etc/a")))
 	r.Set("two", holding("two", handler.Path("/link/a")))
 
 	must.NoError(t, os.Symlink("etc", root+"/link"))
 	must.NoError(t, r.Recheck("two"))
 
-	r.HostChanged("one", first)
+	r.HostChanged("one")
 
 	if r.Recheck("two") == nil {
 		t.Error("the conflict is not noticed")
@@ -182,7 +182,50 @@ func TestRunner_triesEachTrait(t *testing.T) {
 	r.Set("one", &Claimant{Name: "one"})
 	r.Set("two", &Claimant{Name: "two", Commands: map[string]string{"undo": "id"}})
 
-	if name, id := r.Runner("text", "undo"); name != "two" || id != "id" {
+	if name, id := r.Snapshot().Runner("text", "undo"); name != "two" || id != "id" {
 		t.Errorf("got %q, %q", name, id)
+	}
+}
+
+func TestHostChanged_resolvesTheClaimsOfThatNodeConfigAgain(t *testing.T) {
+	r, root := hostWith(t, "etc/a", "")
+	r.Set("one", holding("one", handler.Path("/link/a")))
+	r.Set("two", holding("two", handler.Path("/etc/a")))
+
+	must.NoError(t, os.Symlink("etc", root+"/link"))
+	r.HostChanged("one")
+
+	if r.Conflict("two") == nil {
+		t.Error("the conflict is not noticed")
+	}
+}
+
+func TestSnapshot_IsCurrent(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		change func(r *Registry, root string)
+		want   bool
+	}{
+		{"a NodeConfig has run", func(r *Registry, _ string) {
+			r.HostChanged("one")
+			r.Changed()
+		}, true},
+		{"a NodeConfig is added", func(r *Registry, _ string) { r.Set("two", new(Claimant)) }, false},
+		{"a NodeConfig is removed", func(r *Registry, _ string) { r.Remove("one") }, false},
+		{"NodeConfigs are missing", func(r *Registry, _ string) { r.Complete(fs.ErrClosed, time.Time{}) }, false},
+		{"a home has moved", func(_ *Registry, root string) {
+			contract.Files("etc/passwd", "ops:x:1000:1000::/srv/ops:/bin/sh\n")(t, root)
+		}, false},
+	} {
+		r, root := hostWith(t)
+		r.Set("one", holding("one", handler.Path("~ops/a")))
+
+		s := r.Snapshot()
+		s.Holder(handler.Path("/a"))
+		tt.change(r, root)
+
+		if got := s.IsCurrent(); got != tt.want {
+			t.Errorf("%s: IsCurrent() = %t, want %t", tt.name, got, tt.want)
+		}
 	}
 }

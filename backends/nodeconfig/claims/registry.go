@@ -33,7 +33,9 @@ type Registry struct {
 	dirty       []resource          // resources whose claimants changed
 	directories map[string]resource // cleared by resolveConflicts
 	changed     map[string]bool
-	changes     int // number of calls of HostChanged
+	changes     int             // number of calls of HostChanged
+	outdated    map[string]bool // the IDs given to HostChanged, until their paths are resolved again
+	version     int             // increases with each change that a Snapshot must know about
 
 	missing error     // see Complete
 	edited  bool      // a NodeConfig has changed since the last call of Complete
@@ -79,6 +81,7 @@ func NewRegistry(view *host.View) *Registry {
 		byResource:  map[resource]map[*member]bool{},
 		directories: map[string]resource{},
 		changed:     map[string]bool{},
+		outdated:    map[string]bool{},
 		missing:     errors.New("NodeConfigs not synced yet"),
 	}
 }
@@ -145,6 +148,12 @@ func (r *Registry) setResolved(id string, config *Claimant, resolved []claim) {
 	claimsChanged := !config.Partial && !slices.Equal(config.Claims, m.known)
 	r.unsaved = r.unsaved || recreated || claimsChanged
 
+	if config != m.config {
+		r.version++
+	}
+
+	delete(r.outdated, id)
+
 	m.config = config
 	m.claims = resolved
 	m.seen = r.changes
@@ -185,6 +194,8 @@ func (r *Registry) remove(id string) {
 		r.release(m)
 		delete(r.members, id)
 		delete(r.changed, id)
+		delete(r.outdated, id)
+		r.version++
 		r.edited = r.edited || !m.config.equivalent(new(Claimant))
 		r.unsaved = true
 	}
@@ -265,6 +276,8 @@ func (r *Registry) Changed() []string {
 // NodeConfigs were added, edited or removed. It visits only the NodeConfigs that those changes can
 // affect.
 func (r *Registry) resolveConflicts() {
+	r.resolveOutdated()
+
 	if len(r.dirty) == 0 {
 		return
 	}
@@ -403,14 +416,26 @@ func (o owner) conflictError(claim handler.Claim) error {
 	return fmt.Errorf("%s belongs to the older NodeConfig %s%s: %s", claim.Short(), o.config.Name, where, advice)
 }
 
-// HostChanged makes the registry look up again where the claimed paths lead. Call it after a NodeConfig has modified
-// the host, because a new directory or symlink can make two paths refer to the same file.
-func (r *Registry) HostChanged(id string, config *Claimant) {
+// HostChanged makes the registry look up again where the claimed paths lead. Call it after the NodeConfig id has
+// modified the host, because a new directory or symlink can make two paths refer to the same file. The next check for
+// conflicts does the work, so a NodeConfig that changes many files pays for it only once.
+func (r *Registry) HostChanged(id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	r.changes++
-	r.set(id, config)
+	clear(r.directories)
+
+	if r.members[id] != nil {
+		r.outdated[id] = true
+	}
+}
+
+// resolveOutdated resolves the paths of the NodeConfigs that have changed the host.
+func (r *Registry) resolveOutdated() {
+	for id := range r.outdated {
+		r.set(id, r.members[id].config)
+	}
 }
 
 // Recheck returns an error if the NodeConfig id manages something that an older NodeConfig owns.

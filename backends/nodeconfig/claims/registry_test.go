@@ -59,8 +59,8 @@ func TestRetained_movesToAnotherNodeConfig(t *testing.T) {
 	giver.Retained = giver.Claims
 	r.Set("giver", giver)
 
-	if bob := giver.Claims[0]; r.IsDeclared(bob) || r.Holder(bob) != "giver" {
-		t.Errorf("declared %t, held by %q", r.IsDeclared(bob), r.Holder(bob))
+	if bob := giver.Claims[0]; r.IsDeclared(bob) || r.Snapshot().Holder(bob) != "giver" {
+		t.Errorf("declared %t, held by %q", r.IsDeclared(bob), r.Snapshot().Holder(bob))
 	}
 
 	r.Set("older", claiming("older", 1, "user:bob"))

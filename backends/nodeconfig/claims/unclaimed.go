@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io/fs"
-	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -34,6 +33,10 @@ func (r *Registry) Complete(missing error, now time.Time) {
 		r.edited = true // a source that has just recovered may still lag
 	}
 
+	if r.missing != nil || missing != nil {
+		r.version++
+	}
+
 	r.missing = missing
 
 	if r.edited {
@@ -58,70 +61,66 @@ func (r *Registry) Settled(now time.Time) error {
 	return nil
 }
 
+// Unclaimed is Snapshot.Unclaimed for the host as it is now.
+func (r *Registry) Unclaimed(files []string) (free []string, unknown error) {
+	return r.Snapshot().Unclaimed(files)
+}
+
 // Unclaimed returns those of the files that no NodeConfig claims. It also returns an error if the answer is uncertain,
 // because some NodeConfigs or claims are unknown. The caller must then remove none of the files.
-func (r *Registry) Unclaimed(files []string) (free []string, unknown error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	if r.missing != nil {
-		unknown = fmt.Errorf("some NodeConfigs of this host are unknown, so a file may belong to one of them: %w",
-			r.missing)
-	} else if _, err := accounts.Home(r.view, ""); err != nil {
-		unknown = fmt.Errorf("home directories are unknown, so a file may belong to a user's NodeConfig: %w", err)
-	}
-
-	paths := r.freshResolver() // symlinks may have changed since Set
-	taken := map[resource]bool{}
-	spelled := map[resource]string{}
-
-	for _, other := range slices.Sorted(maps.Keys(r.members)) {
-		config := r.members[other].config
-		if config.Partial && unknown == nil {
-			unknown = fmt.Errorf(
-				"the resources of NodeConfig %s are unknown, so a file may belong to it: correct that NodeConfig first",
-				cmp.Or(config.Name, config.Source))
-		}
-
-		for _, on := range paths.of(config.Claims) {
-			taken[on.resource] = true
-			spelled[on.lower()] = on.rest
-		}
-	}
+func (s *Snapshot) Unclaimed(files []string) (free []string, unknown error) {
+	x := s.index()
 
 	for _, file := range files {
-		at := paths.path(file)
-		if !taken[at] && !r.sameFile(file, spelled[at.lower()]) {
+		at := x.paths.path(file)
+		if x.claims[at] == nil && !x.paths.sameFile(file, x.spelled[at.lower()]) {
 			free = append(free, file)
 		}
 	}
 
-	for _, m := range r.members {
-		free = paths.withoutListed(free, m.config.Claims)
+	free = x.paths.withoutListed(free, x.archives)
+
+	if slices.ContainsFunc(free, x.paths.isSymlink) {
+		used := x.used()
+		free = slices.DeleteFunc(free, func(file string) bool { return used[x.paths.path(file)] })
 	}
 
-	if slices.ContainsFunc(free, r.isSymlink) {
-		used := r.used(paths)
-		free = slices.DeleteFunc(free, func(file string) bool { return used[paths.path(file)] })
+	return free, s.uncertainty()
+}
+
+// uncertainty returns why a file may belong to a NodeConfig although the Snapshot has no claim on it, or nil.
+func (s *Snapshot) uncertainty() error {
+	if s.Missing != nil {
+		return fmt.Errorf("some NodeConfigs of this host are unknown, so a file may belong to one of them: %w", s.Missing)
 	}
 
-	return free, unknown
+	if _, err := accounts.Home(s.registry.view, ""); err != nil {
+		return fmt.Errorf("home directories are unknown, so a file may belong to a user's NodeConfig: %w", err)
+	}
+
+	if config := s.index().partial; config != nil {
+		return fmt.Errorf(
+			"the resources of NodeConfig %s are unknown, so a file may belong to it: correct that NodeConfig first",
+			cmp.Or(config.Name, config.Source))
+	}
+
+	return nil
 }
 
 // isSymlink reports whether a file is a symlink. It also returns true if the file cannot be examined.
-func (r *Registry) isSymlink(file string) bool {
+func (r resolver) isSymlink(file string) bool {
 	info, err := r.view.Lstat(file)
 	return err != nil || info.Mode().Type() == fs.ModeSymlink
 }
 
 // used returns the set of symlinks that lie on the way to any file that a NodeConfig manages.
-func (r *Registry) used(paths resolver) map[resource]bool {
+func (x *index) used() map[resource]bool {
 	used := map[resource]bool{}
-	for _, m := range r.members {
-		for _, claim := range m.config.Claims {
+	for _, config := range x.claimants {
+		for _, claim := range config.Claims {
 			if claim.IsFile() {
-				for _, link := range r.view.Symlinks(paths.location(claim)) {
-					used[paths.path(link)] = true
+				for _, link := range x.paths.view.Symlinks(x.paths.location(claim)) {
+					used[x.paths.path(link)] = true
 				}
 			}
 		}
@@ -137,7 +136,7 @@ func (r resource) lower() resource {
 
 // sameFile reports whether two paths that differ only in case lead to the same file. The second path is the spelling in
 // a claim. It also returns true if the answer cannot be determined.
-func (r *Registry) sameFile(file, spelled string) bool {
+func (r resolver) sameFile(file, spelled string) bool {
 	if spelled == "" {
 		return false
 	}

@@ -136,9 +136,28 @@ func (r *Restoration) Decline(why string) {
 
 // Acts reports whether there is anything to restore.
 func (r *Restoration) Acts() bool {
-	hasMoreThanFiles := len(r.Edits) > 0 || r.Before != nil || r.Ran || r.hasCommands()
+	return r.files != nil && (len(r.files) > 0 || r.hasMoreThanFiles() || r.Pruning)
+}
 
-	return r.files != nil && (len(r.files) > 0 || hasMoreThanFiles || r.Pruning)
+func (r *Restoration) hasMoreThanFiles() bool {
+	return len(r.Edits) > 0 || r.Before != nil || r.Ran || r.hasCommands()
+}
+
+// MayRedirectPaths reports whether Restore could change which file a path leads to. That is ruled out only if Restore
+// does nothing but write and remove regular files. Call it before Restore.
+func (r *Restoration) MayRedirectPaths() bool {
+	return r.hasMoreThanFiles() || slices.ContainsFunc(r.records, func(record *host.UndoRecord) bool {
+		if record.File == nil {
+			return true
+		}
+
+		info, err := r.store.tree.Lstat(record.Path())
+
+		wasPlain := record.File.Absent || record.File.Mode.IsRegular()
+		isPlain := err == nil && info.Mode().IsRegular()
+
+		return !wasPlain || !isPlain
+	})
 }
 
 // Stays reports whether the object itself remains on the host after pruning. It returns false if only a part of the
