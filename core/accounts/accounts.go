@@ -10,12 +10,12 @@ import (
 	"fmt"
 	"io/fs"
 	"iter"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 const (

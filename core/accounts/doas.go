@@ -1,10 +1,10 @@
 package accounts
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // doasRule matches a rule of doas.conf(5), with its action, options, identity, target and command.

@@ -1,9 +1,10 @@
 package accounts
 
 import (
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 var (

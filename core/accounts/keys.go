@@ -6,10 +6,11 @@ import (
 	"encoding/binary"
 	"math"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // A Key is one line of an authorized_keys file, see sshd(8).

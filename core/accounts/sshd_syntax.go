@@ -1,10 +1,11 @@
 package accounts
 
 import (
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // Keywords of OpenSSH 10 with Debian's patches, including deprecated ones.

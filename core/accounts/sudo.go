@@ -3,11 +3,11 @@ package accounts
 import (
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // Sudoers holds those rules of sudoers(5) that let a user run every command. Other rules are left out.

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // labels returns a function that looks up the SELinux label for a new file. The label is "" on a machine without

@@ -3,11 +3,12 @@ package structured
 import (
 	"bytes"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"gopkg.in/yaml.v3"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // A spelled value is a scalar that must be written exactly as the user spelled it, such as 0644, 1.30 or no. Some

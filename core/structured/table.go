@@ -6,13 +6,14 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"gopkg.in/yaml.v3"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // A Key is the path to a value, from the outermost table.

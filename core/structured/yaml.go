@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"strings"
 
 	"gopkg.in/yaml.v3"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 type yamlSyntax struct{}

@@ -7,9 +7,10 @@ package ui
 import (
 	"context"
 	"net/url"
-	"regexp"
 	"strings"
 	"time"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // A Fleet is a snapshot of the managed machines and their objects, from which pages are built. Its methods are called

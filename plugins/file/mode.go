@@ -2,8 +2,9 @@ package file
 
 import (
 	"io/fs"
-	"regexp"
 	"strings"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // A symbolicMode is a change of permissions in the notation of chmod(1), such as "u=rwX,go-w". The setuid and setgid

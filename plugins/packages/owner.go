@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // maxUnowned limits the bytes of "no package owns this file" messages that one package manager

@@ -3,12 +3,12 @@ package packages
 import (
 	"cmp"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 const (

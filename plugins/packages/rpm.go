@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // rpmLocks returns the lock files of rpm, which dnf and zypper use too.

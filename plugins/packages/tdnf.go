@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // Tdnf returns the package manager of Azure Linux and Photon OS.

@@ -2,10 +2,10 @@ package service
 
 import (
 	"path"
-	"regexp"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/lazy/regexp"
 	"github.com/tlspu/keel/core/service/systemd"
 )
 

@@ -1,8 +1,9 @@
 package conf
 
 import (
-	"regexp"
 	"strings"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // An Alias is one entry of aliases(5).

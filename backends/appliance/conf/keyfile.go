@@ -5,10 +5,11 @@ import (
 	"errors"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 var keyfileAddress = regexp.MustCompile(`^ipv[46]\.address(es)?[0-9]*$`)

@@ -2,10 +2,11 @@ package conf
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // A MonitService is one "check" entry of Monit's configuration, with its tests.

@@ -3,7 +3,6 @@ package converge
 import (
 	"fmt"
 	"path"
-	"regexp"
 	"strings"
 
 	apispec "github.com/tlspu/keel/api/appliance"
@@ -12,6 +11,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/observe/system"
 	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 const withheld = "(withheld)"

@@ -2,11 +2,12 @@ package converge
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/net/publicsuffix"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // defaultDestinations is the setting that Postfix uses if main.cf does not set mydestination.

@@ -3,13 +3,13 @@ package firewall
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 var (

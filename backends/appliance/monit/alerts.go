@@ -1,10 +1,10 @@
 package monit
 
 import (
-	"regexp"
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // thresholdFlag matches the --threshold flag of an alert command. Notifies ignores the flag, because it affects only

@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/manifest"
 	"github.com/tlspu/keel/backends/appliance/observe"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // anyLoopback is the default address of a probe. Monit tries each address that the name resolves to, so the probe can

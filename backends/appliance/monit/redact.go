@@ -1,6 +1,6 @@
 package monit
 
-import "regexp"
+import "github.com/tlspu/keel/core/lazy/regexp"
 
 const withheld = "(withheld)"
 

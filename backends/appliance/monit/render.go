@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	apispec "github.com/tlspu/keel/api/appliance"
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/manifest"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 const systemctl = "/usr/bin/systemctl"

@@ -2,7 +2,6 @@ package monit
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -10,6 +9,7 @@ import (
 	"github.com/tlspu/keel/backends/appliance/manifest"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 var checkName = regexp.MustCompile(`(?m)^check \w+ (keel[_-]\S+)`)

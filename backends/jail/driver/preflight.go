@@ -6,9 +6,9 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"regexp"
 	"strings"
 
+	"github.com/tlspu/keel/core/lazy/regexp"
 	"github.com/tlspu/keel/core/report"
 )
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +17,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/backends/jail/volume/metadata"
+	"github.com/tlspu/keel/core/lazy/regexp"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"
 )

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/restic"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // copyTimeout is how long a temporary copy of a jail may take to become ready, unless the request sets another timeout.

@@ -3,9 +3,10 @@ package template
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // funcError is an error raised by a template function or hook.

@@ -3,10 +3,11 @@ package template
 import (
 	"encoding/base64"
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // textFunctions are the template functions that format and edit text. They use only their arguments, and have no access

@@ -8,12 +8,12 @@ package access
 import (
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/accounts"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // A Level is the access that an account has over SSH: none, an ordinary login, or administrator.

@@ -3,11 +3,11 @@ package forecast
 import (
 	"bytes"
 	"io/fs"
-	"regexp"
 	"strings"
 
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // maxText is the size of the largest file that is edited or validated, in bytes.

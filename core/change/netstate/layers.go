@@ -4,11 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // Sysctls is an extended regular expression that matches the sysctls that decide whether a host can be reached.

@@ -11,11 +11,11 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // A Snapshot is the firewall and network state of the kernel before a change. It is valid until the next boot.

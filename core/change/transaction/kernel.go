@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 
 	"github.com/tlspu/keel/core/change/netstate"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/lazy/regexp"
 	"github.com/tlspu/keel/core/report"
 )
 

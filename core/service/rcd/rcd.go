@@ -9,13 +9,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/lazy/regexp"
 	"github.com/tlspu/keel/core/service/systemd"
 	"github.com/tlspu/keel/core/wait"
 )

@@ -2,11 +2,12 @@ package systemd
 
 import (
 	"context"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // State is the runtime state of a unit. See org.freedesktop.systemd1(5) for the values.

@@ -3,13 +3,13 @@ package network
 import (
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // A networkFile is a .network file of systemd-networkd with its drop-ins.

@@ -4,13 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/tlspu/keel/backends/appliance/conf"
 	"github.com/tlspu/keel/backends/appliance/observe"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // ReadSecrets returns a reading for each secret that the host needs, so that inspect can write references to secret

@@ -3,9 +3,10 @@ package compose
 import (
 	"cmp"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // checkOtherKeys reports the keys of a Compose object that are set, but that Keel does not convert. The caller passes

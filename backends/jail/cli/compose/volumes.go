@@ -2,7 +2,6 @@ package compose
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -10,6 +9,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // volumeName returns Keel's name for the top-level volume with the given key. A name that the Compose file sets

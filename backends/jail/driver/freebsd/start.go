@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 func (j jails) Start(ctx context.Context, name string, c driver.Command) error {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // otherFirewalls describes the host's firewalls other than Keel's own table. A packet must pass all firewalls, so Keel

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/confined"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/lazy/regexp"
 	"github.com/tlspu/keel/core/wait"
 )
 

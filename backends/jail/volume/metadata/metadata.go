@@ -8,7 +8,6 @@ package metadata
 
 import (
 	"crypto/rand"
-	"regexp"
 	"strings"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 	"github.com/tlspu/keel/backends/jail/volume/backup"
+	"github.com/tlspu/keel/core/lazy/regexp"
 	"github.com/tlspu/keel/core/report"
 )
 

@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"google.golang.org/grpc"
 	runtimev1 "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // Pull returns these errors if it reached the registry, but the registry did not provide the image.

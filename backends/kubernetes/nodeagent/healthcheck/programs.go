@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/process"
 	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // maxFileSize is the maximum size of a configuration file that the checks read, in bytes.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"regexp"
 	"slices"
 
 	"github.com/miekg/dns"
@@ -17,6 +16,7 @@ import (
 	"github.com/tlspu/keel/backends/kubernetes/internal/netprobe"
 	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/lazy/regexp"
 )
 
 // The keys of Connectivity.NameServers.
