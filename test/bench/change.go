@@ -31,11 +31,7 @@ func benchChange(ctx context.Context, keel, dir string, runs int) error {
 	}
 
 	for i, aim := range []string{"≤ 0.6×", "≤ 1×"} {
-		ours := all[i]
-		theirs := all[i+2]
-
-		fmt.Printf("| %s, compared with the baseline | %.2f× | %.2f× | %s |\n", ours.name,
-			float64(ours.median())/float64(theirs.median()), float64(ours.busy[runs/2])/float64(theirs.busy[runs/2]), aim)
+		fmt.Printf("| %s, compared with the baseline | %s | %s |\n", all[i].name, ratios(all[i], all[i+2]), aim)
 	}
 
 	return nil

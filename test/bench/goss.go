@@ -10,19 +10,29 @@ import (
 	"strings"
 )
 
-// deepDir is where the checked files are. Each directory on the way costs Keel system calls.
-const deepDir = "/srv/app/releases/current/etc/conf.d"
+// The checked files are in deepDir, below a new directory in configParent. Each directory on the way costs Keel system
+// calls. Below /tmp it would cost more, because Keel caches no path through a directory that all users may write to.
+const (
+	configParent = "/etc"
+	deepDir      = "/app/releases/current/conf.d"
+)
 
 // checkedSize is small, because Keel reads each file's content as YAML, and goss only its hash.
 const checkedSize = 256
 
 // benchGoss compares keel diff with goss validate. Both check the content of the same files,
 // by their absolute paths. The start of each process is measured too, and subtracted.
-func benchGoss(ctx context.Context, keel, dir string, runs int) error {
+func benchGoss(ctx context.Context, keel, _ string, runs int) error {
 	if _, err := exec.LookPath("goss"); err != nil {
 		fmt.Println("| (goss is not installed: see https://goss.rocks) | | | |")
 		return nil
 	}
+
+	dir, err := os.MkdirTemp(configParent, "keel-bench-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
 
 	configs, gossfile, err := writeChecks(dir)
 	if err != nil {
@@ -31,16 +41,15 @@ func benchGoss(ctx context.Context, keel, dir string, runs int) error {
 
 	diff := program(fmt.Sprintf("`keel diff`, %d files in a deep directory", fileCount), keel, "diff", "-f", configs)
 	validate := program("`goss validate`, the same files", "goss", "--gossfile", gossfile, "validate")
-	keelStart := program("`keel diff --help`", keel, "diff", "--help") // keel version starts with a smaller heap, and so slower
+	keelStart := program("`keel diff --help`", keel, "diff", "--help")
 	gossStart := program("`goss --help`", "goss", "--help")
 
 	if err := race(ctx, runs, diff, validate, keelStart, gossStart); err != nil {
 		return err
 	}
 
-	whole := float64(diff.median()) / float64(validate.median())
 	work := float64(diff.median()-keelStart.median()) / float64(validate.median()-gossStart.median())
-	fmt.Printf("| `keel diff` compared with goss | %.2f× | | |\n", whole)
+	fmt.Printf("| `keel diff` compared with goss | %s | ≤ 1.5× |\n", ratios(diff, validate))
 	fmt.Printf("| the same, without the start of each process | %.2f× | | ≤ 1× |\n", work)
 
 	return nil

@@ -61,6 +61,7 @@ func bench(ctx context.Context, runs, configs int, only string) error {
 		{"change", benchChange},
 		{"files", benchFiles},
 		{"goss", benchGoss},
+		{"prune", benchPrune},
 		{"scale", benchScale},
 		{"start", benchStart},
 	} {
@@ -91,6 +92,8 @@ func progress(format string, args ...any) {
 // A contender is a program, or a part of one, that runs repeatedly.
 type contender struct {
 	name string
+	// prepare is called before each run, and is not measured. It may be nil.
+	prepare func(ctx context.Context) error
 	// run does the work once and returns the CPU time.
 	run  func(ctx context.Context) (time.Duration, error)
 	took []time.Duration
@@ -118,6 +121,12 @@ func program(name string, argv ...string) *contender {
 func race(ctx context.Context, n int, contenders ...*contender) error {
 	for i := -1; i < n; i++ {
 		for _, c := range contenders {
+			if c.prepare != nil {
+				if err := c.prepare(ctx); err != nil {
+					return err
+				}
+			}
+
 			start := time.Now()
 
 			busy, err := c.run(ctx)
@@ -143,6 +152,13 @@ func race(ctx context.Context, n int, contenders ...*contender) error {
 }
 
 func (c *contender) median() time.Duration { return c.took[len(c.took)/2] }
+
+// ratios returns two cells of the table: the median time and the median CPU time of c, divided by those of peer.
+func ratios(c, peer *contender) string {
+	middle := len(c.busy) / 2
+
+	return fmt.Sprintf("%.2f× | %.2f×", float64(c.median())/float64(peer.median()), float64(c.busy[middle])/float64(peer.busy[middle]))
+}
 
 func ms(d time.Duration) string {
 	return fmt.Sprintf("%.1f ms", float64(d.Microseconds())/1e3)

@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// benchStart compares the start of keel with a program that does nothing.
+// benchStart compares the start of keel with a program that does nothing, and with KEEL_BASELINE if that is set.
 func benchStart(ctx context.Context, keel, dir string, runs int) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -31,9 +31,22 @@ func benchStart(ctx context.Context, keel, dir string, runs int) error {
 		return fmt.Errorf("build an empty program: %w: %s", err, out)
 	}
 
-	return race(ctx, 3*runs,
-		program("`keel version`", keel, "version"),
-		program("an empty Go program", empty))
+	version := program("`keel version`", keel, "version")
+	nothing := program("an empty Go program", empty)
+
+	baseline := os.Getenv("KEEL_BASELINE")
+	if baseline == "" {
+		return race(ctx, 3*runs, version, nothing)
+	}
+
+	before := program("the baseline", baseline, "version")
+	if err := race(ctx, 3*runs, version, before, nothing); err != nil {
+		return err
+	}
+
+	fmt.Printf("| `keel version`, compared with the baseline | %s | ≤ 0.8× |\n", ratios(version, before))
+
+	return nil
 }
 
 // benchInit measures the time of package initialisation and names the slowest packages.

@@ -47,31 +47,60 @@ func BenchmarkComposeUp(b *testing.B) {
 	}
 }
 
-// BenchmarkIdleMemory measures by how much the PSS of all processes of a host grows for each further service that only
-// sleeps. That includes the daemons.
+// BenchmarkIdleMemory measures by how much the PSS of a host's processes grows for each further container that sleeps.
+// The first kind of container is silent, and the second has logged 100,000 lines.
 func BenchmarkIdleMemory(b *testing.B) {
-	const further = 30
+	// The shell writes each line by itself, as a server does.
+	const logs = `i=0; while [ $$i -lt 100000 ]; do i=$$((i+1)); echo "GET /articles/$$i HTTP/1.1 200 5120 Mozilla/5.0"; done; `
 
+	b.Run("silent", func(b *testing.B) { compareMemory(b, "") })
+	b.Run("logged", func(b *testing.B) { compareMemory(b, logs) })
+}
+
+// compareMemory boots its own hosts, because a daemon that has grown for earlier containers would hide a part of the cost.
+func compareMemory(b *testing.B, script string) {
 	hosts := bootHostPair(b)
 
-	measure := func(h host) float64 {
-		p := h.newProject("idle", "")
+	keel := measureMemory(hosts.keel, script, "keel jail-agent")
+	docker := measureMemory(hosts.docker, script, "dockerd|containerd( |$)")
 
-		totalWith := func(replicas int) float64 {
-			p.edit(fmt.Sprintf("idle: {SITE, entrypoint: [sleep, 1d], scale: %d}", replicas))
+	b.ReportMetric(keel.perContainer, "keel-MiB")
+	b.ReportMetric(docker.perContainer, "docker-MiB")
+	b.ReportMetric(keel.perContainer/docker.perContainer, "keel/docker")
 
-			return p.number(p.prelude + `compose up -d --wait >log 2>&1
-				cat /proc/[0-9]*/smaps_rollup 2>/dev/null | awk '/^Pss:/ { sum += $2 } END { print sum / 1024 }'`)
-		}
+	b.ReportMetric(keel.daemons, "agent-MiB")
+	b.ReportMetric(docker.daemons, "dockerd-MiB")
+}
 
-		before := totalWith(2)
-		defer p.sh(p.prelude + "compose down --timeout 0")
+// memoryUse is PSS in MiB.
+type memoryUse struct {
+	perContainer float64 // the growth of all processes, including the daemons
+	daemons      float64 // their total, with all containers running
+}
 
-		return (totalWith(2+further) - before) / further
+// measureMemory starts containers that run a script and then sleep. daemons is a pattern for pgrep -f.
+func measureMemory(h host, script, daemons string) (use memoryUse) {
+	const (
+		first   = 2
+		further = 30
+		sumPSS  = ` 2>/dev/null | awk '/^Pss:/ { sum += $2 } END { print sum / 1024 }'`
+	)
+
+	p := h.newProject("idle", "")
+
+	totalWith := func(replicas int) float64 {
+		p.edit(fmt.Sprintf("idle: {SITE, entrypoint: [sh, -c, '%sexec sleep 1d'], scale: %d}", script, replicas))
+		p.sh(p.prelude + "compose up -d --wait >log 2>&1")
+		p.eventually(fmt.Sprintf("[ $(pgrep -cxf 'sleep 1d') = %d ]", replicas))
+
+		return p.number("cat /proc/[0-9]*/smaps_rollup" + sumPSS)
 	}
 
-	keel := measure(hosts.keel)
+	before := totalWith(first)
+	defer p.sh(p.prelude + "compose down --timeout 0")
 
-	b.ReportMetric(keel, "keel-MiB")
-	b.ReportMetric(keel/measure(hosts.docker), "keel/docker")
+	use.perContainer = (totalWith(first+further) - before) / further
+	use.daemons = p.number(`pgrep -f '^(/\S*/)?(` + daemons + `)' | sed 's|.*|/proc/&/smaps_rollup|' | xargs cat` + sumPSS)
+
+	return use
 }

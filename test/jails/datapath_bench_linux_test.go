@@ -110,25 +110,46 @@ func (o *observed) startHAProxy(replica string) (address string) {
 	return address
 }
 
-// compare reports the rate of the kernel path as a multiple of each other one. load has the arguments of wrk.
+// busySeconds returns the CPU time that the whole machine has used. That includes the kernel's forwarding of packets,
+// which is charged to whichever process happens to run, or to none.
+func (o *observed) busySeconds() float64 {
+	const ticksPerSecond = 100
+
+	stat, err := os.ReadFile("/proc/stat")
+	o.must(err)
+
+	var user, nice, system, idle, ioWait, irq, softIRQ float64
+
+	_, err = fmt.Sscanf(string(stat), "cpu %f %f %f %f %f %f %f", &user, &nice, &system, &idle, &ioWait, &irq, &softIRQ)
+	o.must(err)
+
+	return (user + nice + system + irq + softIRQ) / ticksPerSecond
+}
+
+// compare reports the rate of the kernel path as a multiple of each other one, and likewise its CPU time for the same
+// work. The CPU time means something only on an otherwise idle machine. load has the arguments of wrk.
 func (o *observed) compare(b *testing.B, addresses map[string]string, measure, load string) {
 	const (
-		rounds = 7
-		wrk    = "wrk -t 1 -d 2s "
-		inJail = "nsenter -n -t $(pgrep -xf '" + clientCommand + "') "
+		rounds  = 7
+		seconds = 2
+		inJail  = "nsenter -n -t $(pgrep -xf '" + clientCommand + "') "
 	)
 
 	names := slices.Sorted(maps.Keys(addresses))
 	rates := map[string][]float64{}
+	costs := map[string][]float64{} // CPU seconds for a request
 
 	for range rounds {
 		for _, name := range names {
-			script := wrk + fmt.Sprintf(load, addresses[name])
+			script := fmt.Sprintf("wrk -t 1 -d %ds "+load, seconds, addresses[name])
 			if name != "tunnel" {
 				script = inJail + script
 			}
 
+			before := o.busySeconds()
 			out := o.nodes[0].sh(script)
+			busy := o.busySeconds() - before
+
 			if strings.Contains(out, "Non-2xx") {
 				b.Error(out)
 			}
@@ -144,16 +165,16 @@ func (o *observed) compare(b *testing.B, addresses map[string]string, measure, l
 			o.must(err)
 
 			rates[name] = append(rates[name], rate)
+			costs[name] = append(costs[name], busy/(rate*seconds))
 		}
 	}
 
-	median := func(name string) float64 { return slices.Sorted(slices.Values(rates[name]))[rounds/2] }
-
 	for _, name := range names {
-		b.Logf("%s: %-8s %.1f requests/s", measure, name, median(name))
+		b.Logf("%s: %-8s %.1f requests/s, %.3f ms of CPU time each", measure, name, median(rates[name]), 1000*median(costs[name]))
 
 		if name != "kernel" {
-			b.ReportMetric(median("kernel")/median(name), measure+"-kernel/"+name)
+			b.ReportMetric(median(rates["kernel"])/median(rates[name]), measure+"-kernel/"+name)
+			b.ReportMetric(median(costs["kernel"])/median(costs[name]), measure+"-cpu-kernel/"+name)
 		}
 	}
 }
