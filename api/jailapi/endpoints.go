@@ -37,6 +37,8 @@ func Endpoints() []Endpoint {
 		{Pattern: GetRelease, Callers: Local},
 		{Pattern: CompleteRelease, Callers: Local},
 		{Pattern: RollBackRelease, Callers: Local},
+		{Pattern: GetUpdates, Callers: Local},
+		{Pattern: NoteUpdate, Callers: Local},
 
 		{Pattern: GetImages, Callers: Local | readers, Route: ToNamedNode},
 		{Pattern: PullImage, Callers: Local, Response: Streamed},

@@ -12,6 +12,9 @@ type Host struct {
 	// Restrict is the value of the agent's restrict setting: cluster, all or none. The setting says whose jails may use
 	// only the paths, devices, capabilities and sysctls that the agent allows.
 	Restrict string `json:"restrict" yaml:"restrict"`
+
+	// Private lists the agent's own directories, which contain the files that jails write to their volumes.
+	Private []string `json:"private,omitempty" yaml:"private,omitempty"`
 }
 
 // A Disk describes the space on the file system or ZFS pool that stores a host's images, jails and volumes. All sizes

@@ -58,6 +58,8 @@ type Release struct {
 	Restored []string `json:"restored,omitempty" yaml:"restored,omitempty"`
 	// Stopped lists the jails that the release has added, and that its rollback has stopped.
 	Stopped []string `json:"stopped,omitempty" yaml:"stopped,omitempty"`
+	// KeptAccess lists the Ingresses for which a finished rollback has kept the release's stricter access rules.
+	KeptAccess []string `json:"keptAccess,omitempty" yaml:"keptAccess,omitempty"`
 	// Problems contains one sentence for each thing that a finished rollback could not restore.
 	Problems []string `json:"problems,omitempty" yaml:"problems,omitempty"`
 	// Snapshot names the snapshot that was taken before an unattended release, if the application has volumes.
@@ -73,4 +75,6 @@ type Rollback struct {
 	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
 	// Culprit is the jail whose new version has failed.
 	Culprit string `json:"culprit,omitempty" yaml:"culprit,omitempty"`
+	// RestoreAccess also restores the previous access rules of the Ingresses, even if they admit more visitors.
+	RestoreAccess bool `json:"restoreAccess,omitempty" yaml:"restoreAccess,omitempty"`
 }

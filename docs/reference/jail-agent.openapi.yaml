@@ -406,6 +406,11 @@ components:
                 lowSpace:
                     description: LowSpace is the value of the agent's low-disk-space setting in bytes, or 0 if the default applies.
                     type: integer
+                private:
+                    description: Private lists the agent's own directories, which contain the files that jails write to their volumes.
+                    items:
+                        type: string
+                    type: array
                 restrict:
                     description: 'Restrict is the value of the agent''s restrict setting: cluster, all or none. The setting says whose jails may use only the paths, devices, capabilities and sysctls that the agent allows.'
                     type: string
@@ -798,6 +803,11 @@ components:
                     items:
                         type: string
                     type: array
+                keptAccess:
+                    description: KeptAccess lists the Ingresses for which a finished rollback has kept the release's stricter access rules.
+                    items:
+                        type: string
+                    type: array
                 number:
                     type: integer
                 problems:
@@ -893,6 +903,9 @@ components:
                 failure:
                     description: Failure says why the release has failed. It is empty if an operator asks for the rollback.
                     type: string
+                restoreAccess:
+                    description: RestoreAccess also restores the previous access rules of the Ingresses, even if they admit more visitors.
+                    type: boolean
             required: []
             type: object
         SecretChange:
@@ -1308,6 +1321,23 @@ components:
                     type: integer
             required: []
             type: object
+        UpdateNote:
+            description: An UpdateNote is the body of a NoteUpdate request.
+            properties:
+                application:
+                    description: Application is empty if an unattended update has failed before it knew the name. The note then applies to the applications that were deployed from Directory.
+                    type: string
+                directory:
+                    type: string
+                manual:
+                    description: Manual is true if an operator has deployed the application from Directory.
+                    type: boolean
+                refusal:
+                    description: Refusal says why an unattended update could not begin.
+                    type: string
+            required:
+                - directory
+            type: object
         UpdateTrial:
             properties:
                 minReadySeconds:
@@ -1315,6 +1345,25 @@ components:
                 progressDeadlineSeconds:
                     type: integer
             required: []
+            type: object
+        Updates:
+            description: Updates is what the agent knows about the unattended updates of one application.
+            properties:
+                application:
+                    type: string
+                checked:
+                    description: Checked is when keel compose update last ran. It is zero if the command has never run.
+                    format: date-time
+                    type: string
+                directory:
+                    description: Directory is the project directory of the last keel compose up, with symlinks resolved. An unattended update must come from the same directory.
+                    type: string
+                refusal:
+                    description: Refusal says why the last keel compose update could not begin. It is empty if that update has begun, or had nothing to do.
+                    type: string
+            required:
+                - application
+                - directory
             type: object
         Usage:
             description: Usage describes the resources that a jail consumes. A nil value means that the amount is unknown.
@@ -2545,6 +2594,57 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: Shutdown begins to stop all jails gracefully
+    /updates:
+        get:
+            description: GetUpdates returns an Updates for each application that keel compose up has deployed, sorted by name.
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Updates'
+                                type: array
+                        application/yaml:
+                            schema:
+                                items:
+                                    $ref: '#/components/schemas/Updates'
+                                type: array
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: GetUpdates returns an Updates for each application that keel compose up has deployed, sorted by name
+        post:
+            description: NoteUpdate records the outcome of keel compose up or keel compose update. The body is an UpdateNote.
+            requestBody:
+                content:
+                    application/json:
+                        schema:
+                            $ref: '#/components/schemas/UpdateNote'
+                    application/yaml:
+                        schema:
+                            $ref: '#/components/schemas/UpdateNote'
+                required: true
+            responses:
+                "200":
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: NoteUpdate records the outcome of keel compose up or keel compose update
     /usage:
         get:
             description: GetUsage measures the resources that each jail uses. The response is a []Usage, sorted by name. Measuring takes one to six seconds.

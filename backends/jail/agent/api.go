@@ -43,10 +43,10 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 	jails := jailHandlers{manager: a.manager, now: a.now}
 	images := imageHandlers{manager: a.manager, images: a.images, drv: a.drv}
 	sets := setHandlers{manager: a.manager, images: a.images, nginx: a.ingresses.nginx}
-	applications := applicationHandlers{locks: new(application.Locks), releases: a.manager.Releases}
+	applications := applicationHandlers{locks: new(application.Locks), releases: a.manager.Releases, updates: a.manager.Updates}
 	beginRelease := func(w http.ResponseWriter, r *http.Request) error { return applications.beginRelease(ctx, w, r) }
 	secrets := secretHandlers{secrets: a.manager.Secrets}
-	volumes := volumeHandlers{log: a.log, volumes: a.manager.Volumes, restrict: a.manager.Restrict()}
+	volumes := volumeHandlers{log: a.log, volumes: a.manager.Volumes, allowed: a.manager.Policy()}
 	moves := moveHandlers{log: a.log, member: a.member, now: a.now}
 
 	sessions := sessionHandlers{
@@ -84,6 +84,8 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.GetRelease:             buffered(applications.getRelease),
 		jailapi.CompleteRelease:        buffered(applications.completeRelease),
 		jailapi.RollBackRelease:        buffered(applications.rollBack),
+		jailapi.GetUpdates:             buffered(applications.listUpdates),
+		jailapi.NoteUpdate:             buffered(applications.noteUpdate),
 
 		jailapi.GetImages:    buffered(images.list),
 		jailapi.DeleteImage:  buffered(images.remove),

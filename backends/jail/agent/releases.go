@@ -18,6 +18,7 @@ import (
 type applicationHandlers struct {
 	locks    *application.Locks
 	releases *manager.Releases
+	updates  *manager.Updates
 }
 
 // lock serves a client's request to lock an application, and holds the lock for as long as the
@@ -90,6 +91,21 @@ func (h applicationHandlers) rollBack(ctx context.Context, r request) (int, any,
 	release, err := h.releases.RollBack(ctx, r.name, wanted)
 
 	return http.StatusOK, release, err
+}
+
+func (h applicationHandlers) listUpdates(context.Context, request) (int, any, error) {
+	all, err := h.updates.List()
+
+	return http.StatusOK, all, err
+}
+
+func (h applicationHandlers) noteUpdate(ctx context.Context, r request) (int, any, error) {
+	var note jailapi.UpdateNote
+	if err := yaml.Unmarshal(r.body, &note); err != nil {
+		return 0, nil, jailapi.Invalid.Errorf("the request body is not a valid note about an update: %v", err)
+	}
+
+	return http.StatusOK, struct{}{}, h.updates.Note(ctx, note)
 }
 
 // withinRelease is middleware that keeps a client from continuing a deployment (release) that has

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
@@ -17,7 +18,7 @@ type volumeHandlers struct {
 	log     *slog.Logger
 	volumes *volume.Manager
 
-	restrict string // the setting restrict, which is reported in jailapi.Host
+	allowed permission.Policy // parts of it are reported in jailapi.Host
 }
 
 func (h volumeHandlers) list(ctx context.Context, _ request) (int, any, error) {
@@ -27,7 +28,7 @@ func (h volumeHandlers) list(ctx context.Context, _ request) (int, any, error) {
 
 func (h volumeHandlers) host(ctx context.Context, _ request) (int, any, error) {
 	disk, err := h.volumes.Catalog.Disk(ctx)
-	return http.StatusOK, jailapi.Host{Disk: disk, Restrict: h.restrict}, err
+	return http.StatusOK, jailapi.Host{Disk: disk, Restrict: h.allowed.Restrict, Private: h.allowed.Private}, err
 }
 
 func (h volumeHandlers) get(ctx context.Context, r request) (int, any, error) {

@@ -44,6 +44,8 @@ type ProjectSettings struct {
 
 	purpose  compose.Purpose
 	restrict string // the restrict setting of this host's agent; see askAgent
+
+	checkFile func(string) error // see compose.Source.Check
 }
 
 // askAgent asks this host's agent whether it restricts the host paths and devices that jails may
@@ -127,6 +129,7 @@ func (s *ProjectSettings) open(ctx context.Context, env plugin.Env, services []s
 		Purpose:     s.purpose,
 		TrustsPaths: s.trustsPaths(),
 		Environ:     os.Environ(),
+		Check:       s.checkFile,
 	})
 
 	for _, warning := range warnings {

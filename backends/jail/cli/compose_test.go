@@ -375,3 +375,6 @@ func TestComposeUp_storesNothingWithoutThePasswordsOfAnIngress(t *testing.T) {
 		}
 	}
 }
+
+// shopWith returns the application shop with more keys for its service web.
+func shopWith(keys string) string { return strings.Replace(shop, "volumes: [theirs:/a]", keys, 1) }

@@ -113,8 +113,7 @@ type upSettings struct {
 
 	// isForRun is set by keel compose run, which neither scales a service down nor removes orphans. The orphan of a
 	// renamed service still serves visitors while the migration runs.
-	isForRun   bool
-	unattended bool // set by keel compose update
+	isForRun bool
 }
 
 func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
@@ -141,6 +140,10 @@ func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
+	if isStored && !p.isCluster() && ctx.Err() == nil {
+		p.noteDirectory(ctx)
+	}
+
 	if !isStored || isDetached || ctx.Err() != nil {
 		return p.outcome(ctx)
 	}
@@ -158,12 +161,6 @@ func (s *upSettings) deploy(ctx context.Context, p *project, request application
 	}
 	defer unlock()
 
-	if s.unattended {
-		if err := p.checkUnattended(ctx, request); err != nil {
-			return false, err
-		}
-	}
-
 	d, err := s.prepare(ctx, p, request)
 	if err != nil {
 		return false, err
@@ -172,7 +169,6 @@ func (s *upSettings) deploy(ctx context.Context, p *project, request application
 	if !p.isCluster() {
 		d.application = p.name
 		d.retry = s.Retry
-		d.unattended = s.unattended
 	}
 
 	return d.run(ctx), nil

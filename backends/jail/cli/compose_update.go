@@ -4,11 +4,17 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli/compose"
 	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -37,6 +43,7 @@ A service with x-keel.autoUpdate: false stays as it is.`,
 
 type updateSettings struct {
 	ProjectSettings
+	GitPull bool `flag:"git-pull" usage:"first check that only root can write to the project's Git repository, and pull it"`
 }
 
 func (s *updateSettings) run(ctx context.Context, env plugin.Env) error {
@@ -47,12 +54,71 @@ func (s *updateSettings) run(ctx context.Context, env plugin.Env) error {
 		return usage("only a single host has unattended updates: in a cluster, run keel compose up --wait --pull always")
 	}
 
-	up := upSettings{ProjectSettings: s.ProjectSettings, Pull: "policy", QuietPull: true, unattended: true}
-	up.Wait = true
+	dir := s.Directory
+	if dir == "" && len(s.Files) > 0 {
+		dir = filepath.Dir(s.Files[0])
+	}
 
-	p, request, err := up.read(ctx, env, nil)
+	u := unattendedUpdate{
+		up:      upSettings{ProjectSettings: s.ProjectSettings, Pull: "policy", QuietPull: true},
+		env:     env,
+		gitPull: s.GitPull,
+		note:    jailapi.UpdateNote{Application: s.Name, Directory: realDirectory(dir)},
+	}
+
+	u.up.Wait = true
+
+	p, err := u.run(ctx)
+	if err != nil {
+		u.note.Refusal = report.OneLine(err)
+	}
+
+	if _, noteErr := s.call(context.WithoutCancel(ctx), jailapi.NoteUpdate, "", u.note); noteErr != nil && err == nil {
+		err = fmt.Errorf("keel status will not show this update: %w", noteErr)
+	}
+
 	if err != nil {
 		return err
+	}
+
+	return p.outcome(ctx)
+}
+
+// realDirectory returns the absolute path of a directory, with symlinks resolved.
+func realDirectory(dir string) string {
+	absolute, _ := filepath.Abs(dir) // if the working directory is gone, reading the Compose file fails too
+
+	return rootfs.Follow(absolute).Target
+}
+
+// noteDirectory tells the agent that an operator has deployed the application from the project's directory.
+func (p *project) noteDirectory(ctx context.Context) {
+	note := jailapi.UpdateNote{Application: p.name, Directory: realDirectory(p.file.WorkingDir), Manual: true}
+
+	if _, err := p.call(ctx, jailapi.NoteUpdate, "", note); err != nil {
+		warn(p.env, "the agent has not recorded the project's directory, which keel compose update needs: "+report.OneLine(err))
+	}
+}
+
+// An unattendedUpdate is one run of keel compose update.
+type unattendedUpdate struct {
+	up      upSettings
+	env     plugin.Env
+	gitPull bool
+
+	note jailapi.UpdateNote // what the agent is told at the end
+}
+
+// run performs the update. It returns an error if the update is refused before the images are pulled. Later failures
+// are in the project's results.
+func (u *unattendedUpdate) run(ctx context.Context) (*project, error) {
+	if err := u.secureFiles(ctx); err != nil {
+		return nil, err
+	}
+
+	p, request, err := u.up.read(ctx, u.env, nil)
+	if err != nil {
+		return nil, err
 	}
 
 	request.Keep = compose.ExcludedFromUpdates(p.file)
@@ -65,11 +131,110 @@ func (s *updateSettings) run(ctx context.Context, env plugin.Env) error {
 		}
 	}
 
-	if _, err := up.deploy(ctx, p, request); err != nil {
+	if err := u.identify(ctx, p); err != nil {
+		return nil, err
+	}
+
+	unlock, err := p.lock(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+
+	if err := p.checkUnattended(ctx, request); err != nil {
+		return nil, err
+	}
+
+	d, err := u.up.prepare(ctx, p, request)
+	if err != nil {
+		return nil, err
+	}
+
+	d.application = p.name
+	d.unattended = true
+	d.run(ctx)
+
+	if d.release.Number == 0 {
+		u.note.Refusal = firstFailure(p.results)
+	}
+
+	return p, nil
+}
+
+func firstFailure(results *report.Results) string {
+	for _, result := range results.List {
+		if result.Error != "" {
+			return result.Error
+		}
+	}
+
+	return ""
+}
+
+// secureFiles makes the update refuse every file that a jail or another user can change. It then pulls the Git
+// repository, if the operator has asked for that.
+func (u *unattendedUpdate) secureFiles(ctx context.Context) error {
+	host, err := fetch[jailapi.Host](ctx, &u.up.Client, jailapi.GetHost, "", nil)
+	if err != nil {
 		return err
 	}
 
-	return p.outcome(ctx)
+	statuses, err := fetch[[]jailapi.JailStatus](ctx, &u.up.Client, jailapi.GetJails, "", nil)
+	if err != nil {
+		return err
+	}
+
+	var jails []*apijail.Jail
+
+	for _, status := range statuses {
+		if status.Record.Spec == nil {
+			return conflict("the record of jail %s is unreadable, so Keel cannot tell which files that jail can change: "+
+				"see keel get jails %[1]s", status.Name)
+		}
+
+		jails = append(jails, status.Record.Spec)
+	}
+
+	custody := permission.NewCustody(jails, host.Private)
+
+	u.up.checkFile = func(file string) error {
+		if permission.IsInRepository(rootfs.Follow(file).Target) {
+			return fmt.Errorf("%s belongs to the Git repository, which may contain credentials: name another file", file)
+		}
+
+		return custody.Check(file)
+	}
+
+	if !u.gitPull {
+		return nil
+	}
+
+	if err := custody.Check(u.note.Directory); err != nil {
+		return report.Invalid(err)
+	}
+
+	return checkout{dir: u.note.Directory, custody: custody, stderr: u.env.Err}.pull(ctx)
+}
+
+// identify returns an error unless an operator has deployed the application from the project's directory. A commit
+// could otherwise take over another application, and its access to the host, by changing the name in the Compose file.
+func (u *unattendedUpdate) identify(ctx context.Context, p *project) error {
+	all, err := fetch[[]jailapi.Updates](ctx, &p.Client, jailapi.GetUpdates, "", nil)
+	if err != nil {
+		return err
+	}
+
+	dir := realDirectory(p.file.WorkingDir)
+
+	isIt := func(known jailapi.Updates) bool { return known.Application == p.name && known.Directory == dir }
+	if !slices.ContainsFunc(all, isIt) {
+		return conflict("application %s is not deployed from %s: run keel compose up there first", p.name, dir)
+	}
+
+	u.note.Application = p.name
+	u.note.Directory = dir
+
+	return nil
 }
 
 // checkUnattended returns an error if an automatic update of the application would be unsafe. For example, it refuses
@@ -80,12 +245,7 @@ func (p *project) checkUnattended(ctx context.Context, request application.Reque
 		return err
 	}
 
-	jails := p.selected(members, nil).Jails()
-	if len(jails) == 0 {
-		return conflict("application %s is not deployed: run keel compose up first", p.name)
-	}
-
-	for _, jail := range jails {
+	for _, jail := range p.selected(members, nil).Jails() {
 		if jail.Record.Stopped {
 			return conflict("jail %s was stopped, and an update would start it: run keel compose start first", jail.Name)
 		}
@@ -99,7 +259,7 @@ func (p *project) checkUnattended(ctx context.Context, request application.Reque
 		for _, volume := range o.Spec.Volumes {
 			if info, err := os.Stat(volume.HostPath); err == nil && info.IsDir() && !volume.ReadOnly && !volume.Managed {
 				return report.Invalid(fmt.Errorf("services.%s: the snapshot before an update would lack %s: "+
-					"name that directory in x-keel.binds, or mount it with :ro", o.Component(), volume.HostPath))
+					"mount it with :ro, or name it in x-keel.binds, and run keel compose up", o.Component(), volume.HostPath))
 			}
 		}
 	}

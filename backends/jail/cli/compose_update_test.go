@@ -2,71 +2,185 @@ package cli_test
 
 import (
 	"fmt"
-	"io"
-	"net/http"
+	"os"
+	"os/exec"
 	"strings"
-	"sync/atomic"
 	"testing"
 
-	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
-const asksForRollback = "deploy: {update_config: {failure_action: rollback}}"
+const asksForRollback = "deploy: {update_config: {failure_action: rollback, monitor: 1s}}"
 
-// shopWith returns the application shop with more keys for its service web.
-func shopWith(keys string) string { return strings.Replace(shop, "volumes: [theirs:/a]", keys, 1) }
+// A nightlyHost runs the application shop, whose project is in a directory of its own.
+type nightlyHost struct {
+	*simulatedHost
 
-func TestComposeUpdate_refusesWhatIsUnsafe(t *testing.T) {
-	web := func(isStopped bool) []jailapi.JailStatus {
-		doc := new(apijail.Jail)
-		doc.Metadata.Labels = map[string]string{apijail.ApplicationLabel: "shop", apijail.ComponentLabel: "web"}
+	project string
+}
 
-		return []jailapi.JailStatus{{Name: "shop-web", Record: jailapi.Record{Spec: doc, Stopped: isStopped}}}
-	}
+func startNightlyHost(t *testing.T) nightlyHost {
+	h := nightlyHost{simulatedHost: startSimulatedHost(t, "app")}
+	h.project = h.dir + "/shop"
+	must.NoError(t, os.MkdirAll(h.project+"/data", 0o755))
 
-	for want, tt := range map[string]struct {
-		jails []jailapi.JailStatus
-		keys  string
-	}{
-		"is not deployed":          {[]jailapi.JailStatus{}, asksForRollback},
-		"was stopped":              {web(true), asksForRollback},
-		"would lack":               {web(false), asksForRollback + ", volumes: ['.:/a']"},
-		"would not be rolled back": {web(false), "restart: always"},
-	} {
-		mux := http.NewServeMux()
-		mux.Handle("/", &shopAgent{broken: jailapi.PullSet})
-		mux.HandleFunc(jailapi.GetJails, func(w http.ResponseWriter, _ *http.Request) { response(w, http.StatusOK, tt.jails) })
+	return h
+}
 
-		if _, err := runCompose(t, mux, shopWith(tt.keys), "update"); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("got %v, want %s", err, want)
-		}
+// fileWith returns a Compose file whose service web has more keys.
+func fileWith(keys string) string {
+	return "services: {web: {image: 'localhost/app:1', pull_policy: never, restart: always, tmpfs: [/cache], " + keys + "}}\n"
+}
+
+func (h nightlyHost) write(name, content string) {
+	must.NoError(h.t, os.WriteFile(h.project+"/"+name, []byte(content), 0o600))
+}
+
+func (h nightlyHost) declare(keys string) {
+	h.write("compose.yaml", fileWith(asksForRollback+", "+keys))
+}
+
+func (h nightlyHost) compose(line string) string {
+	h.t.Helper()
+
+	return h.succeed("compose " + line + " --project-directory=" + h.project)
+}
+
+func (h nightlyHost) refusal() string {
+	var all []jailapi.Updates
+	h.get("/updates", &all)
+
+	return all[0].Refusal
+}
+
+// refusesUpdate requires that the update fails, and that the agent knows why.
+func (h nightlyHost) refusesUpdate(flags, want string) {
+	h.t.Helper()
+
+	out, err := h.run(h.t.Context(), "compose update --project-directory="+h.project+flags)
+	if err == nil || !strings.Contains(fmt.Sprint(out, err), want) || !strings.Contains(h.refusal(), want) {
+		h.t.Fatalf("got %v, and the agent has %q; want %s\n%s", err, h.refusal(), want, out)
 	}
 }
 
-func TestComposeUpdate_withoutAReleaseStoresOnlyTheSecretsOfTheFile(t *testing.T) {
-	var offered atomic.Int64
+func (h nightlyHost) sh(script string) {
+	h.t.Helper()
 
-	agent := &shopAgent{broken: "PUT /jails/shop-db"}
+	cmd := exec.CommandContext(h.t.Context(), "sh", "-ec", script)
+	cmd.Dir = h.project
 
-	mux := http.NewServeMux()
-	mux.Handle("/", agent)
-	mux.HandleFunc(jailapi.BeginUnattendedRelease, func(w http.ResponseWriter, r *http.Request) {
-		set := must.Get(jailapi.ReadSet(must.Get(io.ReadAll(r.Body))))
-		offered.Store(int64(len(set.Jails)))
+	if out, err := cmd.CombinedOutput(); err != nil {
+		h.t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+}
 
-		_, _ = io.WriteString(w, "{}")
-	})
-
-	file := shopWith(asksForRollback+", x-keel: {autoUpdate: false}") + "x-keel: {secrets: {team: {ann: hunter3}}}"
-	out, err := runCompose(t, mux, file, "update")
-
-	if got := strings.Join(agent.changes, ", "); got != "PUT /secrets/shop-team" || err != nil {
-		t.Errorf("got %q, %v\n%s", got, err, out)
+func TestComposeUpdate_worksAfterTheAdviceOfEachRefusal(t *testing.T) {
+	up := func(keys string) func(nightlyHost) {
+		return func(h nightlyHost) {
+			h.declare(keys)
+			h.compose("up --detach")
+		}
 	}
 
-	if got := offered.Load(); got != 1 {
-		t.Errorf("the release would have had %d jails, want only db", got)
+	edit := func(keys string) func(nightlyHost) { return func(h nightlyHost) { h.declare(keys) } }
+	run := func(line string) func(nightlyHost) { return func(h nightlyHost) { h.compose(line) } }
+	sh := func(script string) func(nightlyHost) { return func(h nightlyHost) { h.sh(script) } }
+
+	tests := map[string]struct {
+		cause  func(nightlyHost)
+		want   string
+		remedy func(nightlyHost)
+	}{
+		"a stopped service":      {run("stop"), "run keel compose start", run("start")},
+		"a mounted project":      {up("volumes: ['.:/app']"), "mount that path with :ro", up("volumes: ['.:/app:ro']")},
+		"an open directory":      {sh("chmod 777 ."), "chmod go-w", sh("chmod go-w .")},
+		"an open override":       {sh("echo {} >compose.override.yaml; chmod 666 *override*"), "chmod go-w", sh("chmod go-w *override*")},
+		"a new mount":            {edit("volumes: ['/usr:/host:ro']"), "would gain access to /usr", run("up --detach")},
+		"a file of the host":     {sh("touch ../env; sed -i.old \"s|restart|env_file: ${PWD%/*}/env, restart|\" compose.yaml"), "the content of", run("up --detach")},
+		"another name":           {sh("echo 'name: bank' >>compose.yaml"), "bank is not deployed from", run("up --detach")},
+		"an unprotected bind":    {up("volumes: ['./data:/data']"), "mount it with :ro", up("volumes: ['./data:/data:ro']")},
+		"a file of a repository": {edit("env_file: .git/config"), "name another file", edit("env_file: /dev/null")},
+		"a mounted env file": {
+			func(h nightlyHost) {
+				h.write("data/env", "A=1")
+				up("volumes: ['./data:/data'], env_file: data/env")(h)
+			},
+			"jail shop-web can write to",
+			up("volumes: ['./data:/data:ro'], env_file: data/env"),
+		},
+		"no rollback": {
+			func(h nightlyHost) { h.write("compose.yaml", fileWith("")) },
+			"failure_action: rollback",
+			edit(""),
+		},
+	}
+
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+
+			h := startNightlyHost(t)
+			up("")(h)
+
+			tt.cause(h)
+			h.refusesUpdate("", tt.want)
+
+			tt.remedy(h)
+			h.compose("update")
+
+			if got := h.refusal(); got != "" {
+				t.Errorf("the agent still reports %q", got)
+			}
+		})
+	}
+}
+
+func TestComposeUpdate_checksTheRepositoryBeforeItPulls(t *testing.T) {
+	t.Parallel()
+	parts.Need(t, "git")
+
+	const commit = "cd ../upstream; git add -A; git -c user.name=a -c user.email=a@b.c commit -qm next"
+
+	h := startNightlyHost(t)
+	h.declare("")
+	h.sh("mkdir hooks; printf '#!/bin/sh\ntouch ../hacked' >hooks/post-merge; chmod +x hooks/*; git init -q ../upstream; " +
+		"mv compose.yaml hooks ../upstream; rmdir data; " + commit + "; git clone -q . ../shop; cd ../shop; mkdir data; git config core.hooksPath hooks")
+	h.compose("up --detach")
+
+	h.sh("touch ../upstream/first; chmod o+w .git/config; " + commit)
+	h.refusesUpdate(" --git-pull", "chmod go-w "+h.project+"/.git/config")
+	h.sh("test ! -e first; chmod go-w .git/config")
+	h.compose("update --git-pull")
+	h.sh("test -e first; test ! -e ../hacked")
+
+	h.sh("chmod o+w data; mkdir ../upstream/data; touch ../upstream/data/second; " + commit)
+	h.refusesUpdate(" --git-pull", "the new commits change data/second")
+	h.sh("test ! -e data/second; chmod go-w data")
+	h.compose("update --git-pull")
+
+	h.sh("sed 's|restart|volumes: [./.git:/git], restart|' compose.yaml >../upstream/compose.yaml; " + commit)
+	h.refusesUpdate(" --git-pull", h.project+"/.git")
+
+	h.sh("mv ../upstream ../gone")
+	h.refusesUpdate(" --git-pull", "git fetch has exited")
+}
+
+func TestComposeUpdate_withoutAReleaseStoresOnlyTheSecretsOfTheFile(t *testing.T) {
+	t.Parallel()
+
+	h := startNightlyHost(t)
+	h.declare("")
+	h.compose("up --detach")
+
+	h.write("compose.yaml", fileWith(asksForRollback+", x-keel: {autoUpdate: false}, command: /next")+"x-keel: {secrets: {team: {ann: hunter3}}}")
+	out := h.compose("update")
+
+	var web jailapi.JailStatus
+	h.get("/jails/shop-web", &web)
+
+	if spec := web.Record.Spec.Spec; !strings.Contains(out, "secret/shop-team") || len(spec.Args)+len(spec.Command) > 0 {
+		t.Errorf("web runs %q after\n%s", spec.Args, out)
 	}
 }

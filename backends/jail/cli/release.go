@@ -43,6 +43,7 @@ data. This command only works on a single host.`,
 
 type rollbackSettings struct {
 	ProjectSettings
+	RestoreAccess bool `flag:"restore-access" usage:"also restore the previous access rules of the Ingresses, even if they admit more visitors"`
 }
 
 func (s *rollbackSettings) run(ctx context.Context, env plugin.Env) error {
@@ -64,7 +65,7 @@ func (s *rollbackSettings) run(ctx context.Context, env plugin.Env) error {
 	}
 	defer unlock()
 
-	if _, err := p.call(ctx, jailapi.RollBackRelease, p.name, jailapi.Rollback{}); err != nil {
+	if _, err := p.call(ctx, jailapi.RollBackRelease, p.name, jailapi.Rollback{RestoreAccess: s.RestoreAccess}); err != nil {
 		return err
 	}
 
@@ -81,6 +82,7 @@ func (s *rollbackSettings) run(ctx context.Context, env plugin.Env) error {
 	})
 
 	warnOfStatefulJails(p.env, release)
+	noteKeptAccess(p.env, release)
 
 	return p.outcome(ctx)
 }
@@ -143,6 +145,13 @@ func warnOfStatefulJails(env plugin.Env, release jailapi.Release) {
 	}
 }
 
+func noteKeptAccess(env plugin.Env, release jailapi.Release) {
+	for _, name := range release.KeptAccess {
+		_, _ = fmt.Fprintf(env.Err, "Note: ingress/%s keeps the stricter access rules of release %d. To restore the "+
+			"previous rules too, run keel compose rollback --restore-access.\n", name, release.Number)
+	}
+}
+
 // An openRelease is the release whose documents this command is storing. A release is one change of a Compose
 // application on a single host, which the agent can roll back as a whole. The zero value stands for a deployment that
 // is not a release, such as a deployment to a cluster. The methods of the zero value do nothing.
@@ -174,7 +183,8 @@ func (d *deployment) beginRelease(ctx context.Context) error {
 	isUnchanged := func(doc *apijail.Jail) bool { return d.verdicts[id(doc.Metadata.Name)].unchanged }
 	changesNoJail := len(slices.DeleteFunc(slices.Clone(set.Jails), isUnchanged)) == 0
 
-	if changesNoJail && len(set.Ingresses)+len(set.Leaving) == 0 {
+	// An unattended update always asks the agent, so that a refusal does not wait for the night with a new image.
+	if changesNoJail && len(set.Ingresses)+len(set.Leaving) == 0 && !d.unattended {
 		return nil
 	}
 
@@ -298,6 +308,7 @@ func (d *deployment) reportRollback(ctx context.Context) error {
 	}
 
 	warnOfStatefulJails(d.env, release)
+	noteKeptAccess(d.env, release)
 
 	outcome := "was rolled back"
 	if len(release.Stateful) > 0 {

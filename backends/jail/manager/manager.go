@@ -102,6 +102,7 @@ type Options struct {
 type Manager struct {
 	Secrets  *Secrets
 	Releases *Releases
+	Updates  *Updates
 	Volumes  *volume.Manager
 	Usage    *usage.Meter
 
@@ -154,6 +155,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	}
 
 	m.workers.releases = m.Releases
+	m.Updates = &Updates{options: m.options, registry: m.registry}
 
 	m.Usage = usage.NewMeter(usage.Options{
 		Host:  o.Driver.Meter,
@@ -349,6 +351,5 @@ func (m *Manager) sharing(j *apijail.Jail) []drift.Outcome {
 	return notes
 }
 
-// Restrict returns the agent's --restrict setting, such as permission.RestrictAll. The setting says
-// which jails are bound by the host's allow-lists for capabilities, devices and host paths.
-func (m *Manager) Restrict() string { return m.options.Allowed.Restrict }
+// Policy returns what the operator of the host allows its jails. The caller must not modify the lists.
+func (m *Manager) Policy() permission.Policy { return m.options.Allowed }

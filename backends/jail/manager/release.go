@@ -48,6 +48,9 @@ type release struct {
 	Snapshot string   `json:"snapshot,omitempty"`
 	Volumes  []string `json:"volumes,omitempty"`
 
+	// RestoreAccess is set if an operator has asked for the previous access rules of the Ingresses too.
+	RestoreAccess bool `json:"restoreAccess,omitempty"`
+
 	Result rollbackResult `json:"result,omitzero"`
 }
 
@@ -78,9 +81,10 @@ type jailChange struct {
 
 // A rollbackResult is the outcome of a finished rollback. See jailapi.Release.
 type rollbackResult struct {
-	Restored []string `json:"restored,omitempty"`
-	Stopped  []string `json:"stopped,omitempty"`
-	Problems []string `json:"problems,omitempty"`
+	Restored   []string `json:"restored,omitempty"`
+	Stopped    []string `json:"stopped,omitempty"`
+	KeptAccess []string `json:"keptAccess,omitempty"`
+	Problems   []string `json:"problems,omitempty"`
 }
 
 // version returns a hash of the jail's document, image and Secret values. The hash could be used to
@@ -159,15 +163,16 @@ func (r release) undoes(change jailChange) bool { return change.Automatic || r.F
 
 func (r release) status() jailapi.Release {
 	status := jailapi.Release{
-		Number:    r.Number,
-		State:     r.State,
-		Automatic: r.Automatic,
-		Failure:   r.Failure,
-		Restored:  r.Result.Restored,
-		Stopped:   r.Result.Stopped,
-		Problems:  r.Result.Problems,
-		Snapshot:  r.Snapshot,
-		Volumes:   r.Volumes,
+		Number:     r.Number,
+		State:      r.State,
+		Automatic:  r.Automatic,
+		Failure:    r.Failure,
+		Restored:   r.Result.Restored,
+		Stopped:    r.Result.Stopped,
+		KeptAccess: r.Result.KeptAccess,
+		Problems:   r.Result.Problems,
+		Snapshot:   r.Snapshot,
+		Volumes:    r.Volumes,
 	}
 
 	for _, name := range r.changedJails() {

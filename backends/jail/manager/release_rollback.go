@@ -64,9 +64,12 @@ func (r rollback) run(ctx context.Context) (result rollbackResult) {
 		}
 	}
 
-	if err := r.restoreIngresses(ctx); err != nil {
+	keptAccess, err := r.restoreIngresses(ctx)
+	if err != nil {
 		note("the Ingresses", err)
 	}
+
+	result.KeptAccess = keptAccess
 
 	for _, name := range r.release.changedJails() {
 		isStopped, err := r.stopIfAdded(ctx, name)
@@ -221,24 +224,60 @@ func (r rollback) await(ctx context.Context, name string) error {
 	}
 }
 
-// restoreIngresses restores the Ingresses from before the release. It keeps the new Ingresses if a previous backend no
-// longer exists, for example because a stateful service was renamed.
-func (r rollback) restoreIngresses(ctx context.Context) error {
+// restoreIngresses restores the Ingresses from before the release, and returns the names of those that keep the
+// release's stricter access rules. It keeps the new Ingresses if a previous backend no longer exists, for example
+// because a stateful service was renamed.
+func (r rollback) restoreIngresses(ctx context.Context) (keptAccess []string, err error) {
 	store := r.manager.options.Ingresses
 	if store == nil {
-		return nil
+		return nil, nil
 	}
 
-	for _, doc := range r.release.Ingresses {
-		for _, route := range doc.Spec.Routes() {
+	current, err := store.OfApplication(r.release.Application)
+	if err != nil {
+		return nil, err
+	}
+
+	var docs []*apijail.Ingress
+
+	for _, previous := range r.release.Ingresses {
+		for _, route := range previous.Spec.Routes() {
 			if _, exists := r.manager.registry.get(route.Backend.Service); !exists {
-				return fmt.Errorf("the routes were not rolled back, because their previous backend %s no longer exists",
+				return nil, fmt.Errorf("the routes were not rolled back, because their previous backend %s no longer exists",
 					route.Backend.Service)
 			}
 		}
+
+		doc := *previous
+
+		for _, successor := range r.successorsOf(previous, current) {
+			if protected, differs := doc.Spec.WithProtectionOf(successor.Spec); differs && !r.release.RestoreAccess {
+				doc.Spec = protected
+				keptAccess = append(keptAccess, doc.Metadata.Name)
+			}
+		}
+
+		docs = append(docs, &doc)
 	}
 
-	return store.Restore(ctx, r.release.Application, r.release.Ingresses)
+	return slices.Compact(keptAccess), store.Restore(ctx, r.release.Application, docs)
+}
+
+// successorsOf returns those of the current Ingresses that have taken the place of a previous one. If the release has
+// changed the host name, and so the name of the Ingress, these are the Ingresses that the release has added.
+func (r rollback) successorsOf(previous *apijail.Ingress, current []*apijail.Ingress) (successors []*apijail.Ingress) {
+	for _, doc := range current {
+		hasSameName := func(other *apijail.Ingress) bool { return other.Metadata.Name == doc.Metadata.Name }
+
+		switch {
+		case hasSameName(previous):
+			return []*apijail.Ingress{doc}
+		case !slices.ContainsFunc(r.release.Ingresses, hasSameName), doc.CheckHostsAgainst(previous) != nil:
+			successors = append(successors, doc)
+		}
+	}
+
+	return successors
 }
 
 // stopIfAdded stops a jail that the previous release did not have. The jail is not deleted, so its log remains.

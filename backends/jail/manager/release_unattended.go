@@ -19,6 +19,10 @@ func (r *Releases) BeginUnattended(ctx context.Context, application string, set 
 		return none, err
 	}
 
+	if err := r.checkAccess(ctx, application, set); err != nil {
+		return none, err
+	}
+
 	// Refuse before taking a snapshot. Nightly snapshots would otherwise expire the one from before the failure.
 	if err := r.checkUntried(application, changes); err != nil {
 		return none, err
@@ -72,4 +76,33 @@ func (r *Releases) checkUntried(application string, changes map[string]jailChang
 	}
 
 	return nil
+}
+
+// checkAccess returns an error if the documents in set would give the application more access to the host.
+func (r *Releases) checkAccess(ctx context.Context, application string, set *jailapi.Set) (err error) {
+	options := r.manager.options
+	members := r.manager.registry.membersOf(application)
+	access := accessCheck{set: set, pool: options.Pool}
+
+	for _, record := range r.manager.registry.records() {
+		if members[record.name()] != nil {
+			access.members = append(access.members, record)
+		} else {
+			access.others = append(access.others, record)
+		}
+	}
+
+	access.datasets, err = options.Driver.Datasets.List(ctx)
+	if err != nil {
+		return err
+	}
+
+	if options.Ingresses != nil {
+		access.ingresses, err = options.Ingresses.OfApplication(application)
+		if err != nil {
+			return err
+		}
+	}
+
+	return access.check()
 }

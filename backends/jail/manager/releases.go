@@ -296,6 +296,11 @@ func (r *Releases) RollBack(ctx context.Context, application string, wanted jail
 		return none, err
 	case last.State.IsUndone() && failure != "":
 		return last.status(), nil
+	case wanted.RestoreAccess && last.State == jailapi.ReleaseRolledBack && len(last.Result.KeptAccess) > 0:
+		last.State = jailapi.ReleaseRollingBack
+		last.RestoreAccess = true
+
+		return last.status(), r.save(ctx, last)
 	case last.State.IsUndone():
 		return none, jailapi.Conflict.Errorf("release %d of %s has been rolled back already, "+
 			"and Keel keeps no earlier release: deploy the version that you want with keel compose up",
@@ -304,6 +309,7 @@ func (r *Releases) RollBack(ctx context.Context, application string, wanted jail
 
 	next := last.rollingBack(document.Printable(failure))
 	next.Culprit = wanted.Culprit
+	next.RestoreAccess = wanted.RestoreAccess
 
 	if failure != "" {
 		r.beginRollback(ctx, next)

@@ -21,6 +21,7 @@ import (
 //	NAME.jail.json      the Record of a jail
 //	ROOT.retired.json   the root of a deleted jail, which still has to be destroyed
 //	APP.release.json    the latest release of an application
+//	updates.json        the last unattended update of each application
 //
 // Packages secret and volume keep their files in the same directory.
 //

@@ -39,6 +39,10 @@ type Source struct {
 	// TrustsPaths also allows files outside the project that the Compose file names directly. It does not allow a path
 	// through a symlink that a jail may have planted.
 	TrustsPaths bool
+
+	// Check is called with the absolute path of the project's directory, and of each file before the file is read. An
+	// error refuses the application. Check may be nil.
+	Check func(file string) error
 }
 
 // A Purpose says what the caller of [Load] will do with an application, which determines where the application's files
@@ -181,6 +185,10 @@ func (r *reading) discover(ctx context.Context) (*cli.ProjectOptions, error) {
 		start = append(boundary{dir}, r.AllowFiles...)
 
 		if err != nil {
+			return err
+		}
+
+		if err := r.check("", dir); err != nil {
 			return err
 		}
 

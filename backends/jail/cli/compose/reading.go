@@ -87,6 +87,10 @@ func (r *reading) read(ctx context.Context, key, file string) ([]byte, error) {
 		return nil, nil
 	}
 
+	if err := r.check(key, file); err != nil {
+		return nil, err
+	}
+
 	content, err := localfile.ReadEntry(ctx, file)
 
 	switch {
@@ -97,6 +101,19 @@ func (r *reading) read(ctx context.Context, key, file string) ([]byte, error) {
 	default:
 		return content, nil
 	}
+}
+
+// check returns the error of [Source.Check] as a [Finding].
+func (r *reading) check(key, file string) error {
+	if r.Check == nil {
+		return nil
+	}
+
+	if err := r.Check(file); err != nil {
+		return Finding{Key: key, Text: err.Error()}
+	}
+
+	return nil
 }
 
 // readYAML reads a Compose file, and refuses it if its aliases expand too far.

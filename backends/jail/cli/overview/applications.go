@@ -56,6 +56,24 @@ func (d diagnosis) addReleaseProblem(ps *ui.Problems, name string) {
 	})
 }
 
+// addUpdateProblems adds a warning if the last unattended update of an application could not begin.
+func (d diagnosis) addUpdateProblems(ps *ui.Problems, updates jailapi.Updates) {
+	if updates.Refusal == "" {
+		return
+	}
+
+	ps.Add(ui.Problem{
+		State:   ui.Warning,
+		Title:   "Unattended update could not begin",
+		Objects: []ui.Ref{{Kind: applicationKind, Name: updates.Application}},
+		Cause:   updates.Refusal,
+		Remedies: []ui.Remedy{{
+			Purpose: "Correct the cause, and try again",
+			Command: ui.Shell("cd", updates.Directory) + " && " + d.fleet.keel("", "compose", "-p", updates.Application, "update").Command,
+		}},
+	})
+}
+
 // applicationStatus returns the status cell of an application. The cell shows the worst state of any of its jails.
 func (pg *pages) applicationStatus(summary application.Summary, jails []jailapi.JailStatus) ui.Cell {
 	status := ui.Cell{Text: fmt.Sprintf("%d/%d ready", summary.Ready, summary.Jails-summary.Stopped), State: ui.OK}
@@ -105,6 +123,7 @@ func (pg *pages) applicationPage(name string) (ui.Page, bool) {
 
 	var ps ui.Problems
 	pg.diagnosis.addReleaseProblem(&ps, name)
+	addEach(&ps, filter(pg.fleet.updates, func(u jailapi.Updates) bool { return u.Application == name }), pg.diagnosis.addUpdateProblems)
 	addEach(&ps, services, pg.diagnosis.addServiceProblems)
 	addEach(&ps, ingresses, pg.diagnosis.addIngressProblems)
 	addEach(&ps, volumes, pg.diagnosis.addVolumeProblems)

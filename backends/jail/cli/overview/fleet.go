@@ -58,7 +58,8 @@ type fleet struct {
 	volumes   []jailapi.Volume
 	moves     []clusterapi.Move
 	events    []clusterapi.Event
-	disk      jailapi.Disk // only on a single host
+	disk      jailapi.Disk      // only on a single host
+	updates   []jailapi.Updates // only on a single host
 
 	nodeByName map[string]*clusterapi.Node
 	jailByName map[string]*jailapi.JailStatus
@@ -82,6 +83,7 @@ func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 		lists[jailapi.GetEvents] = &f.events
 	} else {
 		lists[jailapi.GetHost] = &f.disk
+		lists[jailapi.GetUpdates] = &f.updates
 	}
 
 	for pattern, into := range lists {

@@ -1,0 +1,37 @@
+package jailapi
+
+import "time"
+
+// The endpoints with which keel compose update reports to the agent of a single host, so that keel status can show
+// what a timer has done.
+const (
+	// GetUpdates returns an Updates for each application that keel compose up has deployed, sorted by name.
+	GetUpdates = "GET /updates"
+	// NoteUpdate records the outcome of keel compose up or keel compose update. The body is an UpdateNote.
+	NoteUpdate = "POST /updates"
+)
+
+// Updates is what the agent knows about the unattended updates of one application.
+type Updates struct {
+	Application string `json:"application" yaml:"application"`
+	// Directory is the project directory of the last keel compose up, with symlinks resolved. An unattended update must
+	// come from the same directory.
+	Directory string `json:"directory" yaml:"directory"`
+	// Checked is when keel compose update last ran. It is zero if the command has never run.
+	Checked time.Time `json:"checked,omitzero" yaml:"checked,omitempty"`
+	// Refusal says why the last keel compose update could not begin. It is empty if that update has begun, or had
+	// nothing to do.
+	Refusal string `json:"refusal,omitempty" yaml:"refusal,omitempty"`
+}
+
+// An UpdateNote is the body of a NoteUpdate request.
+type UpdateNote struct {
+	// Application is empty if an unattended update has failed before it knew the name. The note then applies to the
+	// applications that were deployed from Directory.
+	Application string `json:"application,omitempty" yaml:"application,omitempty"`
+	Directory   string `json:"directory" yaml:"directory"`
+	// Manual is true if an operator has deployed the application from Directory.
+	Manual bool `json:"manual,omitempty" yaml:"manual,omitempty"`
+	// Refusal says why an unattended update could not begin.
+	Refusal string `json:"refusal,omitempty" yaml:"refusal,omitempty"`
+}

@@ -1,0 +1,106 @@
+package permission
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+)
+
+// GainedAccess lists the parts of the host that the jail next can access, and that its current version cannot. Each
+// item is a phrase for the user, such as "capability NET_ADMIN". The current version is nil for a new jail.
+//
+// It is stricter than [HostAccess], which informs an operator who is present. For example, it lists a new writable
+// directory in the project, because root may run the scripts in that directory.
+func GainedAccess(current, next *apijail.Jail) (gained []string) {
+	if current == nil {
+		current = &apijail.Jail{Spec: apijail.Spec{HostUsers: next.Spec.HostUsers}}
+	}
+
+	for _, v := range next.Spec.Volumes {
+		covers := func(old apijail.Volume) bool { return coversMount(old, v) }
+
+		if v.HostPath != "" && !slices.ContainsFunc(current.Spec.Volumes, covers) && !readsProject(v, next.Spec.ProjectDir) {
+			gained = append(gained, describeMount(v))
+		}
+	}
+
+	had := privileges(current)
+
+	for _, item := range privileges(next) {
+		if !slices.Contains(had, item) {
+			gained = append(gained, item)
+		}
+	}
+
+	return gained
+}
+
+func describeMount(v apijail.Volume) string {
+	if v.ReadOnly {
+		return v.HostPath + " (read-only)"
+	}
+
+	return v.HostPath
+}
+
+// coversMount reports whether the mount old already gives all the access that the mount next asks for. It does not
+// follow the symlinks in old, because a commit may have added them since old was deployed.
+func coversMount(old, next apijail.Volume) bool {
+	if old.HostPath == "" || (old.ReadOnly && !next.ReadOnly) {
+		return false
+	}
+
+	return old.HostPath == next.HostPath || rootfs.Within(rootfs.Follow(next.HostPath).Target, old.HostPath)
+}
+
+// readsProject reports whether a mount only lets a jail read a part of its project, such as ./nginx.conf. The
+// repository is not such a part, because its configuration may contain credentials.
+func readsProject(v apijail.Volume, project string) bool {
+	source := rootfs.Follow(v.HostPath).Target
+	isBelow := project != "" && source != project && rootfs.Within(source, project)
+
+	return v.ReadOnly && isBelow && !IsInRepository(source)
+}
+
+// IsInRepository reports whether a path is at or below a directory named .git.
+func IsInRepository(file string) bool { return slices.Contains(strings.Split(file, "/"), ".git") }
+
+// privileges lists what a jail can access on the host, other than its mounts.
+func privileges(j *apijail.Jail) []string {
+	spec := j.Spec
+	spec.Volumes = nil
+
+	all := HostAccess(j.Metadata, &spec, "")
+
+	for _, device := range spec.Devices {
+		if !device.ReadOnly {
+			all = append(all, "writing to device "+device.HostPath)
+		}
+	}
+
+	// A published port takes the connections that were meant for a program of the host, such as sshd.
+	for _, port := range spec.Ports {
+		all = append(all, strings.TrimSuffix(fmt.Sprintf("port %d/%s on %s", port.HostPort, port.Network(), port.HostIP), " on "))
+	}
+
+	for _, sysctl := range spec.SecurityContext.Sysctls {
+		all = append(all, "sysctl "+sysctl.Name)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(spec.Parameters)) {
+		all = append(all, "parameter "+name+"="+spec.Parameters[name])
+	}
+
+	switch {
+	case spec.HostUsers == nil:
+		all = append(all, "the host's users, unless the agent's default prevents that")
+	case *spec.HostUsers:
+		all = append(all, "the host's users, unless the agent's default prevents that", "the host's users")
+	}
+
+	return all
+}

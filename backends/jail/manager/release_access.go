@@ -1,0 +1,136 @@
+package manager
+
+import (
+	"slices"
+	"strings"
+
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/volume"
+)
+
+// An accessCheck keeps an unattended release from gaining access to the host, or to what other applications own. Whoever
+// can commit to the Compose file would otherwise be root on the host.
+type accessCheck struct {
+	set       *jailapi.Set
+	members   []Record // the jails of the application
+	others    []Record // all other jails of the host
+	ingresses []*apijail.Ingress
+	datasets  map[string]driver.Dataset
+	pool      string
+}
+
+// check returns an error that lists all the access that the release would gain.
+func (c accessCheck) check() error {
+	var gains []string
+
+	note := func(name string, items []string) {
+		if len(items) > 0 {
+			gains = append(gains, name+" would gain access to "+strings.Join(items, ", "))
+		}
+	}
+
+	for _, j := range c.set.Jails {
+		gained := permission.GainedAccess(c.currentVersionOf(j), j)
+		secrets := c.foreignSecrets(secretNames(&j.Spec))
+
+		note(j.Metadata.Name, slices.Concat(gained, c.foreignVolumes(j), c.foreignNetworks(j), secrets))
+	}
+
+	for _, doc := range c.set.Ingresses {
+		note("ingress "+doc.Metadata.Name, c.foreignSecrets(doc.Spec.SecretNames()))
+	}
+
+	if len(gains) == 0 {
+		return nil
+	}
+
+	return jailapi.Conflict.Errorf("%s, which an unattended update may not grant: "+
+		"review the change with keel compose diff, and deploy it with keel compose up", strings.Join(gains, "; "))
+}
+
+// currentVersionOf returns the deployed document of a jail, or of another replica of the same service, or nil.
+func (c accessCheck) currentVersionOf(j *apijail.Jail) (current *apijail.Jail) {
+	for _, member := range c.members {
+		if member.name() == j.Metadata.Name {
+			return member.Spec
+		}
+
+		if member.workloadName() == (Record{Spec: j}).workloadName() {
+			current = member.Spec
+		}
+	}
+
+	return current
+}
+
+// foreignVolumes lists the volumes of j that exist, or that another jail declares, and that the application does not
+// mount yet. It also lists a volume that the application only reads, if j writes to it.
+func (c accessCheck) foreignVolumes(j *apijail.Jail) (items []string) {
+	for _, v := range j.Spec.Volumes {
+		isDeclaredBy := func(r Record) bool { return slices.Contains(r.managedVolumes(), v.Name) }
+
+		isGrantedTo := func(r Record) bool {
+			return slices.ContainsFunc(r.Spec.Spec.Volumes, func(old apijail.Volume) bool {
+				return old.Name == v.Name && (v.ReadOnly || !old.ReadOnly)
+			})
+		}
+
+		_, exists := c.datasets[volume.Dataset(c.pool, v.Name)]
+		isTaken := exists || slices.ContainsFunc(c.others, isDeclaredBy)
+
+		if v.HostPath == "" && isTaken && !slices.ContainsFunc(c.members, isGrantedTo) {
+			items = append(items, "volume "+v.Name)
+		}
+	}
+
+	return items
+}
+
+// foreignNetworks lists the networks of j that only the jails of other applications have joined.
+func (c accessCheck) foreignNetworks(j *apijail.Jail) (items []string) {
+	for _, network := range j.Access().Networks {
+		hasJoined := func(r Record) bool { return slices.Contains(r.Spec.Access().Networks, network) }
+
+		if slices.ContainsFunc(c.others, hasJoined) && !slices.ContainsFunc(c.members, hasJoined) {
+			items = append(items, "network "+network)
+		}
+	}
+
+	return items
+}
+
+// foreignSecrets lists those of the named Secrets that the application neither declares nor uses yet.
+func (c accessCheck) foreignSecrets(names []string) (items []string) {
+	var own []string
+
+	for _, doc := range c.set.Secrets {
+		own = append(own, doc.Metadata.Name)
+	}
+
+	for _, member := range c.members {
+		own = append(own, secretNames(&member.Spec.Spec)...)
+	}
+
+	for _, doc := range c.ingresses {
+		own = append(own, doc.Spec.SecretNames()...)
+	}
+
+	for _, name := range names {
+		if !slices.Contains(own, name) {
+			items = append(items, "secret "+name)
+		}
+	}
+
+	return slices.Compact(items)
+}
+
+func secretNames(spec *apijail.Spec) (names []string) {
+	for _, ref := range slices.Concat(spec.SecretKeys(), spec.LoginKeys(), spec.BackupKeys()) {
+		names = append(names, ref.Name)
+	}
+
+	return names
+}
