@@ -23,12 +23,19 @@ func (ProjectExtension) fields() []field {
 
 // A VolumeExtension is the value of x-keel on a volume of a Compose file.
 type VolumeExtension struct {
-	Backup Backup `json:"backup,omitempty,omitzero" yaml:"backup,omitempty"`
+	Library bool   `json:"library,omitempty" yaml:"library,omitempty"`
+	Backup  Backup `json:"backup,omitempty,omitzero" yaml:"backup,omitempty"`
 }
 
 func (VolumeExtension) fields() []field {
-	return []field{{Key: "backup", Description: "Copies the volume to a restic repository regularly."}}
+	return []field{
+		{Key: "library", Description: libraryDescription},
+		{Key: "backup", Description: "Copies the volume to a restic repository regularly."},
+	}
 }
+
+const libraryDescription = "With true, the files need no consistent snapshot, as with photos. Backups read the live " +
+	"files, and updates neither copy nor restore them. Never set this for a database."
 
 // A ServiceExtension is the value of x-keel on a service of a Compose file.
 type ServiceExtension struct {
@@ -59,13 +66,15 @@ func (ServiceExtension) fields() []field {
 // A BindExtension is an entry of x-keel.binds in a Compose file. It adds a backup to a directory that the service
 // bind-mounts, such as ./data.
 type BindExtension struct {
-	Source string `json:"source" yaml:"source"`
-	Backup Backup `json:"backup,omitempty,omitzero" yaml:"backup,omitempty"`
+	Source  string `json:"source" yaml:"source"`
+	Library bool   `json:"library,omitempty" yaml:"library,omitempty"`
+	Backup  Backup `json:"backup,omitempty,omitzero" yaml:"backup,omitempty"`
 }
 
 func (BindExtension) fields() []field {
 	return []field{
 		{Key: "source", Description: "The directory of the host, absolute or relative to the project: ./data."},
+		{Key: "library", Description: libraryDescription},
 		{Key: "backup", Description: "Copies the directory to a restic repository regularly."},
 	}
 }

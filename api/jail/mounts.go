@@ -79,6 +79,12 @@ func (s *Spec) IsStateful() bool {
 	return slices.ContainsFunc(s.Volumes, func(v Volume) bool { return !v.ReadOnly })
 }
 
+// HasData reports whether the jail has a writable volume that is not a library. A new version may change such a volume
+// into a form that an earlier version cannot read.
+func (s *Spec) HasData() bool {
+	return slices.ContainsFunc(s.Volumes, func(v Volume) bool { return !v.ReadOnly && !v.Library })
+}
+
 func (vv volumeValidator) extraMounts(list document.Path, s *Spec) {
 	taken := VolumePaths(s.Volumes)
 

@@ -71,14 +71,17 @@ func (sv specValidator) updateTrial(spec document.Path, s *Spec) {
 	checkSeconds("progressDeadlineSeconds", trial.ProgressDeadlineSeconds)
 	checkSeconds("minReadySeconds", trial.MinReadySeconds)
 
-	hasVolume := slices.ContainsFunc(s.Volumes, Volume.IsManaged)
+	hasVolume := slices.ContainsFunc(s.Volumes, Volume.IsSnapshotted)
 
 	sv.require(hasVolume, at, "",
-		"needs a volume that a trial can restore: one without hostPath, or one with managed: true")
+		"needs a volume that a trial can restore: one without hostPath, or one with managed: true, that is not a library")
 	sv.require(s.Restart() == Always, at, "", "needs restartPolicy Always")
 
 	if !s.ReadinessProbe.HasAction() {
-		sv.require(false, at, "", "needs a readinessProbe, which decides whether the new version works")
+		// The agent checks that the image has a HEALTHCHECK.
+		mayHaveHealthcheck := !IsBaseImage(s.Image) && (s.ImageHealthcheck == nil || *s.ImageHealthcheck)
+		sv.require(mayHaveHealthcheck, at, "", "needs a readinessProbe, which decides whether the new version works")
+
 		return
 	}
 
@@ -91,7 +94,7 @@ func (sv specValidator) updateTrial(spec document.Path, s *Spec) {
 // same time. That setting restores a replica's volumes after a failed update, which would discard
 // what the other replicas have written.
 func (sv serviceValidator) sharedTrial(template document.Path, s *ServiceSpec) {
-	isShared := func(v Volume) bool { return v.IsManaged() && v.Shared }
+	isShared := func(v Volume) bool { return v.IsSnapshotted() && v.Shared }
 	sharesVolume := (s.Replicas > 1 || s.UpdateOrder == StartFirst) && slices.ContainsFunc(s.Template.Volumes, isShared)
 
 	sv.require(s.Template.UpdateTrial == nil || !sharesVolume, template.Key("updateTrial"), "",

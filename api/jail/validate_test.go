@@ -36,7 +36,7 @@ func TestRead_protectsDataAndTheHost(t *testing.T) {
 		{volume("hostPath: /srv}, {name: w, mountPath: /w, hostPath: /srv"), "is mounted twice"},
 		{volume("hostPath: /srv") + trial, "needs a volume"},
 		{volume("") + trial + ", restartPolicy: Never", "needs restartPolicy Always"},
-		{volume("") + ", updateTrial: {}", "needs a readinessProbe"},
+		{volume("") + ", updateTrial: {}, imageHealthcheck: false", "needs a readinessProbe"},
 		{volume("") + ", readinessProbe: {exec: {command: [a]}, initialDelaySeconds: 9}, updateTrial: {progressDeadlineSeconds: 9}", "must be longer"},
 		{volume("") + probe + ", updateTrial: {minReadySeconds: -1}", "must be from 0"},
 		{`files: [{path: /a, content: (withheld), sensitive: true}]`, "placeholder"},

@@ -21,6 +21,7 @@ type Volume struct {
 	Create    bool   `json:"create,omitempty" yaml:"create,omitempty"`
 	Managed   bool   `json:"managed,omitempty" yaml:"managed,omitempty"`
 	ReadOnly  bool   `json:"readOnly,omitempty" yaml:"readOnly,omitempty"`
+	Library   bool   `json:"library,omitempty" yaml:"library,omitempty"`
 	Shared    bool   `json:"shared,omitempty" yaml:"shared,omitempty"`
 	Group     string `json:"group,omitempty" yaml:"group,omitempty"`
 
@@ -87,6 +88,14 @@ func (Volume) fields() []field {
 			Since:       1,
 		},
 		{
+			Key: "library",
+			Description: "The volume holds independent files, such as photos, which need no consistent snapshot. " +
+				"Backups read the live files. Updates and update trials neither copy nor restore the volume. " +
+				"Never set this for a database.",
+			Since:  1,
+			Change: InPlace,
+		},
+		{
 			Key: "shared",
 			Description: "In a cluster: all replicas, Services and Jails that name the volume use the same one, " +
 				"and run on its node. Otherwise each replica has its own volume.",
@@ -112,6 +121,9 @@ func (Volume) fields() []field {
 
 // IsManaged reports whether the volume can have snapshots and backups.
 func (v Volume) IsManaged() bool { return v.HostPath == "" || v.Managed }
+
+// IsSnapshotted reports whether the snapshots before an update include the volume.
+func (v Volume) IsSnapshotted() bool { return v.IsManaged() && !v.Library }
 
 // ImageVolumeName returns the name of the volume that is created for one of the image's VOLUME paths if a jail sets
 // Spec.ImageVolumes.
@@ -167,6 +179,10 @@ func (vv volumeValidator) volumes(volumes document.Path, list []Volume) {
 
 		vv.volumeSource(volumes.Item(i), v, list[:i])
 		vv.backup(at("backup"), v)
+
+		holdsIt := func(outer Volume) bool { return outer.Managed && !outer.Library && within(v.HostPath, outer.HostPath) }
+		vv.require(!v.Library || v.HostPath == "" || !slices.ContainsFunc(list, holdsIt), at("library"), "",
+			"has no effect inside a managed hostPath, whose snapshots include it: move the directory out of that one")
 
 		if err := CheckMountPath(v.MountPath); err != nil {
 			vv.fail(BadMountPath, at("mountPath"), v.MountPath, err.Error())

@@ -37,6 +37,8 @@ func Endpoints() []Endpoint {
 		{Pattern: GetRelease, Callers: Local},
 		{Pattern: CompleteRelease, Callers: Local},
 		{Pattern: RollBackRelease, Callers: Local},
+		{Pattern: CheckSites, Callers: Local},
+		{Pattern: AcknowledgeRelease, Callers: Local},
 		{Pattern: GetUpdates, Callers: Local},
 		{Pattern: NoteUpdate, Callers: Local},
 

@@ -1,24 +1,37 @@
 package jailapi
 
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+)
+
 // The endpoints for the releases of an application on a single host. A release is one change of an application, which
 // the agent can roll back as a whole. The agent keeps only the latest release of each application.
 const (
 	// BeginRelease records what a Set is about to change, and the versions that a rollback would restore. The response
 	// is one line of JSON with the Release, whose number is 0 if there is nothing to record. The connection then
 	// remains open. If the client closes the connection before it calls CompleteRelease, an automatic release is rolled
-	// back. Status 409 means that the Set repeats a release that was rolled back; pass ?retry=true to allow that.
+	// back. Status 409 means that the Set repeats a release that was rolled back; set Set.Retry to allow that.
 	BeginRelease = "POST /applications/{name}/release"
 	// BeginUnattendedRelease is like BeginRelease, but first takes a snapshot of the application's volumes, and fails if
-	// it cannot. The release is always automatic. Status 409 means that the Set has a version that was rolled back.
+	// it cannot. The release is always automatic. Status 409 means that the release needs an operator, for example
+	// because the Set has a version that was rolled back, or would gain access to the host.
 	BeginUnattendedRelease = "POST /applications/{name}/release/unattended"
 	// GetRelease returns the latest Release of an application.
 	GetRelease = "GET /applications/{name}/release"
 	// CompleteRelease records that all documents of the latest release are stored. The response is the Release.
 	CompleteRelease = "POST /applications/{name}/release/complete"
 	// RollBackRelease begins to roll back the latest release. The body is a Rollback, and the response is the Release.
-	// Status 409 means that the release has already been rolled back, or that the image of a previous version is
-	// missing. In both cases, nothing is changed.
+	// Status 409 means that nothing is left to roll back, or that a previous image or the snapshot is missing. In these
+	// cases, nothing is changed.
 	RollBackRelease = "POST /applications/{name}/release/rollback"
+	// CheckSites sends one visitor's request to the Sites of the latest release. The response is a SiteCheck.
+	CheckSites = "GET /applications/{name}/release/sites"
+	// AcknowledgeRelease records that an operator knows of the application's failed and refused updates, so that they
+	// are no longer reported as problems. The rejected versions remain rejected.
+	AcknowledgeRelease = "POST /applications/{name}/release/acknowledge"
 )
 
 // ReleaseHeader is an HTTP header that ties a request at an agent's socket to a release. Its value is the application
@@ -48,9 +61,16 @@ type Release struct {
 	State  ReleaseState `json:"state,omitempty" yaml:"state,omitempty"`
 	// Automatic is true if the agent rolls the release back by itself when it fails.
 	Automatic bool `json:"automatic,omitempty" yaml:"automatic,omitempty"`
+	// Unattended is true for a release of keel compose update.
+	Unattended bool `json:"unattended,omitempty" yaml:"unattended,omitempty"`
+	// Updated is when the latest release that was not rolled back began. It is zero if there is no such release.
+	Updated time.Time `json:"updated,omitzero" yaml:"updated,omitempty"`
+	// Sites lists the jails behind an Ingress that answered a visitor's request before the release.
+	Sites []string `json:"sites,omitempty" yaml:"sites,omitempty"`
 	// Guarded lists the changed jails whose failure makes an automatic release fail.
 	Guarded []string `json:"guarded,omitempty" yaml:"guarded,omitempty"`
-	// Stateful lists the changed jails that a rollback leaves on the new version, because they have a writable volume.
+	// Stateful lists the changed jails that an automatic rollback would leave on the new version, because they have
+	// data. After a rollback, it lists those that were found on the new version.
 	Stateful []string `json:"stateful,omitempty" yaml:"stateful,omitempty"`
 	// Failure says why the release was rolled back. It is empty if an operator asked for the rollback.
 	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
@@ -60,12 +80,73 @@ type Release struct {
 	Stopped []string `json:"stopped,omitempty" yaml:"stopped,omitempty"`
 	// KeptAccess lists the Ingresses for which a finished rollback has kept the release's stricter access rules.
 	KeptAccess []string `json:"keptAccess,omitempty" yaml:"keptAccess,omitempty"`
-	// Problems contains one sentence for each thing that a finished rollback could not restore.
+	// Problems contains one sentence for each thing that did not work after a finished rollback.
 	Problems []string `json:"problems,omitempty" yaml:"problems,omitempty"`
 	// Snapshot names the snapshot that was taken before an unattended release, if the application has volumes.
 	Snapshot string `json:"snapshot,omitempty" yaml:"snapshot,omitempty"`
 	// Volumes lists the volumes in that snapshot.
 	Volumes []string `json:"volumes,omitempty" yaml:"volumes,omitempty"`
+	// DataRestored is true if all those volumes were restored, by an update trial or on request.
+	DataRestored bool `json:"dataRestored,omitempty" yaml:"dataRestored,omitempty"`
+	// SnapshotBytes is the disk space that the snapshot has taken. Only BeginUnattendedRelease sets it.
+	SnapshotBytes int64 `json:"snapshotBytes,omitempty" yaml:"snapshotBytes,omitempty"`
+	// Libraries lists the volumes and directories that the snapshot leaves out. Only BeginUnattendedRelease sets it.
+	Libraries []string `json:"libraries,omitempty" yaml:"libraries,omitempty"`
+	// Acknowledged is true if an operator has acknowledged the rollback, or has asked for it and it has succeeded.
+	Acknowledged bool `json:"acknowledged,omitempty" yaml:"acknowledged,omitempty"`
+	// Rejections lists the versions that unattended updates have rejected, and that no operator has acknowledged.
+	Rejections []Rejection `json:"rejections,omitempty" yaml:"rejections,omitempty"`
+}
+
+// A Rejection is a version of a jail that was rolled back, and that Keel does not deploy again by itself.
+type Rejection struct {
+	Jail    string `json:"jail" yaml:"jail"`
+	Release int    `json:"release" yaml:"release"`
+	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
+}
+
+// A SiteCheck is the response to CheckSites.
+type SiteCheck struct {
+	// Failures contains one sentence for each site that does not answer.
+	Failures []string `json:"failures,omitempty" yaml:"failures,omitempty"`
+}
+
+// AwaitsDecision reports whether the application does not work after a rollback that has left jails with data on their
+// new version. Only an operator may decide to return those jails, or their data.
+func (r Release) AwaitsDecision() bool {
+	return r.State == ReleaseRolledBack && len(r.Problems) > 0 && len(r.Stateful) > 0
+}
+
+// CanRestoreData reports whether a Rollback with RestoreData has something to restore.
+func (r Release) CanRestoreData() bool { return r.Snapshot != "" && !r.DataRestored }
+
+// Outcome says why a release was rolled back, and what the agent has observed afterwards. It only says "rolled back" if
+// that observation has found no problem.
+func (r Release) Outcome() string {
+	cause := cmp.Or(r.Failure, "an operator has asked for it")
+
+	if len(r.Problems) > 0 {
+		return fmt.Sprintf("the rollback of release %d is incomplete: %s; it began because %s",
+			r.Number, strings.Join(r.Problems, "; "), cause)
+	}
+
+	text := fmt.Sprintf("release %d was rolled back", r.Number)
+
+	if r.DataRestored {
+		text += " with its data"
+	}
+
+	if len(r.Stateful) > 0 {
+		text += " except for " + strings.Join(r.Stateful, " and ")
+	}
+
+	text += ", because " + cause
+
+	if len(r.Restored) > 0 {
+		text += "; the previous version of " + strings.Join(r.Restored, " and ") + " was ready again afterwards"
+	}
+
+	return text
 }
 
 // A Rollback is the body of a RollBackRelease request, which undoes a deployment of an application.
@@ -75,6 +156,8 @@ type Rollback struct {
 	Failure string `json:"failure,omitempty" yaml:"failure,omitempty"`
 	// Culprit is the jail whose new version has failed.
 	Culprit string `json:"culprit,omitempty" yaml:"culprit,omitempty"`
+	// RestoreData also restores the volumes from the snapshot before an unattended release.
+	RestoreData bool `json:"restoreData,omitempty" yaml:"restoreData,omitempty"`
 	// RestoreAccess also restores the previous access rules of the Ingresses, even if they admit more visitors.
 	RestoreAccess bool `json:"restoreAccess,omitempty" yaml:"restoreAccess,omitempty"`
 }

@@ -57,6 +57,10 @@ type Set struct {
 	OnlyImages bool `json:"onlyImages,omitempty" yaml:"onlyImages,omitempty"`
 	// Compare asks CheckSet to include a Comparison in each Verdict.
 	Compare bool `json:"compare,omitempty" yaml:"compare,omitempty"`
+	// Retry allows the versions that an earlier release of the application has rolled back.
+	Retry bool `json:"retry,omitempty" yaml:"retry,omitempty"`
+	// Unattended tells CheckSet that the client will call BeginUnattendedRelease.
+	Unattended bool `json:"unattended,omitempty" yaml:"unattended,omitempty"`
 }
 
 // A Verdict is the dry-run result for one document of a Set: whether the server would refuse the document, and what
@@ -74,6 +78,9 @@ type Verdict struct {
 	// Unchanged is true if applying the document would not change the jail's stored record. Only an agent sets this
 	// field.
 	Unchanged bool `json:"unchanged,omitempty" yaml:"unchanged,omitempty"`
+	// Rejected is true if the client must leave the jail as it is, and must not start it, because the document is a
+	// version that was rolled back. Warning explains that.
+	Rejected bool `json:"rejected,omitempty" yaml:"rejected,omitempty"`
 	// ImageVolumes lists the paths that the image declares with VOLUME. It is only set by a control plane that has
 	// resolved the image.
 	ImageVolumes []string `json:"imageVolumes,omitempty" yaml:"imageVolumes,omitempty"`
@@ -121,6 +128,10 @@ func (s *Set) read(key string, value *document.Value) (err error) {
 		s.OnlyImages = value.Text == "true"
 	case "compare":
 		s.Compare = value.Text == "true"
+	case "retry":
+		s.Retry = value.Text == "true"
+	case "unattended":
+		s.Unattended = value.Text == "true"
 	default:
 		err = Invalid.Errorf("is unknown: run the same version of keel as the server")
 	}

@@ -73,6 +73,8 @@ type JailStatus struct {
 	// FailedUpdate explains why the last update failed, and says whether the update was rolled back. The next apply
 	// clears this field.
 	FailedUpdate string `json:"failedUpdate,omitempty" yaml:"failedUpdate,omitempty"`
+	// HasFailedOutput is true if the agent has kept the last lines of the version that FailedUpdate is about.
+	HasFailedOutput bool `json:"hasFailedOutput,omitempty" yaml:"hasFailedOutput,omitempty"`
 	// ImageDigest identifies the OCI image. It is empty for a base image.
 	ImageDigest string `json:"imageDigest,omitempty" yaml:"imageDigest,omitempty"`
 	// PullFailed is true if LastError comes from pulling the image, or from a missing base image.

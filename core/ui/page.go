@@ -40,6 +40,9 @@ type Page struct {
 	Problems []Problem
 	Facts    []Fact
 	Tables   []Table
+
+	// Notes are sentences that keel status prints although they are no problems. Only an overview has them.
+	Notes []string
 }
 
 // A Fact is a named property on an object's page, such as its revision. A Fact with an empty value is not shown.

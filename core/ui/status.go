@@ -17,6 +17,7 @@ import (
 type status struct {
 	Fleet    string          `json:"fleet"`
 	Problems []statusProblem `json:"problems"`
+	Notes    []string        `json:"notes,omitempty"`
 	ExitCode int             `json:"exit_code"`
 }
 
@@ -38,13 +39,16 @@ func printStatus(ctx context.Context, env plugin.Env, o Options, site Site) erro
 		return err
 	}
 
-	return PrintProblems(env, o, site.Title, fleet.Overview().Problems)
+	overview := fleet.Overview()
+
+	return PrintProblems(env, o, site.Title, overview.Problems, overview.Notes...)
 }
 
 // PrintProblems prints the output of keel status for a fleet or a host. If there are problems, it returns a
 // *report.ExitError with the command's exit code.
-func PrintProblems(env plugin.Env, o Options, title string, problems []Problem) (err error) {
+func PrintProblems(env plugin.Env, o Options, title string, problems []Problem, notes ...string) (err error) {
 	s := newStatus(title, problems)
+	s.Notes = notes
 
 	if o.Output == "json" {
 		err = report.WriteJSON(env.Out, s)
@@ -103,6 +107,10 @@ func (s status) String() string {
 		}
 
 		line("")
+	}
+
+	for _, note := range s.Notes {
+		line("%s", note)
 	}
 
 	switch len(s.Problems) {

@@ -28,6 +28,9 @@ components:
                 gateway:
                     description: Gateway is only set for a jail with hostNetwork. It is the address at which other jails reach this jail.
                     type: string
+                hasFailedOutput:
+                    description: HasFailedOutput is true if the agent has kept the last lines of the version that FailedUpdate is about.
+                    type: boolean
                 imageDigest:
                     description: ImageDigest identifies the OCI image. It is empty for a base image.
                     type: string
@@ -490,6 +493,9 @@ components:
                 gateway:
                     description: Gateway is only set for a jail with hostNetwork. It is the address at which other jails reach this jail.
                     type: string
+                hasFailedOutput:
+                    description: HasFailedOutput is true if the agent has kept the last lines of the version that FailedUpdate is about.
+                    type: boolean
                 imageDigest:
                     description: ImageDigest identifies the OCI image. It is empty for a base image.
                     type: string
@@ -789,11 +795,30 @@ components:
             properties: {}
             required: []
             type: object
+        Rejection:
+            description: A Rejection is a version of a jail that was rolled back, and that Keel does not deploy again by itself.
+            properties:
+                failure:
+                    type: string
+                jail:
+                    type: string
+                release:
+                    type: integer
+            required:
+                - jail
+                - release
+            type: object
         Release:
             description: A Release is the status of one deployment of a Compose application on a single host, which the agent can roll back as a whole.
             properties:
+                acknowledged:
+                    description: Acknowledged is true if an operator has acknowledged the rollback, or has asked for it and it has succeeded.
+                    type: boolean
                 automatic:
                     description: Automatic is true if the agent rolls the release back by itself when it fails.
+                    type: boolean
+                dataRestored:
+                    description: DataRestored is true if all those volumes were restored, by an update trial or on request.
                     type: boolean
                 failure:
                     description: Failure says why the release was rolled back. It is empty if an operator asked for the rollback.
@@ -808,25 +833,43 @@ components:
                     items:
                         type: string
                     type: array
+                libraries:
+                    description: Libraries lists the volumes and directories that the snapshot leaves out. Only BeginUnattendedRelease sets it.
+                    items:
+                        type: string
+                    type: array
                 number:
                     type: integer
                 problems:
-                    description: Problems contains one sentence for each thing that a finished rollback could not restore.
+                    description: Problems contains one sentence for each thing that did not work after a finished rollback.
                     items:
                         type: string
+                    type: array
+                rejections:
+                    description: Rejections lists the versions that unattended updates have rejected, and that no operator has acknowledged.
+                    items:
+                        $ref: '#/components/schemas/Rejection'
                     type: array
                 restored:
                     description: Restored lists the jails that a finished rollback has returned to their previous versions.
                     items:
                         type: string
                     type: array
+                sites:
+                    description: Sites lists the jails behind an Ingress that answered a visitor's request before the release.
+                    items:
+                        type: string
+                    type: array
                 snapshot:
                     description: Snapshot names the snapshot that was taken before an unattended release, if the application has volumes.
                     type: string
+                snapshotBytes:
+                    description: SnapshotBytes is the disk space that the snapshot has taken. Only BeginUnattendedRelease sets it.
+                    type: integer
                 state:
                     type: string
                 stateful:
-                    description: Stateful lists the changed jails that a rollback leaves on the new version, because they have a writable volume.
+                    description: Stateful lists the changed jails that an automatic rollback would leave on the new version, because they have data. After a rollback, it lists those that were found on the new version.
                     items:
                         type: string
                     type: array
@@ -835,6 +878,13 @@ components:
                     items:
                         type: string
                     type: array
+                unattended:
+                    description: Unattended is true for a release of keel compose update.
+                    type: boolean
+                updated:
+                    description: Updated is when the latest release that was not rolled back began. It is zero if there is no such release.
+                    format: date-time
+                    type: string
                 volumes:
                     description: Volumes lists the volumes in that snapshot.
                     items:
@@ -905,6 +955,9 @@ components:
                     type: string
                 restoreAccess:
                     description: RestoreAccess also restores the previous access rules of the Ingresses, even if they admit more visitors.
+                    type: boolean
+                restoreData:
+                    description: RestoreData also restores the volumes from the snapshot before an unattended release.
                     type: boolean
             required: []
             type: object
@@ -1072,6 +1125,9 @@ components:
                     items:
                         type: string
                     type: array
+                retry:
+                    description: Retry allows the versions that an earlier release of the application has rolled back.
+                    type: boolean
                 secrets:
                     items:
                         $ref: secret.schema.json
@@ -1083,6 +1139,19 @@ components:
                 start:
                     description: Start is true if the Jails will be sent with ?start=true.
                     type: boolean
+                unattended:
+                    description: Unattended tells CheckSet that the client will call BeginUnattendedRelease.
+                    type: boolean
+            required: []
+            type: object
+        SiteCheck:
+            description: A SiteCheck is the response to CheckSites.
+            properties:
+                failures:
+                    description: Failures contains one sentence for each site that does not answer.
+                    items:
+                        type: string
+                    type: array
             required: []
             type: object
         Snapshot:
@@ -1434,6 +1503,9 @@ components:
                 refusal:
                     description: Refusal is the error with which the server would refuse the document. It is empty if the server would accept the document.
                     type: string
+                rejected:
+                    description: Rejected is true if the client must leave the jail as it is, and must not start it, because the document is a version that was rolled back. Warning explains that.
+                    type: boolean
                 unchanged:
                     description: Unchanged is true if applying the document would not change the jail's stored record. Only an agent sets this field.
                     type: boolean
@@ -1455,6 +1527,8 @@ components:
                     type: string
                 hostPath:
                     type: string
+                library:
+                    type: boolean
                 managed:
                     type: boolean
                 mountPath:
@@ -1543,7 +1617,7 @@ paths:
                     description: An error
             summary: GetRelease returns the latest Release of an application
         post:
-            description: BeginRelease records what a Set is about to change, and the versions that a rollback would restore. The response is one line of JSON with the Release, whose number is 0 if there is nothing to record. The connection then remains open. If the client closes the connection before it calls CompleteRelease, an automatic release is rolled back. Status 409 means that the Set repeats a release that was rolled back; pass ?retry=true to allow that.
+            description: BeginRelease records what a Set is about to change, and the versions that a rollback would restore. The response is one line of JSON with the Release, whose number is 0 if there is nothing to record. The connection then remains open. If the client closes the connection before it calls CompleteRelease, an automatic release is rolled back. Status 409 means that the Set repeats a release that was rolled back; set Set.Retry to allow that.
             parameters:
                 - in: path
                   name: name
@@ -1579,6 +1653,28 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: BeginRelease records what a Set is about to change, and the versions that a rollback would restore
+    /applications/{name}/release/acknowledge:
+        post:
+            description: AcknowledgeRelease records that an operator knows of the application's failed and refused updates, so that they are no longer reported as problems. The rejected versions remain rejected.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: AcknowledgeRelease records that an operator knows of the application's failed and refused updates, so that they are no longer reported as problems
     /applications/{name}/release/complete:
         post:
             description: CompleteRelease records that all documents of the latest release are stored. The response is the Release.
@@ -1610,7 +1706,7 @@ paths:
             summary: CompleteRelease records that all documents of the latest release are stored
     /applications/{name}/release/rollback:
         post:
-            description: RollBackRelease begins to roll back the latest release. The body is a Rollback, and the response is the Release. Status 409 means that the release has already been rolled back, or that the image of a previous version is missing. In both cases, nothing is changed.
+            description: RollBackRelease begins to roll back the latest release. The body is a Rollback, and the response is the Release. Status 409 means that nothing is left to roll back, or that a previous image or the snapshot is missing. In these cases, nothing is changed.
             parameters:
                 - in: path
                   name: name
@@ -1646,9 +1742,38 @@ paths:
                                 $ref: '#/components/schemas/Error'
                     description: An error
             summary: RollBackRelease begins to roll back the latest release
+    /applications/{name}/release/sites:
+        get:
+            description: CheckSites sends one visitor's request to the Sites of the latest release. The response is a SiteCheck.
+            parameters:
+                - in: path
+                  name: name
+                  required: true
+                  schema:
+                    type: string
+            responses:
+                "200":
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/SiteCheck'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/SiteCheck'
+                    description: See the description of the endpoint
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                        application/yaml:
+                            schema:
+                                $ref: '#/components/schemas/Error'
+                    description: An error
+            summary: CheckSites sends one visitor's request to the Sites of the latest release
     /applications/{name}/release/unattended:
         post:
-            description: BeginUnattendedRelease is like BeginRelease, but first takes a snapshot of the application's volumes, and fails if it cannot. The release is always automatic. Status 409 means that the Set has a version that was rolled back.
+            description: BeginUnattendedRelease is like BeginRelease, but first takes a snapshot of the application's volumes, and fails if it cannot. The release is always automatic. Status 409 means that the release needs an operator, for example because the Set has a version that was rolled back, or would gain access to the host.
             parameters:
                 - in: path
                   name: name

@@ -17,6 +17,9 @@ import (
 // volumeDirectory is where the volume data is on its host.
 const volumeDirectory = "/var/db/keel/data/volumes+data/fs"
 
+// awaitRestic waits for the look at the repository that follows a backup.
+const awaitRestic = "timeout 7 sh -c 'until pgrep -x restic; do sleep 0.1; done' && pidwait -x restic || :"
+
 // seconds returns how long a script takes.
 func (h host) seconds(script string) float64 {
 	h.Helper()
@@ -59,8 +62,6 @@ func measureBackups(b *testing.B, node host, repository *restServer) {
 	const (
 		large = "openssl enc -aes-128-ctr -pbkdf2 -k x </dev/zero 2>/dev/null | head -c 1G | split -b 16M"
 		small = "for i in $(seq 200); do mkdir $i; head -c 400K /dev/urandom | split -b 4K - $i/; done"
-
-		awaitRestic = "timeout 7 sh -c 'until pgrep -x restic; do sleep 0.1; done' && pidwait -x restic || :"
 	)
 
 	// A reflink does not share the page cache of its original.
@@ -194,4 +195,43 @@ func measureStalls(b *testing.B, node host, kinds ...string) {
 		b.ReportMetric(median(stalls), kind+"-stall-ms")
 		b.ReportMetric(median(stalls)/copying, kind+"-stall/copy")
 	}
+}
+
+// BenchmarkLibraryBackup compares the backup of an unchanged library with restic on the files themselves. It also
+// measures how much the host writes to its disk meanwhile, as a share of the library's size.
+func BenchmarkLibraryBackup(b *testing.B) {
+	onFileSystem(b, "default", func(b *testing.B, node host, repository *restServer) {
+		const (
+			rounds    = 5
+			sizeInMiB = 500
+
+			// The kernel adds the counters of a child to those of its parent when the child ends.
+			written = "awk '/^write_bytes/ { print $2 }' /proc/$(systemctl show -P MainPID keel-jail-agent)/io"
+		)
+
+		node.sh("keel image import base/busybox /images/busybox.tar.gz")
+		node.sh(node.declare("store", "exec sleep 1d",
+			"volumes: [{name: data, mountPath: /data, library: true, backup: {secret: backups, every: 24h}}]") + " --wait")
+		node.sh("keel volume backup data")
+		node.must(os.CopyFS(repository.dir+"/plain", os.DirFS(repository.dir+"/keel")))
+
+		plain := repository.variables("plain") + "restic backup " + volumeDirectory
+
+		node.sh("cd " + volumeDirectory + "; for i in $(seq 50); do mkdir $i; head -c 10M /dev/urandom | split -b 100K - $i/; done; sync -f .")
+		node.sh(plain + "; keel volume backup data")
+
+		var keel, restic []float64
+
+		before := node.number(written)
+
+		for range rounds {
+			node.sh(awaitRestic)
+			restic = append(restic, node.seconds(plain))
+			keel = append(keel, node.seconds("keel volume backup data"))
+		}
+
+		b.Logf("Keel %.2f s, restic %.2f s", keel, restic)
+		b.ReportMetric(median(keel)/median(restic), "backup-s/restic")
+		b.ReportMetric(100*(node.number(written)-before)/rounds/(sizeInMiB<<20), "written-%")
+	})
 }

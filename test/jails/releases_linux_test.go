@@ -188,6 +188,11 @@ func TestReleases_onOneHost(t *testing.T) {
 	s.compose("exec web sh -c 'echo $DB_PASSWORD'", "^hunter2-1$")
 	s.fails("keel status", "rolled back")
 
+	s.publish(crashes)
+	s.refuses("up --wait", "rolled back")
+	s.fails("keel status", "keel logs shop-web --failed-update")
+	s.prints("keel logs shop-web --failed-update", "no such column")
+
 	t.Log("the Ingress goes back to the previous port")
 
 	s.sh("sed -i 's/port: 80/port: 81/' shop/compose.yaml")
@@ -369,12 +374,14 @@ func TestReleases_interrupted(t *testing.T) {
 	s.eventually(shopPage + " | grep -x version-3")
 	settle(3)
 
-	t.Log("a site with uploads cannot go back, and up says so")
+	t.Log("a site with uploads only goes back on request, and up says so")
 	s.declare(defaultCheck + shortMonitor + "volumes: [data:/uploads],")
 	s.publish("")
 	s.compose("up --wait --remove-orphans", "")
 	s.publish(crashes)
-	s.refuses("up --wait --wait-timeout 30", "(?s)Note: services.web cannot be rolled back.*except for shop-web")
+	s.refuses("up --wait --wait-timeout 30", "(?s)Note: services.web cannot be rolled back.*shop-web: the new version is still in place")
+	s.compose("rollback", "the previous version of shop-web was ready again")
+	s.serves(s.versions - 1)
 }
 
 // TestReleases_drainConnections has a download that ends during a release, and a WebSocket that never ends.

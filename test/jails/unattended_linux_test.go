@@ -72,12 +72,12 @@ func (n *nightlyShop) goodNight() {
 func (n *nightlyShop) badNight() {
 	n.moveTag("drop", crashes)
 	n.fails(nightly, "was rolled back, because shop-web has failed")
-	n.fails(nightly, "this version of shop-web was rolled back")
+	n.compose("update", "this version of shop-web was rolled back")
 	n.prints(storefront, fmt.Sprintf("^version-%d 0$", n.good))
 
 	status, _ := n.try("keel status")
 
-	restore := regexp.MustCompile(`keel volume restore .*`).FindString(status)
+	restore := regexp.MustCompile(`keel compose .* --restore-data`).FindString(status)
 	if restore == "" {
 		n.Fatal("keel status names no command:\n", status)
 	}
@@ -164,16 +164,18 @@ func (n *nightlyShop) badInput() {
 	n.compose("stop web", "")
 	n.refuses("update", "jail shop-web was stopped")
 	n.compose("start web", "")
+	n.fails("keel status", "could not begin")
+	n.compose("acknowledge", "")
 	n.eventually("keel status")
 
-	n.write("/srv/shop/bind.yaml", "services: {db: {volumes: [/srv/shop:/files]}}")
-	n.refuses("-f compose.yaml -f bind.yaml update", "would lack /srv/shop")
+	n.write("/srv/shop/bind.yaml", "services: {web: {volumes: [/srv/shop:/files]}}")
+	n.refuses("-f compose.yaml -f bind.yaml update", "shop-web would gain access to /srv/shop")
 
 	n.Log("a reboot during an update")
 	n.sh("systemctl start --no-block " + nightlyUnit)
 	n.eventually("keel get jails | grep 'shop-web-surge.*Running'")
 	n.must(n.Reboot(n.Context()))
-	n.eventually("keel status | grep 'keel volume restore' && " + storefront + fmt.Sprintf(" | grep version-%d", n.good))
+	n.eventually("keel status | grep -e --restore-data && " + storefront + fmt.Sprintf(" | grep version-%d", n.good))
 	n.morning()
 
 	n.sh(nightly)

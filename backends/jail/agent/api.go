@@ -84,6 +84,8 @@ func (a *api) handlers(ctx context.Context) map[string]handler {
 		jailapi.GetRelease:             buffered(applications.getRelease),
 		jailapi.CompleteRelease:        buffered(applications.completeRelease),
 		jailapi.RollBackRelease:        buffered(applications.rollBack),
+		jailapi.CheckSites:             buffered(applications.checkSites),
+		jailapi.AcknowledgeRelease:     buffered(applications.acknowledge),
 		jailapi.GetUpdates:             buffered(applications.listUpdates),
 		jailapi.NoteUpdate:             buffered(applications.noteUpdate),
 

@@ -60,6 +60,8 @@ var bodies = map[string]struct {
 	jailapi.BeginUnattendedRelease: {jailapi.Set{}, map[string]any{"200": jailapi.Release{}}},
 	jailapi.GetRelease:             {nil, map[string]any{"200": jailapi.Release{}}},
 	jailapi.CompleteRelease:        {nil, map[string]any{"200": jailapi.Release{}}},
+	jailapi.CheckSites:             {nil, map[string]any{"200": jailapi.SiteCheck{}}},
+	jailapi.AcknowledgeRelease:     {nil, map[string]any{"200": nil}},
 	jailapi.GetUpdates:             {nil, map[string]any{"200": []jailapi.Updates{}}},
 	jailapi.NoteUpdate:             {jailapi.UpdateNote{}, map[string]any{"200": nil}},
 	jailapi.RollBackRelease:        {jailapi.Rollback{}, map[string]any{"200": jailapi.Release{}}},

@@ -50,7 +50,7 @@ func (h applicationHandlers) beginRelease(ctx context.Context, w http.ResponseWr
 	if r.Pattern == jailapi.BeginUnattendedRelease {
 		release, err = h.releases.BeginUnattended(r.Context(), name, set)
 	} else {
-		release, err = h.releases.Begin(r.Context(), name, set, r.URL.Query().Get("retry") == "true")
+		release, err = h.releases.Begin(r.Context(), name, set)
 	}
 
 	if err != nil {
@@ -91,6 +91,20 @@ func (h applicationHandlers) rollBack(ctx context.Context, r request) (int, any,
 	release, err := h.releases.RollBack(ctx, r.name, wanted)
 
 	return http.StatusOK, release, err
+}
+
+func (h applicationHandlers) checkSites(ctx context.Context, r request) (int, any, error) {
+	failures, err := h.releases.CheckSites(ctx, r.name)
+
+	return http.StatusOK, jailapi.SiteCheck{Failures: failures}, err
+}
+
+func (h applicationHandlers) acknowledge(ctx context.Context, r request) (int, any, error) {
+	if err := h.releases.Acknowledge(ctx, r.name); err != nil {
+		return 0, nil, err
+	}
+
+	return http.StatusOK, struct{}{}, h.updates.Acknowledge(ctx, r.name)
 }
 
 func (h applicationHandlers) listUpdates(context.Context, request) (int, any, error) {

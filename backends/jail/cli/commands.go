@@ -28,7 +28,7 @@ func Commands() []plugin.Command {
 		moveCommands(),
 		adminCommands(),
 		composeUpCommands(),
-		[]plugin.Command{composeUpdateCommand(), composeRollbackCommand()},
+		[]plugin.Command{composeUpdateCommand(), composeRollbackCommand(), composeAcknowledgeCommand()},
 		composeInfoCommands(),
 		composeRemovalCommands(),
 		composeLifecycleCommands(),
@@ -43,6 +43,8 @@ type logsSettings struct {
 	Tail       int    `flag:"tail" usage:"number of recent lines to print, or -1 for all"`
 	Since      string `flag:"since" usage:"print only lines from this time on: a duration such as 10m, or an RFC 3339 time"`
 	Timestamps bool   `flag:"timestamps" usage:"begin each line with its time, in UTC"`
+
+	FailedUpdate bool `flag:"failed-update" for:"logs" usage:"print the last lines of the version whose update has failed, instead of the jail's own output"`
 }
 
 func logsCommand() plugin.Command {
@@ -105,6 +107,9 @@ func (s *logsSettings) copy(ctx context.Context, to io.Writer, name string) erro
 	}
 	if s.Timestamps {
 		query += "&timestamps=true"
+	}
+	if s.FailedUpdate {
+		query += "&failedUpdate=true"
 	}
 
 	res, err := s.send(ctx, jailapi.GetLogs, name, query, nil)

@@ -53,7 +53,7 @@ func (c checkout) pull(ctx context.Context) error {
 
 	for name := range strings.SplitSeq(out, "\x00") {
 		if err := c.custody.Check(path.Join(top, name)); err != nil {
-			return fmt.Errorf("the new commits change %s, but %w", name, err)
+			return fmt.Errorf("the new commits change %s, so pull them by hand: %w", name, err)
 		}
 	}
 

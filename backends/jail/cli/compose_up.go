@@ -107,6 +107,7 @@ type upSettings struct {
 	NoRecreate    bool     `flag:"no-recreate" usage:"do not update the services that are already deployed; only start them"`
 	NoStart       bool     `flag:"no-start" for:"compose-up" usage:"create and update the services, but do not start the new or changed ones"`
 	Retry         bool     `flag:"retry" for:"compose-up" usage:"deploy a release again although it was rolled back before"`
+	Remount       bool     `flag:"remount" for:"compose-up" usage:"allow a volume to get another mount path, or to be replaced by another volume"`
 	NoDeps        bool     `flag:"no-deps" usage:"do not update or start the dependencies of the named services"`
 	Pull          string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image; policy follows each service's pull_policy"`
 	Scale         []string `flag:"scale" usage:"number of replicas, as SERVICE=NUMBER; overrides the Compose file"`
@@ -195,6 +196,7 @@ func (s *upSettings) diff(ctx context.Context, env plugin.Env) error {
 	}
 
 	p.results.DryRun = true
+	request.Remount = true // show the change, with a warning
 
 	d, err := s.prepare(ctx, p, request)
 	if err != nil {
@@ -268,6 +270,7 @@ func (s *upSettings) read(
 		Active:        objects,
 		Selected:      selection.ServiceNames(),
 		NoRecreate:    s.NoRecreate,
+		Remount:       s.Remount,
 		RemoveOrphans: s.RemoveOrphans || (p.isSet("COMPOSE_REMOVE_ORPHANS") && !s.isForRun),
 	}, nil
 }

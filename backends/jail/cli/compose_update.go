@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -12,7 +11,6 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli/compose"
-	"github.com/tlspu/keel/backends/jail/internal/application"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/core/plugin"
@@ -27,9 +25,13 @@ func composeUpdateCommand() plugin.Command {
 the Compose file have changed. This command is meant for a timer, such as
 keel-update@.timer, and only works on a single host.
 
-The update begins with a snapshot of all volumes of the application. If a new
-version fails, the release is rolled back, and that version is not tried again.
-keel status then shows the command that restores the snapshot.
+The update begins with a snapshot of the application's volumes, except for its
+libraries. If a new version fails, the release is rolled back, and that version
+is not tried again. If one service holds all data and there is no job, its data
+is restored too. Otherwise keel status shows the command that restores it.
+
+The command refuses a change that would give a service more access to the host,
+and files that a service or another user can write to. keel status reports why.
 
 A service with x-keel.autoUpdate: false stays as it is.`,
 		Example: `  # In a directory with a compose.yaml that is deployed, update the services
@@ -141,7 +143,7 @@ func (u *unattendedUpdate) run(ctx context.Context) (*project, error) {
 	}
 	defer unlock()
 
-	if err := p.checkUnattended(ctx, request); err != nil {
+	if err := p.checkRunning(ctx); err != nil {
 		return nil, err
 	}
 
@@ -237,9 +239,8 @@ func (u *unattendedUpdate) identify(ctx context.Context, p *project) error {
 	return nil
 }
 
-// checkUnattended returns an error if an automatic update of the application would be unsafe. For example, it refuses
-// an update that would start a stopped jail, or that would not be rolled back after a failure.
-func (p *project) checkUnattended(ctx context.Context, request application.Request) error {
+// checkRunning returns an error if an update would start a jail that an operator has stopped.
+func (p *project) checkRunning(ctx context.Context) error {
 	members, err := p.deployed(ctx, nil)
 	if err != nil {
 		return err
@@ -249,24 +250,6 @@ func (p *project) checkUnattended(ctx context.Context, request application.Reque
 		if jail.Record.Stopped {
 			return conflict("jail %s was stopped, and an update would start it: run keel compose start first", jail.Name)
 		}
-	}
-
-	rollsBack := false
-
-	for _, o := range request.Objects.Where(application.Object.IsWorkload) {
-		rollsBack = rollsBack || o.Spec.Update.RollsBack() || o.Spec.UpdateTrial != nil
-
-		for _, volume := range o.Spec.Volumes {
-			if info, err := os.Stat(volume.HostPath); err == nil && info.IsDir() && !volume.ReadOnly && !volume.Managed {
-				return report.Invalid(fmt.Errorf("services.%s: the snapshot before an update would lack %s: "+
-					"mount it with :ro, or name it in x-keel.binds, and run keel compose up", o.Component(), volume.HostPath))
-			}
-		}
-	}
-
-	if !rollsBack {
-		return report.Invalid(fmt.Errorf("application %s would not be rolled back after a failed update: "+
-			"give a service deploy.update_config.failure_action: rollback, or x-keel.updateTrial", p.name))
 	}
 
 	return nil

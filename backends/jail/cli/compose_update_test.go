@@ -93,14 +93,23 @@ func TestComposeUpdate_worksAfterTheAdviceOfEachRefusal(t *testing.T) {
 		want   string
 		remedy func(nightlyHost)
 	}{
-		"a stopped service":      {run("stop"), "run keel compose start", run("start")},
-		"a mounted project":      {up("volumes: ['.:/app']"), "mount that path with :ro", up("volumes: ['.:/app:ro']")},
-		"an open directory":      {sh("chmod 777 ."), "chmod go-w", sh("chmod go-w .")},
-		"an open override":       {sh("echo {} >compose.override.yaml; chmod 666 *override*"), "chmod go-w", sh("chmod go-w *override*")},
-		"a new mount":            {edit("volumes: ['/usr:/host:ro']"), "would gain access to /usr", run("up --detach")},
-		"a file of the host":     {sh("touch ../env; sed -i.old \"s|restart|env_file: ${PWD%/*}/env, restart|\" compose.yaml"), "the content of", run("up --detach")},
-		"another name":           {sh("echo 'name: bank' >>compose.yaml"), "bank is not deployed from", run("up --detach")},
-		"an unprotected bind":    {up("volumes: ['./data:/data']"), "mount it with :ro", up("volumes: ['./data:/data:ro']")},
+		"a stopped service":        {run("stop"), "run keel compose start", run("start")},
+		"a mounted project":        {up("volumes: ['.:/app']"), "mount that path with :ro", up("volumes: ['.:/app:ro']")},
+		"an open directory":        {sh("chmod 777 ."), "chmod go-w", sh("chmod go-w .")},
+		"an open override":         {sh("echo {} >compose.override.yaml; chmod 666 *override*"), "chmod go-w", sh("chmod go-w *override*")},
+		"a new mount":              {edit("volumes: ['/usr:/host:ro']"), "would gain access to /usr", run("up --detach")},
+		"a file of the host":       {sh("touch ../env; sed -i.old \"s|restart|env_file: ${PWD%/*}/env, restart|\" compose.yaml"), "the content of", run("up --detach")},
+		"another name":             {sh("echo 'name: bank' >>compose.yaml"), "bank is not deployed from", run("up --detach")},
+		"an unprotected bind":      {up("volumes: ['./data:/data']"), "mount it with :ro", up("volumes: ['./data:/data:ro']")},
+		"a bind that is a library": {up("volumes: ['./data:/data']"), "x-keel.binds", up("volumes: ['./data:/data'], x-keel: {binds: [{source: ./data, library: true}]}")},
+		"a moved volume": {
+			func(h nightlyHost) {
+				up("volumes: ['./data:/data'], x-keel: {binds: [{source: ./data, library: true}]}")(h)
+				h.sh("sed -i.old 's|:/data|:/date|' compose.yaml")
+			},
+			"keel compose up --remount",
+			run("up --detach --remount"),
+		},
 		"a file of a repository": {edit("env_file: .git/config"), "name another file", edit("env_file: /dev/null")},
 		"a mounted env file": {
 			func(h nightlyHost) {
@@ -182,5 +191,71 @@ func TestComposeUpdate_withoutAReleaseStoresOnlyTheSecretsOfTheFile(t *testing.T
 
 	if spec := web.Record.Spec.Spec; !strings.Contains(out, "secret/shop-team") || len(spec.Args)+len(spec.Command) > 0 {
 		t.Errorf("web runs %q after\n%s", spec.Args, out)
+	}
+}
+
+func TestComposeUpdate_aRejectedImageBlocksOnlyItsOwnService(t *testing.T) {
+	t.Parallel()
+
+	h := startNightlyHost(t)
+	h.importImage("other")
+
+	declare := func(variable string) {
+		const keys = "pull_policy: never, restart: always, tmpfs: [/cache], " + asksForRollback
+
+		h.write("compose.yaml", "services: {web: {image: 'localhost/app:1', environment: ["+variable+"], "+keys+"}, "+
+			"other: {image: 'localhost/other:1', "+keys+"}}")
+	}
+
+	jail := func(name string) (status jailapi.JailStatus) {
+		h.get("/jails/shop-"+name, &status)
+
+		return status
+	}
+
+	status := func() string {
+		out, _ := h.run(t.Context(), "status")
+
+		return out
+	}
+
+	declare("A=1")
+	h.compose("up --wait")
+
+	good := jail("web").ImageDigest
+	oldOther := jail("other").ImageDigest
+
+	h.importCommand("app", "/exit", "3")
+	h.importImage("other")
+
+	if _, err := h.run(t.Context(), "compose update --project-directory="+h.project); err == nil {
+		t.Fatal("the update has succeeded")
+	}
+
+	h.compose("update")
+
+	if jail("web").ImageDigest != good || jail("other").ImageDigest == oldOther {
+		t.Error("web has the rejected image, or other was not updated")
+	}
+
+	declare("A=2")
+	h.compose("up --detach")
+
+	if web := jail("web"); web.ImageDigest != good || web.Record.Spec.Spec.Env[0].Value != "2" {
+		t.Errorf("after up, web is %+v", web.Record.Spec.Spec)
+	}
+
+	if out := status(); !strings.Contains(out, "keel compose -p shop acknowledge") || !strings.Contains(out, "last checked 2") {
+		t.Errorf("keel status says\n%s", out)
+	}
+
+	h.compose("acknowledge")
+
+	if out := status(); strings.Contains(out, "shop acknowledge") {
+		t.Errorf("after the acknowledgement, keel status says\n%s", out)
+	}
+
+	if out, _ := h.run(t.Context(), "compose up --detach --retry --project-directory="+h.project); !strings.Contains(out, "was rolled back") {
+		t.Errorf("--retry has not tried the image:\n%s", out)
 	}
 }

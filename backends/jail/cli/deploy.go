@@ -205,6 +205,12 @@ func (d *deployment) run(ctx context.Context) bool {
 		return false
 	}
 
+	for _, o := range slices.Clone(d.plan.Store) {
+		if verdicts[o.ID()].rejected {
+			d.plan.Keep(o)
+		}
+	}
+
 	d.verdicts = verdicts
 	defer d.endRelease(ctx)
 
@@ -239,7 +245,7 @@ func (d *deployment) run(ctx context.Context) bool {
 	d.noteStatefulServices()
 	d.noteNewAccess(verdicts)
 
-	if !d.storeAndWait(ctx, stages...) {
+	if !d.storeAndWait(ctx, stages...) || !d.awaitSites(ctx) {
 		return false
 	}
 
@@ -483,7 +489,7 @@ func (d *deployment) store(ctx context.Context, o application.Object) storedObje
 // keep handles an object that the deployment leaves unchanged, so it sends no document to the
 // server. For a Jail or Service, the result's await function starts the existing version.
 func (d *deployment) keep(o application.Object) storedObject {
-	starts := o.IsWorkload() && !d.noStart
+	starts := o.IsWorkload() && !d.noStart && !d.verdicts[o.ID()].rejected
 
 	await := func(ctx context.Context) error {
 		if !starts {

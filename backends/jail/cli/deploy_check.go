@@ -24,6 +24,7 @@ type verdict struct {
 	comparison   jailapi.Comparison
 	imageVolumes []string
 	unchanged    bool
+	rejected     bool // see jailapi.Verdict
 	warning      string
 }
 
@@ -73,6 +74,9 @@ func (d *deployment) set() *jailapi.Set {
 		Recreate: d.recreate,
 		Start:    d.isCompose,
 		Compare:  d.results.DryRun,
+
+		Retry:      d.retry,
+		Unattended: d.unattended,
 	}
 
 	for _, o := range d.plan.Store {
@@ -138,6 +142,8 @@ func (d *deployment) check(ctx context.Context) verdicts {
 	for _, answer := range answers {
 		v := verdict{comparison: answer.Comparison, imageVolumes: answer.ImageVolumes, unchanged: answer.Unchanged}
 		v.warning = answer.Warning
+		v.rejected = answer.Rejected
+
 		if answer.Refusal != "" {
 			v.refusal = exitErrorOf(answer.Reason, answer.Refusal)
 		}

@@ -8,10 +8,12 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/application"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -30,9 +32,14 @@ images and passwords.
 The agent has stored the previous versions, so a rollback needs no registry. If
 you name the application with -p, it needs no Compose file either.
 
-A rollback does not run jobs again, and does not restore data. A service with a
-writable volume keeps its new version, because that version may have changed the
-data. This command only works on a single host.`,
+A rollback does not run jobs again. A service with a writable volume returns to
+its previous version too, but keeps its current data. After keel compose update,
+--restore-data also returns all volumes to the snapshot from before the update.
+What was written since then is saved as another snapshot.
+
+An Ingress keeps its access rules if they are stricter than the previous ones.
+The command can follow an automatic rollback, to return what that has left in
+place. It only works on a single host.`,
 		Example: `  # In a directory with a compose.yaml that is deployed, undo the last update
   keel compose rollback
 
@@ -43,6 +50,7 @@ data. This command only works on a single host.`,
 
 type rollbackSettings struct {
 	ProjectSettings
+	RestoreData   bool `flag:"restore-data" usage:"also restore the volumes from the snapshot before an unattended update"`
 	RestoreAccess bool `flag:"restore-access" usage:"also restore the previous access rules of the Ingresses, even if they admit more visitors"`
 }
 
@@ -65,7 +73,8 @@ func (s *rollbackSettings) run(ctx context.Context, env plugin.Env) error {
 	}
 	defer unlock()
 
-	if _, err := p.call(ctx, jailapi.RollBackRelease, p.name, jailapi.Rollback{RestoreAccess: s.RestoreAccess}); err != nil {
+	wanted := jailapi.Rollback{RestoreData: s.RestoreData, RestoreAccess: s.RestoreAccess}
+	if _, err := p.call(ctx, jailapi.RollBackRelease, p.name, wanted); err != nil {
 		return err
 	}
 
@@ -74,17 +83,61 @@ func (s *rollbackSettings) run(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
-	p.results.Add(drift.Result{
-		Target:  applicationID(p.name),
-		Changed: true,
-		Steps:   rollbackSteps(release),
-		Err:     rollbackProblems(release),
-	})
+	result := drift.Result{Target: applicationID(p.name), Changed: true, Steps: rollbackSteps(release)}
 
-	warnOfStatefulJails(p.env, release)
+	if len(release.Problems) > 0 {
+		result.Err = rollbackError(release)
+		p.results.Add(result)
+	} else {
+		p.results.AddText(result, "  "+document.Printable(release.Outcome())+"\n")
+	}
+
 	noteKeptAccess(p.env, release)
 
+	if release.CanRestoreData() && result.Err == nil {
+		_, _ = fmt.Fprintln(p.env.Err, "Note: the data was not restored. If the new version has damaged it, "+
+			"run keel compose rollback --restore-data.")
+	}
+
 	return p.outcome(ctx)
+}
+
+func composeAcknowledgeCommand() plugin.Command {
+	return composeCommand(plugin.Command{
+		Name:    "acknowledge",
+		Summary: "stop reporting the application's failed updates in keel status",
+		Long: `Tell the agent that you know of the application's failed or refused updates, so
+that keel status no longer reports them. A rejected image remains rejected, and
+a service that does not work is still reported. This command only works on a
+single host.`,
+		Example: `  # From any directory, acknowledge the failed update of the application shop
+  keel compose -p shop acknowledge`,
+	}, acknowledgeSettings{ProjectSettings: projectSettings()}, (*acknowledgeSettings).run)
+}
+
+type acknowledgeSettings struct {
+	ProjectSettings
+}
+
+func (s *acknowledgeSettings) run(ctx context.Context, env plugin.Env) error {
+	if len(env.Args) > 0 || s.Context != "" {
+		return usage("this command applies to a whole application on a single host: run it without service names and --context-file")
+	}
+
+	p, err := s.find(ctx, env, nil)
+	if err != nil {
+		return err
+	}
+
+	unlock, err := p.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+
+	_, err = p.call(ctx, jailapi.AcknowledgeRelease, p.name, nil)
+
+	return err
 }
 
 func applicationID(name string) string { return "application/" + name }
@@ -120,6 +173,11 @@ func (c *Client) awaitRollback(ctx context.Context, env plugin.Env, name string)
 func rollbackSteps(release jailapi.Release) []drift.Outcome {
 	var steps []jailapi.Step
 
+	if release.DataRestored {
+		text := "restore " + strings.Join(release.Volumes, ", ") + " to their state before the update"
+		steps = append(steps, jailapi.Step{Text: text, Result: report.Changed})
+	}
+
 	for _, name := range release.Restored {
 		steps = append(steps, jailapi.Step{Text: "run the previous version of " + name, Result: report.Changed})
 	}
@@ -131,18 +189,19 @@ func rollbackSteps(release jailapi.Release) []drift.Outcome {
 	return outcomes(steps)
 }
 
-func rollbackProblems(release jailapi.Release) error {
-	if len(release.Problems) == 0 {
-		return nil
+// rollbackError describes a finished rollback. If the application does not work, the error names the command that
+// returns the rest.
+func rollbackError(release jailapi.Release) error {
+	text := release.Outcome()
+
+	switch {
+	case len(release.Problems) > 0 && release.CanRestoreData():
+		text += "; to return to the previous versions and their data, run keel compose rollback --restore-data"
+	case release.AwaitsDecision():
+		text += "; if the previous version can use the current data, run keel compose rollback"
 	}
 
-	return errors.New("the rollback is incomplete: " + strings.Join(release.Problems, "; "))
-}
-
-func warnOfStatefulJails(env plugin.Env, release jailapi.Release) {
-	for _, name := range release.Stateful {
-		warn(env, id(name)+" was not rolled back, because its new version may have changed the data in its volumes")
-	}
+	return errors.New(text)
 }
 
 func noteKeptAccess(env plugin.Env, release jailapi.Release) {
@@ -193,7 +252,7 @@ func (d *deployment) beginRelease(ctx context.Context) error {
 		endpoint = jailapi.BeginUnattendedRelease
 	}
 
-	res, err := d.server.send(context.WithoutCancel(ctx), endpoint, name, fmt.Sprint("?retry=", d.retry), set)
+	res, err := d.server.send(context.WithoutCancel(ctx), endpoint, name, "", set)
 	if err != nil {
 		return err
 	}
@@ -212,7 +271,58 @@ func (d *deployment) beginRelease(ctx context.Context) error {
 		_, _ = fmt.Fprintf(d.env.Out, "created snapshot %s of %s\n", snapshot, strings.Join(d.release.Volumes, ", "))
 	}
 
+	if libraries := d.release.Libraries; len(libraries) > 0 {
+		_, _ = fmt.Fprintf(d.env.Err, "Note: an update neither copies nor restores a library: %s\n", strings.Join(libraries, ", "))
+	}
+
+	if size := d.release.SnapshotBytes; size >= largeSnapshot {
+		_, _ = fmt.Fprintf(d.env.Err, "Note: the snapshot has copied %d GiB. To copy less, %s.\n", size>>30, driver.LibraryRemedy)
+	}
+
 	return nil
+}
+
+// largeSnapshot is the size in bytes from which an update suggests declaring a library.
+const largeSnapshot = 1 << 30
+
+// awaitSites waits until the sites that answered before the release answer again, and reports whether they do. It
+// finds the fault of a service that has no check of its own, such as an application behind its own nginx.
+func (d *deployment) awaitSites(ctx context.Context) bool {
+	if !d.release.Automatic || len(d.release.Sites) == 0 || len(d.failed) > 0 || d.noStart {
+		return true
+	}
+
+	server := *d.server
+	server.release = "" // the check also works during a rollback
+
+	var check jailapi.SiteCheck
+
+	progress := waitPrinter{out: d.env.Err, target: applicationID(d.application)}
+	poll := wait.Poll{Interval: time.Second, Timeout: apijail.DefaultProgressDeadlineSeconds * time.Second}
+
+	err := poll.Until(ctx, func() (bool, error) {
+		now, err := fetch[jailapi.SiteCheck](ctx, &server, jailapi.CheckSites, d.application, nil)
+		if isUnreachable(err) {
+			return false, nil
+		}
+
+		check = now
+		if len(check.Failures) > 0 {
+			progress.print(check.Failures[0])
+		}
+
+		return len(check.Failures) == 0, err
+	})
+
+	switch {
+	case err == nil:
+	case len(check.Failures) > 0:
+		d.release.failure = strings.Join(check.Failures, "; ")
+	default:
+		d.results.Add(drift.Result{Target: applicationID(d.application), Err: fmt.Errorf("cannot check whether the sites answer: %w", err)})
+	}
+
+	return err == nil
 }
 
 // noteStatefulServices tells the user in advance which services an automatic rollback would leave on their new
@@ -228,7 +338,7 @@ func (d *deployment) noteStatefulServices() {
 
 		named = append(named, o.Component())
 
-		_, _ = fmt.Fprintf(d.env.Err, "Note: services.%s cannot be rolled back, because it has a writable volume. "+
+		_, _ = fmt.Fprintf(d.env.Err, "Note: services.%s cannot be rolled back automatically, because it has a writable volume. "+
 			"To roll back its data too, add x-keel.updateTrial. If both versions can use the same data, as with uploads, "+
 			"set deploy.update_config.order to start-first.\n", o.Component())
 	}
@@ -307,15 +417,7 @@ func (d *deployment) reportRollback(ctx context.Context) error {
 		return err
 	}
 
-	warnOfStatefulJails(d.env, release)
 	noteKeptAccess(d.env, release)
 
-	outcome := "was rolled back"
-	if len(release.Stateful) > 0 {
-		outcome = "was rolled back except for " + strings.Join(release.Stateful, " and ")
-	}
-
-	failure := fmt.Errorf("release %d %s, because %s", release.Number, outcome, release.Failure)
-
-	return errors.Join(failure, rollbackProblems(release))
+	return rollbackError(release)
 }

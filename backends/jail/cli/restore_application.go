@@ -57,6 +57,11 @@ func restoreApplication(ctx context.Context, env plugin.Env, s *restoreSettings)
 		return err
 	}
 
+	if len(planned) == 0 {
+		return conflict("nothing was restored, because all volumes of application %s exist already: "+
+			"to overwrite them, add --replace", a.to)
+	}
+
 	return a.restore(ctx, planned)
 }
 

@@ -26,7 +26,11 @@ func TestRestore_application(t *testing.T) {
 
 	contextFile := fakeControlPlane(t, map[string]any{
 		jailapi.GetSecrets: []jailapi.SecretStatus{secretOf("blog"), secretOf("shop")},
-		jailapi.GetVolumes: []jailapi.Volume{{Name: "live-log"}, {Name: "half-log", VolumeCopy: jailapi.VolumeCopy{Origin: "l"}}},
+		jailapi.GetVolumes: []jailapi.Volume{
+			{Name: "live-log"},
+			{Name: "whole-0-data", VolumeCopy: jailapi.VolumeCopy{Origin: "s"}},
+			{Name: "half-log", VolumeCopy: jailapi.VolumeCopy{Origin: "l"}},
+		},
 		jailapi.FindBackups: []jailapi.Backup{
 			{ID: "01", Volume: "shop-data", Series: "d", Application: "shop"},
 			{ID: "02", Volume: "shop-log", Series: "l", Application: "shop"},
@@ -43,6 +47,7 @@ func TestRestore_application(t *testing.T) {
 		"my-test --From=shop":                    "my-test--data 01 shop-backups; my-test--log 02 shop-backups; <nil>",
 		"half --From=shop --Secret=backups":      "half-data 01 shop-backups; <nil>",
 		"db-old --From=db --Secret=shop-backups": "db-old-0-data 04 shop-backups; <nil>",
+		"whole --From=db --Secret=shop-backups":  "nothing was restored",
 		"db-old --From=db":                       "there are several repositories",
 		"live --From=shop":                       "volume live-log has other data",
 		"test --From=blog":                       `cannot derive a name in the new application for volume "pinned"`,

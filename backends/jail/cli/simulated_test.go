@@ -75,12 +75,15 @@ func startSimulatedHost(t *testing.T, images ...string) *simulatedHost {
 }
 
 // importImage gives the agent an image of its own with the name localhost/NAME:1, and the VOLUME /cache.
-func (h *simulatedHost) importImage(short string) {
+func (h *simulatedHost) importImage(short string) { h.importCommand(short, "/"+short) }
+
+// importCommand is like importImage, for an image with the given command.
+func (h *simulatedHost) importCommand(short string, command ...string) {
 	ref := "localhost/" + short + ":1"
 	config := v1.ConfigFile{
 		OS:           "linux",
 		Architecture: runtime.GOARCH,
-		Config:       v1.Config{Cmd: []string{"/" + short}, Volumes: map[string]struct{}{"/cache": {}}},
+		Config:       v1.Config{Cmd: command, Volumes: map[string]struct{}{"/cache": {}}},
 	}
 
 	image := must.Get(mutate.ConfigFile(empty.Image, &config))
@@ -121,7 +124,7 @@ func (h *simulatedHost) get(path string, into any) {
 
 // runLine does the work of package cmd/cli, which a backend may not import. "delete KIND NAME" calls Kind.Delete.
 func runLine(ctx context.Context, line string) (string, error) {
-	commands := slices.Concat(cli.Commands(), agent.Commands(plugin.NewRegistry[dns01.Factory]("provider")))
+	commands := slices.Concat(cli.Commands(), cli.OverviewCommands(), agent.Commands(plugin.NewRegistry[dns01.Factory]("provider")))
 
 	for _, kind := range cli.Kinds() {
 		commands = append(commands, plugin.Command{

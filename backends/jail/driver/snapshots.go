@@ -7,9 +7,12 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
+// LibraryRemedy is advice for an operator whose volume is too large to be copied.
+const LibraryRemedy = "set library: true for a volume that holds only independent files, such as photos"
+
 // SnapshotRemedies is advice for an operator whose file system has no snapshots, so that Keel has
 // to copy a volume to back it up.
-const SnapshotRemedies = "declare a backup.dump, or put --state-dir on XFS or btrfs"
+const SnapshotRemedies = "declare a backup.dump, put --state-dir on XFS or btrfs, or " + LibraryRemedy
 
 // SnapshotWarning warns an operator that the file system has no snapshots, so that Keel has to copy
 // a volume to back it up.

@@ -1,6 +1,7 @@
 package manager
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,6 +51,9 @@ type request struct {
 	noStart  bool // see jailapi.NoStart
 	newRoot  bool // see jailapi.NewRoot
 
+	// release is the number of the release that the request belongs to, or 0.
+	release int
+
 	// isGuarded is set if a failure of this version rolls back its whole release.
 	isGuarded bool
 
@@ -66,6 +70,9 @@ type request struct {
 }
 
 func (r request) volumes() []string { return Record{Spec: r.jail}.managedVolumes() }
+
+// record returns the version that the request asks for.
+func (r request) record() Record { return Record{Spec: r.jail, Image: r.image, Secrets: r.secrets} }
 
 func (r request) withImage(found *image.Image) request {
 	r.image = found
@@ -176,7 +183,12 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
-	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image, Secrets: req.secrets}.awaiting()
+	wanted := Record{Phase: Creating, Spec: req.jail, Image: req.image, Secrets: req.secrets, Release: req.release}.awaiting()
+
+	// A repeated request does not take a waiting successor out of its release.
+	if old.Next != nil && old.Next.version() == wanted.version() {
+		wanted.Release = cmp.Or(wanted.Release, old.Next.Release)
+	}
 
 	listed, err := host.listFor(ctx, false, append(old.withNext(), wanted)...)
 	if err != nil {
@@ -359,6 +371,7 @@ func (a *admission) merge(l *listing, old, wanted Record, inPlace bool) (record 
 
 	if inPlace {
 		record = old.withSpec(wanted.Spec, wanted.Secrets)
+		record.Release = wanted.Release
 		record.Trial = record.trialAfter(old, false)
 
 		return record, nil

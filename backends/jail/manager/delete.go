@@ -149,6 +149,10 @@ func (t *target) promote(ctx context.Context) error {
 
 	next.Trial = next.trialAfter(t.rec, true)
 
+	if t.workers.releases.last(next.Spec.Metadata.Application()).puts(next).OnTrial {
+		next.Trial = &Trial{Stage: Preparing, Previous: t.rec.asPrevious(), NewRoot: true}
+	}
+
 	if err := t.save(ctx, next); err != nil {
 		return err
 	}

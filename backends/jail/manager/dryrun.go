@@ -24,6 +24,7 @@ type DryRun struct {
 	actual    *registry
 	admission *admission // admits to a copy of the registry
 	host      *hostCache
+	releases  *Releases
 }
 
 // DryRun returns a simulation for checking whether the documents in set could be deployed. It
@@ -56,6 +57,7 @@ func (m *Manager) DryRun(set *jailapi.Set) *DryRun {
 		actual:    m.registry,
 		admission: planned,
 		host:      newHostCache(m.options, m.registry),
+		releases:  m.Releases,
 	}
 }
 
@@ -79,6 +81,15 @@ func (r *DryRun) request(ctx context.Context, j *apijail.Jail) (request, error) 
 	return req, err
 }
 
+// rejections returns the versions of j's application that the set must not deploy.
+func (r *DryRun) rejections(j *apijail.Jail) rejections {
+	if r.set.Retry {
+		return nil
+	}
+
+	return r.releases.last(j.Metadata.Application()).rejections()
+}
+
 // Admit simulates applying the jail j, after the jails of earlier calls, and returns an error if j
 // would be refused. The Verdict says whether the jail would change. It includes a diff if the dry
 // run was started with Set.Compare.
@@ -90,6 +101,22 @@ func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict,
 
 	name := j.Metadata.Name
 	planned := r.admission.registry
+	actual, exists := r.actual.get(name)
+
+	current := actual.record.latest()
+	rejected := r.rejections(j)
+	isBlocked := exists && rejected.blocks(current, req.record())
+
+	// A job already has the rejected version, and would run again.
+	isKept := r.set.Unattended || (rejected[name].Unattended && rejected[name].IsJob)
+
+	switch {
+	case isBlocked && isKept:
+		return jailapi.Verdict{Rejected: true, Unchanged: true, Warning: rejected.explain(name)}, nil
+	case rejected.isTagRejected(current, req.record()) && current.imageID() != req.record().imageID():
+		v.Warning = rejected.explain(name)
+		req = rejected.keepingImage(current, j, req)
+	}
 
 	// Admission skips its checks for an unchanged jail, but an earlier jail of the set may have taken this jail's port.
 	for _, other := range planned.records() {
@@ -102,7 +129,6 @@ func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict,
 		return v, err
 	}
 
-	actual, exists := r.actual.get(name)
 	if exists {
 		planned.put(name, &actual)
 	}

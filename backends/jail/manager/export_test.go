@@ -103,12 +103,14 @@ type (
 	StoredRecord  = storedRecord
 	RetiredRoot   = retiredRoot
 	StoredRelease = release
+	StoredUpdates = updatesRecord
 )
 
 var (
 	RecordFormat  = recordFormat
 	RetiredFormat = retiredFormat
 	ReleaseFormat = releaseFormat
+	UpdatesFormat = updatesFormat
 )
 
 // RecordUnhealthy records a failed liveness probe.
@@ -128,4 +130,11 @@ func (m *Manager) RemoveImage(ctx context.Context, ref string) error { return m.
 // TakePorts lets a test act between the removal of the ports and their return.
 func (m *Manager) TakePorts(ctx context.Context, j *apijail.Jail, from []string, admit func() error) error {
 	return m.takePorts(ctx, j, from, admit)
+}
+
+// Lock takes the lock of a jail, as a slow request does.
+func (m *Manager) Lock(ctx context.Context, name string) (unlock func(), err error) {
+	w, err := m.workers.acquire(ctx, name)
+
+	return func() { m.workers.release(w) }, err
 }

@@ -39,6 +39,7 @@ func TestState_keepsItsKeys(t *testing.T) {
 
 	statetest.CheckFiles[manager.StoredRecord](t, manager.RecordFormat(), "testdata/state-*/*.jail.json", spec)
 	statetest.CheckFiles[manager.RetiredRoot](t, manager.RetiredFormat(), "testdata/state-*/*.retired.json")
+	statetest.CheckFiles[manager.StoredUpdates](t, manager.UpdatesFormat(), "testdata/state-*/updates.json")
 
 	// The previous version in a release has only a few fields of a record, whose keys are guarded above.
 	statetest.CheckFiles[manager.StoredRelease](t, manager.ReleaseFormat(), "testdata/state-*/*.release.json",

@@ -302,9 +302,14 @@ func (m *Manager) submit(
 		return run, false, err
 	}
 
+	current, _ := m.registry.get(j.Metadata.Name)
+	last := m.Releases.last(j.Metadata.Application())
+
+	req = last.rejections().keepingImage(current.record.latest(), j, req)
 	req.start = o.Start
 	req.noStart = o.NoStart
-	req.isGuarded = m.Releases.guards(j)
+	req.release = last.numberFor(j)
+	req.isGuarded = req.release > 0 && last.Automatic && last.Changes[j.Metadata.Name].Automatic
 	req.newRoot = req.newRoot || o.NewRoot
 
 	m.Volumes.Moves.DropStaleFences(ctx, req.volumes())

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -37,7 +38,9 @@ func newMonitor(r Record) *monitor {
 
 	switch period, err := time.ParseDuration(labels[clusterapi.MonitorLabel]); {
 	case r.Trial.is(Probing):
-		return &monitor{period: r.Spec.Spec.UpdateTrial.MinReady(), isUpdate: true}
+		_, minReady := r.trialTimes()
+
+		return &monitor{period: minReady, isUpdate: true}
 	case err == nil:
 		return &monitor{period: period, isUpdate: labels[clusterapi.UpdateLabel] != ""}
 	case r.isMonitored() && !r.Rollout.Proven, r.Rollout.hasFailed():
@@ -144,10 +147,17 @@ func (*monitor) checkReadiness(ctx context.Context, p *prober, w *watch) error {
 	// Also probe the port that visitors use. A health check may pass although the program does not listen on that port.
 	port, _ := strconv.Atoi(w.record.Spec.Metadata.Labels[clusterapi.NewPortLabel]) // 0 if the label is absent
 
+	isOnTrial := w.record.Trial.is(Probing)
+	hasAnswered := isOnTrial && slices.Contains(p.workers.releases.last(w.record.Spec.Metadata.Application()).Sites, w.record.name())
+
 	switch {
-	case visit != nil && check == nil:
-		check = &apijail.Probe{HTTPGet: visit, TimeoutSeconds: 5}
-	case visit != nil:
+	case visit == nil, isOnTrial && !p.options.reachesIsolated():
+	case check == nil, hasAnswered: // after a trial, it would be too late to find that only the health check works
+		asVisitor := &apijail.Probe{HTTPGet: visit, TimeoutSeconds: visitTimeoutSeconds}
+		if err := p.probeBetweenPauses(ctx, w, asVisitor); err != nil {
+			return w.visitError(err)
+		}
+	default:
 		port = visit.Port
 	}
 
@@ -163,6 +173,15 @@ func (*monitor) checkReadiness(ctx context.Context, p *prober, w *watch) error {
 	}
 
 	return w.readinessError(p.probeBetweenPauses(ctx, w, check))
+}
+
+// visitError wraps the error of a request that imitates a visitor.
+func (w *watch) visitError(err error) error {
+	if w.record.workload().ReadinessProbe() == nil {
+		return w.readinessError(err)
+	}
+
+	return fmt.Errorf("a visitor's request failed: %w", err)
 }
 
 // checkLiveness runs the liveness probe once. A failure does not restart the command, because the monitor probes more

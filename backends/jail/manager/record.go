@@ -37,6 +37,10 @@ type Record struct {
 	// Address is the address that the agent has assigned. It is empty if the spec declares an address.
 	Address string `json:"address,omitempty"`
 
+	// Release is the number of the release that has stored this version, or 0. Only the failure of such a record rolls
+	// that release back. A later change outside a release, such as a new root, clears the number.
+	Release int `json:"release,omitempty"`
+
 	// Instance distinguishes this jail's root from the retired roots of deleted jails with the same name.
 	Instance int `json:"instance,omitempty"`
 
@@ -53,7 +57,8 @@ type Record struct {
 	// AwaitsSurge is set on a successor until its surge replica has passed and has taken over the requests.
 	AwaitsSurge bool `json:"awaitsSurge,omitempty"`
 
-	// Trial is set while an update with spec.updateTrial can still be rolled back with its data.
+	// Trial is set while an update can still be rolled back with its data. Either spec.updateTrial or an unattended
+	// release asks for that.
 	Trial *Trial `json:"trial,omitempty"`
 
 	// Rollout is set while the agent observes whether this version works.
@@ -311,6 +316,18 @@ func (r Record) managedVolumes() []string {
 	return names
 }
 
+// snapshotVolumes returns the names of the volumes that the snapshot of an update trial includes.
+func (r Record) snapshotVolumes() []string {
+	var names []string
+	for _, v := range r.Spec.Spec.Volumes {
+		if v.IsSnapshotted() {
+			names = append(names, v.Name)
+		}
+	}
+
+	return names
+}
+
 func (r Record) hasUsed(volume string) bool {
 	return slices.Contains(r.UsedVolumes, volume)
 }
@@ -340,7 +357,7 @@ func (r Record) validate(name string) error {
 		return errors.New("the record lacks the address, image or command that was resolved at apply")
 	}
 
-	if r.Trial.is(Probing) && r.Spec.Spec.UpdateTrial == nil {
+	if r.Trial.is(Probing) && r.Spec.Spec.UpdateTrial == nil && r.Release == 0 {
 		return errors.New("the jail is on trial, but its spec has no updateTrial")
 	}
 

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
@@ -28,6 +29,19 @@ type release struct {
 
 	// Automatic is set if a failure, or a client that disappears, rolls the release back.
 	Automatic bool `json:"automatic,omitempty"`
+
+	// Unattended is set for a release of keel compose update.
+	Unattended bool `json:"unattended,omitempty"`
+
+	// Began is when this release began. EarlierUpdate is when the last earlier release that was kept began.
+	Began         time.Time `json:"began,omitzero"`
+	EarlierUpdate time.Time `json:"earlierUpdate,omitzero"`
+
+	// EarlierRejections holds the versions that were rejected before this release. See release.rejections.
+	EarlierRejections rejections `json:"earlierRejections,omitempty"`
+
+	// Sites names the jails behind an Ingress that answered a visitor's request before the release.
+	Sites []string `json:"sites,omitempty"`
 
 	// Changes has the jails that the release adds, updates or removes, by name.
 	Changes map[string]jailChange `json:"changes,omitempty"`
@@ -48,10 +62,22 @@ type release struct {
 	Snapshot string   `json:"snapshot,omitempty"`
 	Volumes  []string `json:"volumes,omitempty"`
 
-	// RestoreAccess is set if an operator has asked for the previous access rules of the Ingresses too.
-	RestoreAccess bool `json:"restoreAccess,omitempty"`
+	// DataRestored is set once those volumes have been restored, by an update trial or on request.
+	DataRestored bool `json:"dataRestored,omitempty"`
+
+	// Request is set if an operator has asked for the rollback, or for the rest of an automatic one.
+	Request *rollbackRequest `json:"request,omitempty"`
+
+	// Acknowledged is set if an operator has run keel compose acknowledge since the rollback.
+	Acknowledged bool `json:"acknowledged,omitempty"`
 
 	Result rollbackResult `json:"result,omitzero"`
+}
+
+// A rollbackRequest holds the options with which an operator has asked for a rollback. See jailapi.Rollback.
+type rollbackRequest struct {
+	RestoreData   bool `json:"restoreData,omitempty"`
+	RestoreAccess bool `json:"restoreAccess,omitempty"`
 }
 
 // A jailChange describes how one deployment of an application adds, updates or removes one jail,
@@ -74,7 +100,11 @@ type jailChange struct {
 	// rollback.
 	Automatic bool `json:"automatic,omitempty"`
 
-	// HasData and IsJob keep a rollback from undoing the change once the jail has been replaced.
+	// OnTrial is set if the jail gets an update trial although its spec has no updateTrial.
+	OnTrial bool `json:"onTrial,omitempty"`
+
+	// HasData keeps an automatic rollback from undoing the change once the jail has been replaced. IsJob keeps every
+	// rollback from doing so.
 	HasData bool `json:"hasData,omitempty"`
 	IsJob   bool `json:"isJob,omitempty"`
 }
@@ -82,6 +112,7 @@ type jailChange struct {
 // A rollbackResult is the outcome of a finished rollback. See jailapi.Release.
 type rollbackResult struct {
 	Restored   []string `json:"restored,omitempty"`
+	Stateful   []string `json:"stateful,omitempty"`
 	Stopped    []string `json:"stopped,omitempty"`
 	KeptAccess []string `json:"keptAccess,omitempty"`
 	Problems   []string `json:"problems,omitempty"`
@@ -108,8 +139,40 @@ func (r release) rollingBack(failure string) release {
 	r.State = jailapi.ReleaseRollingBack
 	r.Failure = failure
 	r.Rejected = true
+	r.Acknowledged = false
 
 	return r
+}
+
+// isOnRequest reports whether an operator has asked for the release's rollback.
+func (r release) isOnRequest() bool { return r.Request != nil }
+
+// numberFor returns the number of the release if a client is storing it, and it changes the jail j. Otherwise it
+// returns 0.
+func (r release) numberFor(j *apijail.Jail) int {
+	if _, isChanged := r.Changes[j.Metadata.Name]; !isChanged || r.State != jailapi.ReleaseStoring {
+		return 0
+	}
+
+	return r.Number
+}
+
+// puts returns the change by which the release has stored a record, or the zero value if it has not stored that record.
+func (r release) puts(record Record) jailChange {
+	if change := r.Changes[record.name()]; record.Release == r.Number && change.Version == record.version() {
+		return change
+	}
+
+	return jailChange{}
+}
+
+// updated returns when the latest release that was not rolled back began, or the zero time.
+func (r release) updated() time.Time {
+	if r.State.IsUndone() {
+		return r.EarlierUpdate
+	}
+
+	return r.Began
 }
 
 // interrupted returns the state of a deployment after its client, such as keel compose up, has
@@ -152,14 +215,14 @@ func (r release) isRepeatedBy(next release) bool {
 // r did. The Compose file still names that image, so an unrelated edit would deploy it again, and no check would fail.
 // After an automatic rollback, such an edit may be the fix, and the checks would catch the same failure again.
 func (r release) rejectedImageOf(name string, change jailChange) bool {
-	isOnRequest := r.Rejected && r.Failure == ""
+	isOperatorsChoice := r.Rejected && r.Failure == ""
 
-	return isOnRequest && change.NewImage != "" && change.NewImage == r.Changes[name].NewImage
+	return isOperatorsChoice && change.NewImage != "" && change.NewImage == r.Changes[name].NewImage
 }
 
 // undoes reports whether rolling back this deployment reverts the change to one jail. An operator's rollback reverts
 // all changes. A rollback after a failure reverts only the changes that allow automatic rollback.
-func (r release) undoes(change jailChange) bool { return change.Automatic || r.Failure == "" }
+func (r release) undoes(change jailChange) bool { return change.Automatic || r.isOnRequest() }
 
 func (r release) status() jailapi.Release {
 	status := jailapi.Release{
@@ -173,6 +236,14 @@ func (r release) status() jailapi.Release {
 		Problems:   r.Result.Problems,
 		Snapshot:   r.Snapshot,
 		Volumes:    r.Volumes,
+
+		Unattended:   r.Unattended,
+		Updated:      r.updated(),
+		Sites:        r.Sites,
+		Stateful:     r.Result.Stateful,
+		DataRestored: r.DataRestored,
+		Acknowledged: r.isAcknowledged(),
+		Rejections:   r.rejections().unacknowledged(),
 	}
 
 	for _, name := range r.changedJails() {
@@ -182,8 +253,7 @@ func (r release) status() jailapi.Release {
 			status.Guarded = append(status.Guarded, name)
 		}
 
-		isUpdated := change.Previous != nil && change.Version != ""
-		if isUpdated && change.HasData && !change.IsJob && !slices.Contains(r.Result.Restored, name) {
+		if change.updatesData() && !change.OnTrial && !r.State.IsUndone() {
 			status.Stateful = append(status.Stateful, name)
 		}
 	}
@@ -191,28 +261,62 @@ func (r release) status() jailapi.Release {
 	return status
 }
 
+// updatesData reports whether the change gives a new version to a service that has data.
+func (c jailChange) updatesData() bool {
+	return c.Previous != nil && c.Version != "" && c.HasData && !c.IsJob
+}
+
 // A releasePlanner compares a set of documents with the jails of their application.
 type releasePlanner struct {
 	set     *jailapi.Set
-	dryRun  *DryRun
+	wanted  []Record          // the versions that the set would deploy
 	members map[string]*entry // by name
 }
 
-// changes returns the jails that the planned deployment would add, update or remove, by name.
-func (p releasePlanner) changes(ctx context.Context) (map[string]jailChange, error) {
-	changes := map[string]jailChange{}
+// newReleasePlanner resolves the images and the Secrets of the documents in set.
+func newReleasePlanner(ctx context.Context, m *Manager, application string, set *jailapi.Set) (releasePlanner, error) {
+	p := releasePlanner{set: set, members: m.registry.membersOf(application)}
+	dryRun := m.DryRun(set)
 
-	for _, doc := range p.set.Jails {
+	for _, doc := range set.Jails {
 		if isOneOff(doc) {
 			continue
 		}
 
-		req, err := p.dryRun.request(ctx, doc)
+		req, err := dryRun.request(ctx, doc)
 		if err != nil {
-			return nil, err
+			return p, err
 		}
 
-		next := Record{Spec: req.jail, Image: req.image, Secrets: req.secrets}
+		p.wanted = append(p.wanted, dryRun.rejections(doc).keepingImage(p.current(doc.Metadata.Name), doc, req).record())
+	}
+
+	return p, nil
+}
+
+// current returns the newest deployed version of a jail, or the zero value.
+func (p releasePlanner) current(name string) Record {
+	if member := p.members[name]; member != nil {
+		return member.record.latest()
+	}
+
+	return Record{}
+}
+
+// deployed returns the stored versions of the application's jails, sorted by name.
+func (p releasePlanner) deployed() (versions []Record) {
+	for _, name := range slices.Sorted(maps.Keys(p.members)) {
+		versions = append(versions, p.members[name].record.withNext()...)
+	}
+
+	return versions
+}
+
+// changes returns the jails that the planned deployment would add, update or remove, by name.
+func (p releasePlanner) changes() map[string]jailChange {
+	changes := map[string]jailChange{}
+
+	for _, next := range p.wanted {
 		current := p.members[next.name()]
 
 		if current == nil || current.record.latest().version() != next.version() {
@@ -231,7 +335,7 @@ func (p releasePlanner) changes(ctx context.Context) (map[string]jailChange, err
 		}
 	}
 
-	return changes, nil
+	return changes
 }
 
 // update describes the change of one jail from current to next, including the definition that a
@@ -243,14 +347,13 @@ func (p releasePlanner) update(current *entry, next Record) jailChange {
 		Version:   next.version(),
 		Automatic: spec.Update.RollsBack() || spec.UpdateTrial != nil,
 		HasData:   spec.IsStateful(),
-		IsJob:     p.mustComplete(next.name()),
+		IsJob:     p.isJob(next),
 	}
 
 	if current != nil {
 		change.Previous = cmp.Or(current.lastGoodVersion(), current.record.asPrevious())
 		change.WasStopped = current.record.stoppedByOperator()
 		change.HasData = dataPreventsRollback(&change.Previous.Spec.Spec, spec)
-		change.IsJob = change.IsJob || (current.record.Phase == Finished && spec.Update.Request() == nil)
 
 		if next.imageID() != current.record.imageID() {
 			change.NewImage = next.imageID()
@@ -258,6 +361,14 @@ func (p releasePlanner) update(current *entry, next Record) jailChange {
 	}
 
 	return change
+}
+
+// isJob reports whether a jail runs once, as far as that is known before it has run again.
+func (p releasePlanner) isJob(next Record) bool {
+	current := p.members[next.name()]
+	hasFinished := current != nil && current.record.Phase == Finished
+
+	return p.mustComplete(next.name()) || (hasFinished && next.Spec.Spec.Update.Request() == nil)
 }
 
 // mustComplete reports whether another jail in the deployment waits for the named jail to run to

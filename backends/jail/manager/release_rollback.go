@@ -9,6 +9,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -29,15 +30,13 @@ type rollback struct {
 	release release
 }
 
-// run performs the rollback. It restores the previous definitions of the jails, then those of the
-// Ingresses, and finally stops the jails that the deployment had added.
+// run performs the rollback. It restores the data if an operator has asked for that, then the previous definitions of
+// the jails, then those of the Ingresses. It stops the jails that the deployment had added, and ends by observing
+// whether the application works.
 func (r rollback) run(ctx context.Context) (result rollbackResult) {
 	note := func(name string, err error) {
 		result.Problems = append(result.Problems, name+": "+report.OneLine(err))
 	}
-
-	waiting, cancel := context.WithTimeout(ctx, rollbackTimeout)
-	defer cancel()
 
 	// Whether a jail needs a surge replica depends on whether the jail works. An agent that has just started must first
 	// observe that.
@@ -45,9 +44,25 @@ func (r rollback) run(ctx context.Context) (result rollbackResult) {
 		return r.manager.Observed(), nil
 	})
 
+	if r.options().RestoreData && !r.release.DataRestored {
+		if err := (dataRestore{r}).run(ctx); err != nil {
+			result = r.release.Result
+			result.Problems = nil
+			result.Stateful = r.statefulJails()
+			note("the data was not restored, so nothing was rolled back", err)
+
+			return result
+		}
+	}
+
+	waiting, cancel := context.WithTimeout(ctx, rollbackTimeout)
+	defer cancel()
+
 	var restoring []string
 
 	for _, name := range r.release.changedJails() {
+		r.awaitTrial(waiting, name)
+
 		isRestoring, err := r.restore(ctx, name)
 		if err != nil {
 			note(name, err)
@@ -80,12 +95,82 @@ func (r rollback) run(ctx context.Context) (result rollbackResult) {
 		}
 	}
 
+	result.Stateful = r.statefulJails()
+
+	for _, name := range result.Stateful {
+		if err := r.checkNewVersion(waiting, name); err != nil {
+			note(name, err)
+		}
+	}
+
+	if len(result.Problems) == 0 {
+		result.Problems = r.checkSites(waiting)
+	}
+
 	return result
+}
+
+// options returns what an operator has asked for, or the zero value in an automatic rollback.
+func (r rollback) options() rollbackRequest { return *cmp.Or(r.release.Request, &rollbackRequest{}) }
+
+// awaitTrial waits until a jail with data has been replaced, and its update trial is over. The trial decides which
+// version fits the data.
+func (r rollback) awaitTrial(ctx context.Context, name string) {
+	// After a timeout, the later steps report what the jail is doing.
+	_ = wait.Poll{Interval: rollbackInterval}.Until(ctx, func() (bool, error) {
+		current, _ := r.manager.registry.get(name)
+		record := current.record
+
+		isOnTrial := record.Trial != nil && (record.Trial.isUnderWay() || record.Phase.wantsRunning())
+		isUndecided := (isOnTrial || record.Phase == Replacing) && !current.status.Blocked
+
+		return !r.release.Changes[name].updatesData() || !isUndecided, nil
+	})
+}
+
+// statefulJails returns the jails with data that still have the version of the release.
+func (r rollback) statefulJails() (names []string) {
+	for _, name := range r.release.changedJails() {
+		change := r.release.Changes[name]
+		current, _ := r.manager.registry.get(name)
+
+		if change.updatesData() && current.record.Spec != nil && current.record.latest().version() == change.Version {
+			names = append(names, name)
+		}
+	}
+
+	return names
+}
+
+// checkNewVersion returns an error if a jail that the rollback has left on its new version does not work.
+func (r rollback) checkNewVersion(ctx context.Context, name string) error {
+	record, status, _ := r.settle(ctx, name) // after a timeout, the status says what the jail is doing
+
+	if record.Rollout.hasFailed() || (!status.Ready && !status.Record.Stopped) {
+		return fmt.Errorf("the new version is still in place, because it may have changed its data, and does not work: %s",
+			cmp.Or(status.Cause(), r.release.Failure, string(status.Phase)))
+	}
+
+	return nil
+}
+
+// checkSites returns one sentence for each site that answered before the release, and that does not answer within the
+// time which a new version would get.
+func (r rollback) checkSites(ctx context.Context) (failures []string) {
+	poll := wait.Poll{Interval: time.Second, Timeout: seconds(apijail.DefaultProgressDeadlineSeconds)}
+
+	_ = poll.Until(ctx, func() (bool, error) { // a timeout leaves the failures
+		failures = r.manager.visitor().failures(ctx, r.release.Sites)
+
+		return len(failures) == 0, nil
+	})
+
+	return failures
 }
 
 // restore begins to return the named jail to its definition from before the deployment, and reports
 // whether the caller should wait for the jail to come up. It skips jails that cannot be rolled
-// back, such as new jails and updated jails that keep data.
+// back, such as new jails. It returns an updated jail with data only on request.
 func (r rollback) restore(ctx context.Context, name string) (isRestoring bool, err error) {
 	change := r.release.Changes[name]
 	if change.Previous == nil {
@@ -99,11 +184,18 @@ func (r rollback) restore(ctx context.Context, name string) (isRestoring bool, e
 
 	previous := change.Previous
 	isUntouched := exists && current.record.Phase != Replacing && current.record.version() == previous.version()
-	isReversible := r.release.undoes(change) && !change.HasData && !change.IsJob
+	mayUseData := !change.HasData || (change.updatesData() && r.release.isOnRequest())
+	isReversible := r.release.undoes(change) && mayUseData && !change.IsJob
 	wasDeletedSince := !exists && change.Version != ""
 
 	if wasDeletedSince || (!isUntouched && !isReversible) {
 		return false, nil
+	}
+
+	if change.HasData && !isUntouched {
+		if err := r.checkWriters(current.record, previous); err != nil {
+			return false, err
+		}
 	}
 
 	err = r.manager.takePorts(ctx, previous.Spec, r.portHolders(previous), func() error {
@@ -115,6 +207,24 @@ func (r rollback) restore(ctx context.Context, name string) (isRestoring bool, e
 	})
 
 	return !change.IsJob, err
+}
+
+// checkWriters returns an error if the previous version of a jail would write to data that the release has handed over
+// to another jail. Two databases must not run on the same files.
+func (r rollback) checkWriters(current Record, previous *Record) error {
+	for _, v := range previous.Spec.Spec.Volumes {
+		writesIt := func(record Record) bool {
+			return slices.ContainsFunc(record.Spec.Spec.Volumes, func(its apijail.Volume) bool {
+				return its.Name == v.Name && !its.ReadOnly
+			})
+		}
+
+		if !v.ReadOnly && !writesIt(current) && slices.ContainsFunc(r.manager.registry.records(), writesIt) {
+			return fmt.Errorf("another jail now writes to volume %s: deploy the previous Compose file with keel compose up", v.Name)
+		}
+	}
+
+	return nil
 }
 
 // portHolders returns the IDs of the other jails in the deployment that occupy a host port which a
@@ -141,9 +251,24 @@ func (r rollback) admit(ctx context.Context, w *worker, change jailChange) error
 
 	// The jail has not got its new version yet, or is returning to the previous one by itself.
 	if err == nil && current.latest().version() == previous.version() {
-		_, err := w.update(ctx, current.withLatest(func(latest Record) Record {
+		next := current.withLatest(func(latest Record) Record {
+			if r.release.isOnRequest() {
+				latest = latest.withoutFailure()
+			}
+
+			// The cause of an earlier failure may be gone, for example with the data. So observe the version again.
+			if r.release.isOnRequest() && latest.Rollout.hasFailed() {
+				latest.Rollout = &Rollout{}
+			}
+
 			return latest.keepingItsSecrets(w.pool.secrets)
-		}))
+		})
+
+		if r.options().RestoreData && !change.WasStopped && !change.IsJob {
+			next = next.resumedIf(true).released()
+		}
+
+		_, err := w.update(ctx, next)
 
 		return err
 	}
@@ -152,7 +277,7 @@ func (r rollback) admit(ctx context.Context, w *worker, change jailChange) error
 		// The dependencies include the jobs of the failed release, which may never succeed.
 		latest.AwaitsDependencies = false
 
-		if r.release.Failure != "" {
+		if !r.release.isOnRequest() {
 			latest.FailedOutput = current.latest().FailedOutput
 			latest.FailedUpdate = "the release was rolled back, because " + r.release.Failure
 		}
@@ -188,27 +313,39 @@ func (r Record) withLatest(change func(Record) Record) Record {
 	return r
 }
 
-// await waits until a jail's update is over and its health has been judged. It returns nil if the jail is then back on
-// its previous version, and otherwise an error that says what went wrong.
-func (r rollback) await(ctx context.Context, name string) error {
-	var current entry
-	var status jailapi.JailStatus
+// settle waits until a jail's update is over, and the jail is either ready or has had its time to become ready.
+func (r rollback) settle(ctx context.Context, name string) (record Record, status jailapi.JailStatus, err error) {
+	var unreadySince time.Time
 
-	err := wait.Poll{Interval: rollbackInterval}.Until(ctx, func() (bool, error) {
-		var exists bool
-
-		current, exists = r.manager.registry.get(name)
+	err = wait.Poll{Interval: rollbackInterval}.Until(ctx, func() (bool, error) {
+		current, exists := r.manager.registry.get(name)
 		if !exists || current.readErr != nil {
 			return true, cmp.Or(current.readErr, error(jailapi.NotFound.Errorf("the jail has been deleted")))
 		}
 
+		record = current.record
 		status = r.manager.statusOf(&current)
 		isUnobserved := status.Phase == jailapi.Unknown && status.LastError == ""
 
-		return !status.Progressing && !status.Monitoring && !isUnobserved, nil
+		if status.Progressing || (status.Monitoring && !status.Blocked) || isUnobserved {
+			return false, nil
+		}
+
+		now := r.manager.options.Now()
+		unreadySince = cmp.Or(unreadySince, now)
+		deadline, _ := record.updateTimes()
+
+		isStarting := status.Running && !status.Ready && !status.Unhealthy && !status.Blocked && !record.Rollout.hasFailed()
+
+		return !isStarting || now.Sub(unreadySince) > deadline, nil
 	})
 
-	record := current.record
+	return record, status, err
+}
+
+// await returns nil once a jail is back on its previous version and works. Otherwise the error says what went wrong.
+func (r rollback) await(ctx context.Context, name string) error {
+	record, status, err := r.settle(ctx, name)
 
 	switch {
 	case err != nil:
@@ -219,6 +356,8 @@ func (r rollback) await(ctx context.Context, name string) error {
 		return fmt.Errorf("the previous version fails too: %s", cmp.Or(status.Cause(), status.FailedUpdate))
 	case !status.Running && !record.stoppedByOperator() && !status.HasSucceeded():
 		return fmt.Errorf("the previous version is not running: %s", status.Cause())
+	case status.Running && !status.Ready:
+		return fmt.Errorf("the previous version is not ready: %s", status.Cause())
 	default:
 		return nil
 	}
@@ -251,7 +390,7 @@ func (r rollback) restoreIngresses(ctx context.Context) (keptAccess []string, er
 		doc := *previous
 
 		for _, successor := range r.successorsOf(previous, current) {
-			if protected, differs := doc.Spec.WithProtectionOf(successor.Spec); differs && !r.release.RestoreAccess {
+			if protected, differs := doc.Spec.WithProtectionOf(successor.Spec); differs && !r.options().RestoreAccess {
 				doc.Spec = protected
 				keptAccess = append(keptAccess, doc.Metadata.Name)
 			}
@@ -260,7 +399,18 @@ func (r rollback) restoreIngresses(ctx context.Context) (keptAccess []string, er
 		docs = append(docs, &doc)
 	}
 
-	return slices.Compact(keptAccess), store.Restore(ctx, r.release.Application, docs)
+	if err := store.Restore(ctx, r.release.Application, docs); err != nil {
+		return nil, err
+	}
+
+	// A release that removes a login also deletes its Secret. Such an Ingress admits nobody.
+	for _, doc := range docs {
+		if _, problem := secret.PasswordFiles(&doc.Spec, r.manager.Secrets.Lookup); problem != nil {
+			err = fmt.Errorf("ingress %s admits nobody: %w", doc.Metadata.Name, problem)
+		}
+	}
+
+	return slices.Compact(keptAccess), err
 }
 
 // successorsOf returns those of the current Ingresses that have taken the place of a previous one. If the release has

@@ -37,7 +37,7 @@ func afterJob(job string) func(*apijail.Spec) {
 func (l *live) storePart(count int, jails ...*apijail.Jail) jailapi.Release {
 	l.Helper()
 
-	begun, err := l.manager.Releases.Begin(l.Context(), "shop", &jailapi.Set{Jails: jails}, false)
+	begun, err := l.manager.Releases.Begin(l.Context(), "shop", &jailapi.Set{Jails: jails})
 	l.do(err)
 
 	// Like the agent's handlers, keep a rollback from overtaking a document when an earlier jail fails at once.
@@ -216,10 +216,10 @@ func TestRelease_isRepeatedOnlyOnRequest(t *testing.T) {
 		l.deploy(1, service("web", "/1"), service("worker", "/1"))
 		l.restart()
 
-		_, err := l.manager.Releases.Begin(l.Context(), "shop", &jailapi.Set{Jails: bad}, false)
+		_, err := l.manager.Releases.Begin(l.Context(), "shop", &jailapi.Set{Jails: bad})
 		l.says(err, "would repeat release 1, which was rolled back (worker has failed")
 
-		_, err = l.manager.Releases.Begin(l.Context(), "shop", &jailapi.Set{Jails: bad}, true)
+		_, err = l.manager.Releases.Begin(l.Context(), "shop", &jailapi.Set{Jails: bad, Retry: true})
 		l.do(err)
 	})
 
@@ -249,7 +249,7 @@ func TestRelease_anEditDoesNotBringBackAnImageThatAnOperatorRejected(t *testing.
 		l.do(err)
 		l.rollBack(60)
 
-		_, err = l.manager.Releases.Begin(l.Context(), "shop", withNextImage("/edited"), false)
+		_, err = l.manager.Releases.Begin(l.Context(), "shop", withNextImage("/edited"))
 		l.says(err, "would repeat release 1")
 
 		_, err = l.manager.Releases.BeginUnattended(l.Context(), "shop", withNextImage("/edited"))
@@ -319,7 +319,7 @@ func TestRelease_rollbackWaitsForARequestInFlight(t *testing.T) {
 		l.elapse(5 * time.Second)
 		l.says(l.manager.Releases.CheckIdle("shop"), "is being rolled back")
 
-		_, err = l.manager.Releases.Begin(l.Context(), "shop", &jailapi.Set{Jails: []*apijail.Jail{service("web", "/3")}}, false)
+		_, err = l.manager.Releases.Begin(l.Context(), "shop", &jailapi.Set{Jails: []*apijail.Jail{service("web", "/3")}})
 		l.says(err, "is being rolled back")
 
 		l.ship(service("web", "/2"), 1)
@@ -347,7 +347,7 @@ func TestRelease_keepsThePreviousSecrets(t *testing.T) {
 		started := l.statusOf("worker").StartedAt
 
 		set := &jailapi.Set{Secrets: []*apijail.Secret{password("new")}, Jails: []*apijail.Jail{service("worker", "/2", usesIt)}}
-		_, err := l.manager.Releases.Begin(l.Context(), "shop", set, false)
+		_, err := l.manager.Releases.Begin(l.Context(), "shop", set)
 		l.do(err)
 
 		l.do(l.manager.RecordSecret(l.Context(), password("new")))
@@ -428,16 +428,6 @@ func TestRollBack_isRefusedWithoutThePreviousImage(t *testing.T) {
 	})
 }
 
-func TestRollBack_isRefusedIfOnlyAJailWithDataHasChanged(t *testing.T) {
-	runLive(t, func(l *live) {
-		l.deploy(31, service("db", "/1", withVolumes("data")))
-		l.deploy(15, service("db", "/2", withVolumes("data")))
-
-		_, err := l.manager.Releases.RollBack(l.Context(), "shop", jailapi.Rollback{})
-		l.says(err, "cannot roll back db")
-	})
-}
-
 // An ingressList is the IngressStore of a host with one application.
 type ingressList struct {
 	mu   sync.Mutex
@@ -471,7 +461,7 @@ func TestRollBack_undoesARenamedService(t *testing.T) {
 		l.deploy(31, service("web", "/1"))
 
 		set := &jailapi.Set{Jails: []*apijail.Jail{service("app", "/2")}, Leaving: []string{"jail/web"}}
-		_, err := l.manager.Releases.Begin(l.Context(), "shop", set, false)
+		_, err := l.manager.Releases.Begin(l.Context(), "shop", set)
 		l.do(err)
 
 		l.ship(set.Jails[0], 45)

@@ -112,11 +112,15 @@ func TestUnattendedRelease_keepsTheSnapshotFromBeforeAFailedDatabase(t *testing.
 	}
 
 	runLive(t, func(l *live) {
-		l.deploy(31, db("/1"), service("web", "/1"))
+		l.deploy(31, db("/1"), service("web", "/1"), service("files", "/1", withVolumes("files")))
 		l.do(l.updateUnattended(db("/exit 3"), service("web", "/2")))
-		l.hasVersions("db=/exit 3(down) web=/1")
+		l.hasVersions("db=/exit 3(down) files=/1 web=/1")
 
-		l.says(l.updateUnattended(db("/exit 3"), service("web", "/2")), "was rolled back")
+		l.says(l.updateUnattended(db("/exit 3"), service("web", "/2")), "db was not rolled back")
 		l.equal("snapshots", len(l.snapshotsOfData()), 1)
+
+		l.do(l.manager.Releases.Acknowledge(l.Context(), "shop"))
+		l.do(l.updateUnattended(db("/3"), service("web", "/2")))
+		l.hasVersions("db=/3 files=/1 web=/2")
 	})
 }

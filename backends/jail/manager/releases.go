@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
+	"slices"
 	"sync"
 	"time"
 
@@ -83,30 +83,45 @@ func (r *registry) membersOf(application string) map[string]*entry {
 }
 
 // Begin starts a deployment of the documents in set, by saving what is needed to roll it back. It
-// returns the zero value if set changes nothing, or if the application is new. Unless retry is
+// returns the zero value if set changes nothing, or if the application is new. Unless set.Retry is
 // true, it refuses to repeat a deployment that was rolled back.
-func (r *Releases) Begin(ctx context.Context, application string, set *jailapi.Set, retry bool) (jailapi.Release, error) {
-	return r.begin(ctx, release{Application: application}, set, retry)
-}
-
-// begin implements Begin. The next argument has the application's name, and the fields of an unattended release.
-func (r *Releases) begin(ctx context.Context, next release, set *jailapi.Set, retry bool) (none jailapi.Release, err error) {
-	application := next.Application
-	planner := releasePlanner{set: set, dryRun: r.manager.DryRun(set), members: r.manager.registry.membersOf(application)}
-
-	next.State = jailapi.ReleaseStoring
-	next.Automatic = next.Automatic || planner.isAutomatic()
-
-	next.Changes, err = planner.changes(ctx)
+func (r *Releases) Begin(ctx context.Context, application string, set *jailapi.Set) (none jailapi.Release, err error) {
+	planner, next, err := r.plan(ctx, application, set)
 	if err != nil {
 		return none, err
 	}
 
+	return r.begin(ctx, planner, next)
+}
+
+// plan returns the release that would deploy the documents in set. It changes nothing.
+func (r *Releases) plan(ctx context.Context, application string, set *jailapi.Set) (planner releasePlanner, next release, err error) {
+	planner, err = newReleasePlanner(ctx, r.manager, application, set)
+	if err != nil {
+		return planner, next, err
+	}
+
+	next = release{
+		Application: application,
+		State:       jailapi.ReleaseStoring,
+		Automatic:   planner.isAutomatic(),
+		Changes:     planner.changes(),
+	}
+
 	if store := r.manager.options.Ingresses; store != nil {
 		next.Ingresses, err = store.OfApplication(application)
-		if err != nil {
-			return none, err
-		}
+	}
+
+	return planner, next, err
+}
+
+// begin stores next as the latest release of its application, unless it changes nothing or must be refused.
+func (r *Releases) begin(ctx context.Context, planner releasePlanner, next release) (none jailapi.Release, err error) {
+	application := next.Application
+	retry := planner.set.Retry
+
+	if len(next.Changes) > 0 {
+		next.Sites = r.manager.visitor().answering(ctx, planner.members)
 	}
 
 	r.mu.Lock()
@@ -114,6 +129,12 @@ func (r *Releases) begin(ctx context.Context, next release, set *jailapi.Set, re
 
 	last := r.latest[application]
 	next.Number = last.Number + 1
+	next.Began = r.manager.options.Now().UTC()
+	next.EarlierUpdate = last.updated()
+
+	if !retry {
+		next.EarlierRejections = last.rejections()
+	}
 
 	switch {
 	case last.isOpen():
@@ -122,7 +143,7 @@ func (r *Releases) begin(ctx context.Context, next release, set *jailapi.Set, re
 		return none, r.forget(application)
 	case len(next.Changes) == 0 && !planner.changesIngresses(next.Ingresses):
 		return none, nil
-	case last.isRepeatedBy(next) && !retry:
+	case last.isRepeatedBy(next) && !retry && !next.Unattended: // see unattendedPlanner.check
 		return none, jailapi.Conflict.Errorf("this would repeat release %d, which was rolled back (%s): "+
 			"deploy another version, or try this version again with keel compose up --retry",
 			last.Number, cmp.Or(last.Failure, "on request"))
@@ -196,6 +217,14 @@ func (r *Releases) find(application string) (release, error) {
 	}
 
 	return found, nil
+}
+
+// last returns the latest release of an application, or the zero value.
+func (r *Releases) last(application string) release {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	return r.latest[application]
 }
 
 // Get returns the latest release of an application.
@@ -276,8 +305,8 @@ func (r *Releases) Abandon(ctx context.Context, application string, number int) 
 }
 
 // RollBack begins to return an application to its previous release. The wanted argument gives the reason for the
-// rollback, and is empty if an operator has asked for it. An operator's rollback is refused if a previous image is
-// missing. It is also refused if all updated jails keep data, because such jails are not rolled back.
+// rollback, and is empty if an operator has asked for it. An operator's rollback also returns the jails that have data,
+// and may follow an automatic rollback that has left something to do.
 func (r *Releases) RollBack(ctx context.Context, application string, wanted jailapi.Rollback) (none jailapi.Release, err error) {
 	failure := wanted.Failure
 
@@ -296,42 +325,57 @@ func (r *Releases) RollBack(ctx context.Context, application string, wanted jail
 		return none, err
 	case last.State.IsUndone() && failure != "":
 		return last.status(), nil
-	case wanted.RestoreAccess && last.State == jailapi.ReleaseRolledBack && len(last.Result.KeptAccess) > 0:
-		last.State = jailapi.ReleaseRollingBack
-		last.RestoreAccess = true
-
-		return last.status(), r.save(ctx, last)
-	case last.State.IsUndone():
-		return none, jailapi.Conflict.Errorf("release %d of %s has been rolled back already, "+
-			"and Keel keeps no earlier release: deploy the version that you want with keel compose up",
-			last.Number, application)
-	}
-
-	next := last.rollingBack(document.Printable(failure))
-	next.Culprit = wanted.Culprit
-	next.RestoreAccess = wanted.RestoreAccess
-
-	if failure != "" {
+	case failure != "":
+		last.Culprit = wanted.Culprit
+		next := last.rollingBack(document.Printable(failure))
 		r.beginRollback(ctx, next)
 
 		return next.status(), nil
 	}
 
-	if err := next.checkReversible(datasets, r.manager.options.Pool); err != nil {
+	if err := last.checkRequest(wanted); err != nil {
 		return none, err
 	}
+
+	if err := last.checkImages(datasets, r.manager.options.Pool); err != nil {
+		return none, err
+	}
+
+	next := last.rollingBack(last.Failure)
+	next.Request = &rollbackRequest{RestoreData: wanted.RestoreData, RestoreAccess: wanted.RestoreAccess}
+
+	// To complete the rollback of an interrupted release does not make its versions faulty.
+	next.Rejected = last.Rejected || !last.State.IsUndone()
 
 	return next.status(), r.save(ctx, next)
 }
 
-// checkReversible returns an error if a rollback would lack an image, or would restore nothing. A rollback skips the
-// jails that keep data, so it restores nothing if all updated jails do.
-func (r release) checkReversible(datasets map[string]driver.Dataset, pool string) error {
-	restoresAJail := false
+// checkRequest returns an error if an operator's rollback cannot do what is wanted, or would do nothing.
+func (r release) checkRequest(wanted jailapi.Rollback) error {
+	restoresData := wanted.RestoreData && r.status().CanRestoreData()
+	restoresAccess := wanted.RestoreAccess && len(r.Result.KeptAccess) > 0
+	isComplete := len(r.Result.Stateful) == 0 && len(r.Result.Problems) == 0
 
+	switch {
+	case r.State == jailapi.ReleaseRollingBack:
+		return r.busy()
+	case wanted.RestoreData && r.Snapshot == "":
+		return jailapi.Conflict.Errorf("release %d of %s has no snapshot, because only keel compose update takes one: "+
+			"leave out --restore-data, and restore a snapshot or a backup with keel volume restore", r.Number, r.Application)
+	case r.State == jailapi.ReleaseRolledBack && isComplete && !restoresData && !restoresAccess:
+		return jailapi.Conflict.Errorf("release %d of %s has been rolled back already, "+
+			"and Keel keeps no earlier release: deploy the version that you want with keel compose up",
+			r.Number, r.Application)
+	default:
+		return nil
+	}
+}
+
+// checkImages returns an error if a rollback would lack the image of a previous version.
+func (r release) checkImages(datasets map[string]driver.Dataset, pool string) error {
 	for _, name := range r.changedJails() {
 		change := r.Changes[name]
-		if change.Previous == nil || change.HasData || change.IsJob {
+		if change.Previous == nil || change.IsJob {
 			continue
 		}
 
@@ -339,27 +383,51 @@ func (r release) checkReversible(datasets map[string]driver.Dataset, pool string
 			return jailapi.Conflict.Errorf("cannot roll back jail %s, because its previous image %s has been removed: "+
 				"deploy that image with keel compose up", name, change.Previous.Spec.Spec.Image)
 		}
-
-		restoresAJail = true
-	}
-
-	if stateful := r.status().Stateful; len(stateful) > 0 && !restoresAJail {
-		return jailapi.Conflict.Errorf("cannot roll back %s, because the new version may have changed the data in its "+
-			"volumes: if the previous version can use that data, deploy it with keel compose up", strings.Join(stateful, " and "))
 	}
 
 	return nil
 }
 
-// guards reports whether j is part of a deployment in progress that will be rolled back as a whole
-// if j fails.
-func (r *Releases) guards(j *apijail.Jail) bool {
+// Acknowledge implements jailapi.AcknowledgeRelease. A jail that still runs a failed version keeps reporting that.
+func (r *Releases) Acknowledge(ctx context.Context, application string) error {
+	members := r.manager.registry.membersOf(application)
+	if len(members) == 0 {
+		return jailapi.NotFound.Errorf("there is no application %s: keel compose ls lists them", document.Quote(application))
+	}
+
+	for name := range members {
+		_, err := r.manager.workers.submit(ctx, name, func(ctx context.Context, w *worker) error {
+			record, err := w.record()
+			if err == nil && !record.Rollout.hasFailed() {
+				_, err = w.update(ctx, record.withoutFailure())
+			}
+
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	return r.edit(ctx, application, func(last *release) {
+		last.Acknowledged = true
+		last.EarlierRejections = last.EarlierRejections.acknowledged()
+	})
+}
+
+// edit applies change to the latest release of an application, if there is one, and saves the result.
+func (r *Releases) edit(ctx context.Context, application string, change func(*release)) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	last := r.latest[j.Metadata.Application()]
+	last, exists := r.latest[application]
+	if !exists {
+		return nil
+	}
 
-	return last.State == jailapi.ReleaseStoring && last.Automatic && last.Changes[j.Metadata.Name].Automatic
+	change(&last)
+
+	return r.save(ctx, last)
 }
 
 // noteFailure is called when the update of a jail has failed. It begins to roll back the whole
@@ -370,12 +438,17 @@ func (r *Releases) noteFailure(ctx context.Context, failed Record, reason string
 	defer r.mu.Unlock()
 
 	last := r.latest[failed.Spec.Metadata.Application()]
-	change := last.Changes[failed.name()]
-
-	if last.Automatic && !last.State.IsUndone() && change.Automatic && change.Version == failed.version() {
-		last.Culprit = failed.name()
-		r.beginRollback(ctx, last.rollingBack(fmt.Sprintf("%s has failed: %s", failed.name(), reason)))
+	if !last.Automatic || last.State.IsUndone() || !last.puts(failed).Automatic {
+		return
 	}
+
+	if failed.Trial != nil && failed.Trial.Snapshot != "" {
+		isLeftOut := func(name string) bool { return !slices.Contains(triedVolumes(failed), name) }
+		last.DataRestored = !slices.ContainsFunc(last.Volumes, isLeftOut)
+	}
+
+	last.Culprit = failed.name()
+	r.beginRollback(ctx, last.rollingBack(fmt.Sprintf("%s has failed: %s", failed.name(), reason)))
 }
 
 // isRejectedJob reports whether the named jail is a one-time job, such as a migration, from a
@@ -387,13 +460,9 @@ func (r *Releases) isRejectedJob(name string) bool {
 		return false
 	}
 
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	rejected := r.last(current.record.Spec.Metadata.Application()).rejections()[name]
 
-	last := r.latest[current.record.Spec.Metadata.Application()]
-	change := last.Changes[name]
-
-	return last.Rejected && change.IsJob && change.Version == current.record.version()
+	return rejected.IsJob && rejected.Version == current.record.version()
 }
 
 // previousImages returns the digests of the images that a rollback would need.
@@ -448,10 +517,12 @@ func (r *Releases) finish(ctx context.Context, last release, result rollbackResu
 		return
 	}
 
+	r.mu.Lock()
+
+	last = r.latest[last.Application] // the rollback may have recorded its progress
 	last.State = jailapi.ReleaseRolledBack
 	last.Result = result
 
-	r.mu.Lock()
 	err := r.save(ctx, last)
 	r.latest[last.Application] = last // even if save failed: repeating the rollback after a restart is harmless
 	delete(r.running, last.Application)

@@ -69,6 +69,14 @@ func (r Record) withRollout(change func(*Rollout)) Record {
 	return r
 }
 
+// withoutFailure returns a copy of r that no longer reports a failed update.
+func (r Record) withoutFailure() Record {
+	r.FailedUpdate = ""
+	r.FailedOutput = ""
+
+	return r
+}
+
 // isMonitored reports whether the jail was just updated, and has neither proved healthy nor failed
 // yet. During that time, a single failure makes the update fail.
 func (r Record) isMonitored() bool {
@@ -109,7 +117,7 @@ func (e *entry) lastGoodVersion() *Record {
 
 // dataPreventsRollback reports whether the new version may write data that the previous version does not understand.
 func dataPreventsRollback(previous, next *apijail.Spec) bool {
-	return previous.IsStateful() && next.IsStateful() && !next.Update.SharesVolumes()
+	return previous.HasData() && next.HasData() && !next.Update.SharesVolumes()
 }
 
 // rolloutFor returns the state that tracks whether a jail's new version becomes healthy. It returns nil if nothing,
@@ -159,7 +167,8 @@ func (t *target) evaluateUpdate() verdict {
 		return verdict{}
 	}
 
-	if t.rec.Next != nil || t.tearsDown() || isStopped || t.history.listErr != nil {
+	// During a trial, only the trial judges the new version.
+	if t.rec.Next != nil || t.rec.Trial != nil || t.tearsDown() || isStopped || t.history.listErr != nil {
 		return verdict{}
 	}
 
@@ -243,18 +252,25 @@ func (t *target) healthFailure() string {
 		return ""
 	}
 
-	update := t.rec.Spec.Spec.Update
-	deadline := update.ProgressDeadline()
+	deadline, minReady := t.rec.updateTimes()
+	observedFor := min(t.Now().Sub(t.history.Started).Abs(), t.Now().Sub(t.managedSince).Abs())
+
+	return w.monitor.overdue(observedFor, deadline, minReady)
+}
+
+// updateTimes returns how long this version has to become ready, and how long it must then stay ready, according to
+// spec.update or its defaults.
+func (r Record) updateTimes() (deadline, minReady time.Duration) {
+	update := cmp.Or(r.Spec.Spec.Update, &apijail.Update{})
+	deadline = update.ProgressDeadline()
 
 	// Extend the deadline to cover the probe's start period. The start period may come from the image, so the client
 	// that set the deadline did not know it.
-	if probe.FollowsDocker() {
+	if probe := r.workload().ReadinessProbe(); probe.FollowsDocker() {
 		deadline = max(deadline, seconds(probe.StartPeriodSeconds+probe.PeriodSeconds))
 	}
 
-	observedFor := min(t.Now().Sub(t.history.Started).Abs(), t.Now().Sub(t.managedSince).Abs())
-
-	return w.monitor.overdue(observedFor, deadline, update.MinReady())
+	return deadline, update.MinReady()
 }
 
 // awaitsItsData reports whether another jail of the same application, one that keeps data such as a

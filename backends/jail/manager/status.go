@@ -177,8 +177,9 @@ func (t *target) status() jailapi.JailStatus {
 		PullFailed: t.lacksImage(),
 		Blocked:    t.run.refused,
 
-		FailedUpdate: t.rec.FailedUpdate,
-		Monitoring:   t.rec.isMonitored() && t.rec.Next == nil && t.rec.Phase != Stopped,
+		FailedUpdate:    t.rec.FailedUpdate,
+		HasFailedOutput: t.rec.FailedOutput != "",
+		Monitoring:      t.rec.isMonitored() && t.rec.Next == nil && t.rec.Phase != Stopped,
 	}
 
 	s.Message, s.Progressing = t.activity()
@@ -192,7 +193,7 @@ func (t *target) status() jailapi.JailStatus {
 
 	s.Refusals = t.history.isolation
 
-	copiesFiles := func(v apijail.Volume) bool { return v.Backup.IsSet() && v.Backup.Dump == nil }
+	copiesFiles := func(v apijail.Volume) bool { return v.Backup.IsSet() && v.Backup.Dump == nil && !v.Library }
 	if t.Driver.CopiesForSnapshots && slices.ContainsFunc(t.rec.Spec.Spec.Volumes, copiesFiles) {
 		s.Advice = driver.SnapshotWarning
 	}

@@ -146,15 +146,29 @@ func withFirstTrial(r Record) Record {
 	return r
 }
 
-// triedVolumes returns the names of the volumes to snapshot before a jail's update is tested
-// (spec.updateTrial), and to restore if the test fails.
+// triedVolumes returns the names of the volumes to snapshot before a jail's update is tested, and to restore if the
+// test fails. A volume that the previous version did not have contains nothing to restore.
 func triedVolumes(r Record) []string {
+	earlier := r.Trial.Previous.managedVolumes()
 	if r.Trial.isFirst() {
-		return r.Trial.Previous.UsedVolumes
+		earlier = r.Trial.Previous.UsedVolumes
 	}
 
-	return r.managedVolumes()
+	return slices.DeleteFunc(r.snapshotVolumes(), func(name string) bool { return !slices.Contains(earlier, name) })
 }
+
+// trialTimes returns how long the new version in a trial has to become ready, and how long it must then stay ready. The
+// trial of an unattended release has no spec.updateTrial, and uses the times of spec.update.
+func (r Record) trialTimes() (deadline, minReady time.Duration) {
+	if trial := r.Spec.Spec.UpdateTrial; trial != nil {
+		return trial.ProgressDeadline(), trial.MinReady()
+	}
+
+	return r.updateTimes()
+}
+
+// reachesIsolated reports whether a network probe can reach a jail during its trial.
+func (o *Options) reachesIsolated() bool { return o.Driver.Quarantine.Dialer(driver.Link{}) != nil }
 
 // lastProven returns the last version that is known to have worked with the jail's volumes. It returns nil if there is
 // no such version, or if the jail has no spec.updateTrial.
@@ -270,13 +284,19 @@ func (a *admission) checkTrial(old, wanted Record) error {
 		return nil
 	}
 
-	if spec.ReadinessProbe.Exec == nil && a.options.Driver.Quarantine.Dialer(driver.Link{}) == nil {
+	probe := wanted.workload().ReadinessProbe()
+	if probe == nil {
+		return jailapi.Invalid.Errorf("spec.updateTrial: image %s has no HEALTHCHECK, which would decide whether the new "+
+			"version works: declare a readinessProbe (in a Compose file, a healthcheck)", spec.Image)
+	}
+
+	if probe.Exec == nil && !a.options.reachesIsolated() {
 		return jailapi.Invalid.Errorf("spec.updateTrial: a jail has no network during a trial on %s: use an exec readinessProbe",
 			a.options.Driver.OS)
 	}
 
 	sameMount := func(a, b apijail.Volume) bool {
-		return a.Name == b.Name && a.MountPath == b.MountPath && a.HostPath == b.HostPath && a.Managed == b.Managed
+		return a.Name == b.Name && a.MountPath == b.MountPath && a.HostPath == b.HostPath && (a.Managed == b.Managed || b.Library)
 	}
 
 	isTrial := old.Spec != nil && wanted.asksForTrial(old)
@@ -305,7 +325,7 @@ func (a *admission) planFirstTrial(l *listing, wanted Record) (Record, error) {
 		}
 
 		hasMoved := version == "" && !wanted.isStandalone()
-		if version != wanted.workload().Version() && !hasMoved {
+		if version != wanted.workload().Version() && !hasMoved && slices.Contains(wanted.snapshotVolumes(), name) {
 			wanted.UsedVolumes = existing
 
 			return withFirstTrial(wanted), nil
@@ -323,7 +343,9 @@ func checkVolumesUnshared(wanted, other Record) error {
 	}
 
 	for _, volume := range wanted.managedVolumes() {
-		if slices.Contains(other.managedVolumes(), volume) {
+		isRestored := slices.Contains(wanted.snapshotVolumes(), volume) || slices.Contains(other.snapshotVolumes(), volume)
+
+		if isRestored && slices.Contains(other.managedVolumes(), volume) {
 			return driver.ErrExists.Withf("spec.volumes: jail %s uses volume %s too, and an updateTrial could roll back "+
 				"what the other jail writes: declare another volume, or remove the updateTrial", other.name(), volume)
 		}

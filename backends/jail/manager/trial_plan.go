@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/backends/jail/volume"
@@ -128,7 +130,7 @@ func (p trialPlan) probe() error {
 // failure returns why the new version has failed, or "".
 func (p trialPlan) failure() string {
 	t := p.t
-	trial := t.rec.Spec.Spec.UpdateTrial
+	deadline, minReady := t.rec.trialTimes()
 
 	// Do not count the time during which no agent was running, because nothing was probed then.
 	elapsed := min(t.Now().Sub(t.rec.Trial.Began).Abs(), t.Now().Sub(t.managedSince).Abs())
@@ -148,7 +150,7 @@ func (p trialPlan) failure() string {
 		return ""
 	}
 
-	return t.currentWatch().monitor.overdue(elapsed, trial.ProgressDeadline(), trial.MinReady())
+	return t.currentWatch().monitor.overdue(elapsed, deadline, minReady)
 }
 
 func (p trialPlan) await() error {
@@ -183,6 +185,12 @@ func (p trialPlan) admit() {
 
 		next := t.rec
 		next.Trial = nil
+
+		// The trial was stricter than a rollout's own test, so only the soak period remains.
+		if next.isMonitored() {
+			next = next.withRollout(func(rollout *Rollout) { rollout.Passed = t.Now().UTC() })
+			t.history.restartsWhenPassed = t.history.restarts
+		}
 
 		if t.rec.Trial.isFirst() {
 			next.FailedUpdate = "" // the message was about an earlier start
@@ -238,8 +246,14 @@ func (p trialPlan) revert() error {
 		remains = "was discarded for lack of space"
 	}
 
-	p.returnToPrevious(fmt.Sprintf("the update was rolled back with its data, because %s; what the new version wrote %s",
-		trial.Failure, remains))
+	message := fmt.Sprintf("the update was rolled back with its data, because %s; what the new version wrote %s",
+		trial.Failure, remains)
+
+	if slices.ContainsFunc(t.rec.Spec.Spec.Volumes, func(v apijail.Volume) bool { return v.Library && !v.ReadOnly }) {
+		message += ", but its libraries were not restored"
+	}
+
+	p.returnToPrevious(message)
 
 	return nil
 }

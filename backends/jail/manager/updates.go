@@ -132,3 +132,13 @@ func (u *Updates) Note(ctx context.Context, note jailapi.UpdateNote) error {
 		}
 	})
 }
+
+// Acknowledge forgets why the last unattended update of an application could not begin.
+func (u *Updates) Acknowledge(ctx context.Context, application string) error {
+	return u.edit(ctx, func(checks map[string]lastCheck) {
+		if check, exists := checks[application]; exists {
+			check.Refusal = ""
+			checks[application] = check
+		}
+	})
+}

@@ -53,6 +53,10 @@ func (e *entry) asVolumeUser(now time.Time) volume.Jail {
 		if !v.Backup.IsSet() {
 			jail.Unprotected = append(jail.Unprotected, v.Name)
 		}
+
+		if v.Library {
+			jail.Libraries = append(jail.Libraries, v.Name)
+		}
 	}
 
 	jail.Backups = slices.DeleteFunc(record.backups(), func(backup volume.DeclaredBackup) bool {
@@ -94,7 +98,13 @@ func (r Record) useOf(v apijail.Volume) volume.Use {
 	application := cmp.Or(meta.Application(), meta.Labels[clusterapi.ServiceLabel], r.name())
 
 	return volume.Use{Owner: r.owner(), HadData: r.hasUsed(v.Name), DeclaredBackup: volume.DeclaredBackup{
-		Plan:      metadata.Plan{Backup: v.Backup, Jail: r.name(), Application: application, Local: r.isStandalone()},
+		Plan: metadata.Plan{
+			Backup:      v.Backup,
+			Jail:        r.name(),
+			Application: application,
+			Local:       r.isStandalone(),
+			Library:     v.Library,
+		},
 		Volume:    v.Name,
 		HostPath:  v.HostPath,
 		Values:    r.Secrets.Values[v.Backup.Secret],

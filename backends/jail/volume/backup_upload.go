@@ -106,7 +106,7 @@ func (r *backupRun) perform(ctx context.Context) error {
 		return err
 	}
 
-	var files, dumps []*upload
+	var files, dumps, libraries []*upload
 
 	for _, u := range r.uploads {
 		u.err = r.prepare(ctx, u, datasets)
@@ -115,6 +115,8 @@ func (r *backupRun) perform(ctx context.Context) error {
 		case u.err != nil:
 		case u.dumps():
 			dumps = append(dumps, u)
+		case u.Library:
+			libraries = append(libraries, u)
 		default:
 			files = append(files, u)
 		}
@@ -142,7 +144,54 @@ func (r *backupRun) perform(ctx context.Context) error {
 
 	beginDumps()
 
+	// The libraries come last, so that their backups contain the files that a database's backup refers to.
+	dumping.Wait()
+
+	for _, u := range libraries {
+		u.err = r.storeLive(ctx, u)
+	}
+
 	return nil
+}
+
+// storeLive uploads the files of a library while its jails keep running. It locks only that volume, which updates do
+// not need, so that no restore replaces the files meanwhile.
+func (r *backupRun) storeLive(ctx context.Context, u *upload) error {
+	claim, err := r.guard.acquire(ctx, backingUpLive(), u.Volume)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errPostponed, err)
+	}
+	defer claim.release()
+
+	// Hold refuses a directory that was replaced while a jail still writes to the original.
+	if _, err := r.snapshots.holdWriters(ctx, claim.volumes, func([]string) error { return nil }); err != nil {
+		return err
+	}
+
+	u.backup.Live = true
+
+	return r.store.withContent(ctx, Dataset(r.store.Pool, u.Volume), func(dir string) error {
+		return r.storeDirectory(ctx, u, dir)
+	})
+}
+
+// parentOfLive returns the ID of the backup against which restic looks for changes in a library, or "". Any backup is
+// safe, because restic compares the inodes and change times of live files.
+func (r *backupRun) parentOfLive(ctx context.Context, u *upload) (id string) {
+	if parent := r.parents.forget(u.Volume); parent.repository == u.repository.fingerprint {
+		return parent.id
+	}
+
+	// The agent has restarted, and should not read the whole library again. The upload reports any error.
+	backups, _ := u.repository.List(ctx, u.Volume)
+
+	for _, earlier := range backups {
+		if earlier.Series == u.meta.ID && !earlier.Dump {
+			id = earlier.ID
+		}
+	}
+
+	return id
 }
 
 func volumesOf(uploads []*upload) (volumes []string) {
@@ -293,7 +342,11 @@ func (r *backupRun) storeDirectory(ctx context.Context, u *upload, dir string) (
 		return err
 	}
 
-	u.backup.Parent = r.parents.take(u.Volume, u.repository.fingerprint, u.index)
+	if u.backup.Live {
+		u.backup.Parent = r.parentOfLive(ctx, u)
+	} else {
+		u.backup.Parent = r.parents.take(u.Volume, u.repository.fingerprint, u.index)
+	}
 
 	err = r.transfer(ctx, u, func() (string, int64, error) { return u.repository.Store(ctx, dir, u.backup) })
 	if err == nil {

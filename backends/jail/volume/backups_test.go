@@ -451,3 +451,46 @@ func TestBackups_loseNothing(t *testing.T) {
 		},
 	}.run(t)
 }
+
+func TestLibrary_isNeverCopied(t *testing.T) {
+	declare := func(f *fixture) {
+		db := f.declare("data", "wal")
+		db.Libraries = []string{"wal"}
+		db.Backups[1].Library = true
+	}
+
+	scenarios{
+		"a snapshot of another volume leaves it out": func(f *fixture) {
+			declare(f)
+
+			taken, err := f.Snapshots.Take(f.ctx, "data", time.Minute)
+			f.do(err)
+			f.equal("volumes", taken.Volumes, []string{"data"})
+		},
+
+		"a backup reads its live files, and has a parent after a restart": func(f *fixture) {
+			f.declare("data").Backups[0].Library = true
+
+			f.options.Driver.Snapshots = withoutSnapshots{f.options.Driver.Snapshots}
+
+			for range 2 {
+				f.restart()
+				f.do(errorOf(f.Backups.Take(f.ctx, "data")))
+			}
+
+			f.equal("parent", f.repository.backups[1].Parent, f.repository.backups[0].ID)
+
+			f.jails.all = nil
+			f.lose("data")
+			f.do(errorOf(f.recover("")))
+			f.has("data", "first")
+		},
+	}.run(t)
+}
+
+// withoutSnapshots is a driver that fails to take a snapshot.
+type withoutSnapshots struct{ driver.Snapshots }
+
+func (withoutSnapshots) Take(context.Context, string, []string, driver.TakeOptions) error {
+	return errFault
+}

@@ -35,7 +35,7 @@ func CheckDirectories(j, other *apijail.Jail) error {
 			}
 
 			overlap := mine.HostPath != "" && its.HostPath != "" && rootfs.Overlap(mine.HostPath, its.HostPath)
-			onTrial := (mine.Managed && j.Spec.UpdateTrial != nil) || (its.Managed && other.Spec.UpdateTrial != nil)
+			onTrial := (mine.IsSnapshotted() && j.Spec.UpdateTrial != nil) || (its.IsSnapshotted() && other.Spec.UpdateTrial != nil)
 
 			if overlap && onTrial {
 				return driver.ErrExists.Withf("spec.volumes: jail %s mounts %s, and an updateTrial could roll back "+

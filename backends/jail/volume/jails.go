@@ -64,6 +64,9 @@ type Jail struct {
 	// Unprotected names the volumes that the jail declares without a backup.
 	Unprotected []string
 
+	// Libraries names the volumes that need no consistent snapshot.
+	Libraries []string
+
 	// Trial is nil unless the jail has an update that can still be rolled back.
 	Trial *Trial
 }

@@ -72,6 +72,12 @@ func backingUp() operation {
 	return operation{activity: "a backup", ignores: declared}
 }
 
+// backingUpLive returns the locking rules for reading a library during its backup. An update trial is no conflict,
+// because a trial does not restore libraries.
+func backingUpLive() operation {
+	return operation{activity: "a backup", ignores: declared | onTrial, awaits: claimed, timeout: moveClaimTimeout}
+}
+
 // replacing returns the locking rules for work that overwrites a volume's files, such as a restore.
 // Such work is allowed while jails declare the volume, because it stops those jails itself.
 func replacing(activity string) operation {

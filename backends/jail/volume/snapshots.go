@@ -3,6 +3,7 @@ package volume
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -56,7 +57,7 @@ func (s *Snapshots) find(ctx context.Context, volume, name string) (jailapi.Snap
 }
 
 // companions returns the sorted names of the volumes to snapshot together: volume itself, and every
-// other existing volume of the jails that declare it.
+// other existing volume of the jails that declare it, except for their libraries.
 func (s *Snapshots) companions(ctx context.Context, volume string) ([]string, error) {
 	existing, err := s.store.existingVolumes(ctx, volume)
 	if err != nil {
@@ -66,7 +67,8 @@ func (s *Snapshots) companions(ctx context.Context, volume string) ([]string, er
 	wanted := []string{volume}
 	for _, jail := range s.store.Jails.List() {
 		if jail.declaresAny(volume) {
-			wanted = append(wanted, jail.Volumes...)
+			isLibrary := func(name string) bool { return slices.Contains(jail.Libraries, name) }
+			wanted = append(wanted, slices.DeleteFunc(slices.Clone(jail.Volumes), isLibrary)...)
 		}
 	}
 
@@ -92,25 +94,40 @@ func (s *Snapshots) Take(ctx context.Context, volume string, maxPause time.Durat
 }
 
 // TakeBeforeRelease captures the volumes of an application at one instant, for an unattended update. The jails may be
-// paused for as long as for a backup. It returns the zero value if there are no volumes.
-func (s *Snapshots) TakeBeforeRelease(ctx context.Context, volumes []string) (jailapi.Snapshot, error) {
-	var taken jailapi.Taken
-
-	volumes = slices.Compact(slices.Sorted(slices.Values(volumes)))
+// paused for as long as for a backup. It returns the snapshot's name, or "" if there are no volumes, and an estimate of
+// the bytes that the snapshot occupies.
+func (s *Snapshots) TakeBeforeRelease(ctx context.Context, volumes []string) (name string, size int64, err error) {
 	if len(volumes) == 0 {
-		return taken.Snapshot, nil
+		return "", 0, nil
 	}
 
-	err := s.snapshots.with(ctx, beforeRelease(), volumes, func(ctx context.Context, _ *volumeClaim) (err error) {
-		taken, err = s.snapshots.take(ctx, causeRelease, volumes, s.store.BackupPause)
+	err = s.snapshots.with(ctx, beforeRelease(), volumes, func(ctx context.Context, _ *volumeClaim) error {
+		before, beforeErr := s.store.Driver.Datasets.Free(ctx)
+		taken, err := s.snapshots.take(ctx, causeRelease, volumes, s.store.BackupPause)
+		name = taken.Name
+
+		if after, afterErr := s.store.Driver.Datasets.Free(ctx); beforeErr == nil && afterErr == nil {
+			size = max(0, before-after)
+		}
+
 		return err
 	})
 
 	if errors.Is(err, driver.ErrPauseExceeded) {
-		err = driver.ErrPauseExceeded.Withf("that needs a longer pause than %s: raise the agent's backup-max-pause", s.store.BackupPause)
+		err = driver.ErrPauseExceeded.Withf("that needs a longer pause than %s: raise the agent's backup-max-pause, or %s",
+			s.store.BackupPause, driver.LibraryRemedy)
 	}
 
-	return taken.Snapshot, err
+	return name, size, suggestLibrary(err)
+}
+
+// suggestLibrary adds a remedy to the error of a snapshot that has no room.
+func suggestLibrary(err error) error {
+	if errors.Is(err, driver.ErrNoSpace) {
+		return fmt.Errorf("%w, or %s", err, driver.LibraryRemedy)
+	}
+
+	return err
 }
 
 // Delete destroys a snapshot of a volume, and returns its description. If the snapshot includes other volumes, it is

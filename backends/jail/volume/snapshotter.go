@@ -318,8 +318,8 @@ func (s *snapshotter) whileStill(
 
 	if errors.Is(err, driver.ErrPauseExceeded) {
 		return driver.ErrNoSpace.Withf("there is not enough space for a snapshot, and a pause of %s is too short to "+
-			"read the volume without a snapshot: run keel stop %s on its host, and try again",
-			maxPause, strings.Join(s.writers(claim.volumes), " "))
+			"read the volume without a snapshot: run keel stop %s on its host, and try again, or %s",
+			maxPause, strings.Join(s.writers(claim.volumes), " "), driver.LibraryRemedy)
 	}
 
 	return err

@@ -40,7 +40,7 @@ func (t *Trials) Prepare(ctx context.Context, volumes []string) (name string, er
 		return drv.Snapshots.Take(ctx, name, t.snapshots.datasets(volumes), driver.TakeOptions{})
 	})
 	if err != nil {
-		return "", explainSpace(err)
+		return "", suggestLibrary(explainSpace(err))
 	}
 
 	// Assume that a restore needs as much space as the snapshot has just used.
@@ -52,7 +52,7 @@ func (t *Trials) Prepare(ctx context.Context, volumes []string) (name string, er
 	}
 
 	if err != nil {
-		return "", errors.Join(err, t.snapshots.destroy(ctx, snapshot.Name, volumes...))
+		return "", errors.Join(suggestLibrary(err), t.snapshots.destroy(ctx, snapshot.Name, volumes...))
 	}
 
 	return snapshot.Name, nil

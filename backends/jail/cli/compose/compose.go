@@ -84,6 +84,7 @@ type converter struct {
 	extension         apijail.ProjectExtension
 	serviceExtensions map[string]apijail.ServiceExtension
 	protected         map[string]apijail.Backup // keyed by the volume's key or the directory; see protect
+	libraries         map[string]bool           // keyed like protected
 
 	result Result
 	errors []error
@@ -99,6 +100,7 @@ func newConverter(project *types.Project, target Target) *converter {
 
 		serviceExtensions: map[string]apijail.ServiceExtension{},
 		protected:         map[string]apijail.Backup{},
+		libraries:         map[string]bool{},
 	}
 }
 

@@ -63,6 +63,10 @@ func (c *converter) readExtensions() {
 		var extension apijail.VolumeExtension
 		c.decodeExtension("volumes."+name, c.project.Volumes[name].Extensions, &extension)
 
+		if extension.Library {
+			c.libraries[path.Clean(cmp.Or(c.project.Volumes[name].DriverOpts["device"], name))] = true
+		}
+
 		if extension.Backup.IsSet() {
 			c.readVolumeBackup(name, extension.Backup)
 		}
@@ -114,7 +118,12 @@ func (c *converter) readServiceExtension(config types.ServiceConfig) {
 			c.fail(key, "the service does not mount %s: name a directory from its volumes", source)
 		}
 
-		c.protect(key, source, bind.Backup)
+		c.libraries[source] = c.libraries[source] || bind.Library
+
+		// Keel need not manage a library that has no backup, so such a library may also be a single file.
+		if !bind.Library || bind.Backup.IsSet() {
+			c.protect(key, source, bind.Backup)
+		}
 	}
 }
 
@@ -154,6 +163,7 @@ func (c *converter) withProtection(volume apijail.Volume, source string) apijail
 	backup, isNamed := c.protected[path.Clean(source)]
 
 	volume.Backup = backup
+	volume.Library = c.libraries[path.Clean(source)]
 	volume.Managed = isNamed && volume.HostPath != ""
 
 	// The dump commands are written for the image of the service that writes to the volume, so a read-only mount gets
@@ -188,7 +198,8 @@ func (s *service) convertTrial() {
 
 	key := s.key(apijail.ExtensionKey + ".updateTrial")
 
-	if !s.spec.ReadinessProbe.HasAction() {
+	// The agent checks that the image has a HEALTHCHECK, if the file declares none.
+	if usesImage := s.spec.ImageHealthcheck; usesImage != nil && !*usesImage && !s.spec.ReadinessProbe.HasAction() {
 		s.fail(key, "needs a healthcheck with a test, which decides whether the new version works")
 	}
 
@@ -197,6 +208,10 @@ func (s *service) convertTrial() {
 	}
 
 	for _, mount := range s.config.Volumes {
+		if s.libraries[path.Clean(cmp.Or(s.hostPath(mount), mount.Source))] {
+			continue
+		}
+
 		isShared := len(s.usersOf(mount.Source)) > 1 || s.config.GetScale() > 1
 		if mount.Type == types.VolumeTypeVolume && mount.Source != "" && isShared {
 			s.fail(key, "cannot restore the volume %s after a failed update, "+

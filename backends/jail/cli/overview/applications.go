@@ -37,23 +37,67 @@ func (f *fleet) findReleases(ctx context.Context) {
 	}
 }
 
-// addReleaseProblem adds a warning if an unattended update of the named application was rolled back. The warning
-// includes the command that restores the volumes to their state before the update.
+// addReleaseProblem adds a problem if the named application does not work after a rollback, or if an unattended update
+// was rolled back. Either is reported until an operator has acknowledged it.
 func (d diagnosis) addReleaseProblem(ps *ui.Problems, name string) {
 	release := d.fleet.releases[name]
-	if release.State != jailapi.ReleaseRolledBack || len(release.Volumes) == 0 {
+	objects := []ui.Ref{{Kind: applicationKind, Name: name}}
+
+	compose := func(purpose string, args ...string) ui.Remedy {
+		return d.fleet.keel(purpose, append([]string{"compose", "-p", name}, args...)...)
+	}
+
+	acknowledge := compose("Stop reporting this", "acknowledge")
+
+	for _, rejection := range release.Rejections {
+		if rejection.Release != release.Number {
+			cause := fmt.Sprintf("%s is not updated until it has a newer image, because release %d was rolled back: %s",
+				rejection.Jail, rejection.Release, cmp.Or(rejection.Failure, "on request"))
+
+			ps.Add(ui.Problem{State: ui.Warning, Title: "Image rejected", Objects: objects, Cause: cause, Remedies: []ui.Remedy{acknowledge}})
+		}
+	}
+
+	isBroken := len(release.Problems) > 0
+	if release.State != jailapi.ReleaseRolledBack || release.Acknowledged || (!isBroken && !release.Unattended) {
 		return
 	}
 
-	ps.Add(ui.Problem{
-		State:   ui.Warning,
-		Title:   "Unattended update rolled back",
-		Objects: []ui.Ref{{Kind: applicationKind, Name: name}},
-		Cause:   "The update may have changed the data before it was rolled back: " + cmp.Or(release.Failure, "on request"),
-		Remedies: []ui.Remedy{d.fleet.keel(
-			"Only if the data is damaged, restore "+strings.Join(release.Volumes, ", ")+" without what was written since",
-			"volume", "restore", release.Volumes[0], release.Snapshot, "--yes")},
-	})
+	problem := ui.Problem{State: ui.Warning, Title: "Unattended update rolled back", Objects: objects, Cause: release.Outcome()}
+	if isBroken {
+		problem.State = ui.Failed
+		problem.Title = "Update failed, and the rollback is incomplete"
+	}
+
+	const loss = "What was written since the update began is moved to another snapshot"
+
+	switch {
+	case isBroken && release.CanRestoreData():
+		problem.Remedies = []ui.Remedy{compose("Return to the previous versions and their data. "+loss, "rollback", "--restore-data")}
+	case release.AwaitsDecision():
+		problem.Remedies = []ui.Remedy{compose("If they can use the current data, return to the previous versions", "rollback")}
+	case release.CanRestoreData():
+		problem.Remedies = []ui.Remedy{compose("Only if the new version has damaged the data, restore it. "+loss, "rollback", "--restore-data")}
+	}
+
+	if len(release.KeptAccess) > 0 {
+		problem.Cause += "; " + strings.Join(release.KeptAccess, " and ") + " keeps the release's stricter access rules"
+	}
+
+	problem.Remedies = append(problem.Remedies, acknowledge)
+	ps.Add(problem)
+}
+
+// updateNotes says for each application that has unattended updates when it was last checked and last updated.
+func (f *fleet) updateNotes() (notes []string) {
+	for _, updates := range f.updates {
+		if !updates.Checked.IsZero() {
+			updated := cmp.Or(ui.Time(f.releases[updates.Application].Updated), "never")
+			notes = append(notes, fmt.Sprintf("application/%s: last checked %s, last updated %s", updates.Application, ui.Time(updates.Checked), updated))
+		}
+	}
+
+	return notes
 }
 
 // addUpdateProblems adds a warning if the last unattended update of an application could not begin.

@@ -223,18 +223,40 @@ func TestProblems_anErrorHidesNoWarning(t *testing.T) {
 	}
 }
 
-func TestUnattendedUpdate_namesItsSnapshotAfterARollback(t *testing.T) {
-	for state, want := range map[jailapi.ReleaseState]string{
-		jailapi.ReleaseStored:     "[]",
-		jailapi.ReleaseRolledBack: "[Unattended update rolled back: keel volume restore shop-data 1-before-release --yes]",
-	} {
-		release := jailapi.Release{State: state, Snapshot: "1-before-release", Volumes: []string{"shop-data"}}
+func TestRollback_isReportedWithTheCommandThatFits(t *testing.T) {
+	const undone = jailapi.ReleaseRolledBack
 
+	down := []string{"web: is down"}
+
+	for want, release := range map[string]jailapi.Release{
+		"[]": {State: undone, Unattended: true, Problems: down, Acknowledged: true},
+
+		"[Unattended update rolled back: keel compose -p shop acknowledge]": {
+			State: undone, Unattended: true, Snapshot: "1", DataRestored: true,
+		},
+		"[Unattended update rolled back: keel compose -p shop rollback --restore-data]": {
+			State: undone, Unattended: true, Snapshot: "1",
+		},
+		"[Update failed, and the rollback is incomplete: keel compose -p shop rollback --restore-data]": {
+			State: undone, Unattended: true, Snapshot: "1", Problems: down,
+		},
+		"[Update failed, and the rollback is incomplete: keel compose -p shop rollback]": {
+			State: undone, Stateful: []string{"web"}, Problems: down,
+		},
+		"[Image rejected: keel compose -p shop acknowledge]": {
+			State: jailapi.ReleaseStored, Number: 2, Rejections: []jailapi.Rejection{{Jail: "web", Release: 1}},
+		},
+	} {
 		var ps ui.Problems
 		diagnosis{&fleet{releases: map[string]jailapi.Release{"shop": release}}}.addReleaseProblem(&ps, "shop")
 
-		if got := fmt.Sprint(summarize(ps.List)); got != want {
-			t.Errorf("%s: got %s", state, got)
+		var found []string
+		for _, problem := range ps.List {
+			found = append(found, problem.Title+": "+problem.Remedies[0].Command)
+		}
+
+		if got := fmt.Sprint(found); got != want {
+			t.Errorf("got %s, want %s", got, want)
 		}
 	}
 }

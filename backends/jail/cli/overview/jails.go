@@ -142,7 +142,13 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 	// A rolled-back update and a warning can persist for months. Report them in addition to the problems below, so that
 	// they do not hide a newer problem.
 	if j.FailedUpdate != "" {
-		add(ui.Warning, "Update failed", j.FailedUpdate)
+		remedy := d.jailRemedy(j)
+		if j.HasFailedOutput {
+			remedy = d.fleet.keel("Read the output of the failed version", "logs", j.Name, "--failed-update")
+		}
+
+		p := ui.Problem{State: ui.Warning, Title: "Update failed", Cause: j.FailedUpdate, Remedies: []ui.Remedy{remedy}}
+		ps.Merge(p, ui.Ref{Kind: jailKind, Name: j.Name})
 	}
 
 	if j.Warning != "" {

@@ -29,6 +29,9 @@ type Request struct {
 	NoRecreate bool
 	// Keep is like NoRecreate, for only the named services.
 	Keep []string
+	// Remount allows a service to lose sight of its data, because a volume gets another mount path, or another volume
+	// takes its place.
+	Remount bool
 }
 
 // A Plan lists the objects that a deployment removes, stops, stores and prunes, in that order.
@@ -78,13 +81,28 @@ func NewPlan(request Request, existing Objects) (*Plan, error) {
 			return nil, jailapi.Conflict.Errorf("%w", err)
 		}
 
-		p.warnOfReplacedVolumes()
-		p.warnOfMovedVolumes()
+		remounts := slices.Concat(p.replacedVolumes(), p.movedVolumes())
+		if len(remounts) > 0 && !request.Remount {
+			return nil, jailapi.Conflict.Errorf("%s; a database would start empty, so correct the volumes, "+
+				"or confirm the change with keel compose up --remount", strings.Join(remounts, "; "))
+		}
+
+		p.Warnings = append(p.Warnings, remounts...)
 	}
 
 	p.warnOfDroppedBackups()
 
 	return p, nil
+}
+
+// Keep leaves the deployed objects of a workload's service as they are, like Request.Keep, in a plan that exists.
+func (p *Plan) Keep(workload Object) {
+	isOfService := func(o Object) bool {
+		return o.Application() == workload.Application() && o.Component() == workload.Component()
+	}
+
+	p.keepDeployed(p.existing.Where(isOfService))
+	p.Prune = p.Prune.Where(func(o Object) bool { return !isOfService(o) })
 }
 
 func (p *Plan) keepDeployed(members Objects) {
@@ -247,38 +265,43 @@ func (p *Plan) checkSecondWriter(o, other Object, volume apijail.Volume) error {
 	return nil
 }
 
-func (p *Plan) warnOfReplacedVolumes() {
+// replacedVolumes describes each writable volume whose place another volume takes.
+func (p *Plan) replacedVolumes() (changes []string) {
 	for _, o := range p.Store {
 		old, _ := p.existing.Find(o)
 
 		for _, before := range volumesOf(old) {
 			for _, after := range volumesOf(o) {
 				if before.MountPath == after.MountPath && !before.ReadOnly && describe(before) != describe(after) {
-					p.Warnings = append(p.Warnings, fmt.Sprintf("%s now mounts %s at %s: "+
+					changes = append(changes, fmt.Sprintf("%s now mounts %s at %s: "+
 						"the existing data is not copied, and remains in %s",
 						o.ID(), describe(after), after.MountPath, describe(before)))
 				}
 			}
 		}
 	}
+
+	return changes
 }
 
-// warnOfMovedVolumes warns if a writable volume gets another mount path, which may be a typing error. A database would
-// then start empty, and still look healthy.
-func (p *Plan) warnOfMovedVolumes() {
+// movedVolumes describes each writable volume that gets another mount path, which may be a typing error. A database
+// would then start empty, and still look healthy.
+func (p *Plan) movedVolumes() (changes []string) {
 	for _, o := range p.Store {
 		old, _ := p.existing.Find(o)
 
 		for _, before := range volumesOf(old) {
 			for _, after := range volumesOf(o) {
 				if describe(before) == describe(after) && !before.ReadOnly && !slices.Contains(o.Spec.MountPaths(), before.MountPath) {
-					p.Warnings = append(p.Warnings, fmt.Sprintf("%s now mounts %s at %s, "+
+					changes = append(changes, fmt.Sprintf("%s now mounts %s at %s, "+
 						"and no longer finds its data at %s",
 						o.ID(), describe(after), after.MountPath, before.MountPath))
 				}
 			}
 		}
 	}
+
+	return changes
 }
 
 // passesDataOn reports whether a workload stops writing a volume that another begins to write.

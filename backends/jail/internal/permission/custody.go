@@ -8,10 +8,10 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"syscall"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/backends/jail/storage/volumefs"
 )
 
 // A Custody checks that only root, or the user who runs Keel, can change a file. keel compose update acts as root on
@@ -63,8 +63,6 @@ func (c Custody) Check(file string) error {
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			return c.Check(path.Dir(entry)) // whoever can write to the directory can create the file
-		case errors.Is(err, syscall.ENOTDIR):
-			return nil // the file above has passed, and Git may replace it with a directory
 		case err != nil:
 			return err
 		}
@@ -72,7 +70,8 @@ func (c Custody) Check(file string) error {
 		// In a directory such as /tmp, other users cannot replace an entry that they do not own.
 		isShared := info.IsDir() && info.Mode()&fs.ModeSticky != 0 && entry != lookup.Target
 
-		if err := c.checkEntry(entry, info, isShared); err != nil {
+		// The path may continue below a file, which Git is about to replace with a directory.
+		if err := c.checkEntry(entry, info, isShared); err != nil || info.Mode().IsRegular() {
 			return err
 		}
 	}
@@ -91,7 +90,7 @@ func (c Custody) checkEntry(entry string, info fs.FileInfo, isShared bool) error
 		}
 	}
 
-	owner := int(info.Sys().(*syscall.Stat_t).Uid)
+	owner := volumefs.UID(info)
 	isForeign := owner != 0 && owner != os.Geteuid()
 	isOpen := info.Mode()&writableByOthers != 0 && info.Mode().Type() != fs.ModeSymlink && !isShared
 

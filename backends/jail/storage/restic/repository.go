@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/moby/sys/mountinfo"
 
@@ -95,9 +96,9 @@ func awaitsMount(dir, fstab string) bool {
 	return false
 }
 
-// Store backs up a directory, which must not change meanwhile, and tags the backup with the fields of the given Backup.
-// It returns the ID of the backup and the total size of the files. It refuses a directory that Restore could not
-// restore.
+// Store backs up a directory, and tags the backup with the fields of the given Backup. The directory must not change
+// meanwhile, unless Backup.Live is set. Store returns the ID of the backup and the total size of the files. It refuses
+// a directory that Restore could not restore.
 func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string, size int64, err error) {
 	survey, err := filework.Examine(ctx, dir)
 	if err != nil {
@@ -114,8 +115,16 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 	err = addNote(ctx, dir, func(work workDir, note string) (err error) {
 		b.Note = note
 
-		args := append(b.arguments(), "--force", ".")
-		if b.Parent != "" {
+		work.isLive = b.Live
+
+		var args []string
+
+		switch {
+		case b.Parent == "":
+			args = append(b.arguments(), "--force", ".")
+		case b.Live:
+			args = append(b.arguments(), "--parent", b.Parent, ".")
+		default:
 			args = append(b.arguments(), "--parent", b.Parent, "--ignore-inode", ".")
 		}
 
@@ -148,6 +157,10 @@ func (r Repository) backUp(ctx context.Context, work workDir, args []string) (id
 	// If restic cannot read some files, it stores a backup without them. Remove that incomplete backup.
 	f, ok := errors.AsType[*failure](err)
 	if ok && f.status == exitIncomplete && hasID {
+		if work.isLive && r.lacksOnlyDeletedFiles(work, f.stderr) {
+			return summary.ID, summary.Size, nil
+		}
+
 		_, forgetErr := r.run(ctx, workDir{}, "forget", summary.ID)
 		err = errors.Join(err, forgetErr)
 	}
@@ -157,6 +170,39 @@ func (r Repository) backUp(ctx context.Context, work workDir, args []string) (id
 	}
 
 	return summary.ID, summary.Size, err
+}
+
+// lacksOnlyDeletedFiles reports whether all files that a backup could not read have been deleted meanwhile, according to
+// restic's error output. It looks for the files itself, because restic 0.14 often omits the cause of an error.
+func (r Repository) lacksOnlyDeletedFiles(work workDir, stderr string) bool {
+	root, err := os.OpenRoot(work.path)
+	if err != nil || len(stderr) >= maxOutput {
+		return false
+	}
+	defer root.Close() //nolint:errcheck // read-only
+
+	_, inside := r.sandbox(work)
+	deleted := 0
+
+	for line := range strings.Lines(stderr) {
+		var problem struct {
+			Item string `json:"item"`
+		}
+
+		if json.Unmarshal([]byte(line), &problem) != nil || problem.Item == "" {
+			continue // the summary
+		}
+
+		// A name that is not UTF-8 has lost bytes in JSON, so it would never be found.
+		_, err := root.Lstat(strings.TrimPrefix(problem.Item, strings.TrimSuffix(inside, "/")+"/"))
+		if !errors.Is(err, fs.ErrNotExist) || strings.ContainsRune(problem.Item, utf8.RuneError) {
+			return false
+		}
+
+		deleted++
+	}
+
+	return deleted > 0
 }
 
 // isEmpty reports whether a directory is empty. It ignores sockets, because restic skips them.

@@ -48,6 +48,23 @@ func TestRepository_withAScriptedProgram(t *testing.T) {
 		}
 	}
 
+	storeLive := func(r Repository) error {
+		dir := t.TempDir()
+		if err := os.WriteFile(dir+"/kept", nil, 0o600); err != nil {
+			return err
+		}
+
+		_, _, err := r.Store(t.Context(), dir, Backup{Parent: "abc", Live: true})
+
+		return err
+	}
+
+	cannotRead := func(messages string) string {
+		return stored + "; [ $2 = forget ] && exit; { " + messages + " } >&2; exit 3"
+	}
+
+	const deleted = `echo '{"item": "a"}'; echo "{\"item\": \"$PWD/b/c\"}";`
+
 	read := func(result error) func(Repository) error {
 		return func(r Repository) error {
 			return r.dump(t.Context(), "0123abcd", func(dump io.Reader) error {
@@ -85,6 +102,9 @@ func TestRepository_withAScriptedProgram(t *testing.T) {
 		{"without a parent all files are read", stored, store(""), "<nil>", "--force ."},
 		{"with one only the changed ones", stored, store("abc"), "<nil>", "--parent abc"},
 		{"an incomplete backup is removed", stored + `; [ $2 = forget ] || exit 3`, store(""), "failed", "forget 0123abcd"},
+		{"a live file may be deleted", cannotRead(deleted), storeLive, "<nil>", "--parent abc ."},
+		{"but not one of a snapshot", cannotRead(deleted), store(""), "failed", "forget 0123abcd"},
+		{"and no live file may be unreadable", cannotRead(deleted + `echo "{\"item\": \"$PWD/kept\"}";`), storeLive, "failed", "forget 0123abcd"},
 		{"no ID is no backup", "", store(""), "has not reported a backup", ""},
 		{"an option is no ID", `echo '{"snapshot_id": "--0123abcd"}'`, store(""), "has not reported a backup", ""},
 		{"the retention names its backups", "", forget("a", "b"), "<nil>", "forget --quiet a b\n"},

@@ -55,6 +55,10 @@ type Backup struct {
 	// modification time are the same as in that backup. Set it only if no file has changed while keeping both. If
 	// Parent is empty, restic reads all files.
 	Parent string
+
+	// Live is an input for Store: the directory is the volume itself, whose jails keep running. restic then also
+	// compares inodes and change times, so any backup may be the Parent.
+	Live bool
 }
 
 // ShortID returns the ID as restic prints it.

@@ -24,6 +24,13 @@ func Owner(dir string) (uid, gid int, mode fs.FileMode, err error) {
 	return uid, gid, info.Mode() & modeBits, nil
 }
 
+// UID returns the user who owns a file. The info must come from package os.
+func UID(info fs.FileInfo) int {
+	uid, _ := ownerOf(info)
+
+	return uid
+}
+
 // SetOwner sets the owner and the mode of a volume's top directory.
 func SetOwner(dir string, uid, gid int, mode fs.FileMode) error {
 	if err := os.Chown(dir, uid, gid); err != nil {

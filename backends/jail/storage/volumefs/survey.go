@@ -51,9 +51,9 @@ type Survey struct {
 	ManyLinks  string // has hard links; reading all links would take far longer than reading the data once
 }
 
-// Examine measures a directory, and looks for files that a backup could not restore. The directory must not change
-// meanwhile. Examine returns ErrOverLimit if a path is too long, or if the holes would take far longer to read than the
-// data.
+// Examine measures a directory, and looks for files that a backup could not restore. It skips files that are
+// deleted meanwhile. Examine returns ErrOverLimit if a path is too long, or if the holes would take far longer to read
+// than the data.
 func Examine(ctx context.Context, dir string) (Survey, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -64,11 +64,15 @@ func Examine(ctx context.Context, dir string) (Survey, error) {
 	s := surveyor{dir: dir, seen: map[fileID]bool{}}
 
 	err = WalkLive(root, ".", func(name string, _ fs.DirEntry, err error) error {
-		if err := errors.Join(err, ctx.Err()); err != nil {
-			return err
+		if err == nil {
+			err = s.add(name)
 		}
 
-		return s.add(name)
+		if errors.Is(err, fs.ErrNotExist) && name != "." {
+			err = nil
+		}
+
+		return errors.Join(err, ctx.Err())
 	})
 
 	if err == nil && s.zeros > freeHoles+maxSparseness*float64(s.Data) {

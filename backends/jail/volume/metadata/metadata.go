@@ -74,7 +74,8 @@ type Plan struct {
 
 	Jail        string `json:"jail"`
 	Application string `json:"application"`
-	Local       bool   `json:"local,omitempty"` // the Secret belongs to the host, not to a cluster
+	Local       bool   `json:"local,omitempty"`   // the Secret belongs to the host, not to a cluster
+	Library     bool   `json:"library,omitempty"` // backups read the live files
 }
 
 // New returns the metadata of a new volume.
