@@ -143,7 +143,7 @@ func (r Release) Outcome() string {
 	text += ", because " + cause
 
 	if len(r.Restored) > 0 {
-		text += "; the previous version of " + strings.Join(r.Restored, " and ") + " was ready again afterwards"
+		text += "; ready again on the previous version: " + strings.Join(r.Restored, ", ")
 	}
 
 	return text

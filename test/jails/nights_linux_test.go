@@ -221,7 +221,7 @@ func TestNights_theMorningAfter(t *testing.T) {
 	n.fails(nightly, "rolled back with its data")
 	n.refuses("up --wait --retry", "the rollback of release . is incomplete.*run keel compose rollback")
 	n.fails("keel status", "keel compose -p shop rollback\n")
-	n.compose("rollback", "the previous version of shop-web was ready again")
+	n.compose("rollback", "ready again on the previous version: shop-web")
 	n.prints("keel status", "no problems")
 	n.morning()
 }

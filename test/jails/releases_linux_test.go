@@ -380,7 +380,7 @@ func TestReleases_interrupted(t *testing.T) {
 	s.compose("up --wait --remove-orphans", "")
 	s.publish(crashes)
 	s.refuses("up --wait --wait-timeout 30", "(?s)Note: services.web cannot be rolled back.*shop-web: the new version is still in place")
-	s.compose("rollback", "the previous version of shop-web was ready again")
+	s.compose("rollback", "ready again on the previous version: shop-web")
 	s.serves(s.versions - 1)
 }
 

@@ -259,3 +259,23 @@ func TestComposeUpdate_aRejectedImageBlocksOnlyItsOwnService(t *testing.T) {
 		t.Errorf("--retry has not tried the image:\n%s", out)
 	}
 }
+
+func TestComposeUpdate_aRejectedCommitBlocksOnlyItsOwnService(t *testing.T) {
+	t.Parallel()
+
+	const keys = "image: 'localhost/app:1', pull_policy: never, restart: always, tmpfs: [/cache], " + asksForRollback
+
+	h := startNightlyHost(t)
+	h.write("compose.yaml", "services: {web: {"+keys+"}, other: {"+keys+"}}")
+	h.compose("up --wait")
+
+	h.write("compose.yaml", "services: {web: {entrypoint: /exit 3, "+keys+"}, other: {entrypoint: /next, "+keys+"}}")
+
+	if _, err := h.run(t.Context(), "compose update --project-directory="+h.project); err == nil {
+		t.Fatal("the update has succeeded")
+	}
+
+	if out := h.compose("update"); !strings.Contains(out, "unchanged jail/shop-web") || !strings.Contains(out, "changed   jail/shop-other") {
+		t.Errorf("got\n%s", out)
+	}
+}

@@ -21,6 +21,7 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/storage/confined"
 	"github.com/tlspu/keel/backends/jail/storage/filework"
+	"github.com/tlspu/keel/core/host"
 )
 
 // queryTimeout limits the commands that transfer no data of a volume.
@@ -112,10 +113,15 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 	b.Data = survey.Data
 	b.Holes = survey.Holes
 
+	var liveSince time.Time
+	if b.Live {
+		liveSince = time.Now() //nolint:forbidigo // must match the kernel's time stamps
+	}
+
 	err = addNote(ctx, dir, func(work workDir, note string) (err error) {
 		b.Note = note
 
-		work.isLive = b.Live
+		work.liveSince = liveSince
 
 		var args []string
 
@@ -157,7 +163,7 @@ func (r Repository) backUp(ctx context.Context, work workDir, args []string) (id
 	// If restic cannot read some files, it stores a backup without them. Remove that incomplete backup.
 	f, ok := errors.AsType[*failure](err)
 	if ok && f.status == exitIncomplete && hasID {
-		if work.isLive && r.lacksOnlyDeletedFiles(work, f.stderr) {
+		if !work.liveSince.IsZero() && r.lacksOnlyDeletedFiles(work, f.stderr) {
 			return summary.ID, summary.Size, nil
 		}
 
@@ -172,8 +178,9 @@ func (r Repository) backUp(ctx context.Context, work workDir, args []string) (id
 	return summary.ID, summary.Size, err
 }
 
-// lacksOnlyDeletedFiles reports whether all files that a backup could not read have been deleted meanwhile, according to
-// restic's error output. It looks for the files itself, because restic 0.14 often omits the cause of an error.
+// lacksOnlyDeletedFiles reports whether all files that a backup could not read, according to restic's error output, have
+// been deleted or replaced since work.liveSince. It looks at the files itself, because restic 0.14 often omits the
+// cause of an error.
 func (r Repository) lacksOnlyDeletedFiles(work workDir, stderr string) bool {
 	root, err := os.OpenRoot(work.path)
 	if err != nil || len(stderr) >= maxOutput {
@@ -193,9 +200,13 @@ func (r Repository) lacksOnlyDeletedFiles(work workDir, stderr string) bool {
 			continue // the summary
 		}
 
+		info, err := root.Lstat(strings.TrimPrefix(problem.Item, strings.TrimSuffix(inside, "/")+"/"))
+
 		// A name that is not UTF-8 has lost bytes in JSON, so it would never be found.
-		_, err := root.Lstat(strings.TrimPrefix(problem.Item, strings.TrimSuffix(inside, "/")+"/"))
-		if !errors.Is(err, fs.ErrNotExist) || strings.ContainsRune(problem.Item, utf8.RuneError) {
+		isDeleted := errors.Is(err, fs.ErrNotExist) && !strings.ContainsRune(problem.Item, utf8.RuneError)
+		isReplaced := err == nil && host.ChangeTime(info).After(work.liveSince)
+
+		if !isDeleted && !isReplaced {
 			return false
 		}
 

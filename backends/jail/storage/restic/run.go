@@ -138,7 +138,9 @@ func (e *errorOutput) Write(p []byte) (int, error) {
 type workDir struct {
 	path     string
 	writable bool // restic may write to path; a local repository is then read-only
-	isLive   bool // a jail may delete files while restic reads them
+
+	// liveSince is when the backup began, if a jail may delete files while restic reads them. Otherwise it is zero.
+	liveSince time.Time
 
 	extra string // a file to share in the root directory of the sandbox
 	dump  Dump   // writes restic's standard input
