@@ -37,6 +37,10 @@ func Endpoints() []Endpoint {
 		{Pattern: GetRelease, Callers: Local},
 		{Pattern: CompleteRelease, Callers: Local},
 		{Pattern: RollBackRelease, Callers: Local},
+		{Pattern: CheckSites, Callers: Local},
+		{Pattern: AcknowledgeRelease, Callers: Local},
+		{Pattern: GetUpdates, Callers: Local},
+		{Pattern: NoteUpdate, Callers: Local},
 
 		{Pattern: GetImages, Callers: Local | readers, Route: ToNamedNode},
 		{Pattern: PullImage, Callers: Local, Response: Streamed},

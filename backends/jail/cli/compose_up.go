@@ -107,14 +107,14 @@ type upSettings struct {
 	NoRecreate    bool     `flag:"no-recreate" usage:"do not update the services that are already deployed; only start them"`
 	NoStart       bool     `flag:"no-start" for:"compose-up" usage:"create and update the services, but do not start the new or changed ones"`
 	Retry         bool     `flag:"retry" for:"compose-up" usage:"deploy a release again although it was rolled back before"`
+	Remount       bool     `flag:"remount" for:"compose-up" usage:"allow a volume to get another mount path, or to be replaced by another volume"`
 	NoDeps        bool     `flag:"no-deps" usage:"do not update or start the dependencies of the named services"`
 	Pull          string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image; policy follows each service's pull_policy"`
 	Scale         []string `flag:"scale" usage:"number of replicas, as SERVICE=NUMBER; overrides the Compose file"`
 
 	// isForRun is set by keel compose run, which neither scales a service down nor removes orphans. The orphan of a
 	// renamed service still serves visitors while the migration runs.
-	isForRun   bool
-	unattended bool // set by keel compose update
+	isForRun bool
 }
 
 func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
@@ -141,6 +141,10 @@ func (s *upSettings) up(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
+	if isStored && !p.isCluster() && ctx.Err() == nil {
+		p.noteDirectory(ctx)
+	}
+
 	if !isStored || isDetached || ctx.Err() != nil {
 		return p.outcome(ctx)
 	}
@@ -158,12 +162,6 @@ func (s *upSettings) deploy(ctx context.Context, p *project, request application
 	}
 	defer unlock()
 
-	if s.unattended {
-		if err := p.checkUnattended(ctx, request); err != nil {
-			return false, err
-		}
-	}
-
 	d, err := s.prepare(ctx, p, request)
 	if err != nil {
 		return false, err
@@ -172,7 +170,6 @@ func (s *upSettings) deploy(ctx context.Context, p *project, request application
 	if !p.isCluster() {
 		d.application = p.name
 		d.retry = s.Retry
-		d.unattended = s.unattended
 	}
 
 	return d.run(ctx), nil
@@ -199,6 +196,7 @@ func (s *upSettings) diff(ctx context.Context, env plugin.Env) error {
 	}
 
 	p.results.DryRun = true
+	request.Remount = true // show the change, with a warning
 
 	d, err := s.prepare(ctx, p, request)
 	if err != nil {
@@ -272,6 +270,7 @@ func (s *upSettings) read(
 		Active:        objects,
 		Selected:      selection.ServiceNames(),
 		NoRecreate:    s.NoRecreate,
+		Remount:       s.Remount,
 		RemoveOrphans: s.RemoveOrphans || (p.isSet("COMPOSE_REMOVE_ORPHANS") && !s.isForRun),
 	}, nil
 }

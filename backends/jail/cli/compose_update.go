@@ -3,12 +3,16 @@ package cli
 import (
 	"context"
 	"fmt"
-	"os"
+	"path/filepath"
+	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli/compose"
-	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -21,9 +25,13 @@ func composeUpdateCommand() plugin.Command {
 the Compose file have changed. This command is meant for a timer, such as
 keel-update@.timer, and only works on a single host.
 
-The update begins with a snapshot of all volumes of the application. If a new
-version fails, the release is rolled back, and that version is not tried again.
-keel status then shows the command that restores the snapshot.
+The update begins with a snapshot of the application's volumes, except for its
+libraries. If a new version fails, the release is rolled back, and that version
+is not tried again. If one service holds all data and there is no job, its data
+is restored too. Otherwise keel status shows the command that restores it.
+
+The command refuses a change that would give a service more access to the host,
+and files that a service or another user can write to. keel status reports why.
 
 A service with x-keel.autoUpdate: false stays as it is.`,
 		Example: `  # In a directory with a compose.yaml that is deployed, update the services
@@ -37,6 +45,7 @@ A service with x-keel.autoUpdate: false stays as it is.`,
 
 type updateSettings struct {
 	ProjectSettings
+	GitPull bool `flag:"git-pull" usage:"first check that only root can write to the project's Git repository, and pull it"`
 }
 
 func (s *updateSettings) run(ctx context.Context, env plugin.Env) error {
@@ -47,12 +56,71 @@ func (s *updateSettings) run(ctx context.Context, env plugin.Env) error {
 		return usage("only a single host has unattended updates: in a cluster, run keel compose up --wait --pull always")
 	}
 
-	up := upSettings{ProjectSettings: s.ProjectSettings, Pull: "policy", QuietPull: true, unattended: true}
-	up.Wait = true
+	dir := s.Directory
+	if dir == "" && len(s.Files) > 0 {
+		dir = filepath.Dir(s.Files[0])
+	}
 
-	p, request, err := up.read(ctx, env, nil)
+	u := unattendedUpdate{
+		up:      upSettings{ProjectSettings: s.ProjectSettings, Pull: "policy", QuietPull: true},
+		env:     env,
+		gitPull: s.GitPull,
+		note:    jailapi.UpdateNote{Application: s.Name, Directory: realDirectory(dir)},
+	}
+
+	u.up.Wait = true
+
+	p, err := u.run(ctx)
+	if err != nil {
+		u.note.Refusal = report.OneLine(err)
+	}
+
+	if _, noteErr := s.call(context.WithoutCancel(ctx), jailapi.NoteUpdate, "", u.note); noteErr != nil && err == nil {
+		err = fmt.Errorf("keel status will not show this update: %w", noteErr)
+	}
+
 	if err != nil {
 		return err
+	}
+
+	return p.outcome(ctx)
+}
+
+// realDirectory returns the absolute path of a directory, with symlinks resolved.
+func realDirectory(dir string) string {
+	absolute, _ := filepath.Abs(dir) // if the working directory is gone, reading the Compose file fails too
+
+	return rootfs.Follow(absolute).Target
+}
+
+// noteDirectory tells the agent that an operator has deployed the application from the project's directory.
+func (p *project) noteDirectory(ctx context.Context) {
+	note := jailapi.UpdateNote{Application: p.name, Directory: realDirectory(p.file.WorkingDir), Manual: true}
+
+	if _, err := p.call(ctx, jailapi.NoteUpdate, "", note); err != nil {
+		warn(p.env, "the agent has not recorded the project's directory, which keel compose update needs: "+report.OneLine(err))
+	}
+}
+
+// An unattendedUpdate is one run of keel compose update.
+type unattendedUpdate struct {
+	up      upSettings
+	env     plugin.Env
+	gitPull bool
+
+	note jailapi.UpdateNote // what the agent is told at the end
+}
+
+// run performs the update. It returns an error if the update is refused before the images are pulled. Later failures
+// are in the project's results.
+func (u *unattendedUpdate) run(ctx context.Context) (*project, error) {
+	if err := u.secureFiles(ctx); err != nil {
+		return nil, err
+	}
+
+	p, request, err := u.up.read(ctx, u.env, nil)
+	if err != nil {
+		return nil, err
 	}
 
 	request.Keep = compose.ExcludedFromUpdates(p.file)
@@ -65,48 +133,123 @@ func (s *updateSettings) run(ctx context.Context, env plugin.Env) error {
 		}
 	}
 
-	if _, err := up.deploy(ctx, p, request); err != nil {
+	if err := u.identify(ctx, p); err != nil {
+		return nil, err
+	}
+
+	unlock, err := p.lock(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+
+	if err := p.checkRunning(ctx); err != nil {
+		return nil, err
+	}
+
+	d, err := u.up.prepare(ctx, p, request)
+	if err != nil {
+		return nil, err
+	}
+
+	d.application = p.name
+	d.unattended = true
+	d.run(ctx)
+
+	if d.release.Number == 0 {
+		u.note.Refusal = firstFailure(p.results)
+	}
+
+	return p, nil
+}
+
+func firstFailure(results *report.Results) string {
+	for _, result := range results.List {
+		if result.Error != "" {
+			return result.Error
+		}
+	}
+
+	return ""
+}
+
+// secureFiles makes the update refuse every file that a jail or another user can change. It then pulls the Git
+// repository, if the operator has asked for that.
+func (u *unattendedUpdate) secureFiles(ctx context.Context) error {
+	host, err := fetch[jailapi.Host](ctx, &u.up.Client, jailapi.GetHost, "", nil)
+	if err != nil {
 		return err
 	}
 
-	return p.outcome(ctx)
+	statuses, err := fetch[[]jailapi.JailStatus](ctx, &u.up.Client, jailapi.GetJails, "", nil)
+	if err != nil {
+		return err
+	}
+
+	var jails []*apijail.Jail
+
+	for _, status := range statuses {
+		if status.Record.Spec == nil {
+			return conflict("the record of jail %s is unreadable, so Keel cannot tell which files that jail can change: "+
+				"see keel get jails %[1]s", status.Name)
+		}
+
+		jails = append(jails, status.Record.Spec)
+	}
+
+	custody := permission.NewCustody(jails, host.Private)
+
+	u.up.checkFile = func(file string) error {
+		if permission.IsInRepository(rootfs.Follow(file).Target) {
+			return fmt.Errorf("%s belongs to the Git repository, which may contain credentials: name another file", file)
+		}
+
+		return custody.Check(file)
+	}
+
+	if !u.gitPull {
+		return nil
+	}
+
+	if err := custody.Check(u.note.Directory); err != nil {
+		return report.Invalid(err)
+	}
+
+	return checkout{dir: u.note.Directory, custody: custody, stderr: u.env.Err}.pull(ctx)
 }
 
-// checkUnattended returns an error if an automatic update of the application would be unsafe. For example, it refuses
-// an update that would start a stopped jail, or that would not be rolled back after a failure.
-func (p *project) checkUnattended(ctx context.Context, request application.Request) error {
+// identify returns an error unless an operator has deployed the application from the project's directory. A commit
+// could otherwise take over another application, and its access to the host, by changing the name in the Compose file.
+func (u *unattendedUpdate) identify(ctx context.Context, p *project) error {
+	all, err := fetch[[]jailapi.Updates](ctx, &p.Client, jailapi.GetUpdates, "", nil)
+	if err != nil {
+		return err
+	}
+
+	dir := realDirectory(p.file.WorkingDir)
+
+	isIt := func(known jailapi.Updates) bool { return known.Application == p.name && known.Directory == dir }
+	if !slices.ContainsFunc(all, isIt) {
+		return conflict("application %s is not deployed from %s: run keel compose up there first", p.name, dir)
+	}
+
+	u.note.Application = p.name
+	u.note.Directory = dir
+
+	return nil
+}
+
+// checkRunning returns an error if an update would start a jail that an operator has stopped.
+func (p *project) checkRunning(ctx context.Context) error {
 	members, err := p.deployed(ctx, nil)
 	if err != nil {
 		return err
 	}
 
-	jails := p.selected(members, nil).Jails()
-	if len(jails) == 0 {
-		return conflict("application %s is not deployed: run keel compose up first", p.name)
-	}
-
-	for _, jail := range jails {
+	for _, jail := range p.selected(members, nil).Jails() {
 		if jail.Record.Stopped {
 			return conflict("jail %s was stopped, and an update would start it: run keel compose start first", jail.Name)
 		}
-	}
-
-	rollsBack := false
-
-	for _, o := range request.Objects.Where(application.Object.IsWorkload) {
-		rollsBack = rollsBack || o.Spec.Update.RollsBack() || o.Spec.UpdateTrial != nil
-
-		for _, volume := range o.Spec.Volumes {
-			if info, err := os.Stat(volume.HostPath); err == nil && info.IsDir() && !volume.ReadOnly && !volume.Managed {
-				return report.Invalid(fmt.Errorf("services.%s: the snapshot before an update would lack %s: "+
-					"name that directory in x-keel.binds, or mount it with :ro", o.Component(), volume.HostPath))
-			}
-		}
-	}
-
-	if !rollsBack {
-		return report.Invalid(fmt.Errorf("application %s would not be rolled back after a failed update: "+
-			"give a service deploy.update_config.failure_action: rollback, or x-keel.updateTrial", p.name))
 	}
 
 	return nil

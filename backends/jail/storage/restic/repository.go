@@ -14,12 +14,14 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/storage/confined"
 	"github.com/tlspu/keel/backends/jail/storage/filework"
+	"github.com/tlspu/keel/core/host"
 )
 
 // queryTimeout limits the commands that transfer no data of a volume.
@@ -95,9 +97,9 @@ func awaitsMount(dir, fstab string) bool {
 	return false
 }
 
-// Store backs up a directory, which must not change meanwhile, and tags the backup with the fields of the given Backup.
-// It returns the ID of the backup and the total size of the files. It refuses a directory that Restore could not
-// restore.
+// Store backs up a directory, and tags the backup with the fields of the given Backup. The directory must not change
+// meanwhile, unless Backup.Live is set. Store returns the ID of the backup and the total size of the files. It refuses
+// a directory that Restore could not restore.
 func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string, size int64, err error) {
 	survey, err := filework.Examine(ctx, dir)
 	if err != nil {
@@ -111,11 +113,24 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 	b.Data = survey.Data
 	b.Holes = survey.Holes
 
+	var liveSince time.Time
+	if b.Live {
+		liveSince = time.Now() //nolint:forbidigo // must match the kernel's time stamps
+	}
+
 	err = addNote(ctx, dir, func(work workDir, note string) (err error) {
 		b.Note = note
 
-		args := append(b.arguments(), "--force", ".")
-		if b.Parent != "" {
+		work.liveSince = liveSince
+
+		var args []string
+
+		switch {
+		case b.Parent == "":
+			args = append(b.arguments(), "--force", ".")
+		case b.Live:
+			args = append(b.arguments(), "--parent", b.Parent, ".")
+		default:
 			args = append(b.arguments(), "--parent", b.Parent, "--ignore-inode", ".")
 		}
 
@@ -148,6 +163,10 @@ func (r Repository) backUp(ctx context.Context, work workDir, args []string) (id
 	// If restic cannot read some files, it stores a backup without them. Remove that incomplete backup.
 	f, ok := errors.AsType[*failure](err)
 	if ok && f.status == exitIncomplete && hasID {
+		if !work.liveSince.IsZero() && r.lacksOnlyDeletedFiles(work, f.stderr) {
+			return summary.ID, summary.Size, nil
+		}
+
 		_, forgetErr := r.run(ctx, workDir{}, "forget", summary.ID)
 		err = errors.Join(err, forgetErr)
 	}
@@ -157,6 +176,44 @@ func (r Repository) backUp(ctx context.Context, work workDir, args []string) (id
 	}
 
 	return summary.ID, summary.Size, err
+}
+
+// lacksOnlyDeletedFiles reports whether all files that a backup could not read, according to restic's error output, have
+// been deleted or replaced since work.liveSince. It looks at the files itself, because restic 0.14 often omits the
+// cause of an error.
+func (r Repository) lacksOnlyDeletedFiles(work workDir, stderr string) bool {
+	root, err := os.OpenRoot(work.path)
+	if err != nil || len(stderr) >= maxOutput {
+		return false
+	}
+	defer root.Close() //nolint:errcheck // read-only
+
+	_, inside := r.sandbox(work)
+	deleted := 0
+
+	for line := range strings.Lines(stderr) {
+		var problem struct {
+			Item string `json:"item"`
+		}
+
+		if json.Unmarshal([]byte(line), &problem) != nil || problem.Item == "" {
+			continue // the summary
+		}
+
+		info, err := root.Lstat(strings.TrimPrefix(problem.Item, strings.TrimSuffix(inside, "/")+"/"))
+
+		// A name that is not UTF-8 has lost bytes in JSON, so it would never be found.
+		isDeleted := errors.Is(err, fs.ErrNotExist) && !strings.ContainsRune(problem.Item, utf8.RuneError)
+		isReplaced := err == nil && host.ChangeTime(info).After(work.liveSince)
+
+		if !isDeleted && !isReplaced {
+			return false
+		}
+
+		deleted++
+	}
+
+	return deleted > 0
 }
 
 // isEmpty reports whether a directory is empty. It ignores sockets, because restic skips them.
