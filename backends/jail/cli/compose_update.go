@@ -200,7 +200,14 @@ func (u *unattendedUpdate) secureFiles(ctx context.Context) error {
 	custody := permission.NewCustody(jails, host.Private)
 
 	u.up.checkFile = func(file string) error {
-		if permission.IsInRepository(rootfs.Follow(file).Target) {
+		lookup := rootfs.Follow(file)
+
+		// The kernel opens /proc/PID/root in the mounts of that process, where no check of this host's files applies.
+		if slices.Contains(lookup.Entries, "/proc") {
+			return fmt.Errorf("%s leads through /proc, and so may belong to another jail: name another file", file)
+		}
+
+		if permission.IsInRepository(lookup.Target) {
 			return fmt.Errorf("%s belongs to the Git repository, which may contain credentials: name another file", file)
 		}
 
@@ -235,6 +242,23 @@ func (u *unattendedUpdate) identify(ctx context.Context, p *project) error {
 
 	u.note.Application = p.name
 	u.note.Directory = dir
+
+	return u.checkComposeFiles(p.file.ComposeFiles, dir)
+}
+
+// checkComposeFiles returns an error for a Compose file outside the project's directory, unless the operator has named
+// it. A commit could otherwise read another application's settings, through a symlink or through COMPOSE_FILE in .env.
+func (u *unattendedUpdate) checkComposeFiles(files []string, dir string) error {
+	isInProject := func(file string) bool { return rootfs.Within(file, dir) }
+
+	for _, file := range files {
+		lookup := rootfs.Follow(file)
+		isNamed := len(u.up.Files) > 0 && !slices.ContainsFunc(lookup.Symlinks, isInProject)
+
+		if !isInProject(lookup.Target) && !isNamed {
+			return conflict("the Compose file %s is outside the project: if the application may use it, name it with --file", lookup.Target)
+		}
+	}
 
 	return nil
 }

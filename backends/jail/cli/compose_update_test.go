@@ -111,6 +111,12 @@ func TestComposeUpdate_worksAfterTheAdviceOfEachRefusal(t *testing.T) {
 			run("up --detach --remount"),
 		},
 		"a file of a repository": {edit("env_file: .git/config"), "name another file", edit("env_file: /dev/null")},
+		"a file of a process":    {edit("env_file: [{path: /proc/self/root/none, required: false}]"), "leads through /proc", edit("")},
+		"a Compose file elsewhere": {
+			sh("mv compose.yaml ../other.yaml; ln -s ../other.yaml compose.yaml"),
+			"name it with --file",
+			sh("mv ../other.yaml compose.yaml"),
+		},
 		"a mounted env file": {
 			func(h nightlyHost) {
 				h.write("data/env", "A=1")

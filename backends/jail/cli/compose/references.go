@@ -105,9 +105,11 @@ func (r *references) followInclude(
 		to.workingDir = r.substitute("include", include.ProjectDirectory, variables)
 	}
 
+	dotEnv := filepath.Join(to.dir, ".env") // the library cleans this path too, so it may lead through a missing directory
+
 	// Skip .env if it is a directory, which is usually a Python virtual environment.
-	if info, err := os.Stat(to.dir + "/.env"); len(include.EnvFile) == 0 && (err != nil || !info.IsDir()) {
-		r.visitEnvFile(ctx, "include", to.dir+"/.env")
+	if info, err := os.Stat(dotEnv); len(include.EnvFile) == 0 && (err != nil || !info.IsDir()) {
+		r.visitEnvFile(ctx, "include", dotEnv)
 	}
 
 	for _, envFile := range include.EnvFile {

@@ -14,7 +14,8 @@ func TestLoad_listsTheHostFilesBehindReferences(t *testing.T) {
 	for text, want := range map[string]string{
 		"include: [inner.yaml]":                                           "",
 		"include: [{path: inner.yaml, env_file: ../secret.env}]":          "/secret.env",
-		"include: [../outer.yaml]":                                        "/outer.yaml",
+		"include: [{path: inner.yaml, project_directory: none/../..}]":    "/.env",
+		"include: [{path: ../outer.yaml, project_directory: .}]":          "/outer.yaml",
 		"services: {web: {extends: {file: ../outer.yaml, service: web}}}": "/outer.yaml",
 	} {
 		dir := writeProject(t, "shop", map[string]string{
@@ -22,6 +23,7 @@ func TestLoad_listsTheHostFilesBehindReferences(t *testing.T) {
 			"inner.yaml":    "services: {web: {image: a}}",
 			"../outer.yaml": "services: {web: {image: a}}",
 			"../secret.env": "A=b",
+			"../.env":       "A=b",
 		})
 
 		project, _, err := Load(t.Context(), Source{Purpose: ToConvert, TrustsPaths: true, Files: []string{dir + "/compose.yaml"}})

@@ -151,12 +151,23 @@ func TestGainedAccess(t *testing.T) {
 		"privileged":              {func(s *apijail.Spec) { s.SecurityContext.Privileged = true }, 1},
 		"a capability":            {func(s *apijail.Spec) { s.SecurityContext.Capabilities.Add = []string{"SYS_ADMIN"} }, 1},
 		"a port on all addresses": {func(s *apijail.Spec) { s.Ports[0].HostIP = "" }, 1},
+		"no project":              {func(s *apijail.Spec) { s.ProjectDir = "" }, 1},
 		"no user namespace":       {func(s *apijail.Spec) { s.HostUsers = nil }, 1},
 	} {
 		got := GainedAccess(current, jail(tt.edit))
 		if diff := cmp.Diff(tt.want, len(got)); diff != "" {
 			t.Errorf("%s: got %q", name, got)
 		}
+	}
+
+	// A commit has replaced a mounted path with a symlink.
+	redirected := jail(mount(dir+"/shop/data/out", true))
+	if got := GainedAccess(redirected, redirected); len(got) != 1 {
+		t.Errorf("the same path behind a new symlink: got %q", got)
+	}
+
+	if got := GainedAccess(nil, &apijail.Jail{Spec: apijail.Spec{HostUsers: new(true)}}); len(got) != 1 {
+		t.Errorf("a new jail with the host's users: got %q", got)
 	}
 
 	if got := GainedAccess(nil, new(apijail.Jail)); got != nil {

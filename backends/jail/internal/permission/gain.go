@@ -17,13 +17,19 @@ import (
 // directory in the project, because root may run the scripts in that directory.
 func GainedAccess(current, next *apijail.Jail) (gained []string) {
 	if current == nil {
-		current = &apijail.Jail{Spec: apijail.Spec{HostUsers: next.Spec.HostUsers}}
+		current = new(apijail.Jail)
 	}
 
-	for _, v := range next.Spec.Volumes {
-		covers := func(old apijail.Volume) bool { return coversMount(old, v) }
+	project := current.Spec.ProjectDir
 
-		if v.HostPath != "" && !slices.ContainsFunc(current.Spec.Volumes, covers) && !readsProject(v, next.Spec.ProjectDir) {
+	for _, v := range next.Spec.Volumes {
+		covers := func(old apijail.Volume) bool { return coversMount(old, v, project) }
+
+		// The agent keeps symlinks from leading out of a project only while the spec names that project.
+		leavesProject := project != "" && next.Spec.ProjectDir != project && rootfs.Within(v.HostPath, project)
+		isCovered := slices.ContainsFunc(current.Spec.Volumes, covers) || readsProject(v, next.Spec.ProjectDir)
+
+		if v.HostPath != "" && (leavesProject || !isCovered) {
 			gained = append(gained, describeMount(v))
 		}
 	}
@@ -49,12 +55,17 @@ func describeMount(v apijail.Volume) string {
 
 // coversMount reports whether the mount old already gives all the access that the mount next asks for. It does not
 // follow the symlinks in old, because a commit may have added them since old was deployed.
-func coversMount(old, next apijail.Volume) bool {
+func coversMount(old, next apijail.Volume, project string) bool {
 	if old.HostPath == "" || (old.ReadOnly && !next.ReadOnly) {
 		return false
 	}
 
-	return old.HostPath == next.HostPath || rootfs.Within(rootfs.Follow(next.HostPath).Target, old.HostPath)
+	lookup := rootfs.Follow(next.HostPath)
+
+	mayBeCommitted := func(link string) bool { return project != "" && rootfs.Within(link, project) }
+	isSame := old.HostPath == next.HostPath && !slices.ContainsFunc(lookup.Symlinks, mayBeCommitted)
+
+	return isSame || rootfs.Within(lookup.Target, old.HostPath)
 }
 
 // readsProject reports whether a mount only lets a jail read a part of its project, such as ./nginx.conf. The
