@@ -61,7 +61,7 @@ func servers() map[string]server {
 			values:   [3]string{"OnCalendar=*:*:*\nUnit=job@1.service", "OnCalendar=*:*:*\nUnit=job@2.service", "OnCalendar=dayly"},
 			client:   `rm -f /run/job; for try in $(seq 30); do ! cat /run/job 2>/dev/null || break; sleep 0.1; done`,
 			obstruct: "mkdir -p /run/systemd/system/job.timer.d; printf '[Unit]\\nAssertPathExists=/none' >/run/systemd/system/job.timer.d/a.conf",
-			clear:    "rm /run/systemd/system/job.timer.d/a.conf",
+			clear:    "rm /run/systemd/system/job.timer.d/a.conf; systemctl daemon-reload",
 		},
 	}
 }
