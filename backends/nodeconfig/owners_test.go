@@ -94,7 +94,8 @@ func TestPrune_revokesAdoptedKeys(t *testing.T) {
 
 			docs := []string{pruned("one")}
 			if tt.other != "" {
-				docs = append(docs, nodeConfig("two", "resources: ["+tt.other+"]"))
+				// The other NodeConfig runs first, so that it cannot bring a revoked key back.
+				docs = []string{nodeConfig("another", "resources: ["+tt.other+"]"), pruned("one")}
 			}
 
 			notes := w.converge(t, docs...)

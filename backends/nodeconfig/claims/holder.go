@@ -105,7 +105,7 @@ type Part struct {
 // Parts returns the claims of all NodeConfigs on parts of the given file.
 func (s *Snapshot) Parts(file string) (parts []Part) {
 	paths := s.index().paths
-	wanted := paths.file(file)
+	wanted := paths.file(paths.location(handler.Shared(file)))
 
 	for _, c := range s.index().claimants {
 		for _, claim := range c.Claims {
