@@ -33,9 +33,14 @@ func (p Policy) HostSource(j *apijail.Jail, hostPath string) string {
 //
 // In a directory that a jail could write to, a symlink is followed only if it leads to a regular file within that same
 // directory, as certbot's symlinks do. Such a symlink gains the jail nothing, because the jail could just as well have
-// put the file itself there.
+// put the file itself there. The files of a Git repository are an exception, because a commit can add a symlink to
+// the repository's credentials, but cannot read them.
 func (p Policy) resolve(j *apijail.Jail, hostPath string) (string, error) {
 	lookup := rootfs.Follow(hostPath)
+
+	leaves := func(dir string) bool {
+		return !rootfs.Within(lookup.Target, dir) || !isRegular(lookup.Target) || IsInRepository(lookup.Target)
+	}
 
 	for _, link := range lookup.Symlinks {
 		dirs, err := p.Writable.above(link)
@@ -49,7 +54,6 @@ func (p Policy) resolve(j *apijail.Jail, hostPath string) (string, error) {
 
 		dirs = append(dirs, writableMountsAbove(j, link)...)
 
-		leaves := func(dir string) bool { return !rootfs.Within(lookup.Target, dir) || !isRegular(lookup.Target) }
 		isInAllowed := p.Binds(j) && rootfs.CoveredBy(path.Dir(link), p.HostPaths)
 
 		if isInAllowed || rootfs.CoveredBy(link, p.Private) || slices.ContainsFunc(dirs, leaves) {

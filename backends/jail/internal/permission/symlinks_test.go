@@ -19,7 +19,9 @@ import (
 func usedHost(t *testing.T) (p Policy, root string) {
 	root = t.TempDir()
 
-	for _, file := range strings.Fields("etc/shadow usr/Berlin mnt/media/a tls/archive/1.pem shop/certs/archive/1.pem shop/.env state/key") {
+	const regular = "etc/shadow usr/Berlin mnt/media/a tls/archive/1.pem shop/certs/archive/1.pem shop/.env shop/.git/config state/key"
+
+	for _, file := range strings.Fields(regular) {
 		must.NoError(t, os.MkdirAll(path.Dir(root+"/"+file), 0o700))
 		must.NoError(t, os.WriteFile(root+"/"+file, nil, 0o600))
 	}
@@ -38,6 +40,7 @@ func usedHost(t *testing.T) (p Policy, root string) {
 		"shop/data":                "../mnt/media",
 		"shop/certs/live/cert.pem": "../archive/1.pem",
 		"shop/certs/live/env":      "../../.env",
+		"shop/nginx.conf":          ".git/config",
 		"state/volume/link":        "../key",
 	} {
 		must.NoError(t, os.MkdirAll(path.Dir(root+"/"+link), 0o700))
@@ -79,6 +82,7 @@ func TestHostSource_followsNoSymlinkThatAJailMayHavePlanted(t *testing.T) {
 		"/etc/to-uploads":           refused,
 		"/shop/data":                refused,
 		"/shop/certs/live/env":      refused,
+		"/shop/nginx.conf":          refused,
 		"/state/volume/link":        refused,
 	} {
 		err := policy.CheckHostPath(jail, apijail.Volume{HostPath: root + written, Create: true})
