@@ -40,7 +40,7 @@ func (c accessCheck) check() error {
 	}
 
 	for _, doc := range c.set.Ingresses {
-		note("ingress "+doc.Metadata.Name, c.foreignSecrets(doc.Spec.SecretNames()))
+		note("ingress "+doc.Metadata.Name, slices.Concat(c.newHosts(doc), c.foreignSecrets(doc.Spec.SecretNames())))
 	}
 
 	if len(gains) == 0 {
@@ -96,6 +96,20 @@ func (c accessCheck) foreignNetworks(j *apijail.Jail) (items []string) {
 
 		if slices.ContainsFunc(c.others, hasJoined) && !slices.ContainsFunc(c.members, hasJoined) {
 			items = append(items, "network "+network)
+		}
+	}
+
+	return items
+}
+
+// newHosts lists the host names of an Ingress that the application does not serve yet. Such a name could take the
+// requests that another application receives through a wildcard, and the first name takes the host's ports 80 and 443.
+func (c accessCheck) newHosts(doc *apijail.Ingress) (items []string) {
+	for _, name := range doc.Spec.Hosts() {
+		serves := func(old *apijail.Ingress) bool { return slices.Contains(old.Spec.Hosts(), name) }
+
+		if !slices.ContainsFunc(c.ingresses, serves) {
+			items = append(items, "host name "+name)
 		}
 	}
 

@@ -42,6 +42,31 @@ func TestUnattendedRelease_gainsNoAccess(t *testing.T) {
 	})
 }
 
+func TestUnattendedRelease_gainsNoHostName(t *testing.T) {
+	site := func(aliases ...string) []*apijail.Ingress {
+		spec := apijail.IngressSpec{Host: "shop.example.net", Aliases: aliases, Backend: apijail.Backend{Service: "web", Port: 80}}
+
+		return []*apijail.Ingress{{Metadata: apijail.Metadata{Name: "shop"}, Spec: spec}}
+	}
+
+	ingresses := &ingressList{docs: site()}
+
+	runLiveAfter(t, func(f *fixture) { f.ingresses = ingresses }, func(l *live) {
+		update := func(docs []*apijail.Ingress) error {
+			set := &jailapi.Set{Jails: []*apijail.Jail{service("web", "/2")}, Ingresses: docs}
+			_, err := l.manager.Releases.BeginUnattended(l.Context(), "shop", set)
+
+			return err
+		}
+
+		l.deploy(31, service("web", "/1"))
+		l.says(update(site("bank.example.net")), "ingress shop would gain access to host name bank.example.net, which")
+
+		l.do(ingresses.Restore(l.Context(), "shop", site("bank.example.net")))
+		l.do(update(site("bank.example.net")))
+	})
+}
+
 func TestRollBack_keepsTheLoginOfTheRelease(t *testing.T) {
 	ingress := func(name string, rules ...apijail.AccessRule) []*apijail.Ingress {
 		spec := apijail.IngressSpec{Host: name, Backend: apijail.Backend{Service: "web", Port: 80}, Access: rules}
