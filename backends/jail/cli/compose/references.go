@@ -227,11 +227,18 @@ func parseReferences(text []byte) (includes []types.IncludeConfig, bases []strin
 			Jobs     map[string]any
 		}
 
-		err := decoder.Decode(&top)
+		var document yaml.Node
+
+		err := decoder.Decode(&document)
 		if errors.Is(err, io.EOF) {
 			slices.Sort(bases)
 
 			return includes, slices.Compact(bases), nil
+		}
+
+		if err == nil {
+			dropResets(&document, map[*yaml.Node]bool{})
+			err = document.Decode(&top)
 		}
 
 		if err != nil {
@@ -260,4 +267,33 @@ func parseReferences(text []byte) (includes []types.IncludeConfig, bases []strin
 
 		includes = append(includes, more...)
 	}
+}
+
+// dropResets removes the values that are tagged !reset, as loader.ResetProcessor does. Otherwise such a value could
+// be a decoy, which Keel checks while the library opens another file.
+func dropResets(node *yaml.Node, visited map[*yaml.Node]bool) {
+	if visited[node] || node.Tag == "!override" {
+		return
+	}
+
+	visited[node] = true
+
+	entrySize := 1
+	if node.Kind == yaml.MappingNode {
+		entrySize = 2 // a key and its value
+	}
+
+	var kept []*yaml.Node
+
+	for entry := range slices.Chunk(node.Content, entrySize) {
+		value := entry[entrySize-1]
+		value = cmp.Or(value.Alias, value)
+
+		if value.Tag != "!reset" {
+			dropResets(value, visited)
+			kept = append(kept, entry...)
+		}
+	}
+
+	node.Content = kept
 }

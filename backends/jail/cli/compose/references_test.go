@@ -17,6 +17,12 @@ func TestLoad_listsTheHostFilesBehindReferences(t *testing.T) {
 		"include: [{path: inner.yaml, project_directory: none/../..}]":    "/.env",
 		"include: [{path: ../outer.yaml, project_directory: .}]":          "/outer.yaml",
 		"services: {web: {extends: {file: ../outer.yaml, service: web}}}": "/outer.yaml",
+
+		// The library drops what is tagged !reset, except below !override.
+		"include: [{path: inner.yaml, project_directory: .., env_file: !reset [/dev/null]}]":             "/.env",
+		"{x-a: &a !reset /dev/null, include: [{path: inner.yaml, project_directory: .., env_file: *a}]}": "/.env",
+		"include: [!override {path: inner.yaml, env_file: !reset [../secret.env]}]":                      "/secret.env",
+		"services: {web: {extends: !reset null, <<: {extends: {file: ../outer.yaml, service: web}}}}":    "/outer.yaml",
 	} {
 		dir := writeProject(t, "shop", map[string]string{
 			"compose.yaml":  text,
@@ -62,5 +68,23 @@ func TestLoad_quotesNoMessageOfAnEnvFile(t *testing.T) {
 	_, _, err := Load(t.Context(), Source{Purpose: ToConvert, Files: []string{dir + "/compose.yaml"}})
 	if text := fmt.Sprint(err); !strings.Contains(text, "UNSET") || strings.Contains(text, "hunter2") {
 		t.Errorf("got %v", err)
+	}
+}
+
+// Only a jail's label tells the agent that an update would read a file of the host.
+func TestConvert_copiesNoHostFileForAServiceWithoutJails(t *testing.T) {
+	dir := writeProject(t, "shop", map[string]string{
+		"compose.yaml":  "services: {donor: {image: a, scale: 0, env_file: ../secret.env}}",
+		"../secret.env": "PASSWORD=hunter2",
+	})
+
+	project, _, err := Load(t.Context(), Source{Purpose: ToConvert, TrustsPaths: true, Files: []string{dir + "/compose.yaml"}})
+	must.NoError(t, err)
+
+	result, err := Convert(project, Host)
+	must.NoError(t, err)
+
+	if len(result.Secrets) > 0 {
+		t.Errorf("got the Secret %s", result.Secrets[0].Metadata.Name)
 	}
 }

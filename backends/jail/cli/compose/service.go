@@ -81,7 +81,10 @@ func (c *converter) convertService(config types.ServiceConfig) {
 }
 
 func (s *service) addDocuments() {
-	if len(s.secret.StringData)+len(s.secret.Data) > 0 {
+	// The agent learns from a jail's labels which files of the host are in the Secret, so a Secret needs its jail.
+	hasWorkload := s.isService(s.config) || s.config.GetScale() > 0
+
+	if hasWorkload && len(s.secret.StringData)+len(s.secret.Data) > 0 {
 		s.result.Secrets = append(s.result.Secrets, &s.secret)
 		s.report(s.secret.Validate())
 		s.claim(s.key(""), "secret", s.secret.Metadata.Name, s.config.Name)
