@@ -222,7 +222,12 @@ func (u *unattendedUpdate) secureFiles(ctx context.Context) error {
 		return report.Invalid(err)
 	}
 
-	return checkout{dir: u.note.Directory, custody: custody, stderr: u.env.Err}.pull(ctx)
+	top, err := topOfCheckout(u.note.Directory)
+	if err != nil {
+		return err
+	}
+
+	return checkout{top: top, custody: custody, stderr: u.env.Err}.pull(ctx)
 }
 
 // identify returns an error unless an operator has deployed the application from the project's directory. A commit

@@ -182,6 +182,35 @@ func TestComposeUpdate_checksTheRepositoryBeforeItPulls(t *testing.T) {
 	h.refusesUpdate(" --git-pull", "git fetch has exited")
 }
 
+func TestComposeUpdate_aCommitCannotLeaveAProjectBelowTheTopOfItsRepository(t *testing.T) {
+	t.Parallel()
+	parts.Need(t, "git")
+
+	const commit = "git add -A; git -c user.name=a -c user.email=a@b.c commit -qm next"
+
+	h := startNightlyHost(t)
+	h.declare("volumes: ['../shared:/shared:ro']")
+	h.sh("git init -q ../upstream; cd ../upstream; mkdir shop shared; touch shared/a; mv ../shop/compose.yaml shop; " +
+		commit + "; git clone -q . ../all")
+
+	h.project = h.dir + "/all/shop"
+	h.compose("up --detach")
+
+	t.Log("a commit makes the project look like a repository")
+	h.sh(`cd ../../upstream/shop; mkdir objects refs; touch objects/a refs/a; echo 'ref: refs/heads/main' >HEAD
+		printf '[core]\nrepositoryformatversion=0\nbare=false\nworktree=..\nsshCommand="touch hacked; false"\n' >config
+		printf '[remote "origin"]\nurl=ssh://localhost/a\n' >>config; cd ..; ` + commit)
+	h.compose("update --git-pull")
+	h.compose("update --git-pull")
+	h.sh("test -e HEAD; test ! -e hacked; test ! -e ../hacked")
+
+	t.Log("a commit redirects a mount")
+	h.sh("cd ../../upstream; rm -r shared; ln -s /usr shared; " + commit)
+	h.refusesUpdate(" --git-pull", "make shared a symlink")
+	h.sh("test ! -L ../shared; git -C .. pull -q --ff-only")
+	h.compose("update --git-pull")
+}
+
 func TestComposeUpdate_withoutAReleaseStoresOnlyTheSecretsOfTheFile(t *testing.T) {
 	t.Parallel()
 
