@@ -36,7 +36,7 @@ func (c accessCheck) check() error {
 		gained := permission.GainedAccess(c.currentVersionOf(j), j)
 		secrets := c.foreignSecrets(secretNames(&j.Spec))
 
-		note(j.Metadata.Name, slices.Concat(gained, c.foreignVolumes(j), c.foreignNetworks(j), secrets))
+		note(j.Metadata.Name, slices.Concat(gained, c.foreignVolumes(j), c.foreignNetworks(j), c.newAliases(j), secrets))
 	}
 
 	for _, doc := range c.set.Ingresses {
@@ -96,6 +96,25 @@ func (c accessCheck) foreignNetworks(j *apijail.Jail) (items []string) {
 
 		if slices.ContainsFunc(c.others, hasJoined) && !slices.ContainsFunc(c.members, hasJoined) {
 			items = append(items, "network "+network)
+		}
+	}
+
+	return items
+}
+
+// newAliases lists the aliases of j that the application does not have yet, if j shares a network with another
+// application. The jails of that application would resolve such a name to j, even if it is a public one.
+func (c accessCheck) newAliases(j *apijail.Jail) (items []string) {
+	for _, network := range j.Access().Networks {
+		hasJoined := func(r Record) bool { return slices.Contains(r.Spec.Access().Networks, network) }
+		isNeighbour := func(r Record) bool { return hasJoined(r) && r.Spec.Access().Application != j.Access().Application }
+
+		for _, alias := range j.Spec.Network.Aliases {
+			answersTo := func(r Record) bool { return hasJoined(r) && slices.Contains(r.Spec.Spec.Network.Aliases, alias) }
+
+			if slices.ContainsFunc(c.others, isNeighbour) && !slices.ContainsFunc(c.members, answersTo) {
+				items = append(items, "the connections to "+alias)
+			}
 		}
 	}
 

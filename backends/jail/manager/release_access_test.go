@@ -42,6 +42,28 @@ func TestUnattendedRelease_gainsNoAccess(t *testing.T) {
 	})
 }
 
+func TestUnattendedRelease_gainsNoAliasOnASharedNetwork(t *testing.T) {
+	named := func(aliases ...string) func(*apijail.Spec) {
+		return func(s *apijail.Spec) {
+			s.Network.Domain = "shop"
+			s.Network.Networks = []string{"proxy"}
+			s.Network.Aliases = aliases
+		}
+	}
+
+	runLive(t, func(l *live) {
+		l.deploy(31, service("web", "/1", named("web")))
+		l.do(l.updateUnattended(service("web", "/2", named("web", "www"))))
+
+		bank := service("bank", "/1", func(s *apijail.Spec) { s.Network.Networks = []string{"proxy"} })
+		bank.Metadata.Labels[apijail.ApplicationLabel] = "bank"
+		l.ship(bank, 0)
+
+		l.says(l.updateUnattended(service("web", "/3", named("web", "api.example.net"))), "to the connections to api.example.net, which")
+		l.do(l.updateUnattended(service("web", "/3", named("web", "www"))))
+	})
+}
+
 func TestUnattendedRelease_gainsNoHostName(t *testing.T) {
 	site := func(aliases ...string) []*apijail.Ingress {
 		spec := apijail.IngressSpec{Host: "shop.example.net", Aliases: aliases, Backend: apijail.Backend{Service: "web", Port: 80}}
