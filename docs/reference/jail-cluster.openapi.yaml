@@ -969,6 +969,8 @@ components:
                     type: string
                 hostPath:
                     type: string
+                library:
+                    type: boolean
                 managed:
                     type: boolean
                 mountPath:
