@@ -47,24 +47,27 @@ func (c *Change) WithUnits(ctx context.Context, declared, observed drift.State) 
 		return nil, nil, err
 	}
 
-	c.noteEdited()
+	pending := c.pendingWithEdited() // a copy, because observations may run concurrently
 
-	none, units := c.Pending.field(ctx)
+	none, units := pending.field(ctx)
 	var healthy, health drift.State
 	if units.Value == nil { // a pending restart verifies the units itself
-		healthy, health = c.Pending.health(ctx, c.Units)
+		healthy, health = pending.health(ctx, c.Units)
 	}
 
 	return slices.Concat(declared, drift.State{none}, healthy), slices.Concat(observed, drift.State{units}, health), nil
 }
 
-// noteEdited tells c.Pending which units the change's files define.
-func (c *Change) noteEdited() {
-	c.Pending.edited = UnitsOf(c.Pending.View, c.Files)
+// pendingWithEdited returns a copy of c.Pending that knows which units the change's files define.
+func (c *Change) pendingWithEdited() Pending {
+	pending := c.Pending
+	pending.edited = UnitsOf(pending.View, c.Files)
 
-	if len(c.Pending.edited) > 0 && !booted(c.Pending.View) {
-		c.Pending.edited = nil
+	if len(pending.edited) > 0 && !booted(pending.View) {
+		pending.edited = nil
 	}
+
+	return pending
 }
 
 // staysDown reports whether a unit with the state s is meant to be down after the change.
@@ -101,6 +104,7 @@ type Plan struct {
 // and the stored pending restarts. found must come from comparing the states that WithUnits
 // returns.
 func (c *Change) Plan(ctx context.Context, found drift.Report) *Plan {
+	c.Pending = c.pendingWithEdited()
 	p := &Plan{change: c, found: found}
 
 	p.before, p.isOpen, p.loadErr = c.Pending.Journal.Load(ctx)
