@@ -78,14 +78,16 @@ func TestHandler_contract(t *testing.T) {
 			{Name: "no keys", Params: with("bob", "authorizedKeys", ""), Setup: prepared(), Met: true},
 			{Name: "keys in the other file of sshd", Kept: []string{"authorizedKeys"},
 				Params: with("bob", "authorizedKeys", ""), Setup: prepared(keysFile+"2", public("mallory"))},
-			{Name: "keys that only root's group can read", Params: with("bob", "authorizedKeys", public("bob")), Setup: func(t testing.TB, root string) {
-				t.Helper()
-				prepared(keysFile, public("bob"))(t, root)
-				file := filepath.Join(root, keysFile)
-				if err := errors.Join(os.Chown(file, 0, 0), os.Chmod(file, 0o640)); err != nil {
-					t.Fatal(err)
-				}
-			}},
+			// Pruning revokes a declared key, even though it was there before.
+			{Name: "keys that only root's group can read", Kept: []string{"authorizedKeys"},
+				Params: with("bob", "authorizedKeys", public("bob")), Setup: func(t testing.TB, root string) {
+					t.Helper()
+					prepared(keysFile, public("bob"))(t, root)
+					file := filepath.Join(root, keysFile)
+					if err := errors.Join(os.Chown(file, 0, 0), os.Chmod(file, 0o640)); err != nil {
+						t.Fatal(err)
+					}
+				}},
 			{Name: "a directory in place of the other file of sshd", Kept: []string{"authorizedKeys"},
 				Params: with("bob", "authorizedKeys", ""), Setup: func(t testing.TB, root string) {
 					t.Helper()
