@@ -408,7 +408,9 @@ func (m *machine) prune() error {
 	err := m.declare(map[string]any{"name": "other", "type": "file", "params": params{"path": "/etc/motd", "content": ""}})
 
 	for _, note := range m.notes {
-		if strings.HasPrefix(note, "keeping") {
+		isAdopted := strings.HasPrefix(note, "keeping what was on the host before Keel") // restored, as it should be
+
+		if strings.HasPrefix(note, "keeping") && !isAdopted {
 			err = errors.Join(err, errors.New(note))
 		}
 	}
