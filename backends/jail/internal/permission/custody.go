@@ -80,7 +80,10 @@ func (c Custody) Check(file string) error {
 }
 
 func (c Custody) checkEntry(entry string, info fs.FileInfo, isShared bool) error {
-	const writableByOthers = 0o022
+	const (
+		writableByGroup = 0o020
+		writableByAll   = 0o002
+	)
 
 	for _, mount := range c.mounts {
 		if os.SameFile(mount.info, info) {
@@ -92,7 +95,8 @@ func (c Custody) checkEntry(entry string, info fs.FileInfo, isShared bool) error
 
 	owner := volumefs.UID(info)
 	isForeign := owner != 0 && owner != os.Geteuid()
-	isOpen := info.Mode()&writableByOthers != 0 && info.Mode().Type() != fs.ModeSymlink && !isShared
+	isOpenToGroup := info.Mode()&writableByGroup != 0 && !isGroupOfRoot(entry, info)
+	isOpen := (isOpenToGroup || info.Mode()&writableByAll != 0) && info.Mode().Type() != fs.ModeSymlink && !isShared
 
 	if isForeign || isOpen {
 		return fmt.Errorf("another user can write to %s, and so could take over the host through an unattended update: "+

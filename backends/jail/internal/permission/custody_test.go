@@ -75,7 +75,7 @@ func TestCustody_refusesWhatAnotherUserCanChange(t *testing.T) {
 		isRefused bool
 	}{
 		{"/shop/.env", 0o644, "/shop/.env", false},
-		{"/shop/.env", 0o664, "/shop/.env", true},
+		{"/shop/.env", 0o646, "/shop/.env", true},
 		{"", 0o757, "/shop/.env", true},
 		{"", 0o777 | os.ModeSticky, "/shop/.env", false},
 		{"/shop", 0o777 | os.ModeSticky, "/shop", true},
