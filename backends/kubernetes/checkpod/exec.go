@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/kubernetes/scheme"
@@ -14,7 +13,9 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 )
 
-const execTimeout = 10 * time.Second
+// execTimeout is as generous as StartTimeout. A check Pod requests no CPU, so on a busy node its processes start slowly,
+// and a timeout counts against the update.
+const execTimeout = StartTimeout
 
 // An Executor runs a command in a check Pod in the same way as kubectl exec. This tests the whole path from the API
 // server through the kubelet to the streaming server of the container runtime.
