@@ -7,7 +7,7 @@ import (
 
 func TestHost_withholdsTheLogsOfSensitiveUnits(t *testing.T) {
 	h := newRecipeHost(t).open(t)
-	h.Claims.Set("one", (&Config{Name: "one", sensitiveUnits: []string{"vault"}}).Claimant())
+	h.Claims.Set("one", (&Config{Metadata: Metadata{Name: "one"}, secrecy: secrecy{sensitiveUnits: []string{"vault"}}}).Claimant())
 
 	if hides := h.verifier(false).Sensitive; !hides("vault") || hides("web") {
 		t.Errorf("another NodeConfig: hides vault = %t, web = %t", hides("vault"), hides("web"))

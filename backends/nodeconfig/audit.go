@@ -62,5 +62,9 @@ func (c *Config) Writable() *Config {
 	with.Audit = false
 	with.readOnly = ""
 
+	if c.Intent == Audit || c.Intent == Suspended {
+		with.Intent = Apply
+	}
+
 	return &with
 }

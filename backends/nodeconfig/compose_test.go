@@ -202,7 +202,7 @@ func TestRetaining_keepsSharing(t *testing.T) {
 
 	config := func(name, path, content string) *Config {
 		spec := fmt.Sprintf("rollout: {}, type: file, params: {path: %s, content: %s}", path, content)
-		return New(name, nodetest.Read(nodeConfig(name, spec)), r.Env.Handlers)
+		return New(name, nodetest.Read(nodeConfig(name, spec)), r.Env.Handlers).Unrendered()
 	}
 
 	enforced, err := config("b", "/shared", "old").Revision()

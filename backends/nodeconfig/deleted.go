@@ -21,14 +21,13 @@ func (c *Config) isKataConfig() bool { return strings.HasPrefix(c.Name, v1alpha1
 
 // prunesOnDeletion reports whether deleting the NodeConfig now would also revert its changes to the
 // host.
-func (c *Config) prunesOnDeletion() bool { return c.prune && !c.Suspend && !c.Audit }
+func (m *Metadata) prunesOnDeletion() bool { return m.prune && m.intent() == Apply }
 
 // leave empties c's spec and turns pruning on, so that applying c reverts what the NodeConfig has
 // done to the host, which list records. It is used when the NodeConfig was deleted, or no longer
 // selects the node.
 func (c *Config) leave(list *inventory.List) {
-	c.Leaving = true
-	c.Excluded = false
+	c.Intent = max(Leaving, c.intent())
 	c.Spec = v1alpha1.NodeConfigSpec{Prune: true}
 	c.packed = nil
 	c.claims = nil
@@ -79,12 +78,12 @@ func (a *Applier) Inventories() ([]*inventory.List, error) {
 
 // RecordPruneOptOut updates the inventory if a NodeConfig has turned pruning off, so that deleting the NodeConfig
 // prunes nothing. A successful run would record this too, but the NodeConfig may be deleted before any run succeeds.
-func (a *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
-	if c.prunesOnDeletion() {
+func (a *Applier) RecordPruneOptOut(ctx context.Context, d *Document) error {
+	if d.prunesOnDeletion() {
 		return nil
 	}
 
-	list, err := a.inventoryOf(c.Name)
+	list, err := a.inventoryOf(d.Name)
 	if list == nil || !list.Owner.Prune {
 		return err
 	}
@@ -92,35 +91,35 @@ func (a *Applier) RecordPruneOptOut(ctx context.Context, c *Config) error {
 	list.Owner.Prune = false
 	list.Owner.Rollout = nil
 
-	return a.inventory().Save(ctx, FileName(c.Name), list)
+	return a.inventory().Save(ctx, FileName(d.Name), list)
 }
 
-// Tombstone returns an empty Config that stands in for a deleted NodeConfig. Applying it reverts
+// Tombstone returns an empty Document that stands in for a deleted NodeConfig. Applying it reverts
 // that NodeConfig's changes to the host, which list records. If needsSlot is true, the node must
 // wait for its turn in a rollout, even if the NodeConfig had no spec.rollout.
-func Tombstone(list *inventory.List, needsSlot bool) *Config {
+func Tombstone(list *inventory.List, needsSlot bool) *Document {
 	nc := v1alpha1.Tombstone(list.Name, list.Owner.UID, list.Owner.Rollout)
 
-	c := &Config{
-		Source:     list.Name,
-		Name:       list.Name,
-		Handler:    MultipleHandlers,
-		UID:        nc.UID,
-		Generation: nc.Generation,
-		Digest:     "deleted",
-		Deleted:    true,
-		prune:      true,
-
-		AllowLockout: list.Owner.AllowLockout,
+	d := &Document{
+		Metadata: Metadata{
+			Source:       list.Name,
+			Name:         list.Name,
+			Handler:      MultipleHandlers,
+			UID:          nc.UID,
+			Generation:   nc.Generation,
+			Deleted:      true,
+			AllowLockout: list.Owner.AllowLockout,
+			prune:        true,
+		},
+		body:    body{Digest: "deleted"},
+		remains: list,
 	}
 
 	if needsSlot || list.Owner.Rollout != nil {
-		c.Rollout = nc.Spec.Rollout
+		d.Rollout = nc.Spec.Rollout
 	}
 
-	c.leave(list)
-
-	return c
+	return d
 }
 
 // deletedFromFolders finds the NodeConfigs that were deleted from a folder since keel apply last
@@ -166,7 +165,7 @@ func (a *Applier) deletedFromFolders(ctx context.Context, given []*Config) (tomb
 }
 
 func (a *Applier) folderTombstone(ctx context.Context, list *inventory.List) *Config {
-	c := Tombstone(list, false)
+	c := Tombstone(list, false).Unrendered()
 	c.folder = list.Owner.Folder
 	c.Spec.Prune = list.Owner.Prune
 
@@ -218,7 +217,7 @@ func (a *Applier) OrphanedByDeletion(ctx context.Context, name string) (labels [
 // storedInventorySync loads what the named NodeConfig has applied to the host, for use when its
 // document is not available. The result treats all of that as no longer declared.
 func (a *Applier) storedInventorySync(name string) *inventorySync {
-	return a.inventorySync(name, &Config{Name: name}, v1alpha1.NodeConfigSpec{})
+	return a.inventorySync(name, &Config{Metadata: Metadata{Name: name}}, v1alpha1.NodeConfigSpec{})
 }
 
 // RemoveInventory deletes the stored list of what the named NodeConfig has applied to the host. If

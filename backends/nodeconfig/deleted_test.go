@@ -28,10 +28,10 @@ func (r recipeHost) open(t *testing.T) *Applier {
 func TestExplainReplacement(t *testing.T) {
 	applier := newRecipeHost(t).open(t)
 
-	web := &Config{Name: "web", Spec: v1alpha1.NodeConfigSpec{Reload: []string{"nginx"}}}
-	site := &Config{Name: "site", Spec: v1alpha1.NodeConfigSpec{Services: []string{"nginx.service"}}}
-	motd := &Config{Name: "motd"}
-	typo := &Config{Name: "typo", Err: errors.New("unknown field")}
+	web := &Config{Metadata: Metadata{Name: "web"}, body: body{Spec: v1alpha1.NodeConfigSpec{Reload: []string{"nginx"}}}}
+	site := &Config{Metadata: Metadata{Name: "site"}, body: body{Spec: v1alpha1.NodeConfigSpec{Services: []string{"nginx.service"}}}}
+	motd := &Config{Metadata: Metadata{Name: "motd"}}
+	typo := &Config{Metadata: Metadata{Name: "typo"}, Err: errors.New("unknown field")}
 
 	for _, tc := range []struct {
 		leaving, other *Config
@@ -49,7 +49,7 @@ func TestExplainReplacement(t *testing.T) {
 }
 
 func TestRecordPruneOptOut_withdrawsTheConsentToPrune(t *testing.T) {
-	for c, want := range map[*Config]bool{
+	for c, want := range map[Metadata]bool{
 		{Name: "pruning", prune: true}:                  true,
 		{Name: "keeping"}:                               false,
 		{Name: "suspended", prune: true, Suspend: true}: false,
@@ -60,7 +60,7 @@ func TestRecordPruneOptOut_withdrawsTheConsentToPrune(t *testing.T) {
 		err := errors.Join(
 			h.inventory().Save(t.Context(), FileName(c.Name), &inventory.List{Name: c.Name, Owner: inventory.Owner{Prune: true}}),
 			h.inventory().Save(t.Context(), "foreign", &inventory.List{Name: "foreign", Owner: inventory.Owner{Source: "other"}}),
-			h.RecordPruneOptOut(t.Context(), c),
+			h.RecordPruneOptOut(t.Context(), &Document{Metadata: c}),
 		)
 		if err != nil {
 			t.Fatal(err)
@@ -78,13 +78,13 @@ func TestRecordPruneOptOut_withdrawsTheConsentToPrune(t *testing.T) {
 
 func TestTombstone_keepsSecrecyAndTheNeedForASlot(t *testing.T) {
 	for _, want := range []bool{false, true} {
-		c := Tombstone(&inventory.List{Name: "one", Entries: []inventory.Entry{{}, {Sensitive: want}}}, want)
+		c := Tombstone(&inventory.List{Name: "one", Entries: []inventory.Entry{{}, {Sensitive: want}}}, want).Unrendered()
 		if c.Sensitive() != want || (c.Rollout != nil) != want {
 			t.Errorf("want %t: sensitive = %t, rollout = %v", want, c.Sensitive(), c.Rollout)
 		}
 	}
 
-	if Tombstone(&inventory.List{Owner: inventory.Owner{Rollout: new(v1alpha1.Rollout)}}, false).Rollout == nil {
+	if Tombstone(&inventory.List{Owner: inventory.Owner{Rollout: new(v1alpha1.Rollout)}}, false).Unrendered().Rollout == nil {
 		t.Error("what was rolled out is pruned without a slot")
 	}
 }
@@ -121,7 +121,7 @@ func TestTombstone_dropsTheChecksOfARetiredService(t *testing.T) {
 		list.Entries[0].Claim.Kind = kind
 		list.Owner.Rollout = &v1alpha1.Rollout{HealthChecks: []string{"curl localhost"}}
 
-		if got := Tombstone(list, false).HealthChecks(); len(got) != want {
+		if got := Tombstone(list, false).Unrendered().HealthChecks(); len(got) != want {
 			t.Errorf("%s: got %q", kind, got)
 		}
 	}
@@ -131,7 +131,7 @@ func TestKeptObject_isReportedDuringARollout(t *testing.T) {
 	applier := newRecipeHost(t).open(t)
 	kept := inventory.Entry{Claim: handler.Claim{Kind: handler.KindPackage, Name: "curl"}}
 
-	updating := &Config{Name: "base", retained: []handler.Claim{kept.Claim}}
+	updating := &Config{Metadata: Metadata{Name: "base"}, retained: []handler.Claim{kept.Claim}}
 	applier.Claims.Set("base", updating.Claimant())
 
 	if !applier.storedInventorySync("base").isStillKept(t.Context(), kept) {

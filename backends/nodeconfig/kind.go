@@ -89,16 +89,22 @@ func validate(ctx context.Context, env plugin.Env, docs []plugin.Doc) []error {
 	return errs
 }
 
-// documents holds the validated input of a command. Both slices have one element for each document.
+// documents holds the validated input of a command. Each slice has one element for each document.
 type documents struct {
-	configs []*Config       // nil for a ConfigMap or Secret
+	read    []*Document     // nil for a ConfigMap or Secret
+	configs []*Config       // the same, as resolved for the host; tombstones follow
 	data    []*DataDocument // nil for a NodeConfig
 	find    func(key string) (*v1alpha1.Data, error)
 }
 
 // read validates the documents and checks for duplicates.
 func read(ctx context.Context, env plugin.Env, docs []plugin.Doc) documents {
-	set := documents{configs: make([]*Config, len(docs)), data: make([]*DataDocument, len(docs))}
+	set := documents{
+		read:    make([]*Document, len(docs)),
+		configs: make([]*Config, len(docs)),
+		data:    make([]*DataDocument, len(docs)),
+	}
+
 	parsed := make([]v1alpha1.Document, len(docs))
 
 	typo := typo + ", or accept it with --allow-unknown-params"
@@ -115,18 +121,25 @@ func read(ctx context.Context, env plugin.Env, docs []plugin.Doc) documents {
 
 		ReadContentFiles(ctx, &parsed[i], docs[i].Dir)
 
-		set.configs[i] = newConfig(docs[i].Source, parsed[i], env.Handlers, typo)
-		set.configs[i].dir = docs[i].Dir
-		set.configs[i].folder = docs[i].Folder
+		set.read[i] = newDocument(docs[i].Source, parsed[i], env.Handlers, typo)
+		set.read[i].dir = docs[i].Dir
+		set.read[i].folder = docs[i].Folder
 	})
 
-	for i, c := range set.configs {
-		if c != nil && c.Err == nil && len(c.Ignored) > 0 {
-			Warn(env.Log, c.Source, parsed[i], env.Handlers)
+	for i, d := range set.read {
+		if d != nil && d.Err == nil && len(d.Ignored) > 0 {
+			Warn(env.Log, d.Source, parsed[i], env.Handlers)
 		}
 	}
 
-	MarkDuplicates(set.configs)
+	MarkDuplicates(set.read)
+
+	for i, d := range set.read {
+		if d != nil {
+			set.configs[i] = d.Unrendered()
+		}
+	}
+
 	found := Index(set.data)
 	found.markDuplicates()
 	set.find = func(key string) (*v1alpha1.Data, error) { return found.FindIn(key, env.ReadErr) }
@@ -138,7 +151,7 @@ func read(ctx context.Context, env plugin.Env, docs []plugin.Doc) documents {
 // missing or not unique.
 func (d documents) id(i int) string {
 	c := d.configs[i]
-	if c.Name == "" || c.duplicate {
+	if isDuplicate := !c.Deleted && d.read[i].duplicate; isDuplicate || c.Name == "" {
 		return c.Source
 	}
 
@@ -204,9 +217,9 @@ func (d documents) dependOnHost() bool {
 
 // resolve replaces the NodeConfigs with their content for this node.
 func (d documents) resolve(in Inputs, env plugin.Env) {
-	for i, c := range d.configs {
-		if c != nil {
-			d.configs[i] = c.Resolve(in, env.Handlers)
+	for i, document := range d.read {
+		if document != nil {
+			d.configs[i] = document.Resolve(in, env.Handlers)
 		}
 	}
 }

@@ -30,7 +30,7 @@ func (r *Run) Observe(ctx context.Context) (declared, observed drift.State, err 
 // observeObjects returns the desired and the actual state of the NodeConfig's resources, including
 // those that it no longer declares. Unlike Observe, it does not check the services to restart.
 func (r *Run) observeObjects(ctx context.Context) (declared, observed drift.State, err error) {
-	if reason := r.config.Idle(); reason != "" {
+	if reason := r.config.Intent.SkipReason(); reason != "" {
 		declared = notCompared(reason)
 	} else {
 		declared, observed, err = r.observeResources(ctx)

@@ -175,7 +175,7 @@ func TestKept_outlivesItsNodeConfig(t *testing.T) {
 
 	applier, list := w.stored(t, "one")
 
-	res := drift.Ensure(t.Context(), applier.Target("one", Tombstone(list, false)), drift.Options{})
+	res := drift.Ensure(t.Context(), applier.Target("one", Tombstone(list, false).Unrendered()), drift.Options{})
 	if err := errors.Join(res.Err, applier.RemoveInventory(t.Context(), "one")); err != nil {
 		t.Fatal(err)
 	}
@@ -311,7 +311,7 @@ func TestPrune_dryRunShowsEachChange(t *testing.T) {
 	w.converge(t, pruned("one", resources...))
 
 	applier, list := w.stored(t, "one")
-	res := drift.Ensure(t.Context(), applier.Target("one", Tombstone(list, false)), drift.Options{DryRun: true})
+	res := drift.Ensure(t.Context(), applier.Target("one", Tombstone(list, false).Unrendered()), drift.Options{DryRun: true})
 
 	shown := report.PlannedTexts(res)
 	for _, o := range res.Steps {
@@ -403,7 +403,7 @@ func TestInventory_damagedIsNotEmpty(t *testing.T) {
 	errs := map[string]error{
 		"prune":        w.applyAll(t, pruned("one"))[0],
 		"prune itself": w.applyAll(t, pruned("other"))[0],
-		"disown":       applier.RecordPruneOptOut(t.Context(), &Config{Name: "other"}),
+		"disown":       applier.RecordPruneOptOut(t.Context(), &Document{Metadata: Metadata{Name: "other"}}),
 		"remove":       applier.RemoveInventory(t.Context(), "other"),
 	}
 
@@ -426,7 +426,7 @@ func TestTombstone_allowsALockoutOnlyIfItsNodeConfigDid(t *testing.T) {
 		w := newUsedHost(t)
 		w.converge(t, strings.Replace(pruned("one", publicFile), "prune", fmt.Sprintf("allowLockout: %t, prune", allowed), 1))
 
-		if _, list := w.stored(t, "one"); Tombstone(list, false).AllowLockout != allowed {
+		if _, list := w.stored(t, "one"); Tombstone(list, false).Unrendered().AllowLockout != allowed {
 			t.Errorf("allowed: %t; got %+v", allowed, list.Owner)
 		}
 	}

@@ -158,7 +158,7 @@ func (a *Applier) namedInventory(name string) (*inventory.List, error) {
 
 func (a *Applier) pruneAll(ctx context.Context, change *transaction.Transaction, list *inventory.List) error {
 	dryRun := change.DryRun
-	res := change.Ensure(ctx, a.Target(list.Name, Tombstone(list, false)))
+	res := change.Ensure(ctx, a.Target(list.Name, Tombstone(list, false).Unrendered()))
 
 	if items := report.ItemsOf(res, dryRun, nil); items != nil {
 		_, _ = fmt.Fprintf(a.env.Out, "pruning %s\n%s", list.Name, report.PainterFor(a.env.Out).Items(items...))

@@ -29,38 +29,55 @@ type Inputs struct {
 	Host *Applier
 }
 
-// Resolve returns the Config for one node: it evaluates the selector, renders the templates and validates the result.
-// Errors are stored in the result's Err. A Config that is invalid, or the same on all nodes, is returned unchanged.
-func (c *Config) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) *Config {
-	if !c.depends || c.Err != nil {
-		return c
+// Unrendered returns the Config that has the document's spec as it is written. That is the same as the result of Resolve
+// for a document that does not depend on the node.
+func (d *Document) Unrendered() *Config {
+	c := &Config{Metadata: d.Metadata, body: d.body, Intent: d.intent()}
+	if d.Audit {
+		c.readOnly = "drift found in Audit mode"
+	}
+	if d.remains != nil {
+		c.leave(d.remains)
 	}
 
-	resolved := *c
+	c.invalidate(d.Err)
 
+	return c
+}
+
+// Resolve returns the Config for one node: it evaluates the selector, renders the templates and validates the result.
+// An error makes the result Invalid.
+func (d *Document) Resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) *Config {
+	c := d.Unrendered()
+	if d.depends && d.Err == nil {
+		c.invalidate(c.resolve(in, handlers))
+	}
+
+	return c
+}
+
+func (c *Config) resolve(in Inputs, handlers *plugin.Registry[handler.Handler]) error {
 	spec, err := c.Unpack()
 	if err != nil {
-		resolved.Err = err
-		return &resolved
+		return err
 	}
 
-	resolved.Excluded, err = Excludes(spec.NodeSelector, in.Facts)
+	isExcluded, err := Excludes(spec.NodeSelector, in.Facts)
 	switch {
 	case err != nil:
-		resolved.Err = err
-	case resolved.Excluded:
-		resolved.Err = resolved.exclude(in.Host)
+		return err
+	case isExcluded:
+		return c.exclude(in.Host)
 	default:
-		resolved.Err = resolved.render(&spec, in, handlers)
+		return c.render(&spec, in, handlers)
 	}
-
-	return &resolved
 }
 
 // exclude adjusts c for a node that its selector does not match: c then manages nothing, and so
 // cannot conflict with other NodeConfigs. If c has spec.prune and was applied to this host before,
 // its next run reverts its changes. a may be nil, which skips that.
 func (c *Config) exclude(a *Applier) error {
+	c.Intent = NotSelected
 	c.claims = nil
 	c.partial = false
 
@@ -372,5 +389,5 @@ func (rd *renderer) checkExposure(d handler.Describer, shown map[string]string) 
 	}
 }
 
-// Depends reports whether the rendered content of c depends on facts, ConfigMaps or Secrets.
-func (c *Config) Depends() bool { return c.depends }
+// Depends reports whether the rendered content depends on facts, ConfigMaps or Secrets.
+func (b *body) Depends() bool { return b.depends }

@@ -197,8 +197,11 @@ func (c *Config) At(r *Revision) (*Config, error) {
 
 	at.packed = nil
 	at.Err = nil
-	at.Last = nil
-	at.Excluded = false
+
+	if c.Intent == Invalid || c.Intent == NotSelected {
+		at.Intent = c.intent()
+	}
+
 	at.sensitive = content.Sensitive
 	at.secretResources = maps.Clone(content.SecretResources)
 

@@ -366,7 +366,7 @@ func TestRevision_rejected(t *testing.T) {
 	handlers.Register("package", packages.New(plugin.NewRegistry[packages.Manager]("manager")))
 
 	config := func(resource string) *Config {
-		return New("a", nodetest.Read(recipe(resource)+"  rollout: {}\n"), handlers)
+		return New("a", nodetest.Read(recipe(resource)+"  rollout: {}\n"), handlers).Unrendered()
 	}
 	if err := config(`{type: package, params: {name: a, ensure: latest}}`).Err; !strings.Contains(fmt.Sprint(err), "pin a version") {
 		t.Errorf("latest: got %v", err)

@@ -49,7 +49,7 @@ func TestRevision_storedFormat(t *testing.T) {
 
 		AllowLockout: true,
 	}
-	config := &Config{sensitive: true, secretResources: map[string]bool{"key": true}, Hidden: []string{"\xff"}}
+	config := &Config{secrecy: secrecy{sensitive: true, secretResources: map[string]bool{"key": true}, Hidden: []string{"\xff"}}}
 
 	const path = "/revision.json" // on a host it is a part of the state of a rollout
 	format := statefile.Format{Version: 1}

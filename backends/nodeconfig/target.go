@@ -41,7 +41,7 @@ func (r *Run) resolve() error {
 		return report.Invalid(err)
 	}
 
-	if c.Idle() != "" {
+	if c.Intent.Skips() {
 		r.inventory = a.inventorySync(r.id, c, v1alpha1.NodeConfigSpec{})
 		return nil
 	}
@@ -61,7 +61,7 @@ func (r *Run) resolve() error {
 
 	r.triggers = newTriggers(a.Tree, c.Name, r.resources)
 
-	if !c.Audit { // an audit does not even complete pending restarts
+	if c.Intent != Audit { // an audit does not even complete pending restarts
 		r.resolveRestarts(spec, files)
 	}
 

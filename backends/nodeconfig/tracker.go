@@ -168,7 +168,7 @@ func (s *inventorySync) noteOrphaned(list *inventory.List) {
 // orphaned objects, and then the declared ones. A NodeConfig that is suspended or in Audit mode
 // keeps its stored entries, and only List.Owner is updated.
 func (s *inventorySync) afterRun(ctx context.Context) *inventory.List {
-	if s.config.Suspend || s.config.Audit {
+	if s.config.intent() != Apply {
 		next := *s.list
 		next.Owner = s.owner()
 

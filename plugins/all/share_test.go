@@ -33,7 +33,7 @@ func TestEqualDeclarationsShareAClaim(t *testing.T) {
 		for name, spec := range map[string]string{"a": tt.a, "b": tt.b} {
 			doc := nodetest.Read("apiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: " + name + "}\nspec: {" + spec + "}")
 
-			config := nodeconfig.New(name, doc, Set().Handlers)
+			config := nodeconfig.New(name, doc, Set().Handlers).Unrendered()
 			if config.Err != nil {
 				t.Fatal(config.Err)
 			}

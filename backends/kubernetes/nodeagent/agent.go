@@ -264,7 +264,7 @@ func (a *agent) sync(ctx context.Context) error {
 	}
 
 	for _, name := range changed {
-		a.recordPruneSettings(ctx, a.catalog.entries[name].config)
+		a.recordPruneSettings(ctx, a.catalog.entries[name].document)
 		a.scheduler.update(name, a.catalog.entries[name], now)
 
 		if c := a.catalog.entries[name].resolved; c != nil && c.Rollout != nil {
@@ -379,7 +379,7 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 	a.reporter.report(ctx, o)
 	a.removeTombstone(ctx, o)
 
-	if o.config == nil && o.Err == nil && !a.settings.DryRun {
+	if o.document == nil && o.Err == nil && !a.settings.DryRun {
 		a.forget(o.Target) // orphaned restarts are complete
 	}
 }

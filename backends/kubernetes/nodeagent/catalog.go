@@ -22,10 +22,10 @@ import (
 // entry is a snapshot of one NodeConfig on this node. The zero value stands for a
 // NodeConfig that no longer exists.
 type entry struct {
-	// config is the document from the source. It may be invalid.
-	config *nodeconfig.Config
-	// resolved is the last valid version of the document, resolved for this node, or nil. To save memory, the rendered
-	// templates are dropped from it; catalog.render produces them again for each run.
+	// document comes from the source. It may be invalid.
+	document *nodeconfig.Document
+	// resolved is the result of catalog.render, or nil until the facts are known. To save memory, the rendered
+	// templates are dropped from it, and produced again for each run.
 	resolved *nodeconfig.Config
 	// conflict is set if an older NodeConfig claims the same resource.
 	conflict error
@@ -39,7 +39,9 @@ func (e entry) awaitingData() bool {
 }
 
 // excluded reports whether the nodeSelector does not match this node.
-func (e entry) excluded() bool { return e.resolved != nil && e.resolved.Excluded }
+func (e entry) excluded() bool {
+	return e.resolved != nil && e.resolved.Intent == nodeconfig.NotSelected
+}
 
 // managed reports whether the NodeConfig is valid, selects this node and has no conflict. Runs apply such a NodeConfig
 // unless it is suspended.
@@ -48,7 +50,11 @@ func (e entry) managed() bool {
 }
 
 func (e entry) claimant() *claims.Claimant {
-	return cmp.Or(e.resolved, e.config).Claimant()
+	if e.resolved == nil {
+		return e.document.Unrendered().Claimant()
+	}
+
+	return e.resolved.Claimant()
 }
 
 // revision identifies the desired state of a NodeConfig.
@@ -61,15 +67,15 @@ type revision struct {
 }
 
 func (e entry) revision() (r revision) {
-	if c := e.config; c != nil {
-		r.uid = c.UID
-		r.generation = c.Generation
+	if d := e.document; d != nil {
+		r.uid = d.UID
+		r.generation = d.Generation
 	}
 
 	if c := e.resolved; c != nil {
 		r.digest = c.Digest
 		r.secrets = c.Secrets
-		r.excluded = c.Excluded || c.Leaving
+		r.excluded = c.Intent == nodeconfig.NotSelected || c.Intent == nodeconfig.Leaving
 	}
 
 	return r
@@ -122,9 +128,9 @@ func (c *catalog) sync(ctx context.Context, a *nodeconfig.Applier, hostAvailable
 	}
 
 	dirty := map[string]bool{} // the entries to resolve again
-	for _, config := range changes.Updated {
-		c.entries[config.Name] = entry{config: config}
-		dirty[config.Name] = true
+	for _, d := range changes.Updated {
+		c.entries[d.Name] = entry{document: d}
+		dirty[d.Name] = true
 	}
 
 	deleted = c.remove(changes.Deleted, a)
@@ -156,16 +162,16 @@ func (c *catalog) sync(ctx context.Context, a *nodeconfig.Applier, hostAvailable
 
 // add inserts a NodeConfig that the agent has made up itself, such as the empty stand-in that
 // cleans up after a deleted NodeConfig. The next sync renders it.
-func (c *catalog) add(config *nodeconfig.Config) {
-	c.entries[config.Name] = entry{config: config}
-	c.stale = append(c.stale, config.Name)
+func (c *catalog) add(d *nodeconfig.Document) {
+	c.entries[d.Name] = entry{document: d}
+	c.stale = append(c.stale, d.Name)
 }
 
 // hasDocuments reports whether the catalog has any NodeConfig other than the stand-ins (tombstones) that prune deleted
 // NodeConfigs.
 func (c *catalog) hasDocuments() bool {
 	for _, e := range c.entries {
-		if !e.config.Deleted {
+		if !e.document.Deleted {
 			return true
 		}
 	}
@@ -225,22 +231,14 @@ func (c *catalog) refreshFacts(ctx context.Context, a *nodeconfig.Applier, dirty
 // or ends a conflict for another NodeConfig, its name is added to dirty.
 func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 	for name := range dirty {
-		e := entry{config: c.entries[name].config, bootID: c.facts.current.Node.BootID}
+		e := entry{document: c.entries[name].document, bootID: c.facts.current.Node.BootID}
+		e.resolved = c.render(e)
+		e.resolved.Spec = v1alpha1.NodeConfigSpec{}
+		e.resolved.Hidden = nil
+
 		var keys []string
-		valid := e.config.Effective()
-
-		if valid != nil {
-			e.resolved = c.render(e)
-			if e.resolved != valid {
-				e.resolved.Spec = v1alpha1.NodeConfigSpec{}
-				e.resolved.Hidden = nil
-			}
-
-			if !e.excluded() {
-				keys = valid.DataKeys
-			}
-		} else {
-			e.config = c.render(e)
+		if valid := e.document.Effective(); valid != nil && !e.excluded() {
+			keys = valid.DataKeys
 		}
 
 		c.entries[name] = e
@@ -267,15 +265,12 @@ func (c *catalog) resolve(dirty map[string]bool, registry *claims.Registry) {
 }
 
 // render returns the last valid version of an entry's NodeConfig, with its templates rendered. If no version was valid,
-// it returns e.config.
+// the result is invalid.
 func (c *catalog) render(e entry) *nodeconfig.Config {
-	config := e.config
-	if config != nil && config.Effective() != nil {
-		inputs := nodeconfig.Inputs{Facts: *c.facts.current, Find: c.source.Data, Host: c.host}
-		config = config.Effective().Resolve(inputs, c.env.Handlers)
-	}
+	inputs := nodeconfig.Inputs{Facts: *c.facts.current, Find: c.source.Data, Host: c.host}
+	config := cmp.Or(e.document.Effective(), e.document).Resolve(inputs, c.env.Handlers)
 
-	if config != nil && c.retained != nil {
+	if c.retained != nil {
 		config = config.Retaining(c.retained(config), c.env.Handlers)
 	}
 

@@ -41,7 +41,7 @@ func TestAgent_waitsForFactsAndNodeConfigs(t *testing.T) {
 
 func TestCatalog_aTombstoneIsNoDocument(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
-		c := catalog{entries: map[string]entry{"a": {config: &nodeconfig.Config{Deleted: deleted}}}}
+		c := catalog{entries: map[string]entry{"a": {document: &nodeconfig.Document{Metadata: nodeconfig.Metadata{Deleted: deleted}}}}}
 
 		if got := c.hasDocuments(); got == deleted {
 			t.Errorf("deleted: %t; got %t", deleted, got)

@@ -119,7 +119,7 @@ func (l *changeLog) finish(o outcome) (resumed bool) {
 	}
 
 	unchanged := m.state == markRunning && !o.Changed
-	obsolete := m.state == markInherited && (m.UID != o.config.UID || l.reported(m))
+	obsolete := m.state == markInherited && (m.UID != o.document.UID || l.reported(m))
 
 	switch {
 	case unchanged, obsolete:

@@ -39,7 +39,7 @@ func (f *dirFixture) useScriptedSource(t *testing.T) *scripted {
 }
 
 // declared returns a NodeConfig for a file with that value.
-func (f *dirFixture) declared(name, value string) *nodeconfig.Config {
+func (f *dirFixture) declared(name, value string) *nodeconfig.Document {
 	return nodeconfig.New(name, nodetest.Read(nodetest.Doc(name, value)), f.Env.Handlers)
 }
 
@@ -78,10 +78,10 @@ func TestAgent_costDependsOnWhatChanged(t *testing.T) {
 		{"an edit", func(w *dirFixture, i int) source.Changes {
 			c := w.declared("other-7", "edited")
 			c.Generation = int64(i)
-			return source.Changes{Updated: []*nodeconfig.Config{c}}
+			return source.Changes{Updated: []*nodeconfig.Document{c}}
 		}, 1},
 		{"a new one", func(w *dirFixture, i int) source.Changes {
-			return source.Changes{Updated: []*nodeconfig.Config{w.declared(fmt.Sprint("new-", i), "x")}}
+			return source.Changes{Updated: []*nodeconfig.Document{w.declared(fmt.Sprint("new-", i), "x")}}
 		}, 1},
 		{"a deleted one", func(_ *dirFixture, i int) source.Changes {
 			return source.Changes{Deleted: []string{fmt.Sprint("other-", i)}}

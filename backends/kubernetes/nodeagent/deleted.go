@@ -48,7 +48,7 @@ func (a *agent) adoptDeleted(ctx context.Context) {
 
 	for _, list := range lists {
 		switch {
-		case a.catalog.entries[list.Name].config != nil:
+		case a.catalog.entries[list.Name].document != nil:
 		case !list.Owner.Prune:
 			a.release(ctx, list)
 		case trusted:
@@ -90,7 +90,7 @@ func (a *agent) publishOrphans(ctx context.Context) {
 	orphans := map[string]v1alpha1.ObjectList{}
 
 	for _, name := range names {
-		if a.catalog.entries[name].config != nil {
+		if a.catalog.entries[name].document != nil {
 			continue
 		}
 
@@ -110,7 +110,7 @@ func objectList(labels []string) v1alpha1.ObjectList {
 // publishOrphaned publishes the orphaned objects that a successful run has found: those that an earlier version of the
 // NodeConfig declared, and the current version does not.
 func (a *agent) publishOrphaned(o outcome) {
-	if a.backend.leftovers == nil || o.config == nil || o.Err != nil || o.config.Suspend {
+	if a.backend.leftovers == nil || o.document == nil || o.Err != nil || o.document.Suspend {
 		return
 	}
 
@@ -123,10 +123,10 @@ func (a *agent) publishOrphaned(o outcome) {
 	}
 }
 
-// recordPruneSettings saves on the host that the user wants to keep what c has installed. It does
-// so at once, because c may be deleted before its next run. There are two such settings: spec.prune
-// is turned off, or v1alpha1.KeepAnnotation accepts the resources that c no longer declares.
-func (a *agent) recordPruneSettings(ctx context.Context, c *nodeconfig.Config) {
+// recordPruneSettings saves on the host that the user wants to keep what d has installed. It does
+// so at once, because d may be deleted before its next run. There are two such settings: spec.prune
+// is turned off, or v1alpha1.KeepAnnotation accepts the resources that d no longer declares.
+func (a *agent) recordPruneSettings(ctx context.Context, d *nodeconfig.Document) {
 	if a.settings.DryRun || a.runner.rootErr != nil {
 		return
 	}
@@ -134,14 +134,14 @@ func (a *agent) recordPruneSettings(ctx context.Context, c *nodeconfig.Config) {
 	// Write this even during shutdown, because the NodeConfig may be deleted before the next agent sees it.
 	ctx = context.WithoutCancel(ctx)
 
-	err := a.runner.host.RecordPruneOptOut(ctx, c)
-	if err == nil && c.KeepOrphaned {
-		err = a.runner.host.KeepOrphaned(ctx, c.Name)
+	err := a.runner.host.RecordPruneOptOut(ctx, d)
+	if err == nil && d.KeepOrphaned {
+		err = a.runner.host.KeepOrphaned(ctx, d.Name)
 		a.inventoried = false // the next sync publishes the remaining orphaned objects
 	}
 
 	if err != nil {
-		a.env.Log.Error("failed to update the inventory", "target", c.Name, "err", err)
+		a.env.Log.Error("failed to update the inventory", "target", d.Name, "err", err)
 	}
 }
 
@@ -173,9 +173,9 @@ func (a *agent) release(ctx context.Context, list *inventory.List) {
 // removeTombstone forgets a deleted NodeConfig, both in memory and on the host, if o is the run
 // that finished removing what the NodeConfig had installed. Otherwise it does nothing.
 func (a *agent) removeTombstone(ctx context.Context, o outcome) {
-	current := a.catalog.entries[o.Target].config
+	current := a.catalog.entries[o.Target].document
 
-	ranTombstone := current != nil && current.Deleted && current == o.config
+	ranTombstone := current != nil && current.Deleted && current == o.document
 	if !ranTombstone || !o.converged {
 		return
 	}

@@ -56,7 +56,7 @@ func (w *fileWatch) enable(log *slog.Logger, wake func()) {
 
 // track starts or continues to watch the files that a NodeConfig manages. Call it before each run.
 func (w *fileWatch) track(view *host.View, name string, e entry, now time.Time) {
-	if w.configs == nil || e.config == nil {
+	if w.configs == nil || e.document == nil {
 		return
 	}
 

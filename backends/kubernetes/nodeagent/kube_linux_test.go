@@ -252,7 +252,7 @@ func TestCluster_excludedNodesAreSilent(t *testing.T) {
 	f.do(t, http.MethodPatch, "/api/v1/nodes/"+f.node, body{"metadata": body{"labels": body{"role": "web"}}})
 	f.until(t, "it is no more", func() bool {
 		s, _ := f.status(t, f.node)
-		return s.Message == nodeconfig.Excluded+"; orphaned: /etc/db"
+		return s.Message == nodeconfig.NotSelected.SkipReason()+"; orphaned: /etc/db"
 	})
 	if f.content("db") != "x" {
 		t.Error("what it did was undone")

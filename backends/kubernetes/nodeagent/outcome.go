@@ -106,7 +106,7 @@ func (o outcome) awaitsHandover() bool {
 const renameGrace = 15 * time.Second
 
 func (o outcome) mayBeRenamed() bool {
-	return o.conflict != nil && o.config != nil && o.finished.Sub(o.config.Created).Abs() < renameGrace
+	return o.conflict != nil && o.document != nil && o.finished.Sub(o.document.Created).Abs() < renameGrace
 }
 
 // uncorrected reports whether the run found drift that it was not allowed to correct, as in Audit mode or while repairs
@@ -121,10 +121,10 @@ func (o outcome) unitFailed() bool { return errors.As(o.Err, new(*systemd.UnitEr
 func (o outcome) deferred() bool { return errors.As(o.Err, new(*drift.Wait)) }
 
 func (o outcome) handler() string {
-	if o.config == nil {
+	if o.document == nil {
 		return metrics.NoHandler
 	}
-	return o.config.Handler
+	return o.document.Handler
 }
 
 // errorText formats the error for logs and Events. It omits the retry time of a Wait, so
@@ -171,7 +171,7 @@ func (o outcome) reason() v1alpha1.Reason {
 		return v1alpha1.ReasonRolledBack
 	case o.heldIn(v1alpha1.PhaseFailed):
 		return v1alpha1.ReasonFailed
-	case o.uncorrected() && o.config.Audit:
+	case o.uncorrected() && o.document.Audit:
 		return v1alpha1.ReasonDrifted
 	case o.uncorrected():
 		return v1alpha1.ReasonConflict
@@ -183,9 +183,9 @@ func (o outcome) reason() v1alpha1.Reason {
 		return v1alpha1.ReasonRebootRequired
 	case o.Err != nil:
 		return v1alpha1.ReasonFailed
-	case o.excluded(), o.resolved.Leaving:
+	case o.excluded(), o.resolved.Intent == nodeconfig.Leaving:
 		return v1alpha1.ReasonNotSelected
-	case o.resolved.Suspend:
+	case o.resolved.Intent == nodeconfig.Suspended:
 		return v1alpha1.ReasonSuspended
 	}
 
@@ -199,7 +199,7 @@ func (o outcome) status(cause string) v1alpha1.NodeStatus {
 		Reason:             o.reason(),
 		Changed:            o.Changed,
 		RestartPending:     o.restartPending,
-		ObservedGeneration: o.config.Generation,
+		ObservedGeneration: o.document.Generation,
 		TriggerDigest:      o.revision().digest,
 		BootID:             o.bootID,
 	}
@@ -209,15 +209,15 @@ func (o outcome) status(cause string) v1alpha1.NodeStatus {
 		s.Message = o.errorMessage()
 	} else {
 		parts := append([]string{o.summary(cause)}, o.notes...)
-		s.Message = cmp.Or(o.resolved.Idle(), strings.Join(parts, "; "))
+		s.Message = cmp.Or(o.resolved.Intent.SkipReason(), strings.Join(parts, "; "))
 	}
 
 	if left := o.orphaned(); left != "" && o.Err == nil {
 		s.Message += "; " + left
 	}
 
-	if len(o.config.Ignored) > 0 {
-		s.Message += "; ignored unknown fields: " + strings.Join(o.config.Ignored, ", ")
+	if len(o.document.Ignored) > 0 {
+		s.Message += "; ignored unknown fields: " + strings.Join(o.document.Ignored, ", ")
 	}
 
 	s.Message = nodeconfig.Truncate(s.Message, v1alpha1.MaxMessage)

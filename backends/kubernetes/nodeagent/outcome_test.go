@@ -59,13 +59,17 @@ func TestOutcome_status(t *testing.T) {
 		{name: "a long error", res: drift.Result{Err: errors.New(strings.Repeat("x", 1<<20))}, want: func(s *v1alpha1.NodeStatus) {
 			s.LastResult, s.Reason, s.Message = v1alpha1.Error, v1alpha1.ReasonFailed, strings.Repeat("x", v1alpha1.MaxMessage-3)+"…"
 		}},
-		{name: "suspended", change: func(e *outcome) { e.config.Suspend = true }, want: func(s *v1alpha1.NodeStatus) { s.Reason, s.Message = v1alpha1.ReasonSuspended, nodeconfig.Suspended }},
-		{name: "excluded", change: func(e *outcome) { e.config.Excluded = true }, want: func(s *v1alpha1.NodeStatus) { s.Reason, s.Message = v1alpha1.ReasonNotSelected, nodeconfig.Excluded }},
-		{name: "fields of a newer version", change: func(e *outcome) { e.config.Ignored = []string{"spec.a", "spec.b"} }, want: func(s *v1alpha1.NodeStatus) {
+		{name: "suspended", change: func(e *outcome) { e.resolved.Intent = nodeconfig.Suspended }, want: func(s *v1alpha1.NodeStatus) {
+			s.Reason, s.Message = v1alpha1.ReasonSuspended, nodeconfig.Suspended.SkipReason()
+		}},
+		{name: "excluded", change: func(e *outcome) { e.resolved.Intent = nodeconfig.NotSelected }, want: func(s *v1alpha1.NodeStatus) {
+			s.Reason, s.Message = v1alpha1.ReasonNotSelected, nodeconfig.NotSelected.SkipReason()
+		}},
+		{name: "fields of a newer version", change: func(e *outcome) { e.document.Ignored = []string{"spec.a", "spec.b"} }, want: func(s *v1alpha1.NodeStatus) {
 			s.Message = "configuration in place; ignored unknown fields: spec.a, spec.b"
 		}},
 		{name: "many of them", change: func(e *outcome) {
-			e.config.Ignored = strings.Split(strings.Repeat("spec.a ", 100), " ")
+			e.document.Ignored = strings.Split(strings.Repeat("spec.a ", 100), " ")
 		}, want: func(s *v1alpha1.NodeStatus) {
 			s.Message = nodeconfig.Truncate("configuration in place; ignored unknown fields: "+strings.Repeat("spec.a, ", 100), v1alpha1.MaxMessage)
 		}},

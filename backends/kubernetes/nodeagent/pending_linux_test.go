@@ -291,8 +291,8 @@ func TestAgent_orphansBeforeSync(t *testing.T) {
 		a := &agent{env: f.Env, runner: &runner{host: m}, catalog: newCatalog(f.Env, nil, 0), scheduler: newScheduleFixture().scheduler}
 		a.catalog.synced, a.catalog.facts.current = tt.ready, new(facts.Facts)
 		for _, name := range []string{"broken", "made", "making"} {
-			c := &nodeconfig.Config{Name: name, Err: tt.err}
-			a.catalog.entries[name] = entry{config: c, resolved: c}
+			d := &nodeconfig.Document{Metadata: nodeconfig.Metadata{Name: name}, Err: tt.err}
+			a.catalog.entries[name] = entry{document: d, resolved: d.Unrendered()}
 		}
 		a.adoptOrphans(t.Context())
 		var got []string

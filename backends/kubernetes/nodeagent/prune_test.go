@@ -98,7 +98,7 @@ func TestAgent_recordsTheEndOfPruningWhenItStops(t *testing.T) {
 	f.write(t, "b.yaml", nodetest.Doc("b", "one"))
 	f.pass(t)
 
-	withoutPruning := *f.agent.catalog.entries["b"].config
+	withoutPruning := *f.agent.catalog.entries["b"].document
 	withoutPruning.Name = "a"
 
 	f.agent.recordPruneSettings(stopping(t), &withoutPruning)
@@ -188,11 +188,11 @@ func TestAgent_forgetsAnInventoryOnlyAfterItsTombstoneHasConverged(t *testing.T)
 
 		o := outcome{converged: obstacle != "it has failed"}
 		o.Target = "a"
-		o.config = f.agent.catalog.entries["a"].config
-		o.config.Deleted = obstacle != "it exists"
+		o.document = f.agent.catalog.entries["a"].document
+		o.document.Deleted = obstacle != "it exists"
 
 		if obstacle == "another has run" {
-			o.config = new(*o.config)
+			o.document = new(*o.document)
 		}
 
 		f.agent.removeTombstone(t.Context(), o)

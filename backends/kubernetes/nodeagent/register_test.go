@@ -18,7 +18,7 @@ func TestNoteRollout_registersANodeThatIsNotSelected(t *testing.T) {
 	var r registration
 
 	a := agent{backend: &backend{coordinator: &r}}
-	a.noteRollout(&nodeconfig.Config{Excluded: true})
+	a.noteRollout(&nodeconfig.Config{Intent: nodeconfig.NotSelected})
 
 	if !r.isDone {
 		t.Error("the controller could not ask this node to probe another")

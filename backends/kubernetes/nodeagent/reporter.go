@@ -79,12 +79,12 @@ func (r *reporter) starting(ctx context.Context, name string, e entry) {
 	}
 
 	s, ok := r.store.Current(name)
-	applied := ok && s.Reason == v1alpha1.ReasonApplied && s.ObservedGeneration == e.config.Generation
+	applied := ok && s.Reason == v1alpha1.ReasonApplied && s.ObservedGeneration == e.document.Generation
 	if applied && s.TriggerDigest != e.resolved.Digest {
 		s.Reason = v1alpha1.ReasonOutdated
 		s.Changed = false
 		s.Message = "applying changed data"
-		r.store.Save(ctx, name, e.config.UID, s)
+		r.store.Save(ctx, name, e.document.UID, s)
 	}
 }
 
@@ -114,9 +114,9 @@ func (r *reporter) report(ctx context.Context, o outcome) {
 		r.logOutcome(o, cause, prev)
 	}
 
-	if o.config != nil && !o.deferred() {
+	if o.document != nil && !o.deferred() {
 		r.recordEvents(o, cause, prev)
-		r.store.Save(ctx, o.Target, o.config.UID, o.status(cause))
+		r.store.Save(ctx, o.Target, o.document.UID, o.status(cause))
 	}
 }
 
@@ -184,7 +184,7 @@ func (r *reporter) logOutcome(o outcome, cause string, prev history) {
 // new error or a recovery.
 func (r *reporter) recordEvents(o outcome, cause string, prev history) {
 	event := func(eventType, reason, message string) {
-		r.event(o.Target, o.config.UID, eventType, reason, nodeconfig.Truncate(message, v1alpha1.MaxMessage))
+		r.event(o.Target, o.document.UID, eventType, reason, nodeconfig.Truncate(message, v1alpha1.MaxMessage))
 	}
 
 	if o.Changed {

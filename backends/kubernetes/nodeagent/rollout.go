@@ -25,7 +25,7 @@ func (a *agent) Names() []string { return slices.Sorted(maps.Keys(a.catalog.entr
 // Desired returns a rendered NodeConfig, or nil if it is not known yet.
 func (a *agent) Desired(name string) *nodeconfig.Config {
 	e := a.catalog.entries[name]
-	if !a.catalog.ready() || e.config == nil || e.awaitingData() {
+	if !a.catalog.ready() || e.document == nil || e.awaitingData() {
 		return nil
 	}
 
@@ -40,7 +40,7 @@ func (a *agent) Desired(name string) *nodeconfig.Config {
 
 // Deleted reports whether a NodeConfig is known not to exist.
 func (a *agent) Deleted(name string) bool {
-	return a.catalog.entries[name].config == nil && a.catalog.incomplete() == nil
+	return a.catalog.entries[name].document == nil && a.catalog.incomplete() == nil
 }
 
 // IsUnapplied reports whether the latest version of a NodeConfig has not run yet, or has failed to put its resources in
@@ -83,7 +83,7 @@ func (a *agent) noteRollout(c *nodeconfig.Config) {
 
 	// A node that is not selected has no report, and so may have no NodeState. Create one, because the controller may
 	// ask this node to probe others, for example a worker to probe an updated control plane.
-	if c.Excluded && a.backend.coordinator != nil {
+	if c.Intent == nodeconfig.NotSelected && a.backend.coordinator != nil {
 		a.backend.coordinator.Register()
 	}
 }

@@ -205,7 +205,7 @@ func (r *runner) start(id string, e entry, s update.Selection) drift.Target {
 // and the next agent finds them in the stored list of pending restarts.
 func (r *runner) beforeStep(ctx context.Context, _ int, step drift.Step, done *drift.Outcome) error {
 	o := r.active[r.current]
-	if done == nil && !step.Deferred && o != nil && o.config != nil {
+	if done == nil && !step.Deferred && o != nil && o.document != nil {
 		r.changes.mark(ctx, r.current, o.revision(), r.env.Now())
 	}
 
@@ -235,13 +235,13 @@ func (r *runner) finish(ctx context.Context, res drift.Result) (outcome, bool) {
 	o.mergeSelection()
 
 	o.converged = o.Err == nil && !r.dryRun && !o.excluded()
-	if o.config != nil {
+	if o.document != nil {
 		o.resumed = r.changes.finish(*o)
 	}
 
 	o.Changed = o.Changed || o.resumed
 
-	c := o.config
+	c := o.document
 	if c != nil && c.Err != nil && c.Last != nil {
 		invalidEdit := report.Invalid(fmt.Errorf("%w; using the last valid version", c.SourceErr()))
 		o.Err = errors.Join(invalidEdit, o.Err)

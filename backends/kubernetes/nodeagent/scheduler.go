@@ -93,11 +93,11 @@ func (s *scheduler) update(name string, e entry, now time.Time) {
 		return
 	}
 
-	err := errors.Join(e.config.Err, cmp.Or(e.resolved, e.config).Err, e.conflict)
+	err := errors.Join(e.document.Err, e.resolved.Err, e.conflict)
 	t := trigger{
 		revision: e.revision(),
 		bootID:   e.bootID,
-		interval: cmp.Or(e.config.Interval, s.defaultInterval),
+		interval: cmp.Or(e.document.Interval, s.defaultInterval),
 		errs:     nodeconfig.ErrorText(err),
 	}
 	if t == state.scheduled {
@@ -215,7 +215,7 @@ func (s *scheduler) finished(o outcome) {
 		}
 	}
 
-	if o.config != nil && s.recheckAfter > 0 && state.scheduled.revision == state.lastRun {
+	if o.document != nil && s.recheckAfter > 0 && state.scheduled.revision == state.lastRun {
 		s.runAfter(o.Target, o.finished, s.recheckAfter)
 	}
 }

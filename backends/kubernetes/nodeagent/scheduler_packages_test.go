@@ -28,7 +28,7 @@ func TestScheduler_packageChangeRechecksOthersOnce(t *testing.T) {
 		for id := range s.states {
 			s.schedule.Put(s.item(id, nodeConfigRank, time.Hour), now, time.Hour)
 		}
-		s.finished(outcome{Result: drift.Result{Target: step.id, Changed: step.changed}, entry: entry{config: config, resolved: config}, finished: now})
+		s.finished(outcome{Result: drift.Result{Target: step.id, Changed: step.changed}, entry: entry{document: config, resolved: config.Unrendered()}, finished: now})
 		if next, _ := s.schedule.Next(); next.After(now) == step.wantDue {
 			t.Errorf("step %d: the next run is in %s, want due: %t", i, next.Sub(now), step.wantDue)
 		}

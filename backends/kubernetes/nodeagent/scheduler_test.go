@@ -71,8 +71,10 @@ func newScheduleFixture() *scheduleFixture {
 }
 
 func testEntry() entry {
-	c := &nodeconfig.Config{Name: "motd", UID: "1", Generation: 1, Digest: "d1"}
-	return entry{config: c, resolved: c}
+	d := &nodeconfig.Document{Metadata: nodeconfig.Metadata{Name: "motd", UID: "1", Generation: 1}}
+	d.Digest = "d1"
+
+	return entry{document: d, resolved: d.Unrendered()}
 }
 
 // scheduled returns a fixture whose NodeConfig has just run.
@@ -91,7 +93,10 @@ func (f *scheduleFixture) run(t *testing.T, at time.Time) {
 	f.loop.Pass(t.Context())
 }
 
-func (f *scheduleFixture) edit(change func(*nodeconfig.Config)) { change(f.entry.config) }
+func (f *scheduleFixture) edit(change func(*nodeconfig.Config)) {
+	change(f.entry.resolved)
+	f.entry.document.Metadata = f.entry.resolved.Metadata
+}
 
 // due returns the delay and the reason of the next run. why is empty if none is scheduled.
 func (f *scheduleFixture) due(at time.Time) (in time.Duration, why string) {
@@ -105,7 +110,7 @@ func (f *scheduleFixture) due(at time.Time) (in time.Duration, why string) {
 func TestSchedule_interval(t *testing.T) {
 	for interval, want := range map[time.Duration]time.Duration{0: 10 * time.Minute, 10 * time.Second: 10 * time.Second} {
 		f := newScheduleFixture()
-		f.entry.config.Interval = interval
+		f.entry.document.Interval = interval
 		f.update("motd", f.entry, now)
 		f.run(t, now)
 		if in, _ := f.due(now); in != want {
@@ -126,14 +131,14 @@ func TestSchedule_spreadsClusterWideChanges(t *testing.T) {
 		{name: "another generation", change: func(c *nodeconfig.Config) { c.Generation++ }, spread: true},
 		{name: "deleted and created", change: func(c *nodeconfig.Config) { c.UID = "2" }, spread: true},
 		{name: "other data", change: func(c *nodeconfig.Config) { c.Digest = "d2" }, spread: true},
-		{name: "a label: excluded", change: func(c *nodeconfig.Config) { c.Excluded = true }},
-		{name: "a label: excluded, and what it references is not read then", change: func(c *nodeconfig.Config) { c.Excluded, c.Digest = true, "d2" }},
-		{name: "a label: not excluded any more", change: func(c *nodeconfig.Config) { c.Excluded, c.Digest = false, "d1" }, before: func(f *scheduleFixture) {
-			f.edit(func(c *nodeconfig.Config) { c.Excluded, c.Digest = true, "d2" })
+		{name: "a label: excluded", change: func(c *nodeconfig.Config) { c.Intent = nodeconfig.NotSelected }},
+		{name: "a label: excluded, and what it references is not read then", change: func(c *nodeconfig.Config) { c.Intent, c.Digest = nodeconfig.NotSelected, "d2" }},
+		{name: "a label: not excluded any more", change: func(c *nodeconfig.Config) { c.Intent, c.Digest = nodeconfig.Apply, "d1" }, before: func(f *scheduleFixture) {
+			f.edit(func(c *nodeconfig.Config) { c.Intent, c.Digest = nodeconfig.NotSelected, "d2" })
 			f.update("motd", f.entry, now)
 			f.run(t, now)
 		}},
-		{name: "another generation that excludes", change: func(c *nodeconfig.Config) { c.Generation++; c.Excluded = true }, spread: true},
+		{name: "another generation that excludes", change: func(c *nodeconfig.Config) { c.Generation++; c.Intent = nodeconfig.NotSelected }, spread: true},
 		{name: "a fact a template cannot do without", change: func(c *nodeconfig.Config) { c.Err = errors.New("no Node.InternalIP") }},
 		{name: "it failed before", change: func(c *nodeconfig.Config) { c.Generation++ }, before: func(f *scheduleFixture) {
 			f.finished(outcome{Result: drift.Result{Target: "motd", Err: errors.New("disk on fire")}, entry: f.entry})
@@ -145,7 +150,7 @@ func TestSchedule_spreadsClusterWideChanges(t *testing.T) {
 		{name: "there at the start, and its data is read later", change: func(*nodeconfig.Config) {}, before: func(f *scheduleFixture) {
 			f.remove("motd")
 			f.started = false
-			f.update("motd", entry{config: f.entry.config, resolved: &nodeconfig.Config{Err: source.ErrNotSynced}}, now)
+			f.update("motd", entry{document: f.entry.document, resolved: &nodeconfig.Config{Err: source.ErrNotSynced}}, now)
 			f.started = true
 		}, why: "new"},
 		{name: "in conflict with an older one", change: func(*nodeconfig.Config) {}, before: func(f *scheduleFixture) {

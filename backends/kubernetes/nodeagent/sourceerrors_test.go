@@ -130,7 +130,7 @@ func TestAgent_excludedNodeConfigOfAnInvalidFileIsNotShown(t *testing.T) {
 	f.factsFile(t, "node: {labels: {role: web}}\n")
 	f.write(t, "a.yaml", strings.Replace(nodetest.Doc("a", "one"), "type:", `nodeSelector: {matchLabels: {role: other}}, type:`, 1))
 	f.pass(t)
-	if s := f.status(t, "a"); !strings.HasPrefix(s.Message, nodeconfig.Excluded) {
+	if s := f.status(t, "a"); !strings.HasPrefix(s.Message, nodeconfig.NotSelected.SkipReason()) {
 		t.Fatalf("status %+v", s)
 	}
 	f.write(t, "a.yaml", "{")

@@ -41,9 +41,9 @@ type Source interface {
 
 // Changes is the difference between two reads of a Source.
 type Changes struct {
-	Partial bool                 // the initial sync is still in progress
-	Updated []*nodeconfig.Config // added or modified NodeConfigs
-	Deleted []string             // names of deleted NodeConfigs
-	Data    []string             // keys of modified ConfigMaps and Secrets
-	Facts   bool                 // the source has new facts
+	Partial bool                   // the initial sync is still in progress
+	Updated []*nodeconfig.Document // added or modified NodeConfigs
+	Deleted []string               // names of deleted NodeConfigs
+	Data    []string               // keys of modified ConfigMaps and Secrets
+	Facts   bool                   // the source has new facts
 }

@@ -37,7 +37,7 @@ func (e evaluation) awaits(s v1alpha1.SlotSpec) bool {
 // evaluate decides which revision of a NodeConfig the node enforces now, and what it reports.
 func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation {
 	s := m.store.stateOf(c)
-	s.leaving = c.Leaving
+	s.leaving = c.Intent == nodeconfig.Leaving
 
 	// The node reports that it is idle, so that the controller gives it no slot.
 	if err := m.awaitReplacement(c); err != nil {
@@ -220,7 +220,7 @@ func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error)
 	}
 
 	switch {
-	case err != nil, c.Idle() != "":
+	case err != nil, c.Intent.Skips():
 		return nil, err
 	case m.Coordinator == nil && c.Rollout.Disruption.Drains():
 		return nil, errors.New("spec.rollout.disruption: draining needs a cluster: remove the field, or use --source=kubernetes")
@@ -235,7 +235,7 @@ func (m *Manager) revisionOf(c *nodeconfig.Config) (*nodeconfig.Revision, error)
 func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, invalid error) evaluation {
 	e := evaluation{state: s, Selection: Selection{Enforce: c}}
 
-	if c.Excluded {
+	if c.Intent == nodeconfig.NotSelected {
 		m.release(ctx, s)
 	}
 
@@ -244,7 +244,7 @@ func (m *Manager) idle(ctx context.Context, c *nodeconfig.Config, s *state, inva
 		e.Outdated = report.Invalid(invalid)
 	}
 
-	e.report = s.report(c.Generation, "", v1alpha1.PhaseIdle, cmp.Or(report.OneLine(invalid), c.Idle()))
+	e.report = s.report(c.Generation, "", v1alpha1.PhaseIdle, cmp.Or(report.OneLine(invalid), c.Intent.SkipReason()))
 	if s.LastFailed && !s.Failures[len(s.Failures)-1].Outage {
 		f := s.Failures[len(s.Failures)-1]
 		e.report = s.report(0, f.Revision, f.Phase, f.Message)

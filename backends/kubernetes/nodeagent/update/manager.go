@@ -176,7 +176,7 @@ func (m *Manager) Select(ctx context.Context, c *nodeconfig.Config) Selection {
 		m.followRename(ctx, c.Name)
 	}
 
-	if !m.manages(c) || (c.Excluded && !m.store.has(c.Name)) {
+	if !m.manages(c) || (c.Intent == nodeconfig.NotSelected && !m.store.has(c.Name)) {
 		if c != nil && c.Audit {
 			m.release(ctx, m.store.stateOf(c))
 			m.publish(c.Name, nil)

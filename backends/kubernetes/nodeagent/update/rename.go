@@ -42,7 +42,7 @@ func (m *Manager) followRename(ctx context.Context, deleted string) {
 // can still be undone. It returns nil if, for example, the content differs or c has had an update
 // of its own.
 func (m *Manager) successorOf(old *state, c *nodeconfig.Config) *state {
-	if !m.manages(c) || c.SourceErr() != nil || c.Idle() != "" || c.Leaving {
+	if !m.manages(c) || c.Intent != nodeconfig.Apply {
 		return nil
 	}
 

@@ -37,7 +37,7 @@ func TestRename_keepsTheUndo(t *testing.T) {
 		},
 		"pruned later": func(p *pair) {
 			p.reportOn("two")
-			p.manager.Select(t.Context(), nodeconfig.Tombstone(&inventory.List{Name: "one"}, true))
+			p.manager.Select(t.Context(), nodeconfig.Tombstone(&inventory.List{Name: "one"}, true).Unrendered())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -105,7 +105,7 @@ func TestPruning_followsTheSlotThroughAReboot(t *testing.T) {
 		}
 
 		lists[0].Owner.Rollout.Paused = true
-		p.tombstone = nodeconfig.Tombstone(lists[0], true)
+		p.tombstone = nodeconfig.Tombstone(lists[0], true).Unrendered()
 	}
 
 	readTombstone()

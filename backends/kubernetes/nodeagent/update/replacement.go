@@ -33,7 +33,7 @@ func (m *Manager) awaitReplacement(c *nodeconfig.Config) error {
 }
 
 func isAboutToBePruned(c *nodeconfig.Config) bool {
-	return c != nil && c.Leaving && !c.Audit && c.Idle() == ""
+	return c != nil && c.Intent == nodeconfig.Leaving
 }
 
 // reasonToAwait explains why a leaving NodeConfig must wait for the named one. It returns "" if it need not wait.
@@ -63,7 +63,7 @@ func (m *Manager) reasonToAwait(name string, leaving *nodeconfig.Config) string 
 // not been tried.
 func (m *Manager) hasYetToSucceed(c *nodeconfig.Config) bool {
 	switch {
-	case c.Leaving, c.Audit, c.Idle() != "":
+	case c.Intent == nodeconfig.Leaving, c.Audit, c.Intent.Skips():
 		return false
 	case !m.manages(c):
 		return m.Catalog.IsUnapplied(c.Name)

@@ -27,7 +27,7 @@ func replacing(t *testing.T, settings string, needsSlot bool) *pair {
 	list.Entries[0].Units.Reload = []string{"nginx"}
 	must.NoError(t, store.Save(t.Context(), nodeconfig.FileName("one"), list))
 
-	p.tombstone = nodeconfig.Tombstone(list, needsSlot)
+	p.tombstone = nodeconfig.Tombstone(list, needsSlot).Unrendered()
 	p.others["two"] = newSite + settings
 
 	return p
@@ -115,7 +115,9 @@ func TestReplacement_holdsBackADeselectedNodeConfigThatWouldPrune(t *testing.T) 
 	p.tombstone.Deleted = false
 
 	for _, isSuspended := range []bool{false, true} {
-		p.tombstone.Suspend = isSuspended
+		if isSuspended {
+			p.tombstone.Intent = nodeconfig.Suspended
+		}
 
 		if s := p.manager.Select(t.Context(), p.tombstone); (s.Outdated == nil) != isSuspended {
 			t.Errorf("suspended: %t, got %+v", isSuspended, s)
@@ -125,7 +127,7 @@ func TestReplacement_holdsBackADeselectedNodeConfigThatWouldPrune(t *testing.T) 
 
 func TestReplacement_doesNotHoldBackAnAudit(t *testing.T) {
 	p := replacing(t, "rollout: {}, reload: [nginx]", false)
-	p.tombstone.Audit = true
+	p.tombstone.Intent = nodeconfig.Audit
 
 	if s := p.manager.Select(t.Context(), p.tombstone); s.Outdated != nil {
 		t.Errorf("got %+v", s)
@@ -187,7 +189,7 @@ func TestRetiredService_isNotChecked(t *testing.T) {
 	list.Entries[0].Claim.Kind = handler.KindUnit
 	list.Owner.Rollout = &v1alpha1.Rollout{HealthChecks: []string{"curl localhost"}}
 
-	if got := rolloutUnder(v1alpha1.SlotSpec{}, nodeconfig.Tombstone(list, true)).HealthChecks; got != nil {
+	if got := rolloutUnder(v1alpha1.SlotSpec{}, nodeconfig.Tombstone(list, true).Unrendered()).HealthChecks; got != nil {
 		t.Errorf("got %q", got)
 	}
 }

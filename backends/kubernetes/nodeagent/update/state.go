@@ -71,7 +71,7 @@ type state struct {
 	// Unrecovered is set if that rollback restored everything, but the health checks still failed afterwards.
 	Unrecovered *unrecovered `json:"unrecovered,omitempty"`
 
-	leaving bool  // see nodeconfig.Config.Leaving
+	leaving bool  // see nodeconfig.Leaving
 	lost    error // the stored state was unreadable
 }
 

@@ -69,7 +69,7 @@ type Source struct {
 	round       int              // number of scans
 	dataVersion int              // incremented when any ConfigMap or Secret changes
 	// The state as of the last call to Changes.
-	current    map[string]*nodeconfig.Config
+	current    map[string]*nodeconfig.Document
 	data       nodeconfig.Dataset
 	indexed    int
 	readErr    error    // set while data may be missing documents
@@ -80,15 +80,15 @@ type Source struct {
 
 // file is the cached state of one file.
 type file struct {
-	path    string
-	round   int // last scan that found it
-	info    fs.FileInfo
-	since   time.Time // when info was first seen
-	fresh   bool      // too recent to trust the mtime, so it is read again
-	read    bool
-	err     error                      // set if the whole file is unreadable
-	configs []*nodeconfig.Config       // in file order
-	data    []*nodeconfig.DataDocument // in file order
+	path      string
+	round     int // last scan that found it
+	info      fs.FileInfo
+	since     time.Time // when info was first seen
+	fresh     bool      // too recent to trust the mtime, so it is read again
+	read      bool
+	err       error                      // set if the whole file is unreadable
+	documents []*nodeconfig.Document     // in file order
+	data      []*nodeconfig.DataDocument // in file order
 
 	// contents maps the path of each content file that the documents name to its state at the last scan. The state is
 	// nil if the file was missing, or has not been scanned yet.
@@ -131,8 +131,8 @@ func (s *Source) startingUp() bool {
 // directory.
 func (s *Source) compare() (c source.Changes) {
 	before := s.current
-	s.current = map[string]*nodeconfig.Config{}
-	for _, config := range s.configs() {
+	s.current = map[string]*nodeconfig.Document{}
+	for _, config := range s.documents() {
 		if config.Name == "" || s.current[config.Name] != nil {
 			continue
 		}
@@ -174,7 +174,7 @@ func (s *Source) unloadedErr() (err error) {
 	for _, name := range slices.Sorted(maps.Keys(s.files)) {
 		cached := s.files[name]
 		switch {
-		case len(cached.configs)+len(cached.data) > 0:
+		case len(cached.documents)+len(cached.data) > 0:
 			continue
 		case cached.err == nil:
 			return fmt.Errorf("%s: %w", cached.path, source.ErrNotSynced)
@@ -345,10 +345,10 @@ func (s *Source) markUnreadable(cached *file, err error) (changed bool) {
 		}
 	}
 
-	for i, c := range cached.configs {
+	for i, c := range cached.documents {
 		if last := c.Effective(); last != nil {
 			kept++
-			cached.configs[i] = last.WithError(err)
+			cached.documents[i] = last.WithError(err)
 		}
 	}
 
@@ -388,7 +388,7 @@ func (s *Source) parse(ctx context.Context, cached *file, data []byte) (changed 
 		if doc.Data != nil {
 			e.addData(origin, doc)
 		} else {
-			e.addConfig(origin, doc)
+			e.addDocument(origin, doc)
 		}
 	}
 
@@ -397,8 +397,8 @@ func (s *Source) parse(ctx context.Context, cached *file, data []byte) (changed 
 	return e.commit()
 }
 
-// same reports whether two configs have equal content.
-func same(a, b *nodeconfig.Config) bool {
+// same reports whether two documents have equal content.
+func same(a, b *nodeconfig.Document) bool {
 	return a.Name == b.Name &&
 		a.Digest == b.Digest &&
 		a.Generation == b.Generation &&
@@ -416,16 +416,16 @@ func (cached *file) source(i, of int) string {
 	return cached.path
 }
 
-// configs returns the NodeConfigs of all files, ordered by file name. Duplicates are
+// documents returns the NodeConfigs of all files, ordered by file name. Duplicates are
 // marked invalid.
-func (s *Source) configs() []*nodeconfig.Config {
-	var configs []*nodeconfig.Config
+func (s *Source) documents() []*nodeconfig.Document {
+	var documents []*nodeconfig.Document
 	for _, name := range slices.Sorted(maps.Keys(s.files)) {
-		configs = append(configs, s.files[name].configs...)
+		documents = append(documents, s.files[name].documents...)
 	}
 
-	nodeconfig.MarkDuplicates(configs)
-	return configs
+	nodeconfig.MarkDuplicates(documents)
+	return documents
 }
 
 // index returns the ConfigMaps and Secrets of all files.
@@ -468,7 +468,7 @@ func (s *Source) Errors() (unreadable, invalid []error) {
 			unreadable = append(unreadable, fmt.Errorf("%s: %w", cached.path, cached.err))
 		}
 
-		for _, c := range cached.configs {
+		for _, c := range cached.documents {
 			if c.Name == "" {
 				invalid = append(invalid, c.SourceErr())
 			}
@@ -506,7 +506,7 @@ func (cached *file) incomplete() error {
 		return fmt.Errorf("%s: %w", cached.path, source.ErrNotSynced)
 	}
 
-	for _, c := range cached.configs {
+	for _, c := range cached.documents {
 		if c.Name == "" {
 			return c.SourceErr()
 		}

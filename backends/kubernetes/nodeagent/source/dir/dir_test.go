@@ -74,7 +74,7 @@ func (d *testDirectory) poll(t *testing.T) (changed bool) {
 func (d *testDirectory) kept(t *testing.T) map[string]string {
 	t.Helper()
 	kept := map[string]string{}
-	for _, c := range d.configs() {
+	for _, c := range d.documents() {
 		value := "nothing"
 		if last := c.Effective(); last != nil {
 			spec, err := last.Unpack()
@@ -183,7 +183,7 @@ func TestDirectory_skipsUnchangedFiles(t *testing.T) {
 	d := newTestDirectory(t)
 	d.write(t, "a.yaml", nodetest.Doc("a", "one"))
 	d.poll(t)
-	d.files[d.Dir+"/a.yaml"].configs = nil // reading it would restore them
+	d.files[d.Dir+"/a.yaml"].documents = nil // reading it would restore them
 	if d.poll(t) {
 		t.Error("the file was read")
 	}
@@ -372,11 +372,11 @@ func TestDirectory_nameInTwoFiles(t *testing.T) {
 	d.write(t, "b.yaml", nodetest.Doc("x", "two"))
 	d.write(t, "c.yaml", nodetest.Doc("x", "three"))
 	d.poll(t)
-	configs := d.configs()
+	documents := d.documents()
 	for i, other := range []string{"b.yaml", "a.yaml", "a.yaml"} {
 		want := "metadata.name: x is also the name of a NodeConfig in " + filepath.Join(d.Dir, other) + ", so neither is applied: rename or remove one"
-		if got := nodeconfig.ErrorText(configs[i].Err); got != want || configs[i].Effective() != nil {
-			t.Errorf("%s: error %q, want %q", configs[i].Source, got, want)
+		if got := nodeconfig.ErrorText(documents[i].Err); got != want || documents[i].Effective() != nil {
+			t.Errorf("%s: error %q, want %q", documents[i].Source, got, want)
 		}
 	}
 	for _, name := range []string{"b.yaml", "c.yaml"} {
@@ -436,8 +436,8 @@ func TestDirectory_warnsOfUnknownParameters(t *testing.T) {
 
 func TestIncomplete_whileANodeConfigHasNoName(t *testing.T) {
 	for _, name := range []string{"", "b"} {
-		configs := []*nodeconfig.Config{{Name: "a"}, {Name: name, Err: os.ErrInvalid}}
-		s := Source{files: map[string]*file{"a.yaml": {read: true, configs: configs}}}
+		documents := []*nodeconfig.Document{{Metadata: nodeconfig.Metadata{Name: "a"}}, {Metadata: nodeconfig.Metadata{Name: name}, Err: os.ErrInvalid}}
+		s := Source{files: map[string]*file{"a.yaml": {read: true, documents: documents}}}
 
 		if err := s.Incomplete(); (err != nil) != (name == "") {
 			t.Errorf("%q: got %v", name, err)

@@ -13,7 +13,7 @@ import (
 type edit struct {
 	directory *Source
 	cached    *file
-	configs   []*nodeconfig.Config
+	documents []*nodeconfig.Document
 	data      []*nodeconfig.DataDocument
 	names     map[string]bool // NodeConfig names and data keys
 	invalid   error           // first error
@@ -28,8 +28,8 @@ func (e *edit) note(name string, err error) {
 	}
 }
 
-// addConfig adds a NodeConfig. If the document is invalid, its last valid content stays in use.
-func (e *edit) addConfig(origin string, doc v1alpha1.Document) {
+// addDocument adds a NodeConfig. If the document is invalid, its last valid content stays in use.
+func (e *edit) addDocument(origin string, doc v1alpha1.Document) {
 	c := nodeconfig.New(origin, doc, e.directory.handlers)
 	c.Pack()
 
@@ -37,21 +37,21 @@ func (e *edit) addConfig(origin string, doc v1alpha1.Document) {
 		c.Last = e.lastValid(c.Name)
 	}
 
-	i := len(e.configs)
-	if i < len(e.cached.configs) && same(c, e.cached.configs[i]) {
-		c = e.cached.configs[i]
+	i := len(e.documents)
+	if i < len(e.cached.documents) && same(c, e.cached.documents[i]) {
+		c = e.cached.documents[i]
 	} else {
 		e.changed = true
 		e.directory.logDocument(doc, c)
 	}
 
-	e.configs = append(e.configs, c)
+	e.documents = append(e.documents, c)
 	e.note(c.Name, c.Err)
 }
 
 // lastValid returns the last valid content of a NodeConfig.
-func (e *edit) lastValid(name string) *nodeconfig.Config {
-	for _, k := range e.cached.configs {
+func (e *edit) lastValid(name string) *nodeconfig.Document {
+	for _, k := range e.cached.documents {
 		if k.Name == name {
 			return k.Effective()
 		}
@@ -92,11 +92,11 @@ func (e *edit) addData(origin string, doc v1alpha1.Document) {
 // of the file is invalid, commit also keeps the old documents that are now missing, because the invalid document may be
 // one of them with a broken name.
 func (e *edit) commit() (changed bool) {
-	for _, c := range e.cached.configs {
+	for _, c := range e.cached.documents {
 		last := c.Effective()
 		if e.invalid != nil && last != nil && !e.names[c.Name] {
 			e.changed = e.changed || nodeconfig.ErrorText(c.Err) != e.invalid.Error()
-			e.configs = append(e.configs, last.WithError(e.invalid))
+			e.documents = append(e.documents, last.WithError(e.invalid))
 		}
 	}
 
@@ -111,9 +111,9 @@ func (e *edit) commit() (changed bool) {
 		e.changed = true
 	}
 
-	changed = e.changed || len(e.configs) != len(e.cached.configs)
+	changed = e.changed || len(e.documents) != len(e.cached.documents)
 	e.cached.err = nil
-	e.cached.configs = e.configs
+	e.cached.documents = e.documents
 	e.cached.data = e.data
 
 	return changed
@@ -121,7 +121,7 @@ func (e *edit) commit() (changed bool) {
 
 // logDocument logs the problems of a new or changed document. Errors of a named
 // NodeConfig are reported by its run instead.
-func (s *Source) logDocument(doc v1alpha1.Document, c *nodeconfig.Config) {
+func (s *Source) logDocument(doc v1alpha1.Document, c *nodeconfig.Document) {
 	switch {
 	case c.Err == nil:
 		nodeconfig.Warn(s.log, c.Source, doc, s.handlers)

@@ -40,7 +40,7 @@ func (s *Source) Changes(ctx context.Context) (source.Changes, error) {
 			return source.Changes{}, ctx.Err()
 		}
 
-		changes.Updated = append(changes.Updated, s.config(nc))
+		changes.Updated = append(changes.Updated, s.document(nc))
 	}
 
 	err := s.Err()
@@ -51,7 +51,7 @@ func (s *Source) Changes(ctx context.Context) (source.Changes, error) {
 	return changes, err
 }
 
-func (s *Source) config(nc NodeConfig) *nodeconfig.Config {
+func (s *Source) document(nc NodeConfig) *nodeconfig.Document {
 	c := nodeconfig.New(nc.Name, nc.Document, s.handlers)
 	c.UID = nc.UID
 
