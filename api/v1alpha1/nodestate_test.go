@@ -11,11 +11,11 @@ func TestNodeState_honoursOnlyValidSlots(t *testing.T) {
 		accepted bool
 	}{
 		"none":             {},
-		"new":              {slot: &SlotSpec{ID: 3, NodeConfig: "web"}, open: true},
-		"new but revoked":  {slot: &SlotSpec{ID: 3, NodeConfig: "web", Revoked: true}},
-		"used":             {slot: &SlotSpec{ID: 2, NodeConfig: "web"}, accepted: true},
-		"used but revoked": {slot: &SlotSpec{ID: 2, NodeConfig: "web", Revoked: true}},
-		"used for another": {slot: &SlotSpec{ID: 2, NodeConfig: "db"}},
+		"new":              {slot: &SlotSpec{ID: 3, Revisions: []SlotRevision{{NodeConfig: "web"}}}, open: true},
+		"new but revoked":  {slot: &SlotSpec{ID: 3, Revisions: []SlotRevision{{NodeConfig: "web"}}, Revoked: true}},
+		"used":             {slot: &SlotSpec{ID: 2, Revisions: []SlotRevision{{NodeConfig: "web"}}}, accepted: true},
+		"used but revoked": {slot: &SlotSpec{ID: 2, Revisions: []SlotRevision{{NodeConfig: "web"}}, Revoked: true}},
+		"used for another": {slot: &SlotSpec{ID: 2, Revisions: []SlotRevision{{NodeConfig: "db"}}}},
 	} {
 		var s NodeState
 		s.Spec.Slot = tc.slot

@@ -1,6 +1,9 @@
 package v1alpha1
 
-import "reflect"
+import (
+	"reflect"
+	"slices"
+)
 
 // Purpose says why a node gets an update slot: Canary, Join or Repair.
 type Purpose string
@@ -25,16 +28,11 @@ type SlotSpec struct {
 	// new node) or Repair (to undo or correct a bad revision).
 	// +optional
 	Purpose Purpose `json:"purpose,omitempty"`
-	// NodeConfig is the name of the NodeConfig.
-	NodeConfig string `json:"nodeConfig"`
-	// Revision is the revision to apply or to roll back.
-	Revision string `json:"revision"`
-	// With lists the revisions of further NodeConfigs that the node applies in the same slot, in order, after the first
-	// revision. All revisions of a slot share one reboot and one run of the health checks, and are committed or rolled
-	// back together.
+	// Revisions lists the revisions that the node applies, in order, or the one that it rolls back. They share one
+	// reboot and one run of the health checks, and are committed or rolled back together.
 	// +optional
 	// +listType=atomic
-	With []SlotRevision `json:"with,omitempty"`
+	Revisions []SlotRevision `json:"revisions,omitempty"`
 	// Rollback makes the node return to its previous revision.
 	// +optional
 	Rollback bool `json:"rollback,omitempty"`
@@ -59,34 +57,45 @@ type SlotRevision struct {
 	Revision string `json:"revision"`
 }
 
-// Revisions returns all NodeConfig revisions that s permits a node to apply, in order.
-func (s SlotSpec) Revisions() []SlotRevision {
-	return append([]SlotRevision{{NodeConfig: s.NodeConfig, Revision: s.Revision}}, s.With...)
-}
-
-// RevisionOf returns the revision of the named NodeConfig that s permits a node to apply, or "".
-func (s SlotSpec) RevisionOf(name string) string {
-	if s.NodeConfig == name {
-		return s.Revision
+// NodeConfigs returns the names of the slot's NodeConfigs, in order.
+func (s SlotSpec) NodeConfigs() (names []string) {
+	for _, r := range s.Revisions {
+		names = append(names, r.NodeConfig)
 	}
 
-	for _, other := range s.With {
-		if other.NodeConfig == name {
-			return other.Revision
-		}
+	return names
+}
+
+// Leader returns the name of the slot's first NodeConfig, whose watchdog supervises the update. It returns "" for an
+// empty slot.
+func (s SlotSpec) Leader() string {
+	if len(s.Revisions) == 0 {
+		return ""
+	}
+
+	return s.Revisions[0].NodeConfig
+}
+
+// RevisionOf returns the revision of the named NodeConfig that the slot permits a node to apply, or "".
+func (s SlotSpec) RevisionOf(name string) string {
+	if i := s.Index(name); i >= 0 {
+		return s.Revisions[i].Revision
 	}
 
 	return ""
 }
 
-// Covers reports whether s, a node's permission to update, applies to the named NodeConfig.
-func (s SlotSpec) Covers(name string) bool { return s.NodeConfig == name || s.RevisionOf(name) != "" }
+// Index returns the position of the named NodeConfig in Revisions, or -1.
+func (s SlotSpec) Index(name string) int {
+	return slices.IndexFunc(s.Revisions, func(r SlotRevision) bool { return r.NodeConfig == name })
+}
 
-// For returns a copy of s, a node's permission to update, that is narrowed to the named NodeConfig.
+// Covers reports whether the slot applies to the named NodeConfig.
+func (s SlotSpec) Covers(name string) bool { return s.Index(name) >= 0 }
+
+// For returns a copy of the slot that is narrowed to the named NodeConfig.
 func (s SlotSpec) For(name string) SlotSpec {
-	s.Revision = s.RevisionOf(name)
-	s.NodeConfig = name
-	s.With = nil
+	s.Revisions = []SlotRevision{{NodeConfig: name, Revision: s.RevisionOf(name)}}
 
 	return s
 }

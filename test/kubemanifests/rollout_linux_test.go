@@ -26,7 +26,9 @@ func TestSlots_onlyTheControllerWritesThem(t *testing.T) {
 	patch := func(who *rest.Config, subresource string, body object) error {
 		return s.Do(t.Context(), who, http.MethodPatch, states+"/"+name+subresource, body, nil)
 	}
-	slot := func(id int) object { return object{"slot": object{"id": id, "nodeConfig": "a", "revision": "b"}} }
+	slot := func(id int) object {
+		return object{"slot": object{"id": id, "revisions": []object{{"nodeConfig": "a", "revision": "b"}}}}
+	}
 	accept := func(id int) object { return object{"status": object{"acceptedSlotID": id}} }
 
 	assigned := nodeState(name)

@@ -100,7 +100,7 @@ spec:
 
 	// The worker was the canary of all three.
 	state := f.nodeState(t, f.Nodes[0])
-	expectMatch(t, fmt.Sprint(state.Spec.Slot.Revisions()), `^\[\{(one|two) \w+\} \{(one|two) \w+\}\]$`)
+	expectMatch(t, fmt.Sprint(state.Spec.Slot.Revisions), `^\[\{(one|two) \w+\} \{(one|two) \w+\}\]$`)
 
 	if slot := state.AcceptedSlot("bad"); slot.ID != 0 {
 		t.Errorf("the bad NodeConfig has reached a second node: %+v", slot)

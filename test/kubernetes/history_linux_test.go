@@ -159,7 +159,7 @@ func (h *liveHistory) tend() {
 			}
 
 			// A renamed or retried NodeConfig is tried again.
-			attempt := content + h.f.nodeState(h.t, n).Spec.Slot.Revision
+			attempt := content + h.f.nodeState(h.t, n).Spec.Slot.Revisions[0].Revision
 			if first := h.harmed[attempt]; first != "" && first != n.Name {
 				h.t.Fatalf("%s has harmed %s and %s", content, first, n.Name)
 			}

@@ -92,7 +92,7 @@ func TestCheckPodReconciler(t *testing.T) {
 		"a webhook":         {nextRequest(apierrors.NewBadRequest("denied")), `.*"requestID":8,"message":"denied".*`},
 	} {
 		c := new(podServer)
-		c.state.Spec.Slot = &v1alpha1.SlotSpec{ID: 1, NodeConfig: "motd"}
+		c.state.Spec.Slot = &v1alpha1.SlotSpec{ID: 1, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "motd"}}}
 		c.state.Status = v1alpha1.NodeStateStatus{
 			AcceptedSlotID:  1,
 			CheckPodRequest: v1alpha1.CheckPodRequest{ID: 7},

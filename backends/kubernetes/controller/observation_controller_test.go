@@ -39,7 +39,7 @@ func (noPods) List(context.Context, string, metav1.ListOptions) ([]corev1.Pod, e
 }
 
 func TestObservation_isGivenOnceAndOnlyUnderASlot(t *testing.T) {
-	slot := &v1alpha1.SlotSpec{ID: 1, NodeConfig: "a"}
+	slot := &v1alpha1.SlotSpec{ID: 1, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "a"}}}
 
 	for name, spec := range map[string]v1alpha1.NodeStateSpec{
 		"due":      {Slot: slot},

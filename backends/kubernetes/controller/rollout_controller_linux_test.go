@@ -90,7 +90,7 @@ func TestRolloutReconciler_staleCache(t *testing.T) {
 	}
 	e.deleteOnCleanup("/apis/keel.tlspu.io/v1alpha1/rolloutpolicies/" + policy.Name)
 	outdated := policy.DeepCopy()
-	policy.Status.Slots = []v1alpha1.Slot{{Node: "slotted", NodeUID: e.getNode("slotted").uid, Since: metav1.Now(), Spec: v1alpha1.SlotSpec{ID: 1, NodeConfig: "a", Revision: "r"}}}
+	policy.Status.Slots = []v1alpha1.Slot{{Node: "slotted", NodeUID: e.getNode("slotted").uid, Since: metav1.Now(), Spec: v1alpha1.SlotSpec{ID: 1, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "a", Revision: "r"}}}}}
 	if err := live.Status().Update(t.Context(), policy); err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +123,7 @@ func TestRolloutReconciler_patchesNothingThatHasChanged(t *testing.T) {
 	}
 	e.deleteOnCleanup("/apis/keel.tlspu.io/v1alpha1/nodestates/" + name)
 
-	slot := v1alpha1.SlotSpec{ID: 1, NodeConfig: "a", Revision: "r"}
+	slot := v1alpha1.SlotSpec{ID: 1, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "a", Revision: "r"}}}
 	tests := []struct {
 		name     string
 		object   client.Object

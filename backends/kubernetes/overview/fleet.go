@@ -193,9 +193,9 @@ func (f *fleet) nodeStatus(m *member) ui.Cell {
 	case len(troubles) > 0:
 		return ui.Cell{Text: string(troubles[0].Type), State: ui.Failed}
 	case slot.Draining:
-		return ui.Cell{Text: "Draining for " + slot.Spec.NodeConfig, State: ui.Pending}
+		return ui.Cell{Text: "Draining for " + slot.Spec.Leader(), State: ui.Pending}
 	case hasSlot:
-		return ui.Cell{Text: "Updating " + slot.Spec.NodeConfig, State: ui.Pending}
+		return ui.Cell{Text: "Updating " + slot.Spec.Leader(), State: ui.Pending}
 	case m.Starting:
 		return ui.Cell{Text: "Starting", State: ui.Pending}
 	case m.Cordoned:

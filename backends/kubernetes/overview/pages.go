@@ -156,7 +156,7 @@ func (f *fleet) whyWaiting(c *config, m *member) string {
 	case c.progress == nil:
 		return "the controller has not seen the revision yet"
 	case hasSlot && !slot.Spec.Covers(c.Subject.Name):
-		return "the node is busy with " + slot.Spec.NodeConfig
+		return "the node is busy with " + slot.Spec.Leader()
 	case hasSlot:
 		return "the node has an update slot (" + c.progress.Message + ")"
 	case c.progress.State == v1alpha1.RolloutHalted:

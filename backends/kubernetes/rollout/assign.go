@@ -186,19 +186,16 @@ func (p planner) startSlot(n *Node, l limits, purpose v1alpha1.Purpose, revision
 	l.reserve(n)
 	p.Status.LastSlotID++
 
-	first := revisions[0]
 	s := v1alpha1.SlotSpec{
 		ID:         p.Status.LastSlotID,
 		Purpose:    purpose,
-		NodeConfig: first.NodeConfig,
-		Revision:   first.Revision,
-		Rollback:   first.reverting(),
+		Rollback:   revisions[0].reverting(),
 		Disruption: disruptionOf(revisions),
 		Starting:   n.Starting,
 	}
 
-	for _, r := range revisions[1:] {
-		s.With = append(s.With, r.assigned())
+	for _, r := range revisions {
+		s.Revisions = append(s.Revisions, r.assigned())
 	}
 
 	p.advance(v1alpha1.Slot{
@@ -213,6 +210,9 @@ func (p planner) startSlot(n *Node, l limits, purpose v1alpha1.Purpose, revision
 func (r *revision) assigned() v1alpha1.SlotRevision {
 	return v1alpha1.SlotRevision{NodeConfig: r.NodeConfig, Revision: r.Revision}
 }
+
+// isIn reports whether a slot applies or rolls back this revision.
+func (r *revision) isIn(s v1alpha1.SlotSpec) bool { return s.RevisionOf(r.NodeConfig) == r.Revision }
 
 // isKata reports whether name refers to the rollout of a KataConfig rather than a NodeConfig.
 // Different agents apply the two kinds, so a node never updates both together.
@@ -257,7 +257,7 @@ func (p planner) queue(r *revision) []*Node {
 
 func (p planner) rank(r *revision, n *Node) int64 {
 	previous := n.State.AcceptedSlot(r.NodeConfig)
-	isRepeated := previous.Revision == r.Revision && !r.reverting()
+	isRepeated := r.isIn(previous) && !r.reverting()
 
 	switch {
 	case r.isRetriedOn(n), !isRepeated && (r.failedBefore(n) || r.corrects(n)):

@@ -29,7 +29,7 @@ func (w *world) lastSlot(i int) string {
 	g := w.states[i].Spec.Slot
 	text := string(g.Purpose)
 
-	for _, assigned := range g.Revisions() {
+	for _, assigned := range g.Revisions {
 		text += " " + assigned.NodeConfig
 	}
 
@@ -406,7 +406,7 @@ func TestDecision_Repairs(t *testing.T) {
 	expect(t, len(d.Status.Slots), "2")
 
 	for _, slot := range d.Status.Slots {
-		expect(t, d.Repairs(slot.Spec.ID), fmt.Sprint(slot.Spec.NodeConfig == "a"))
+		expect(t, d.Repairs(slot.Spec.ID), fmt.Sprint(slot.Spec.Leader() == "a"))
 	}
 }
 

@@ -76,7 +76,7 @@ func (p planner) awaitWorkers(r *revision, n *Node) error {
 		mayYetReport := isRecent || p.isChanging(worker) // an agent reports no new revision during an update
 		isLate := mayYetReport && !hasReported && r.isMeantFor(worker, selector)
 
-		hadItsSlot := worker.State.AcceptedSlot(r.NodeConfig).Revision == r.Revision
+		hadItsSlot := r.isIn(worker.State.AcceptedSlot(r.NodeConfig))
 		isDue := !hadItsSlot && slices.Contains(r.waiting, worker)
 		isAble := worker.healthy() && !worker.AgentDown && indexOf(r.Postponed, worker.Name) < 0
 

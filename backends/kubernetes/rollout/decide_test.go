@@ -218,7 +218,7 @@ func TestTwoNodeConfigsDrainInTurn(t *testing.T) {
 	for _, name := range []string{"a", "b"} {
 		w.accept(w.step()[0])
 		w.step()
-		expect(t, w.states[0].Spec.Slot.NodeConfig, name)
+		expect(t, w.states[0].Spec.Slot.Leader(), name)
 		expect(t, w.leftovers(), "slot n000 cordon n000 protection n000")
 		w.finish(0, false)
 	}

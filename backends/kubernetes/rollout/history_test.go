@@ -244,7 +244,7 @@ func (h *history) runAgents() error {
 		g := h.states[i].Spec.Slot
 		h.updates++
 
-		for _, assigned := range g.Revisions() {
+		for _, assigned := range g.Revisions {
 			h.touched[assigned.Revision]++
 			if isBad(assigned) && h.touched[assigned.Revision] > 1 {
 				return fmt.Errorf("%s reached a second node", assigned.Revision)

@@ -104,8 +104,8 @@ func (l *lifecycle) pick(node int) int { return l.live()[node%len(l.live())] }
 // allowCanaryHalts excuses the halt of the unfinished rollouts that a node has tested.
 func (l *lifecycle) allowCanaryHalts(i int) {
 	for _, p := range l.policy.Status.Rollouts {
-		if g := l.states[i].AcceptedSlot(p.NodeConfig); g.Revision == p.Revision && g.Purpose != v1alpha1.PurposeJoin {
-			l.mayHalt[g.Revisions()[0]] = true
+		if g := l.states[i].AcceptedSlot(p.NodeConfig); g.RevisionOf(p.NodeConfig) == p.Revision && g.Purpose != v1alpha1.PurposeJoin {
+			l.mayHalt[g.Revisions[0]] = true
 		}
 	}
 }
@@ -179,7 +179,7 @@ func (l *lifecycle) Wait() {
 }
 
 func (l *lifecycle) checkHarm(s v1alpha1.SlotSpec) {
-	for _, assigned := range s.Revisions() {
+	for _, assigned := range s.Revisions {
 		if isBad(assigned) {
 			l.harmed[assigned.NodeConfig]++
 		}

@@ -30,7 +30,7 @@ func (p planner) repairBy(r *revision) (repair, bool) {
 func (r *revision) goesBack() bool {
 	hasOtherRevision := func(n *Node) bool {
 		g := n.State.AcceptedSlot(r.NodeConfig)
-		return g.ID != 0 && g.Revision != r.Revision && n.Report(r.config).CurrentRevision == g.Revision
+		return g.ID != 0 && !r.isIn(g) && n.Report(r.config).CurrentRevision == g.RevisionOf(r.NodeConfig)
 	}
 
 	return r.reverting() || (r.verification != nil && slices.ContainsFunc(r.waiting, hasOtherRevision))
@@ -45,7 +45,7 @@ func (r *revision) corrects(n *Node) bool {
 	name := r.NodeConfig
 	g := n.State.AcceptedSlot(name)
 
-	if n.healthy() || g.ID == 0 || g.Revision == r.Revision || g.Purpose == v1alpha1.PurposeJoin {
+	if n.healthy() || g.ID == 0 || r.isIn(g) || g.Purpose == v1alpha1.PurposeJoin {
 		return false
 	}
 
@@ -67,7 +67,7 @@ func (fix repair) unavailable(n *Node) string {
 func (fix repair) disregards(n *Node) bool {
 	r := fix.rollout
 	g := n.State.AcceptedSlot(r.NodeConfig)
-	hadItsSlot := g.Revision == r.Revision && g.Rollback == r.reverting() && g.ID >= r.FirstSlotID
+	hadItsSlot := r.isIn(g) && g.Rollback == r.reverting() && g.ID >= r.FirstSlotID
 
 	switch {
 	case n.healthy():

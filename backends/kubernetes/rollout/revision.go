@@ -93,7 +93,7 @@ func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, 
 	r.countIdentity(n, report)
 
 	slot := n.State.AcceptedSlot(r.NodeConfig)
-	answersSlot := slot.Revision == r.Revision
+	answersSlot := r.isIn(slot)
 
 	switch {
 	case report.Phase == v1alpha1.PhaseRolledBack && slot.Rollback && indexOf(r.Failures, n.Name) >= 0:
@@ -255,7 +255,7 @@ func (r *revision) failedBefore(n *Node) bool {
 // isRetriedOn reports whether a node has rolled this revision back and wants another attempt. An agent does that if the
 // revision was probably not at fault, for example because a registry was down.
 func (r *revision) isRetriedOn(n *Node) bool {
-	return r.failedBefore(n) && n.State.AcceptedSlot(r.NodeConfig).Revision == r.Revision && !r.halted()
+	return r.failedBefore(n) && r.isIn(n.State.AcceptedSlot(r.NodeConfig)) && !r.halted()
 }
 
 // awaitedRetry returns a node that wants another attempt but whose health checks still fail, or nil. The revision may

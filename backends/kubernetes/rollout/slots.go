@@ -15,7 +15,7 @@ import (
 // revisionsOf returns the rollout of each revision that s permits a node to apply. It skips
 // revisions that are no longer being rolled out.
 func (d *decider) revisionsOf(s v1alpha1.SlotSpec) (revisions []*revision) {
-	for _, assigned := range s.Revisions() {
+	for _, assigned := range s.Revisions {
 		if r := d.revision(assigned.NodeConfig, assigned.Revision); r != nil {
 			revisions = append(revisions, r)
 		}
@@ -214,7 +214,7 @@ func (d *decider) advance(slot v1alpha1.Slot) {
 // rebootRequest returns the ID of the reboot request that n's agent is waiting for the controller
 // to confirm. It returns 0 if there is none, or if the update s does not allow a reboot.
 func rebootRequest(n *Node, s v1alpha1.SlotSpec) int64 {
-	request := n.State.Status.Rollouts[s.NodeConfig].RebootRequest
+	request := n.State.Status.Rollouts[s.Leader()].RebootRequest
 	if s.Disruption != v1alpha1.DisruptionReboot || request == n.State.Spec.ConfirmedReboot {
 		return 0
 	}
@@ -255,7 +255,7 @@ func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node) bool {
 	}
 
 	switch {
-	case len(revisions) < len(spec.Revisions()), slices.ContainsFunc(revisions, isOutdated):
+	case len(revisions) < len(spec.Revisions), slices.ContainsFunc(revisions, isOutdated):
 		return false
 	case n.Leaving, spec.Disruption != disruptionOf(revisions):
 		return false

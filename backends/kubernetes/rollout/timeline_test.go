@@ -13,7 +13,7 @@ import (
 
 // nodeAfter returns a node with a report on the revision r, and an outcome at the given second.
 func nodeAfter(name, outcome string, second int64) *Node {
-	slot := v1alpha1.SlotSpec{ID: 1, NodeConfig: "c", Revision: "r", Rollback: outcome == "undone"}
+	slot := v1alpha1.SlotSpec{ID: 1, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "c", Revision: "r"}}, Rollback: outcome == "undone"}
 	report := v1alpha1.NodeRollout{UpdateRevision: "r", Phase: v1alpha1.PhaseUpdated, Unverified: outcome == "unverified"}
 
 	switch outcome {

@@ -44,7 +44,7 @@ func TestErrorOfAnUpdatedNodeHalts(t *testing.T) {
 
 	// Its report still counts after a slot for another NodeConfig.
 	w.editState(0, func(s *v1alpha1.NodeState) {
-		s.Spec = WithSlot(s, v1alpha1.SlotSpec{ID: 2, NodeConfig: "b", Revoked: true})
+		s.Spec = WithSlot(s, v1alpha1.SlotSpec{ID: 2, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "b"}}, Revoked: true})
 	})
 	w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Error = "unit failed" })
 

@@ -143,13 +143,13 @@ func (w *world) accept(i int) bool {
 		return w.states[i].Status.Rollouts[assigned.NodeConfig].UpdateRevision != assigned.Revision
 	}
 
-	if !open || w.nodes[i] == nil || w.states[i].Updating() || slices.ContainsFunc(g.Revisions(), isOutdated) {
+	if !open || w.nodes[i] == nil || w.states[i].Updating() || slices.ContainsFunc(g.Revisions, isOutdated) {
 		return false
 	}
 
 	w.editState(i, func(s *v1alpha1.NodeState) { s.Status.AcceptedSlotID = g.ID })
 
-	for _, assigned := range g.Revisions() {
+	for _, assigned := range g.Revisions {
 		w.editReport(i, assigned.NodeConfig, func(r *v1alpha1.NodeRollout) { r.Phase = v1alpha1.PhaseUpdating })
 	}
 
@@ -166,9 +166,9 @@ func (w *world) finish(i int, fail bool) {
 	}
 
 	g := w.states[i].Spec.Slot
-	fail = fail || slices.ContainsFunc(g.Revisions(), isBad)
+	fail = fail || slices.ContainsFunc(g.Revisions, isBad)
 
-	for _, assigned := range g.Revisions() {
+	for _, assigned := range g.Revisions {
 		w.editReport(i, assigned.NodeConfig, func(r *v1alpha1.NodeRollout) {
 			r.SlotID = 0
 			r.JoinError = ""

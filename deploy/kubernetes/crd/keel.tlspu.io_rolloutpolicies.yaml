@@ -428,36 +428,15 @@ spec:
                             cluster has a higher ID than all earlier slots.
                           format: int64
                           type: integer
-                        nodeConfig:
-                          description: NodeConfig is the name of the NodeConfig.
-                          type: string
                         purpose:
                           description: |-
                             Purpose is why the node gets the slot: Canary (to test a new revision), Join (to apply verified revisions to a
                             new node) or Repair (to undo or correct a bad revision).
                           type: string
-                        revision:
-                          description: Revision is the revision to apply or to roll
-                            back.
-                          type: string
-                        revoked:
-                          description: Revoked is true if the controller has withdrawn
-                            the slot. The agent can then no longer accept it.
-                          type: boolean
-                        rollback:
-                          description: Rollback makes the node return to its previous
-                            revision.
-                          type: boolean
-                        starting:
+                        revisions:
                           description: |-
-                            Starting is true if the node still had the startup taint when it got the slot, and so ran no workloads. If such a
-                            node is lost, no revision is blamed. If its update succeeds, the next wave does not grow because of it.
-                          type: boolean
-                        with:
-                          description: |-
-                            With lists the revisions of further NodeConfigs that the node applies in the same slot, in order, after the first
-                            revision. All revisions of a slot share one reboot and one run of the health checks, and are committed or rolled
-                            back together.
+                            Revisions lists the revisions that the node applies, in order, or the one that it rolls back. They share one
+                            reboot and one run of the health checks, and are committed or rolled back together.
                           items:
                             description: SlotRevision names a NodeConfig and the revision
                               of it that a node may apply in an update slot.
@@ -474,10 +453,21 @@ spec:
                             type: object
                           type: array
                           x-kubernetes-list-type: atomic
+                        revoked:
+                          description: Revoked is true if the controller has withdrawn
+                            the slot. The agent can then no longer accept it.
+                          type: boolean
+                        rollback:
+                          description: Rollback makes the node return to its previous
+                            revision.
+                          type: boolean
+                        starting:
+                          description: |-
+                            Starting is true if the node still had the startup taint when it got the slot, and so ran no workloads. If such a
+                            node is lost, no revision is blamed. If its update succeeds, the next wave does not grow because of it.
+                          type: boolean
                       required:
                       - id
-                      - nodeConfig
-                      - revision
                       type: object
                   required:
                   - node

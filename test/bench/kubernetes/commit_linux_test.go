@@ -138,7 +138,7 @@ func (c commit) runAgents(assigned <-chan *v1alpha1.NodeState) map[string]int {
 	for left := commitNodes * commitConfigs; left > 0; {
 		select {
 		case state := <-assigned:
-			left -= len(state.Spec.Slot.Revisions())
+			left -= len(state.Spec.Slot.Revisions)
 			slots[state.Name]++
 
 			updates.Go(func() {
@@ -155,7 +155,7 @@ func (c commit) runAgents(assigned <-chan *v1alpha1.NodeState) map[string]int {
 }
 
 func (c commit) update(node string, slot v1alpha1.SlotSpec) error {
-	if err := c.report(node, slot.Revisions(), v1alpha1.PhaseUpdating, slot.ID); err != nil {
+	if err := c.report(node, slot.Revisions, v1alpha1.PhaseUpdating, slot.ID); err != nil {
 		return err
 	}
 
@@ -163,5 +163,5 @@ func (c commit) update(node string, slot v1alpha1.SlotSpec) error {
 		return err
 	}
 
-	return c.report(node, slot.Revisions(), v1alpha1.PhaseUpdated, slot.ID)
+	return c.report(node, slot.Revisions, v1alpha1.PhaseUpdated, slot.ID)
 }

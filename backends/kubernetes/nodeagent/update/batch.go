@@ -29,7 +29,7 @@ func (bt *batch) add(s *state) {
 			return -1
 		}
 
-		return slices.IndexFunc(s.Attempt.Slot.With, func(g v1alpha1.SlotRevision) bool { return g.NodeConfig == s.Name })
+		return s.Attempt.Slot.Index(s.Name)
 	}
 
 	bt.members = append(bt.members, s)
@@ -58,7 +58,7 @@ func (bt *batch) open() []*state {
 // isIntact reports whether bt contains an unfinished update for every NodeConfig that the
 // controller told the node to update together. It is false if, for example, a state file was lost.
 func (bt *batch) isIntact() bool {
-	return bt.first() != nil && len(bt.open()) == len(bt.first().Slot.Revisions())
+	return bt.first() != nil && len(bt.open()) == len(bt.first().Slot.Revisions)
 }
 
 // disruption returns the strongest disruption, such as a drain or a reboot, that any NodeConfig of the batch allows.

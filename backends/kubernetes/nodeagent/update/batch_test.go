@@ -58,9 +58,7 @@ func newPair(t *testing.T, purpose v1alpha1.Purpose, disruption v1alpha1.Disrupt
 	p.both = v1alpha1.SlotSpec{
 		ID:         1,
 		Purpose:    purpose,
-		NodeConfig: "one",
-		Revision:   p.reportOn("one").UpdateRevision,
-		With:       []v1alpha1.SlotRevision{{NodeConfig: "two", Revision: p.reportOn("two").UpdateRevision}},
+		Revisions:  []v1alpha1.SlotRevision{{NodeConfig: "one", Revision: p.reportOn("one").UpdateRevision}, {NodeConfig: "two", Revision: p.reportOn("two").UpdateRevision}},
 		Disruption: disruption,
 	}
 
@@ -166,7 +164,7 @@ func TestBatch_namesAllSuspectsAfterALongCause(t *testing.T) {
 
 func TestBatch_needsAllItsRevisions(t *testing.T) {
 	p := newPair(t, v1alpha1.PurposeJoin, v1alpha1.DisruptionNone)
-	p.both.With[0].Revision = "earlier"
+	p.both.Revisions[1].Revision = "earlier"
 
 	p.runBatch(p.both)
 	p.expectBoth("Waiting:old Waiting:")
@@ -318,7 +316,7 @@ func TestJoin_thatBreaksTheNodeSaysSo(t *testing.T) {
 func TestJoin_withARebootLetsAnotherNodeConfigBeUndone(t *testing.T) {
 	p := newPair(t, v1alpha1.PurposeJoin, v1alpha1.DisruptionReboot)
 	p.others["two"] = strings.Replace(p.others["two"], "Reboot", "None", 1)
-	p.both.With[0].Revision = p.reportOn("two").UpdateRevision
+	p.both.Revisions[1].Revision = p.reportOn("two").UpdateRevision
 
 	if !p.runBatch(p.both) {
 		t.Fatal("the node did not reboot")

@@ -272,7 +272,7 @@ func TestDrainNeedsACluster(t *testing.T) {
 func TestSlotOfTheOtherAgentIsIgnored(t *testing.T) {
 	n := waitingNode(t)
 	n.manager.Kata = true
-	n.slot = v1alpha1.SlotSpec{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision}
+	n.slot = v1alpha1.SlotSpec{ID: 1, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "one", Revision: n.report.UpdateRevision}}}
 
 	n.expect(v1alpha1.PhaseWaiting, "old")
 }

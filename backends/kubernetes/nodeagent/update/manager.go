@@ -267,9 +267,9 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 	if m.Coordinator == nil {
 		for _, name := range candidates {
-			slots = append(slots, v1alpha1.SlotSpec{NodeConfig: name})
+			slots = append(slots, v1alpha1.SlotSpec{Revisions: []v1alpha1.SlotRevision{{NodeConfig: name}}})
 		}
-	} else if g, ok := m.Coordinator.Slot(); ok && m.owns(g.NodeConfig) {
+	} else if g, ok := m.Coordinator.Slot(); ok && g.Leader() != "" && m.owns(g.Leader()) {
 		slots = append(slots, g)
 	}
 
@@ -280,14 +280,14 @@ func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
 // example because one of the NodeConfigs was edited or paused. It returns the names of the
 // NodeConfigs that the agent must run next, to report their results.
 func (m *Manager) update(ctx context.Context, s v1alpha1.SlotSpec) []string {
-	bt := &batch{watchdog: m.store.watchdog(s.NodeConfig)}
+	bt := &batch{watchdog: m.store.watchdog(s.Leader())}
 	reports := map[string]v1alpha1.NodeRollout{}
 
 	var configs []*nodeconfig.Config
 
 	m.host.Handlers.Forget()
 
-	for _, assigned := range s.Revisions() {
+	for _, assigned := range s.Revisions {
 		name := assigned.NodeConfig
 
 		c := m.Catalog.Desired(name)

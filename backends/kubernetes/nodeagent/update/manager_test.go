@@ -67,7 +67,7 @@ func newNode(t *testing.T, rollout string) *node {
 
 // Sync also plays the watchdog of runUpdate, for which the Manager waits after an abort.
 func (n *node) Sync(ctx context.Context) {
-	w := n.manager.store.watchdog(cmp.Or(n.slot.NodeConfig, "one"))
+	w := n.manager.store.watchdog(cmp.Or(n.slot.Leader(), "one"))
 
 	if phase, _ := w.Phase(); phase == watchdog.Aborted && n.stopAgent != nil {
 		must.NoError(n.t, w.Revert(ctx))
@@ -151,8 +151,10 @@ func (n *node) expect(phase v1alpha1.Phase, content string) {
 
 func TestUpdateNeedsAMatchingSlot(t *testing.T) {
 	for name, change := range map[string]func(*node){
-		"none":             func(n *node) { n.slot.ID = 0 },
-		"other revision":   func(n *node) { n.slot.Revision = n.report.CurrentRevision },
+		"none": func(n *node) { n.slot.ID = 0 },
+		"other revision": func(n *node) {
+			n.slot.Revisions = []v1alpha1.SlotRevision{{NodeConfig: "one", Revision: n.report.CurrentRevision}}
+		},
 		"for a rollback":   func(n *node) { n.slot.Rollback = true },
 		"not drained":      func(n *node) { n.declare("new", "rollout: {disruption: Reboot}") },
 		"paused meanwhile": func(n *node) { n.declare("new", "rollout: {paused: true}") },
@@ -162,7 +164,7 @@ func TestUpdateNeedsAMatchingSlot(t *testing.T) {
 			n := newNode(t, "rollout: {}")
 			n.declare("new", "rollout: {}")
 			n.expect(v1alpha1.PhaseWaiting, "old")
-			matching := v1alpha1.SlotSpec{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision}
+			matching := v1alpha1.SlotSpec{ID: 1, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "one", Revision: n.report.UpdateRevision}}}
 			n.slot = matching
 			change(n)
 			n.expect(v1alpha1.PhaseWaiting, "old")
@@ -237,7 +239,7 @@ func TestReportDoesNotDependOnSecretData(t *testing.T) {
 // runUpdate assigns a slot for the waiting revision on a host with a fake systemd, and reports whether the
 // update rebooted it.
 func (n *node) runUpdate() (rebooted bool) {
-	return n.runBatch(v1alpha1.SlotSpec{ID: 1, NodeConfig: "one", Revision: n.report.UpdateRevision, Disruption: n.Desired("one").Rollout.Disruption})
+	return n.runBatch(v1alpha1.SlotSpec{ID: 1, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "one", Revision: n.report.UpdateRevision}}, Disruption: n.Desired("one").Rollout.Disruption})
 }
 
 // runBatch is runUpdate for any slot.

@@ -46,7 +46,7 @@ func TestRename_keepsTheUndo(t *testing.T) {
 
 			remove(p)
 			must.NoError(t, p.manager.host.RemoveInventory(t.Context(), "one"))
-			p.runBatch(v1alpha1.SlotSpec{ID: 2, NodeConfig: "two", Revision: p.reportOn("two").UpdateRevision, Rollback: true})
+			p.runBatch(v1alpha1.SlotSpec{ID: 2, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "two", Revision: p.reportOn("two").UpdateRevision}}, Rollback: true})
 
 			content, _ := os.ReadFile(p.Env.Root + "/etc/one")
 			if r := p.reportOn("two"); string(content) != "old" || r.Phase != v1alpha1.PhaseRolledBack || r.CurrentRevision != previous {
@@ -110,7 +110,7 @@ func TestPruning_followsTheSlotThroughAReboot(t *testing.T) {
 
 	readTombstone()
 
-	s := v1alpha1.SlotSpec{ID: 2, NodeConfig: "one", Revision: p.reportOn("one").UpdateRevision, Disruption: v1alpha1.DisruptionReboot}
+	s := v1alpha1.SlotSpec{ID: 2, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "one", Revision: p.reportOn("one").UpdateRevision}}, Disruption: v1alpha1.DisruptionReboot}
 	if !p.runBatch(s) {
 		t.Fatalf("the node did not reboot: %+v", p.reportOn("one"))
 	}

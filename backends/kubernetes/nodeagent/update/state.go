@@ -399,7 +399,7 @@ func (st *store) takeInterrupted() (batches []*batch) {
 	for _, s := range st.interrupted {
 		leader := s.Name
 		if s.Attempt != nil {
-			leader = cmp.Or(s.Attempt.Slot.NodeConfig, leader)
+			leader = cmp.Or(s.Attempt.Slot.Leader(), leader)
 		}
 
 		w := st.watchdog(leader)

@@ -99,14 +99,12 @@ func TestState_storedFormat(t *testing.T) {
 			Generation: 3,
 			Slot: v1alpha1.SlotSpec{
 				ID:         7,
-				NodeConfig: "motd",
-				Revision:   revision.ID,
+				Revisions:  []v1alpha1.SlotRevision{{NodeConfig: "motd", Revision: revision.ID}, {NodeConfig: "users", Revision: "5f"}},
 				Rollback:   true,
 				Disruption: v1alpha1.DisruptionReboot,
 				Starting:   true,
 				Revoked:    true,
 				Purpose:    v1alpha1.PurposeRepair,
-				With:       []v1alpha1.SlotRevision{{NodeConfig: "users", Revision: "5f"}},
 			},
 			Rollout: v1alpha1.Rollout{
 				Paused:                  true,

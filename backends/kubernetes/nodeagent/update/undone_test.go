@@ -31,7 +31,7 @@ func TestUndo_keepsWhatItRemovesFromAControlPlane(t *testing.T) {
 			p.runBatch(undo)
 			p.expectBoth("Updated:new RolledBack:")
 
-			kept := filepath.Join(p.Env.Root, v1alpha1.UndoneDir, "two", undo.Revision, "etc/two")
+			kept := filepath.Join(p.Env.Root, v1alpha1.UndoneDir, "two", undo.Revisions[0].Revision, "etc/two")
 			if got, _ := os.ReadFile(kept); string(got) != tt.want {
 				t.Fatalf("the copy has %q, want %q", got, tt.want)
 			}

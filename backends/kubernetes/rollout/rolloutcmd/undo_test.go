@@ -122,9 +122,8 @@ func TestMarkUndone_leavesOtherRolloutsAlone(t *testing.T) {
 func TestUndo_waitsForANodeThatMayStillAcceptASharedSlot(t *testing.T) {
 	nc, nodes := undoFixture(v1alpha1.NodeRollout{Phase: v1alpha1.PhaseWaiting, CurrentRevision: "good"})
 	nodes[0].State.Spec.Slot = &v1alpha1.SlotSpec{
-		ID:         1,
-		NodeConfig: "other",
-		With:       []v1alpha1.SlotRevision{{NodeConfig: nc.Name, Revision: "bad"}},
+		ID:        1,
+		Revisions: []v1alpha1.SlotRevision{{NodeConfig: "other"}, {NodeConfig: nc.Name, Revision: "bad"}},
 	}
 
 	if pending, _ := (&undoPlan{revision: "bad"}).progress(nc, nodes); len(pending) == 0 {

@@ -22,7 +22,7 @@ func TestAccept_revokedSlot(t *testing.T) {
 		await.Until(t, "the agent sees the slot", func() bool { _, open := a.Slot(); return open != g.Revoked })
 		return stateOf(t, s, name)
 	}
-	slot := v1alpha1.SlotSpec{ID: 1, NodeConfig: name, Revision: "r"}
+	slot := v1alpha1.SlotSpec{ID: 1, Revisions: []v1alpha1.SlotRevision{{NodeConfig: name, Revision: "r"}}}
 	revoked := slot
 	revoked.Revoked = true
 	outdated := deliver(slot)
