@@ -211,9 +211,10 @@ func TestGuide_serversFromGit(t *testing.T) {
 
 	// One bad document keeps the whole commit from every host, whether it is invalid or only a dry run refuses it.
 	for script, message := range map[string]string{
-		"git rm -q nodeconfigs/web/files/nginx.conf":      "is missing",
-		"echo 'typo;' >>nodeconfigs/web/files/nginx.conf": "unknown directive",
-		"sed -i s/web}/wbe}/ nodeconfigs/web/nginx.yaml":  "--allow-unused:\nnginx\n",
+		"git rm -q nodeconfigs/web/files/nginx.conf":                    "is missing",
+		"echo 'typo;' >>nodeconfigs/web/files/nginx.conf":               "unknown directive",
+		"sed -i s/web}/wbe}/ nodeconfigs/web/nginx.yaml":                "--allow-unused:\nnginx\n",
+		"git mv nodeconfigs/people/bob.yaml nodeconfigs/people/bob.yam": "or use --prune",
 	} {
 		f.must(script + "; git rm -q nodeconfigs/people/ann.yaml; git commit -q -a -m bad")
 		f.expectStop(message)
@@ -328,7 +329,7 @@ func TestGuide_serversFromGitRepairsNginx(t *testing.T) {
 	web.must("journalctl -t keel-deploy | grep " + f.must("git rev-parse HEAD"))
 
 	// The role's own check does not prevent its removal.
-	f.must("git rm -q -r nodeconfigs/web; git commit -qm retire; ./deploy.sh HEAD web-1")
+	f.must("git rm -q -r nodeconfigs/web; git commit -qm retire; ./deploy.sh --prune HEAD web-1")
 	f.expect(map[string]string{"web-1": "ann bob healthy"})
 }
 

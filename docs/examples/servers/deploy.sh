@@ -4,17 +4,18 @@
 set -eu
 
 usage() {
-	echo "usage: $0 [--dry-run] [--force] [--allow-unused] COMMIT HOST..." >&2
+	echo "usage: $0 [--dry-run] [--force] [--allow-unused] [--prune] COMMIT HOST..." >&2
 	exit 2
 }
 
-dry_run=false force=false allow_unused=false
+dry_run=false force=false allow_unused=false prune=false
 
 while :; do
 	case ${1-} in
 	--dry-run) dry_run=true ;;
 	--force) force=true ;;
 	--allow-unused) allow_unused=true ;;
+	--prune) prune=true ;;
 	-*) usage ;;
 	*) break ;;
 	esac
@@ -94,7 +95,9 @@ preview='dir=$(mktemp -d)
 	fi
 	keel apply -f site --facts "$dir/facts.yaml" --dry-run'
 
-# This script runs on each host. It replaces the previous commit only if the new one passes a dry run.
+# This script runs on each host. It replaces the previous commit only if the new one passes a dry run. It exits with
+# 99 if the commit lacks a whole NodeConfig that would be pruned, because a misspelled file name has that effect.
+# shellcheck disable=SC2016 # the host expands the variable
 receive='umask 077
 	rm -rf /etc/keel/incoming
 	mkdir -p -m 755 /etc/keel
@@ -102,6 +105,11 @@ receive='umask 077
 	cd /etc/keel/incoming
 	tar --no-same-owner --no-same-permissions -xf -
 	keel apply -f site --facts facts.yaml --dry-run --allow-loss >plan || { cat plan; exit 1; }
+	if [ -d ../site ] && ! $prune; then
+		unshare --mount sh -ec "mount -n --bind site ../site
+			keel apply -f /etc/keel/site --facts facts.yaml --dry-run >plan 2>&1 || true"
+		if grep "asked to be pruned" plan; then exit 99; fi
+	fi
 	chmod 644 facts.yaml
 	rm -rf ../site
 	mv site facts.yaml ..'
@@ -131,8 +139,10 @@ for host; do
 		continue
 	fi
 
-	login "$host" "sudo sh -ec '$receive'" <"$work/for-$host.tar" ||
-		stop "the host is unreachable, or refuses the commit. Keel has not changed it."
+	login "$host" "sudo sh -ec 'prune=$prune; $receive'" <"$work/for-$host.tar" || case $? in
+	99) stop "the commit would prune these NodeConfigs. Check their file names, or use --prune." ;;
+	*) stop "the host is unreachable, or refuses the commit. Keel has not changed it." ;;
+	esac
 
 	login -n "$host" "sudo sh -c 'logger -t keel-deploy applying $commit; $apply'" ||
 		stop "keel apply has failed. Changes that the host has not undone yet are reverted in two minutes."
