@@ -1,6 +1,9 @@
 package cli
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -92,25 +95,117 @@ func (a *app) rolloutSubcommand(verb plugin.RolloutVerb, summary string, kinds r
 	}
 
 	logging := &logSettings{Format: "text", Level: "info"}
-	run := func(cmd *cobra.Command, args []string) error {
-		kind, name, err := kinds.parse(args)
+	selection := new(rolloutSelection)
+
+	takesSeveral := slices.ContainsFunc(serving, func(kind plugin.RolloutKind) bool { return kind.Actions[verb].All != nil })
+	if takesSeveral {
+		cmd.Use = useLine(string(verb), "[KIND/NAME...]")
+		structs = append(structs, selection)
+	}
+
+	run := func(cmd *cobra.Command, args []string) (err error) {
+		env := a.env(logging.logger(a.err))
+		env.Note = a.warn
+
+		var objects []rolloutObject
+
+		switch {
+		case selection.All && len(args) > 0:
+			return usagef("specify either names or --all")
+		case selection.All:
+			objects, err = serving.all(cmd.Context(), env, verb, settings)
+		default:
+			objects, err = kinds.parseAll(args, takesSeveral)
+		}
+
 		if err != nil {
 			return err
 		}
 
-		action, served := kind.Actions[verb]
-		if !served {
-			return usagef("keel rollout %s does not apply to a %s: use it with %s",
-				verb, kind.Name, strings.Join(serving.names(), " or "))
+		for _, o := range objects {
+			if _, served := o.kind.Actions[verb]; !served {
+				return usagef("keel rollout %s does not apply to a %s: use it with %s",
+					verb, o.kind.Name, strings.Join(serving.names(), " or "))
+			}
 		}
 
-		env := a.env(logging.logger(a.err))
-		env.Note = a.warn
+		for _, o := range objects {
+			err = errors.Join(err, o.kind.Actions[verb].Run(cmd.Context(), env, o.name, settings[o.kind.Name]))
+		}
 
-		return action.Run(cmd.Context(), env, name, settings[kind.Name])
+		return err
 	}
 
 	return a.withSettings(cmd, section("rollout "+string(verb)), run, append(structs, logging)...)
+}
+
+// rolloutSelection holds the flags of a subcommand that accepts several objects.
+type rolloutSelection struct {
+	All bool `flag:"all" usage:"select every rollout that has failed or stalled"`
+}
+
+// A rolloutObject is an object that the command line names.
+type rolloutObject struct {
+	kind plugin.RolloutKind
+	name string
+}
+
+// all returns the objects that --all stands for.
+func (kinds rolloutKinds) all(
+	ctx context.Context,
+	env plugin.Env,
+	verb plugin.RolloutVerb,
+	settings map[string]any,
+) (objects []rolloutObject, err error) {
+	for _, kind := range kinds {
+		list := kind.Actions[verb].All
+		if list == nil {
+			continue
+		}
+
+		names, err := list(ctx, env, settings[kind.Name])
+		if err != nil {
+			return nil, err
+		}
+
+		for _, name := range names {
+			objects = append(objects, rolloutObject{kind: kind, name: name})
+		}
+	}
+
+	if len(objects) == 0 {
+		_, err = fmt.Fprintln(env.Out, "no rollout needs to be retried")
+	}
+
+	return objects, err
+}
+
+// parseAll returns the objects in the arguments. If several are allowed, each argument has the form that parse accepts,
+// unless the first is a kind, as in kubectl's KIND NAME NAME.
+func (kinds rolloutKinds) parseAll(args []string, allowsSeveral bool) (objects []rolloutObject, _ error) {
+	groups := [][]string{args}
+
+	if allowsSeveral && len(args) > 1 {
+		groups = slices.Collect(slices.Chunk(args, 1))
+
+		if _, _, err := kinds.parse(args[:2]); err == nil {
+			groups = nil
+			for _, name := range args[1:] {
+				groups = append(groups, []string{args[0], name})
+			}
+		}
+	}
+
+	for _, group := range groups {
+		kind, name, err := kinds.parse(group)
+		if err != nil {
+			return nil, err
+		}
+
+		objects = append(objects, rolloutObject{kind: kind, name: name})
+	}
+
+	return objects, nil
 }
 
 func (kinds rolloutKinds) serving(verb plugin.RolloutVerb) rolloutKinds {

@@ -43,3 +43,25 @@ func TestRolloutKinds_parse(t *testing.T) {
 		}
 	}
 }
+
+func TestRolloutKinds_parseAll(t *testing.T) {
+	kinds := rolloutKinds{{Name: "kataconfig"}, {Name: "nodeconfig", Aliases: []string{"nc"}, Default: true}}
+
+	for args, want := range map[string]string{
+		"a b":            "nodeconfig/a nodeconfig/b",
+		"kataconfig a b": "kataconfig/a kataconfig/b",
+		"kataconfig/a b": "kataconfig/a nodeconfig/b",
+		"a kata/b":       "",
+	} {
+		objects, err := kinds.parseAll(strings.Fields(args), true)
+
+		var got []string
+		for _, o := range objects {
+			got = append(got, o.kind.Name+"/"+o.name)
+		}
+
+		if strings.Join(got, " ") != want || (err != nil) != (want == "") {
+			t.Errorf("%q: got %q, %v; want %q", args, got, err, want)
+		}
+	}
+}

@@ -37,6 +37,9 @@ type RolloutAction struct {
 	// same name and type, and its default comes from the Default kind. In a "for" tag, the subcommand is called
 	// "rollout-VERB".
 	Settings func() any
+	// All, if set, returns the names of the objects that --all stands for. The subcommand then has that flag, and
+	// accepts several names.
+	All func(ctx context.Context, env Env, settings any) ([]string, error)
 	// Run performs the action on the named object. name is never empty.
 	Run func(ctx context.Context, env Env, name string, settings any) error
 }

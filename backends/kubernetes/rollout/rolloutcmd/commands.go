@@ -87,9 +87,7 @@ func (k kind) actions() map[plugin.RolloutVerb]plugin.RolloutAction {
 		plugin.RolloutResume: k.editAction("resume", "resumed", func(r *v1alpha1.Rollout) {
 			r.Paused = false
 		}),
-		plugin.RolloutRetry: k.editAction("retry", "will be retried", func(r *v1alpha1.Rollout) {
-			r.Retry++
-		}),
+		plugin.RolloutRetry: k.retryAction(),
 	}
 }
 
@@ -206,6 +204,11 @@ func (k kind) connect(env plugin.Env, name string, flags kubeclient.Flags) (*ses
 		return nil, &report.ExitError{Code: report.ExitUsage, Err: err}
 	}
 
+	return k.open(env, name, flags)
+}
+
+// open is like connect, but does not check the name, which may be empty.
+func (k kind) open(env plugin.Env, name string, flags kubeclient.Flags) (*session, error) {
 	config, err := flags.Config()
 	if err != nil {
 		return nil, &report.ExitError{Code: report.ExitUnreadable, Err: err}
