@@ -33,6 +33,9 @@ type CheckPodResult struct {
 	// tested, for example because a quota has refused the Pod.
 	// +optional
 	Start Outcome `json:"start,omitempty"`
+	// Refused is true if a policy of the cluster keeps the Pod from running on any node, such as an admission webhook.
+	// +optional
+	Refused bool `json:"refused,omitempty"`
 	// Message says why Start is not Passed.
 	// +optional
 	Message string `json:"message,omitempty"`

@@ -113,6 +113,17 @@ const (
 	PhaseIdle Phase = "Idle"
 )
 
+// RetryReason says why an update ended without a verdict on a revision.
+// +kubebuilder:validation:MaxLength=32
+type RetryReason string
+
+const (
+	// RetrySuspected means that an update with several NodeConfigs has failed, so each is now tried on its own.
+	RetrySuspected RetryReason = "Suspected"
+	// RetryUntested means that the update did not begin, because the cluster has refused the check Pod.
+	RetryUntested RetryReason = "Untested"
+)
+
 const (
 	// MaxPlanSteps is the maximum length of NodeRollout.Plan.
 	MaxPlanSteps = 32
@@ -182,6 +193,21 @@ type NodeRollout struct {
 	// longer selects the node.
 	// +optional
 	Leaving bool `json:"leaving"`
+	// Awaits names the NodeConfigs that must succeed on the node before it prunes this one, because they may replace it.
+	// The pruning can share their slot.
+	// +optional
+	// +listType=atomic
+	// +kubebuilder:validation:MaxItems=1000
+	// +kubebuilder:validation:items:MaxLength=253
+	Awaits []string `json:"awaits"`
+	// Retry is set if the node's last slot for UpdateRevision ended without a verdict on it, and says why: Suspected or
+	// Untested. The node gets another slot before any other node does.
+	// +optional
+	Retry RetryReason `json:"retry"`
+	// OwnFault is true if UpdateRevision has failed in one of its own resources or health checks. Otherwise the
+	// combination with another NodeConfig may be the cause.
+	// +optional
+	OwnFault bool `json:"ownFault"`
 	// RebootRequest, if it is not 0, asks the controller to drain the node once more before a reboot. The agent reboots
 	// when spec.confirmedReboot has the same value.
 	// +optional

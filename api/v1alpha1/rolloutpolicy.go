@@ -222,7 +222,8 @@ const (
 	RolloutProgressing RolloutState = "Progressing"
 	// RolloutBlocked means that nodes are waiting, for example for a budget or a window.
 	RolloutBlocked RolloutState = "Blocked"
-	// RolloutStalled means that the drain has timed out on every node that is still waiting.
+	// RolloutStalled means that the rollout needs help: the drain has timed out on every node that is still waiting, the
+	// cluster refuses the check Pod, or the remaining nodes have a revision that clashes with this one.
 	RolloutStalled RolloutState = "Stalled"
 	// RolloutPaused means that the NodeConfig is paused or suspended.
 	RolloutPaused RolloutState = "Paused"
@@ -261,10 +262,21 @@ type RolloutProgress struct {
 	// FirstSlotID is the lowest slot ID that belongs to this rollout. Updates in slots with lower IDs belong to earlier
 	// rollouts.
 	FirstSlotID int64 `json:"firstSlotID"`
-	// Failures lists the first maxFailed+1 nodes that have failed. An entry remains even if its Node is deleted.
+	// Failures lists the first maxFailed+1 nodes that have failed. An entry remains even if its Node is deleted, except
+	// as LostNode describes.
 	// +optional
 	// +listType=atomic
 	Failures []NodeIssue `json:"failures,omitempty"`
+	// LostNode is a node that halted the rollout without a verdict of its agent, and was then deleted. The rollout went
+	// on with a single node, and shared no slot, until a later slot passed. That happens only once, because the revision
+	// may be what destroys the nodes.
+	// +optional
+	LostNode *NodeAtSlot `json:"lostNode,omitempty"`
+	// Retrying lists the nodes whose slot has ended without a verdict on the revision. No other node gets the revision
+	// until they have tried again.
+	// +optional
+	// +listType=atomic
+	Retrying []NodeAtSlot `json:"retrying,omitempty"`
 	// Postponed lists the nodes that could not be drained, could not join or did not respond. They are
 	// tried again after all others.
 	// +optional
@@ -302,6 +314,16 @@ type Undo struct {
 	ReleaseNewNodes bool `json:"releaseNewNodes,omitempty"`
 }
 
+// NodeAtSlot identifies a node, and a moment in the sequence of slots.
+type NodeAtSlot struct {
+	// Name of the Node.
+	Name string `json:"name"`
+	// UID of the Node.
+	UID types.UID `json:"uid"`
+	// SlotID is the ID of the latest slot at that moment.
+	SlotID int64 `json:"slotID"`
+}
+
 // NodeIssue is a problem of one node in a rollout.
 type NodeIssue struct {
 	// Node is the name of the Node.
@@ -310,6 +332,10 @@ type NodeIssue struct {
 	Message string `json:"message"`
 	// Time is when the controller recorded the problem.
 	Time metav1.Time `json:"time"`
+	// UnconfirmedBy is the UID of the Node, if the controller has inferred the failure from the node's silence or its
+	// conditions. It is empty if the agent has reported the failure.
+	// +optional
+	UnconfirmedBy types.UID `json:"unconfirmedBy,omitempty"`
 	// FailedDrains is how many drains of a postponed node have timed out.
 	// +optional
 	FailedDrains int32 `json:"failedDrains,omitempty"`

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tlspu/keel/backends/nodeconfig/arrivals"
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/core/change/forecast"
 	"github.com/tlspu/keel/core/drift"
@@ -30,6 +31,8 @@ type Applier struct {
 	Verifier systemd.Verifier
 	// Claims holds the claims of all NodeConfigs on the host.
 	Claims *claims.Registry
+	// Arrivals says when the NodeConfigs reached the host. Awaited needs it.
+	Arrivals *arrivals.Log
 
 	// Source names where an agent reads its NodeConfigs. It is empty for the CLI.
 	Source string

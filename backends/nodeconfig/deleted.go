@@ -243,25 +243,6 @@ func (a *Applier) Units(c *Config) restart.Units {
 	return a.inventorySync(c.Name, c, spec).withPruned(spec)
 }
 
-// ExplainReplacement says why other may be the replacement of a leaving NodeConfig, as in "press also configures
-// nginx.service". It returns "" if the two have no service in common.
-//
-// The services of an invalid NodeConfig are unknown, because the mistake may be in their list. Such a NodeConfig may
-// therefore replace any other that has a service.
-func (a *Applier) ExplainReplacement(leaving, other *Config) string {
-	units := a.Units(leaving)
-
-	if all := units.All(); len(all) > 0 && other.Err != nil {
-		return fmt.Sprintf("the invalid NodeConfig %s may also configure %s", other.Name, systemd.FullName(all[0]))
-	}
-
-	if unit := units.Shared(a.Units(other)); unit != "" {
-		return other.Name + " also configures " + unit
-	}
-
-	return ""
-}
-
 // RequiredUnits returns the units that must still be active after the run, if they were active before it. These are the
 // units in the spec, except for units that the run prunes.
 func (a *Applier) RequiredUnits(c *Config) restart.Units {

@@ -25,29 +25,6 @@ func (r recipeHost) open(t *testing.T) *Applier {
 	return applier
 }
 
-func TestExplainReplacement(t *testing.T) {
-	applier := newRecipeHost(t).open(t)
-
-	web := &Config{Metadata: Metadata{Name: "web"}, body: body{Spec: v1alpha1.NodeConfigSpec{Reload: []string{"nginx"}}}}
-	site := &Config{Metadata: Metadata{Name: "site"}, body: body{Spec: v1alpha1.NodeConfigSpec{Services: []string{"nginx.service"}}}}
-	motd := &Config{Metadata: Metadata{Name: "motd"}}
-	typo := &Config{Metadata: Metadata{Name: "typo"}, Err: errors.New("unknown field")}
-
-	for _, tc := range []struct {
-		leaving, other *Config
-		want           string
-	}{
-		{web, site, "site also configures nginx.service"},
-		{web, motd, ""},
-		{web, typo, "the invalid NodeConfig typo may also configure nginx.service"},
-		{motd, typo, ""},
-	} {
-		if got := applier.ExplainReplacement(tc.leaving, tc.other); got != tc.want {
-			t.Errorf("%s by %s: got %q, want %q", tc.leaving.Name, tc.other.Name, got, tc.want)
-		}
-	}
-}
-
 func TestRecordPruneOptOut_withdrawsTheConsentToPrune(t *testing.T) {
 	for c, want := range map[Metadata]bool{
 		{Name: "pruning", prune: true}:                  true,

@@ -6,7 +6,6 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig/claims"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
 	"github.com/tlspu/keel/core/change/history"
-	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 )
 
@@ -17,16 +16,6 @@ func (r *Run) HasRollout() bool { return r.config.Rollout != nil }
 // IsLeaving reports whether the NodeConfig no longer exists or no longer selects the host, so that the run can only
 // prune.
 func (r *Run) IsLeaving() bool { return r.config.Intent == Leaving }
-
-// ExplainReplacement says why other may replace this NodeConfig, or returns "". See Applier.ExplainReplacement.
-func (r *Run) ExplainReplacement(other drift.Target) string {
-	run, ok := other.(*Run)
-	if !ok {
-		return ""
-	}
-
-	return r.applier.ExplainReplacement(r.config, run.config)
-}
 
 // Document returns what a transaction needs to know about the NodeConfig in order to record, check and roll back its
 // changes.

@@ -252,6 +252,7 @@ func targets(ctx context.Context, env plugin.Env, docs []plugin.Doc) ([]drift.Ta
 
 	set.configs = append(set.configs, a.deletedFromFolders(ctx, set.configs)...)
 	set.claim(a.Claims, func(*Config) bool { return true })
+	a.noteArrivals(ctx, set)
 
 	a.cli = true
 	a.Verifier.Window = settings(env).StabilityWindow

@@ -185,6 +185,9 @@ func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPrunin
 		return drift.Step{}, previewErr
 	}
 
+	// A deferred step is always followed by a restart, which is needless if the objects only pass to another NodeConfig.
+	isDeferred := mayBeSuperseded && (previewErr != nil || len(acting(decisions)) > 0)
+
 	return drift.Step{
 		Text:         "prune " + handler.Listed(labels),
 		Title:        titleOf(decisions, followsPruning),
@@ -193,7 +196,7 @@ func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPrunin
 		Effects:      func(context.Context) []drift.Effect { return slices.Concat(effects, preview.Effects) },
 		Writes:       writes,
 		OwnErrors:    true,
-		Deferred:     mayBeSuperseded,
+		Deferred:     isDeferred,
 		Irreversible: inventory.Irreversible(h, group[0], acting(decisions)),
 		DryRun: func(ctx context.Context) error {
 			p.noteKept(decisions)
@@ -205,7 +208,7 @@ func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPrunin
 			return redacted(p.try(ctx, group[0], preview.Effects))
 		},
 		Do: func(ctx context.Context) (bool, error) {
-			if mayBeSuperseded { // a deferred step runs after the lock has been released
+			if isDeferred { // a deferred step runs after the lock has been released
 				p.inv.deciders.drop()
 			}
 

@@ -218,8 +218,11 @@ func TestFolder_keepsADeletedDocumentWhoseSuccessorFails(t *testing.T) {
 
 	s.remove("other.yaml")
 	s.declare("site.yaml", "press", "rollout: {}, reload: [nginx.service], "+fileSpec("hosts/press", "content: a"))
-	s.expect("apply -f site", 16, "not pruned, because press also configures nginx.service")
+	s.expect("apply -f site", 16, "(press); to prune it anyway, run keel node prune news --root")
 	s.expectFile("news", "a")
+	s.expectFile("other", "a")
+
+	s.expect("node prune other", 0)
 	s.expectFile("other", "")
 }
 
@@ -235,7 +238,7 @@ func TestFolder_keepsADeselectedDocumentWhoseSuccessorFails(t *testing.T) {
 
 	s.declare("a.yaml", "news", "nodeSelector: {matchLabels: {role: other}}, "+old)
 	s.declare("b.yaml", "press", "reload: [nginx], "+fileSpec("hosts/press", "content: a"))
-	s.expect(apply, 16, "not pruned, because press also configures nginx.service")
+	s.expect(apply, 16, "(press); to prune it anyway, run keel node prune news --root")
 	s.expectFile("news", "a")
 
 	s.declare("b.yaml", "press", "reload: [nginx], "+fileSpec("press", "content: a"))
@@ -251,7 +254,7 @@ func TestFolder_keepsADeletedDocumentWhoseSuccessorIsInvalid(t *testing.T) {
 			s.expect("apply -f site --no-restart", 0)
 
 			s.declare("site.yaml", "press", mistake+", "+fileSpec("press", "content: a"))
-			s.expect("apply -f site --no-restart", 3, "the invalid NodeConfig press may also configure nginx.service")
+			s.expect("apply -f site --no-restart", 3, "its possible replacement has succeeded (press)")
 			s.expectFile("news", "a")
 		})
 	}

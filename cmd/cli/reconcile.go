@@ -11,6 +11,7 @@ import (
 	"github.com/tlspu/keel/cmd/cli/internal/output"
 	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/drift"
+	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/service/systemd"
@@ -31,16 +32,19 @@ type batchRun struct {
 	all       map[string]drift.Target
 	waits     map[string]string // the reason why each blocked target is waiting
 	succeeded []drift.Target
-	rejected  []drift.Target // failed targets whose changes were not made, or did not stay
+	// unapplied holds the targets whose resources are not in place, because they have yet to run or have failed.
+	unapplied map[string]bool
+	// delayed holds the leaving targets that had to wait for another target. They get one more try at the end.
+	delayed []drift.Target
 	// postponed holds the targets that were refused because they would lock all administrators out. They get one more
 	// try at the end, because a later target may add another administrator.
 	postponed []drift.Target
 	// unitDown holds the unreported results of the targets that found a unit down and could not start it. They get one
-	// more try if another target restarts services, because that target may have repaired the unit's configuration.
-	unitDown  []drift.Result
-	restarted bool
-	isLastTry bool
-	changed   bool
+	// more try if another target restarts services or is pruned, which may repair the unit or free its port.
+	unitDown        []drift.Result
+	mayHaveRepaired bool
+	isLastTry       bool
+	changed         bool
 }
 
 // targets brings each of the given objects, which all have the same kind, to its declared state,
@@ -59,19 +63,20 @@ func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind p
 		pending:  map[string]bool{},
 		all:      map[string]drift.Target{},
 		waits:    map[string]string{},
+
+		unapplied: map[string]bool{},
 	}
 
 	b.loop.Now = run.now
 	b.loop.Options = run.transaction.EngineOptions()
 	b.loop.Done = func(r drift.Result) { b.done(ctx, r) }
+	b.loop.Paused = func(r drift.Result) { b.unapplied[r.Target] = transaction.IsUnapplied(r) }
 
-	first, last := splitReplaceable(targets)
-	b.runAll(ctx, first)
-	b.runAll(ctx, last)
+	b.runLeavingLast(ctx, targets)
 
 	b.isLastTry = true
 	b.retryUnitDown(ctx)
-	b.runAll(ctx, b.postponed)
+	b.runAll(ctx, slices.Concat(b.postponed, b.delayed))
 
 	b.recheck(ctx)
 
@@ -82,10 +87,10 @@ func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind p
 	}
 }
 
-// retryUnitDown applies the targets in b.unitDown again, or reports their failures if nothing has been restarted.
+// retryUnitDown applies the targets in b.unitDown again, or reports their failures if nothing can have repaired them.
 func (b *batchRun) retryUnitDown(ctx context.Context) {
 	for _, first := range b.unitDown {
-		if b.restarted && ctx.Err() == nil {
+		if b.mayHaveRepaired && ctx.Err() == nil {
 			drift.Forget(b.all[first.Target])
 			b.runAll(ctx, []drift.Target{b.all[first.Target]})
 		} else {
@@ -118,11 +123,6 @@ func (b *batchRun) withFirstTry(r drift.Result) drift.Result {
 // the earlier targets finish before it starts, and the later targets wait for it.
 func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
 	for _, t := range targets {
-		if err := b.checkSuccessors(t); err != nil {
-			b.results.Add(drift.Result{Target: t.ID(), Err: err})
-			continue
-		}
-
 		planner, isPlanner := t.(drift.Planner)
 		if !isPlanner || !b.transaction.HasHealthChecks(t) {
 			b.put(ctx, t)
@@ -132,70 +132,15 @@ func (b *batchRun) runAll(ctx context.Context, targets []drift.Target) {
 		b.runScheduled(ctx)
 		b.put(ctx, t)
 
-		if ctx.Err() == nil {
+		if err := b.checkDelay(ctx, t); err != nil {
+			b.report(ctx, drift.Result{Target: t.ID(), Err: err})
+		} else if ctx.Err() == nil {
 			b.currentTarget = t.ID()
 			b.report(ctx, b.transaction.Ensure(ctx, planner))
 		}
 	}
 
 	b.runScheduled(ctx)
-}
-
-// A replaceable is a target that is pruned when its document leaves the host.
-type replaceable interface {
-	// IsLeaving reports whether the document was deleted, or no longer selects this host.
-	IsLeaving() bool
-	// ExplainReplacement says why other may take the place of this target. It returns "" if the two are unrelated.
-	ExplainReplacement(other drift.Target) string
-}
-
-func isLeaving(t drift.Target) bool {
-	document, ok := t.(replaceable)
-
-	return ok && document.IsLeaving()
-}
-
-// explainSuccessor says which candidate may take the place of t, and why. It returns "" if there is none, or if t is
-// not leaving.
-func explainSuccessor(t drift.Target, candidates []drift.Target) string {
-	if !isLeaving(t) {
-		return ""
-	}
-
-	for _, candidate := range candidates {
-		if reason := t.(replaceable).ExplainReplacement(candidate); reason != "" && !isLeaving(candidate) {
-			return reason
-		}
-	}
-
-	return ""
-}
-
-// splitReplaceable sets apart the leaving targets that another target may replace. They must run last, when the results
-// of the others are known.
-func splitReplaceable(targets []drift.Target) (first, last []drift.Target) {
-	for _, t := range targets {
-		if explainSuccessor(t, targets) != "" {
-			last = append(last, t)
-		} else {
-			first = append(first, t)
-		}
-	}
-
-	return first, last
-}
-
-// checkSuccessors returns an error if t prunes a leaving document, and a document for the same service has just been
-// rejected. That document may be t under a new name, so pruning would leave the host with neither of them.
-func (b *batchRun) checkSuccessors(t drift.Target) error {
-	reason := explainSuccessor(t, b.rejected)
-	if reason == "" {
-		return nil
-	}
-
-	return fmt.Errorf("not pruned, because %s, and has failed: correct that document, "+
-		"or, if it conflicts with this one, give it the name %s so that both change in one step",
-		reason, t.ID())
 }
 
 // runScheduled reconciles the queued targets, and retries those that have to wait, until every target has a result or
@@ -272,7 +217,12 @@ func (b *batchRun) put(ctx context.Context, t drift.Target) {
 		Rank:     len(b.ids),
 		Interval: never,
 		Target: func() drift.Target {
+			if err := b.checkDelay(ctx, t); err != nil {
+				return drift.Refused(id, err)
+			}
+
 			b.currentTarget = id
+
 			return t
 		},
 	}, b.now(), 0)
@@ -305,6 +255,14 @@ func (b *batchRun) report(ctx context.Context, r drift.Result) {
 	b.loop.Schedule.Remove(r.Target)
 	delete(b.pending, r.Target)
 
+	isRolledBack := r.Err != nil && b.transaction.HasHealthChecks(t) && !handler.OnlyNeedsReboot(r)
+	b.unapplied[r.Target] = isRolledBack || transaction.IsUnapplied(r)
+
+	if errors.As(r.Err, new(delayError)) && !b.isLastTry {
+		b.delayed = append(b.delayed, t)
+		return
+	}
+
 	if transaction.IsLockout(r.Err) && len(r.Steps) == 0 && !b.isLastTry {
 		b.postponed = append(b.postponed, t)
 		return
@@ -336,16 +294,13 @@ func (b *batchRun) record(ctx context.Context, r drift.Result) {
 		b.results.AddText(r, diffs.Text(r))
 	}
 
+	mayRepairUnits := slices.ContainsFunc(r.Steps, transaction.IsRestart) || (r.Changed && isLeaving(t))
+
 	b.changed = b.changed || r.Changed
-	b.restarted = b.restarted || (r.Err == nil && slices.ContainsFunc(r.Steps, transaction.IsRestart))
+	b.mayHaveRepaired = b.mayHaveRepaired || (r.Err == nil && mayRepairUnits)
 
 	if r.Err == nil && r.Last().InSync() {
 		b.succeeded = append(b.succeeded, t)
-	}
-
-	isRolledBack := r.Err != nil && b.transaction.HasHealthChecks(t)
-	if isRolledBack || transaction.IsUnapplied(r) {
-		b.rejected = append(b.rejected, t)
 	}
 }
 

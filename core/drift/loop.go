@@ -39,6 +39,8 @@ type Loop struct {
 	// Final, if set, reports whether an error is one that a retry cannot fix. The target then runs again after its
 	// interval instead of a backoff.
 	Final func(error) bool
+	// Paused, if set, receives the PassRun.Interim of a run that waits for the end of the pass, before the next begins.
+	Paused func(Result)
 	// Done receives every Result.
 	Done func(Result)
 	Now  func() time.Time
@@ -205,10 +207,15 @@ func (l *Loop) pass(ctx context.Context) {
 			l.Schedule.requeue(e)
 		case l.Schedule.holds(e):
 			r := l.begin(ctx, e)
-			if r.started != nil && r.started.HasDeferred() {
-				deferred = append(deferred, r)
-			} else {
+			if r.started == nil || !r.started.HasDeferred() {
 				l.end(ctx, r)
+				continue
+			}
+
+			deferred = append(deferred, r)
+
+			if l.Paused != nil {
+				l.Paused(r.started.Interim())
 			}
 		}
 	}

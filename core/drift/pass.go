@@ -14,6 +14,7 @@ import (
 type PassRun struct {
 	resume func(context.Context)
 	pauses int
+	run    *Reconciliation
 	result *Result // nil until the run has ended
 }
 
@@ -27,7 +28,7 @@ func Begin(ctx context.Context, t Planner, o Options) *PassRun {
 		return &PassRun{result: new(r.complete(ctx))}
 	}
 
-	p := new(PassRun)
+	p := &PassRun{run: r}
 	next, _ := iter.Pull(func(yield func(struct{}) bool) { // Finish runs the coroutine to its end
 		r.yield = func() context.Context {
 			p.pauses++
@@ -52,6 +53,19 @@ func Begin(ctx context.Context, t Planner, o Options) *PassRun {
 // HasDeferred reports whether the target is waiting for RunDeferred to run its postponed steps,
 // such as service restarts.
 func (p *PassRun) HasDeferred() bool { return p.result == nil && p.pauses == 1 }
+
+// Interim returns the Result so far. Until the run has ended, its Err holds only the errors of the steps, and not the
+// drift that the deferred steps have yet to correct.
+func (p *PassRun) Interim() Result {
+	if p.result != nil {
+		return *p.result
+	}
+
+	res := p.run.res
+	res.Err = join(failures(res.Steps))
+
+	return res
+}
 
 // RunDeferred runs the steps that Begin postponed, such as service restarts. A step is skipped if
 // an earlier step of its group (Step.Field) has failed. Further calls do nothing.

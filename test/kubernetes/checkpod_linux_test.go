@@ -31,6 +31,17 @@ func TestCheckPod_badInput(t *testing.T) {
 		return strings.Join(n.Argv("sh", "-c", "'"+script+"'"), " ")
 	}
 
+	t.Run("quota", func(t *testing.T) {
+		f.run(t, quota)
+		f.applySpec(t, "waits", "{type: file, params: {path: /etc/waits, content: x}, "+instantRollout+"}")
+		f.expectFailure(t, "keel rollout status waits", "stalled: .*exceeded quota.*skipChecks")
+		f.expectOnAllNodes(t, "/etc/waits", "^$")
+
+		f.rollOut(t, "waits", "type: file, params: {path: /etc/waits, content: x}, rollout: {minReadySeconds: 0, skipChecks: [new pod]}")
+		f.expectOnAllNodes(t, "/etc/waits", "^x$")
+		f.run(t, inChecks+"delete quota none")
+	})
+
 	for _, tt := range []struct {
 		name        string
 		before      string
@@ -43,7 +54,6 @@ func TestCheckPod_badInput(t *testing.T) {
 		{name: "taints", before: "kubectl cordon node-2; kubectl taint node node-2 gpu:NoExecute"},
 		{name: "killed controller", duringCheck: "until " + inChecks + "get pods | grep -q keel-check; do :; done; " +
 			onNode(f.Nodes[0], `pkill -KILL -f "[k]eel controlplane"`)},
-		{name: "quota", before: quota, after: inChecks + "delete quota none", untested: "exceeded quota"},
 		{name: "new webhook", during: webhook, after: "kubectl delete validatingwebhookconfiguration down", untested: "down.example.com"},
 		{name: "pod limit", untested: "resource: pods", before: onNode(n, "echo maxPods: 2 >>"+kubeletConfig+"; systemctl restart kubelet") +
 			"; kubectl wait node/node-2 --for=jsonpath={.status.capacity.pods}=2"},

@@ -160,7 +160,10 @@ func (h *liveHistory) tend() {
 
 			// A renamed or retried NodeConfig is tried again.
 			attempt := content + h.f.nodeState(h.t, n).Spec.Slot.Revisions[0].Revision
-			if first := h.harmed[attempt]; first != "" && first != n.Name {
+			first := h.harmed[attempt]
+
+			// A node that is deleted before it has blamed the revision is replaced by another.
+			if slices.ContainsFunc(h.f.Nodes, func(other *kubetest.Node) bool { return other.Name == first && other != n }) {
 				h.t.Fatalf("%s has harmed %s and %s", content, first, n.Name)
 			}
 

@@ -117,17 +117,15 @@ func (f *fixture) testFailedReplacement(t *testing.T) {
 		}
 	}
 
-	expectPostponed(false, "latter also configures containerd")
-	expectMatch(t, f.run(t, "! keel rollout status nodeconfig/former --timeout 10s 2>&1"), "not pruned yet")
+	expectPostponed(false, "its possible replacement has succeeded (latter)")
+	expectMatch(t, f.run(t, "! keel rollout status nodeconfig/former --timeout 10s 2>&1"), "not pruned before")
 
 	f.run(t, "kubectl delete nodeconfig former")
-	expectPostponed(true, "latter also configures containerd")
-
 	f.applySpec(t, "latter", strings.Replace(fmt.Sprintf(spec, false, "latter"), "content: x", "content: x, mode: none", 1))
-	expectPostponed(true, "the invalid NodeConfig latter")
+	expectPostponed(true, "keel rollout prune former")
 
 	f.applySpec(t, "latter", fmt.Sprintf(spec, false, "latter"))
-	expectMatch(t, f.run(t, "keel rollout status nodeconfig/former"), "not pruned yet")
+	f.run(t, "keel rollout status nodeconfig/former")
 	f.run(t, "keel rollout status nodeconfig/latter; kubectl delete nodeconfig latter")
 
 	for _, n := range f.Nodes {

@@ -128,10 +128,15 @@ func Injected(pod *corev1.Pod) (names []string) {
 	return names
 }
 
-// Untested returns the result for a check that could not test the node, for example because a quota refused the Pod.
+// Untested returns the result for a check that could not test the node, for example because the node is full.
 // The node neither passes nor fails.
 func Untested(cause string) *v1alpha1.CheckPodResult {
 	return &v1alpha1.CheckPodResult{Message: shorten(cause)}
+}
+
+// Refused is like Untested, for a cause that applies to all nodes. No update begins until it is removed.
+func Refused(cause string) *v1alpha1.CheckPodResult {
+	return &v1alpha1.CheckPodResult{Refused: true, Message: shorten(cause)}
 }
 
 func failed(cause string) *v1alpha1.CheckPodResult {
@@ -205,7 +210,7 @@ func resultOfContainers(pod *corev1.Pod) *v1alpha1.CheckPodResult {
 		case !isOwn(c.Name):
 		case strings.Contains(waiting.Reason, "ImagePull"):
 			// The image is already on the node, so a cluster policy must have forced the pull.
-			return Untested(waiting.Message)
+			return Refused(waiting.Message)
 		case strings.HasSuffix(waiting.Reason, "Error"):
 			return failed(waiting.Message)
 		case ended == nil:

@@ -99,7 +99,7 @@ func (r *CheckPodReconciler) keepOnly(ctx context.Context, node, name string) (k
 }
 
 // create creates the check Pod for a request. The result is nil if that succeeds. It is a checkpod.Untested result if
-// there is no image to use, or if the API server refuses the Pod.
+// there is no image to use, and a checkpod.Refused result if the API server refuses the Pod.
 func (r *CheckPodReconciler) create(ctx context.Context, node string, request v1alpha1.CheckPodRequest) (*v1alpha1.CheckPodResult, error) {
 	image, err := r.imageOn(ctx, node)
 	if err != nil {
@@ -111,7 +111,7 @@ func (r *CheckPodReconciler) create(ctx context.Context, node string, request v1
 
 	err = client.IgnoreAlreadyExists(r.Create(ctx, checkpod.New(r.Namespace, node, image, request)))
 	if isRefusal(err) {
-		return checkpod.Untested(err.Error()), nil
+		return checkpod.Refused(err.Error()), nil
 	}
 
 	return nil, err

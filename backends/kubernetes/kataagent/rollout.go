@@ -290,8 +290,11 @@ func (s *stager) Desired(name string) *nodeconfig.Config {
 // Deleted implements update.Catalog.
 func (s *stager) Deleted(name string) bool { return s.synced && s.Desired(name) == nil }
 
-// IsUnapplied implements update.Catalog. It returns false, because a KataConfig is never pruned in favour of another.
-func (*stager) IsUnapplied(string) bool { return false }
+// Leaving implements update.Catalog. It returns nil, because a KataConfig is never pruned in favour of another.
+func (*stager) Leaving() []string { return nil }
+
+// Awaited implements update.Catalog, and returns nil.
+func (*stager) Awaited(context.Context, string) []string { return nil }
 
 // Invalidate implements update.Catalog, and does nothing. The method exists to recheck which
 // NodeConfig owns which file, but the kata agent manages only one file.

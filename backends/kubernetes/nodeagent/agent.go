@@ -60,8 +60,12 @@ type agent struct {
 	hasOrphans bool
 	// orphansTime is when publishOrphans last looked for such objects.
 	orphansTime time.Time
-	candidates  []string        // NodeConfigs that may need an update
-	lastPass    lastpass.Record // what recordPass has stored last
+	candidates  []string // NodeConfigs that may need an update
+	// holdsUpdates is set during a pass after which the candidates are updated, instead of before it.
+	holdsUpdates bool
+	// leaving maps each NodeConfig that has yet to be pruned to those that it last waited for.
+	leaving  map[string][]string
+	lastPass lastpass.Record // what recordPass has stored last
 }
 
 // newAgent validates the settings and opens the host and the backend.
@@ -76,6 +80,7 @@ func newAgent(ctx context.Context, env plugin.Env, s settings) (*agent, error) {
 		env:      env,
 		metrics:  metrics.New(env.Version, append(env.Handlers.Names(), nodeconfig.MultipleHandlers)),
 		runner:   newRunner(env, s),
+		leaving:  map[string][]string{},
 	}
 
 	if !s.Once {
@@ -194,6 +199,7 @@ func (a *agent) prepare(ctx context.Context) *drift.Loop {
 
 	l.Options = drift.Options{DryRun: a.settings.DryRun, Lock: a.runner.lock, Hook: a.onStep, Supervisor: a.runner.transaction}
 	a.scheduler.target = func(id string) drift.Target { return a.startRun(ctx, id) }
+	l.Paused = a.pauseRun
 	l.Done = func(res drift.Result) { a.finishRun(ctx, res) }
 
 	return l
@@ -250,7 +256,11 @@ func (a *agent) yieldToCorrection(ctx context.Context) error {
 // sync fetches the NodeConfigs that were added, edited or deleted since the last call, and updates
 // the schedule of their runs. Its cost is proportional to the number of changes. It fails only if
 // ctx is cancelled.
-func (a *agent) sync(ctx context.Context) error {
+func (a *agent) sync(ctx context.Context) error { return a.syncWith(ctx, nil) }
+
+// syncWith is sync, given the NodeConfigs that have changed earlier in the same call. They arrive together with the
+// stand-ins for the deleted ones.
+func (a *agent) syncWith(ctx context.Context, earlier []string) error {
 	now := a.env.Now()
 	changed, deleted := a.catalog.sync(ctx, a.runner.host, a.runner.rootErr == nil)
 
@@ -301,9 +311,11 @@ func (a *agent) sync(ctx context.Context) error {
 		a.adoptDeleted(ctx)
 
 		if len(a.catalog.stale) > 0 {
-			return a.sync(ctx)
+			return a.syncWith(ctx, append(earlier, changed...))
 		}
 	}
+
+	a.noteArrivals(append(earlier, changed...))
 
 	a.health.SetReady(a.catalog.ready(), errors.Join(a.catalog.err(), a.backend.store.Err()))
 	a.metrics.FactsCollected(a.catalog.facts.collected)
@@ -318,6 +330,7 @@ func (a *agent) forget(id string) {
 	a.scheduler.remove(id)
 	a.runner.forget(id)
 	a.reporter.forget(id)
+	a.runner.host.Arrivals.Forget(id)
 	delete(a.files.configs, id)
 }
 
@@ -325,6 +338,7 @@ func (a *agent) beginPass(ctx context.Context, due int) {
 	a.reporter.setQueueDepth(due)
 	a.scheduler.corrected = false
 	a.runner.beginPass(ctx)
+	a.saveArrivals(ctx)
 	a.adoptOrphans(ctx)
 }
 
@@ -335,7 +349,19 @@ func (a *agent) startRun(ctx context.Context, id string) drift.Target {
 	a.reporter.starting(ctx, id, e)
 	a.files.track(&a.runner.host.Tree.View, id, e, a.env.Now())
 
-	return a.runner.start(id, e, a.selectRevision(ctx, id))
+	target := a.runner.start(id, e, a.selectRevision(ctx, id))
+	if err := a.awaitQuiet(id, e); err != nil {
+		return drift.Refused(id, err)
+	}
+
+	return target
+}
+
+// pauseRun notes whether a run has put its resources in place, before its services restart.
+func (a *agent) pauseRun(res drift.Result) {
+	if o := a.runner.active[res.Target]; o != nil {
+		a.scheduler.tried(outcome{Result: res, entry: o.entry, selection: o.selection})
+	}
 }
 
 func (a *agent) finishRun(ctx context.Context, res drift.Result) {
@@ -372,6 +398,11 @@ func (a *agent) finishRun(ctx context.Context, res drift.Result) {
 	}
 	if o.waiting() && o.conflict == nil {
 		a.candidates = append(a.candidates, o.Target)
+	}
+
+	if o.waiting() && a.holdsUpdates {
+		a.loop.Schedule.Request(o.Target, o.finished) // the next pass has the real outcome
+		return
 	}
 
 	a.recordRun(o)

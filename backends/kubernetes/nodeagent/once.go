@@ -78,6 +78,11 @@ func (a *agent) verifiedPass(ctx context.Context, loop *drift.Loop) {
 	}
 
 	loop.Pass(ctx)
+
+	if a.holdsUpdates {
+		loop.Pass(ctx)
+	}
+
 	list := a.reporter.results.List
 	anyChanged := slices.ContainsFunc(list, func(r report.Result) bool { return r.Changed })
 	if len(list) == 1 || !anyChanged || ctx.Err() != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig"
 )
 
-// The exported methods in this file implement update.Catalog for the agent's update.Manager.
+// The exported methods in this file and in leaving.go implement update.Catalog for the agent's update.Manager.
 
 // Sync reads the latest NodeConfigs and tells the liveness probe that the agent is alive. It is called during an
 // update, which blocks the agent's loop.
@@ -41,19 +41,6 @@ func (a *agent) Desired(name string) *nodeconfig.Config {
 // Deleted reports whether a NodeConfig is known not to exist.
 func (a *agent) Deleted(name string) bool {
 	return a.catalog.entries[name].document == nil && a.catalog.incomplete() == nil
-}
-
-// IsUnapplied reports whether the latest version of a NodeConfig has not run yet, or has failed to put its resources in
-// place.
-func (a *agent) IsUnapplied(name string) bool {
-	if state := a.scheduler.states[name]; state != nil && state.hasRun {
-		isEdited := state.scheduled.revision != state.lastRun
-
-		return isEdited || state.unapplied
-	}
-
-	// With --once, the rollouts precede the only pass, so a rollout that waited for a run would never happen.
-	return !a.settings.Once
 }
 
 // Invalidate makes the next sync work out again which files and other objects a NodeConfig manages, for example after
@@ -90,12 +77,20 @@ func (a *agent) noteRollout(c *nodeconfig.Config) {
 
 // advanceUpdates performs the updates that may start, and schedules the runs that report them.
 func (a *agent) advanceUpdates(ctx context.Context) {
-	slices.Sort(a.candidates)
-	candidates := slices.Compact(a.candidates)
-	a.candidates = nil
-
 	if a.updates == nil || a.runner.rootErr != nil {
+		a.candidates = nil
 		return
+	}
+
+	// Without a controller, an update would begin before the next pass has shown what else a pruning waits for.
+	a.holdsUpdates = a.reviewLeaving(ctx) && a.backend.coordinator == nil && len(a.candidates) > 0
+
+	var candidates []string
+
+	if !a.holdsUpdates {
+		slices.Sort(a.candidates)
+		candidates = slices.Compact(a.candidates)
+		a.candidates = nil
 	}
 
 	for _, name := range a.updates.Advance(ctx, candidates) {

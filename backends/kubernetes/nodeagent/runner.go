@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/update"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/backends/nodeconfig/arrivals"
 	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/drift"
@@ -24,11 +25,12 @@ import (
 // runner connects the agent's loop to the host. It keeps the host's root directory open, builds the
 // drift.Target that applies each NodeConfig, and collects the result for reporting.
 type runner struct {
-	env       plugin.Env
-	source    string
-	dryRun    bool
-	window    time.Duration
-	interrupt func() error // see systemd.Verifier
+	env        plugin.Env
+	source     string
+	dryRun     bool
+	window     time.Duration
+	commitSpan time.Duration
+	interrupt  func() error // see systemd.Verifier
 
 	host    *nodeconfig.Applier
 	changes *changeLog
@@ -48,6 +50,10 @@ func newRunner(env plugin.Env, s settings) *runner {
 		window:  s.StabilityWindow,
 		active:  map[string]*outcome{},
 		pending: map[string]bool{},
+	}
+
+	if !s.Once {
+		r.commitSpan = commitSpan
 	}
 
 	r.env.Note = r.note
@@ -87,6 +93,8 @@ func (r *runner) openHost(ctx context.Context) error {
 	h = h.Recording(r.transaction)
 	r.host = h
 	h.Source = r.source
+	h.Arrivals = arrivals.Open(h.Tree, r.source)
+	h.Arrivals.Slack = r.commitSpan
 	h.Verifier.Window = r.window
 	h.Verifier.Interrupt = r.interrupt
 

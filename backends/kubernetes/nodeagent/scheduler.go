@@ -191,17 +191,30 @@ func (s *scheduler) running(id string) {
 	delete(s.delayed, id)
 }
 
-// finished records the outcome of a run.
-func (s *scheduler) finished(o outcome) {
+// tried records whether a run has put the resources of its NodeConfig's latest version in place.
+func (s *scheduler) tried(o outcome) {
 	state := s.states[o.Target]
 	state.lastRun = o.revision()
+	state.unapplied = o.selection.Outdated != nil || transaction.IsUnapplied(o.Result)
+}
 
+// hasTried reports whether the latest version of a NodeConfig has run.
+func (s *scheduler) hasTried(name string) bool {
+	state := s.states[name]
+
+	return state != nil && state.hasRun && state.scheduled.revision == state.lastRun
+}
+
+// finished records the outcome of a run.
+func (s *scheduler) finished(o outcome) {
+	s.tried(o)
+
+	state := s.states[o.Target]
 	state.urgent = o.Err != nil
 	if held, ok := errors.AsType[*update.OutdatedError](o.Err); ok && o.waiting() {
 		state.urgent = held.FailedBefore // spread as usual, unless this node failed and so updates first
 	}
 
-	state.unapplied = transaction.IsUnapplied(o.Result)
 	state.unitFailed = o.unitFailed()
 	s.recheckPackages(o, state)
 

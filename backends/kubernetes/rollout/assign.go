@@ -92,6 +92,16 @@ func (p planner) assign(w *wave, n *Node, l limits) error {
 		return err
 	}
 
+	if !w.reverting() {
+		together, err = p.withLeaving(w, n, l, together)
+	}
+	if err == nil && w.kind.purpose == v1alpha1.PurposeCanary {
+		err = p.checkCombination(n, together)
+	}
+	if err != nil {
+		return err
+	}
+
 	p.startSlot(n, l, w.kind.purpose, together...)
 
 	return nil
@@ -102,11 +112,15 @@ func (p planner) assign(w *wave, n *Node, l limits) error {
 func (p planner) checkTurn(w *wave, n *Node, l limits) error {
 	r := w.revision
 
-	if err := p.checkDue(r, n, l); err != nil {
+	if err := cmp.Or(r.checkAwaited(n), p.checkDue(r, n, l)); err != nil {
 		return err
 	}
 
 	if w.kind.purpose == v1alpha1.PurposeCanary {
+		if err := p.awaitDeletions(r); err != nil {
+			return err
+		}
+
 		if err := p.awaitWorkers(r, n); err != nil {
 			return err
 		}
@@ -150,7 +164,10 @@ func (p planner) awaitBetterCanary(r *revision, n *Node) error {
 // checkDue returns an error if a node may not get a revision yet, for example because the maintenance window is closed
 // or the node has to pause after a failed drain.
 func (p planner) checkDue(r *revision, n *Node, l limits) error {
+	report := n.Report(r.config)
+
 	i := indexOf(r.Postponed, n.Name)
+	isPostponed := i >= 0 && p.Now.Before(nextAttempt(r.Postponed[i]))
 	needsWindow := r.spec().Disruption.Drains() && !r.reverting() && !n.Starting && n.healthy()
 
 	switch {
@@ -158,11 +175,13 @@ func (p planner) checkDue(r *revision, n *Node, l limits) error {
 		return l.invalid
 	case l.closed != nil && needsWindow:
 		return l.closed
-	case i >= 0 && p.Now.Before(nextAttempt(r.Postponed[i])):
+	case isPostponed && report.Retry == v1alpha1.RetryUntested:
+		return stallError(n.Name + ": " + report.Message)
+	case isPostponed:
 		return errors.New(describePostponed(r.Postponed[i]))
 	case n.Leaving:
 		return fmt.Errorf("%s is being removed from the cluster", n.Name)
-	case n.Report(r.config).ObservedGeneration != r.config.Generation:
+	case report.ObservedGeneration != r.config.Generation:
 		return fmt.Errorf("the agent on %s has not reported generation %d", n.Name, r.config.Generation)
 	}
 

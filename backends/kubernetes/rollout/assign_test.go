@@ -205,14 +205,15 @@ func TestRepair_waitsForANodeThatReboots(t *testing.T) {
 }
 
 func TestReboot_isShared(t *testing.T) {
-	for revision, want := range map[string]string{"good": "1 1 1", "bad": "1"} {
+	for revision, want := range map[string]string{"good": "1 1 1", "bad": "1 1 1 1 1"} {
 		w := newWorld(3, "1")
 		w.apply("a", "good", v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot})
 		w.apply("b", revision, v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot})
 		w.apply("c", "good", v1alpha1.Rollout{Disruption: v1alpha1.DisruptionReboot, Paused: true})
 
 		expect(t, w.run(), want)
-		expect(t, w.lastSlot(0), "Canary a b")
+		expect(t, w.nodesIn("a", v1alpha1.PhaseUpdated), "3")
+		expect(t, w.lastSlot(2), map[string]string{"good": "Canary a b", "bad": "Canary a"}[revision])
 	}
 }
 

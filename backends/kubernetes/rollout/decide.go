@@ -78,7 +78,11 @@ func Decide(c Cluster) Decision {
 
 	for _, r := range d.revisions {
 		d.detectLateFailures(r)
+		d.excuseLostNode(r)
+		d.reviewRetries(r)
 	}
+
+	d.combinations = newCombinations(d.revisions)
 
 	for _, slot := range slots {
 		d.advance(slot)
@@ -104,6 +108,7 @@ type decider struct {
 	overdue   map[string]bool // the nodes whose slot has missed its deadline
 
 	controlPlane []*Node
+	combinations *combinations
 }
 
 // initSlotID initializes the counter that numbers node updates (Status.LastSlotID) with the highest
@@ -291,7 +296,7 @@ func (d *decider) detectLateFailures(r *revision) {
 		}
 
 		if cause := n.Report(r.config).Error; cause != "" {
-			r.fail(n.Name, "after its update: "+cause, d.Now)
+			r.fail(v1alpha1.NodeIssue{Node: n.Name, Message: "after its update: " + cause}, d.Now)
 			continue
 		}
 
@@ -302,9 +307,9 @@ func (d *decider) detectLateFailures(r *revision) {
 		switch {
 		case exempt:
 		case !n.Ready:
-			r.fail(n.Name, "the Node became NotReady after its update", d.Now)
+			r.fail(unconfirmed(n.Name, n.UID, "the Node became NotReady after its update"), d.Now)
 		case n.Pressure != "":
-			r.fail(n.Name, "the Node has "+string(n.Pressure)+" after its update", d.Now)
+			r.fail(unconfirmed(n.Name, n.UID, "the Node has "+string(n.Pressure)+" after its update"), d.Now)
 		}
 	}
 }
@@ -358,6 +363,10 @@ func (d *decider) awaitReports(r *revision) error {
 func (d *decider) record(r *revision) {
 	if len(r.waiting) == 0 && !r.halted() {
 		r.blocked = d.awaitReports(r)
+	}
+
+	if len(r.Failures) > 0 {
+		r.combinedWith = namesOf(d.combinations.suspects(r, d.node(r.Failures[0].Node)))
 	}
 
 	r.summarize(d.Now)

@@ -157,7 +157,7 @@ func TestNodeWithoutAnAgent(t *testing.T) {
 }
 
 func TestNodeDeletedWithASlot(t *testing.T) {
-	w := newWorld(4, "1")
+	w := newWorld(5, "1")
 	w.blocked["n000"] = true
 	w.apply("a", "good", drain)
 	w.step()
@@ -170,8 +170,12 @@ func TestNodeDeletedWithASlot(t *testing.T) {
 	w.accept(2)
 	w.deleteNode(2)
 	w.collectGarbage()
+	expect(t, w.step(), "3") // the first loss may be a coincidence
+	w.accept(3)
+	w.deleteNode(3)
+	w.collectGarbage()
 	expect(t, w.step(), "")
-	expect(t, w.progress("a"), "Halted: n002: the Node was deleted during its update")
+	expect(t, w.progress("a"), "Halted: n003: the Node was deleted during its update; the deleted node n002 had failed too")
 	expect(t, w.leftovers(), "")
 }
 
@@ -181,9 +185,8 @@ func TestNodeDeletedWithoutALastReport(t *testing.T) {
 	w.deleteNode(w.step()[0])
 	expect(t, w.step(), "")
 	w.now = w.now.Add(reportTimeout)
-	expect(t, w.step(), "")
-	expect(t, w.progress("a"), "Halted: n000: the Node was deleted during its update")
-	expect(t, w.leftovers(), "")
+	expect(t, w.step(), "1")
+	expect(t, w.policy.Status.Rollouts[0].LostNode.Name, "n000")
 }
 
 func TestNodeNeverReturns(t *testing.T) {

@@ -50,13 +50,13 @@ type history struct {
 	inFlight []func()
 
 	edits, updates int
-	touched        map[string]int // by revision
-	drained        map[int64]bool // by slot ID
+	touched        map[string][]int // the nodes that got a revision
+	drained        map[int64]bool   // by slot ID
 }
 
 func newHistory(seed uint64) *history {
 	random := rand.New(rand.NewPCG(seed, 0))
-	h := &history{random: random, limit: 1 + random.IntN(3), touched: map[string]int{}, drained: map[int64]bool{}}
+	h := &history{random: random, limit: 1 + random.IntN(3), touched: map[string][]int{}, drained: map[int64]bool{}}
 	h.world = newWorld(3+random.IntN(4), strconv.Itoa(h.limit))
 
 	h.liar = h.addNode()
@@ -163,6 +163,8 @@ func (h *history) lie() {
 			SlotID:             1000,
 			FailedBefore:       true,
 			Error:              "invented",
+			Retry:              v1alpha1.RetrySuspected,
+			Awaits:             []string{"a", "b"},
 		}
 	})
 }
@@ -245,10 +247,14 @@ func (h *history) runAgents() error {
 		h.updates++
 
 		for _, assigned := range g.Revisions {
-			h.touched[assigned.Revision]++
-			if isBad(assigned) && h.touched[assigned.Revision] > 1 {
+			// A node that is deleted before it has blamed the revision is replaced by another.
+			isOtherLiveNode := func(other int) bool { return other != i && h.nodes[other] != nil }
+
+			if isBad(assigned) && slices.ContainsFunc(h.touched[assigned.Revision], isOtherLiveNode) {
 				return fmt.Errorf("%s reached a second node", assigned.Revision)
 			}
+
+			h.touched[assigned.Revision] = append(h.touched[assigned.Revision], i)
 		}
 	}
 	return nil

@@ -50,7 +50,7 @@ type lifecycle struct {
 	// These are by NodeConfig name.
 	applied map[string]nodehistory.Config
 	retries map[string]int
-	harmed  map[string]int // the nodes with workloads that its revision has broken
+	harmed  map[string]int // the node with workloads that its revision has broken
 	// mayHalt are the revisions that may halt although they are good.
 	mayHalt map[v1alpha1.SlotRevision]bool
 }
@@ -170,7 +170,7 @@ func (l *lifecycle) Wait() {
 			takenDown++
 		}
 
-		l.checkHarm(*l.states[i].Spec.Slot)
+		l.checkHarm(i, *l.states[i].Spec.Slot)
 	}
 
 	if takenDown > l.limit {
@@ -178,15 +178,18 @@ func (l *lifecycle) Wait() {
 	}
 }
 
-func (l *lifecycle) checkHarm(s v1alpha1.SlotSpec) {
+func (l *lifecycle) checkHarm(node int, s v1alpha1.SlotSpec) {
 	for _, assigned := range s.Revisions {
-		if isBad(assigned) {
-			l.harmed[assigned.NodeConfig]++
+		if !isBad(assigned) {
+			continue
 		}
 
-		if l.harmed[assigned.NodeConfig] > 1 {
+		// The node of a shared slot tries the revision once more, alone.
+		if first, isHarmed := l.harmed[assigned.NodeConfig]; isHarmed && first != node && l.nodes[first] != nil {
 			l.t.Fatalf("%v has harmed a second node", assigned)
 		}
+
+		l.harmed[assigned.NodeConfig] = node
 	}
 }
 

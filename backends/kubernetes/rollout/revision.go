@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math/bits"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 )
@@ -54,6 +56,8 @@ type revision struct {
 	active  []string // what each node of the wave is doing
 	joining []string // what each joining node is doing; those nodes belong to no wave
 	blocked error    // why the first waiting node got no slot
+	// combinedWith names the other NodeConfigs that may share the blame for the first failure.
+	combinedWith []string
 	// repeats is the halted rollout that has the same content as this one, or nil.
 	repeats *revision
 }
@@ -99,13 +103,18 @@ func (r *revision) observe(n *Node, report v1alpha1.NodeRollout, selected bool, 
 	case report.Phase == v1alpha1.PhaseRolledBack && slot.Rollback && indexOf(r.Failures, n.Name) >= 0:
 		// The node was told to roll back because of a failure that is already recorded. Keep that failure's message.
 	case failed(report) && answersSlot && slot.Purpose != v1alpha1.PurposeJoin:
-		r.fail(n.Name, report.Message, now)
+		r.fail(v1alpha1.NodeIssue{Node: n.Name, Message: report.Message}, now)
 	case report.Phase == v1alpha1.PhaseUpdating && answersSlot:
 		r.updating = append(r.updating, n)
 	case !selected:
 		return
 	case report.Phase == v1alpha1.PhaseWaiting:
 		r.waiting = append(r.waiting, n)
+
+		// The update has missed its deadline, but the agent has since rolled it back, and does not blame this revision.
+		if answersSlot && (report.Retry != "" || len(report.Awaits) > 0) {
+			r.Failures = slices.DeleteFunc(r.Failures, func(f v1alpha1.NodeIssue) bool { return f.UnconfirmedBy == n.UID })
+		}
 	case report.Phase == v1alpha1.PhaseUpdated && r.Undo != nil:
 		if n.CanUndo(r.config) {
 			r.updated = append(r.updated, n)
@@ -150,15 +159,25 @@ func (r *revision) passedOn(n *Node) bool {
 
 // fail adds a node to the rollout's failures, unless the rollout has already halted. If the node is
 // already listed, fail only replaces its message.
-func (r *revision) fail(node, message string, now time.Time) {
+func (r *revision) fail(failure v1alpha1.NodeIssue, now time.Time) {
 	// The newer message wins, because the agent's own report says more than an earlier "deadline
 	// missed".
-	i := indexOf(r.Failures, node)
-	if i >= 0 {
-		r.Failures[i].Message = message
-	} else if !r.halted() {
-		r.Failures = append(r.Failures, v1alpha1.NodeIssue{Node: node, Message: message, Time: metav1.NewTime(now)})
+	i := indexOf(r.Failures, failure.Node)
+
+	switch {
+	case i < 0 && !r.halted():
+		failure.Time = metav1.NewTime(now)
+		r.Failures = append(r.Failures, failure)
+	case i < 0:
+	case failure.UnconfirmedBy == "" || r.Failures[i].UnconfirmedBy != "": // no inference replaces the agent's verdict
+		failure.Time = r.Failures[i].Time
+		r.Failures[i] = failure
 	}
+}
+
+// unconfirmed returns a failure that the controller has inferred, without a report of the node's agent.
+func unconfirmed(node string, uid types.UID, message string) v1alpha1.NodeIssue {
+	return v1alpha1.NodeIssue{Node: node, UnconfirmedBy: uid, Message: message}
 }
 
 // addActivity records what a node is doing for its update, for the rollout's status message.
@@ -326,6 +345,9 @@ func (r *revision) summarize(now time.Time) {
 	case r.awaitedRetry() != nil && r.blocked != nil && r.idle(now):
 		r.State = v1alpha1.RolloutStalled
 		r.Message = r.blocked.Error()
+	case len(r.active) == 0 && errors.As(r.blocked, new(stallError)):
+		r.State = v1alpha1.RolloutStalled
+		r.Message = r.blocked.Error()
 	case len(r.active) > 0:
 		r.State = v1alpha1.RolloutProgressing
 		r.Message = fmt.Sprintf("wave %d: %s", wave, abbreviate(r.active)) + r.describeUnverified()
@@ -357,6 +379,13 @@ func (r *revision) describeHalt() string {
 	}
 	if len(r.Failures) > 0 {
 		parts = append(parts, r.Failures[0].Node+": "+r.Failures[0].Message)
+	}
+	if len(r.combinedWith) > 0 {
+		parts = append(parts, fmt.Sprintf("the cause may be the combination of %s with %s, which that node has just got",
+			r.NodeConfig, abbreviate(r.combinedWith)))
+	}
+	if len(r.Failures) > 0 && r.LostNode != nil {
+		parts = append(parts, "the deleted node "+r.LostNode.Name+" had failed too")
 	}
 	if len(r.Failures) > 1 {
 		parts = append(parts, fmt.Sprintf("%d nodes failed in total", len(r.Failures)))

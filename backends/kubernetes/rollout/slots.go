@@ -101,7 +101,7 @@ func (d *decider) checkDeadline(slot v1alpha1.Slot, age time.Duration) {
 	d.overdue[slot.Node] = true
 
 	for _, r := range d.blamedFor(slot) {
-		r.fail(slot.Node, fmt.Sprintf("the update did not finish within %s", deadline), d.Now)
+		r.fail(unconfirmed(slot.Node, slot.NodeUID, fmt.Sprintf("the update did not finish within %s", deadline)), d.Now)
 	}
 }
 
@@ -110,7 +110,17 @@ func (d *decider) checkDeadline(slot v1alpha1.Slot, age time.Duration) {
 // update has failed.
 func (d *decider) endSlot(s v1alpha1.SlotSpec, n *Node) {
 	for _, r := range d.revisionsOf(s) {
-		switch cause := n.Report(r.config).JoinError; {
+		report := n.Report(r.config)
+		if report.Retry != "" && !r.isRetrying(n) {
+			r.Retrying = append(r.Retrying, v1alpha1.NodeAtSlot{Name: n.Name, UID: n.UID, SlotID: s.ID})
+		}
+
+		switch cause := report.JoinError; {
+		case report.Retry == v1alpha1.RetryUntested:
+			issue := r.postpone(n.Name, "it could not run a check Pod", d.Now)
+			if s.Disruption.Drains() {
+				issue.FailedDrains++ // each further drain is in vain too
+			}
 		case s.Purpose != v1alpha1.PurposeJoin:
 			r.LastProgressTime = new(metav1.NewTime(d.Now))
 		case cause != "":
@@ -139,7 +149,7 @@ func (d *decider) resolveDeletion(slot v1alpha1.Slot) {
 		case mayLearnMore:
 			r.active = append(r.active, "releasing "+slot.Node)
 		case !known, accepted:
-			r.fail(slot.Node, "the Node was deleted during its update", d.Now)
+			r.fail(unconfirmed(slot.Node, slot.NodeUID, "the Node was deleted during its update"), d.Now)
 		}
 	}
 }
@@ -251,7 +261,9 @@ func (d *decider) stillWanted(slot v1alpha1.Slot, n *Node) bool {
 	waited := d.Now.Sub(slot.Since.Time)
 
 	isOutdated := func(r *revision) bool {
-		return spec.Rollback != r.reverting() || !slices.Contains(r.candidates(), n)
+		lacksAwaited := slices.ContainsFunc(n.Report(r.config).Awaits, func(name string) bool { return !spec.Covers(name) })
+
+		return spec.Rollback != r.reverting() || !slices.Contains(r.candidates(), n) || lacksAwaited
 	}
 
 	switch {

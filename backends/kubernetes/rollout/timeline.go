@@ -118,7 +118,7 @@ func slotOutcomeOf(n *Node, nc *v1alpha1.NodeConfig, progress *v1alpha1.RolloutP
 	switch {
 	case i < 0 && failure >= 0: // the controller recorded a failure, but the node has not reported an outcome
 		return slotOutcome{node: n.Name, time: progress.Failures[failure].Time.Time, failed: true}, true
-	case i < 0, slot.RevisionOf(progress.NodeConfig) != progress.Revision:
+	case i < 0, slot.RevisionOf(nc.Name) != progress.Revision:
 		return slotOutcome{}, false
 	}
 

@@ -45,6 +45,18 @@ func (p planner) currentWave(r *revision) (*wave, error) {
 
 	w := &wave{revision: r, queue: p.queue(r), unavailable: p.unavailable}
 	w.number, w.remaining = r.wave()
+
+	if len(r.Retrying) > 0 && !r.reverting() {
+		w.queue = slices.DeleteFunc(w.queue, func(n *Node) bool { return !r.isRetrying(n) })
+		w.remaining = 1
+
+		if len(w.queue) == 0 {
+			return nil, fmt.Errorf("%s must try the revision again first", r.Retrying[0].Name)
+		}
+	} else if r.isOnProbation() {
+		w.remaining = 1
+	}
+
 	w.queued = sets.New(w.queue...)
 
 	if w.number == 1 && !r.halted() && p.Now.Sub(r.ObservedTime.Time) < reportTimeout {
@@ -83,7 +95,7 @@ func (w *wave) isFull() bool          { return len(w.active) >= w.remaining && !
 // other NodeConfigs. After a failure on n, a NodeConfig is tried there alone, to show whether it
 // was the cause.
 func (w *wave) mayShareOn(n *Node) bool {
-	return w.queued.Has(n) && !w.reverting() && !isKata(w.NodeConfig) && !w.failedBefore(n)
+	return w.queued.Has(n) && !w.reverting() && !isKata(w.NodeConfig) && !w.failedBefore(n) && !w.goesAloneOn(n)
 }
 
 // isAsTestedAs reports whether the revisions of w and other are tested well enough for a node to
@@ -106,7 +118,7 @@ func (w *wave) keepsPaceWith(other *wave) bool {
 }
 
 // gather returns the revisions that n should apply in one update, so that it is drained and checked
-// only once: that of w, and those of compatible rollouts. The oldest NodeConfig comes first. It
+// only once: that of w, and those of compatible rollouts. It
 // returns an error if n should wait because more revisions can be combined later.
 func (p planner) gather(w *wave, n *Node, l limits) ([]*revision, error) {
 	together := []*revision{w.revision}
@@ -127,8 +139,6 @@ func (p planner) gather(w *wave, n *Node, l limits) ([]*revision, error) {
 			return nil, fmt.Errorf("waiting for the current wave of %s, so that both rollouts can share their next slots", other.NodeConfig)
 		}
 	}
-
-	slices.SortFunc(together, func(a, b *revision) int { return compareAge(a.config, b.config) })
 
 	return together, nil
 }

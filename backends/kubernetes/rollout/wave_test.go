@@ -102,32 +102,6 @@ func TestCommit_isRevertedInSharedSlots(t *testing.T) {
 	expect(t, w.lastSlot(2), "Repair c0 c1")
 }
 
-func TestSharedSlot_thatFailsHaltsAllAndIsRetriedSingly(t *testing.T) {
-	w := newWorld(4, "1")
-	w.commit(v1alpha1.Rollout{}, "good", "good")
-	w.wave()
-	w.wave()
-
-	w.accept(w.step()[0])
-	expect(t, w.lastSlot(1), "Canary c0 c1")
-	w.finish(1, true)
-
-	expect(t, w.step(), "")
-	expect(t, w.progress("c0"), "Halted: n001: .*")
-	expect(t, w.progress("c1"), "Halted: n001: .*")
-
-	// Both pass their canary on other nodes, because the failed node does not report in time.
-	w.unreachable = []int{1}
-	w.commit(v1alpha1.Rollout{}, "retried", "retried")
-	w.step()
-	w.now = w.now.Add(acceptTimeout)
-	w.runTimed()
-
-	w.unreachable = nil
-	_, slots := w.runTimed()
-	expect(t, slots, "0 2 0 0")
-}
-
 func TestSharedSlot_needsTheSameKindOfUpdate(t *testing.T) {
 	for name, tt := range map[string]struct {
 		other string

@@ -131,6 +131,8 @@ func (w *world) report(i int) {
 			if r.UpdateRevision, r.Phase = nc.Spec.Type, v1alpha1.PhaseWaiting; r.CurrentRevision == r.UpdateRevision {
 				r.Phase = v1alpha1.PhaseUpdated
 			}
+
+			r.Retry = ""
 		}
 		w.editState(i, func(s *v1alpha1.NodeState) { s.Status.Rollouts[nc.Name] = r })
 	}
@@ -172,9 +174,13 @@ func (w *world) finish(i int, fail bool) {
 		w.editReport(i, assigned.NodeConfig, func(r *v1alpha1.NodeRollout) {
 			r.SlotID = 0
 			r.JoinError = ""
-			r.FailedBefore = fail && g.Purpose != v1alpha1.PurposeJoin
+			r.Retry = ""
+			r.FailedBefore = fail && g.Purpose != v1alpha1.PurposeJoin && len(g.Revisions) == 1
 
 			switch {
+			case fail && g.Purpose != v1alpha1.PurposeJoin && len(g.Revisions) > 1:
+				r.Phase = v1alpha1.PhaseWaiting
+				r.Retry = v1alpha1.RetrySuspected
 			case fail && g.Purpose == v1alpha1.PurposeJoin:
 				r.Phase = v1alpha1.PhaseWaiting
 				r.JoinError = "kubelet crashed"

@@ -1,11 +1,13 @@
 package transaction
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/change/history"
@@ -53,9 +55,7 @@ func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Re
 		return drift.Ensure(ctx, target, options) // the target may still have to update Keel's own records
 	}
 
-	a := &checkedApply{Transaction: t, target: target, change: t.changeOf(target)}
-
-	res.Err = a.checkAllowed()
+	res.Err = t.changeOf(target).checkAllowed(t)
 
 	switch {
 	case res.Err != nil && !t.DryRun:
@@ -66,137 +66,216 @@ func (t *Transaction) Ensure(ctx context.Context, target drift.Planner) drift.Re
 
 		return planned
 	default:
-		return a.run(ctx, res)
+		return t.EnsureAsOne(ctx, target)[0]
 	}
 }
 
-// A checkedApply applies a document under a watchdog, as an agent does in a rollout.
-type checkedApply struct {
-	*Transaction
-	target drift.Planner
-	change *change
+// EnsureAsOne applies targets under one watchdog, with the health checks of all and the longest of each timeout. They
+// are committed or rolled back together. It returns one Result for each target. At least one target must have health
+// checks, and the Transaction must not be a dry run.
+func (t *Transaction) EnsureAsOne(ctx context.Context, targets ...drift.Planner) []drift.Result {
+	a := &checkedApply{Transaction: t, targets: targets}
 
-	checks []health.Check
-	listed []string // the units that must stay up, if they run before or after the change
+	for _, target := range targets {
+		a.members = append(a.members, t.changeOf(target))
+		a.results = append(a.results, drift.Check(ctx, target))
+	}
+
+	if err := a.run(ctx); err != nil {
+		for i := range a.results {
+			a.results[i].Err = err
+		}
+	}
+
+	return a.results
 }
 
-func (a *checkedApply) checkAllowed() error {
-	switch spec := a.change.HealthChecks; {
+// A checkedApply applies documents under a watchdog, as an agent does in a rollout.
+type checkedApply struct {
+	*Transaction
+	// These three have one element for each document.
+	targets []drift.Planner
+	members []*change
+	results []drift.Result
+
+	update   watchdog.Update
+	minReady time.Duration
+	checks   []health.Check
+	listed   []string // the units that must stay up, if they run before or after the change
+	required []string // those of them that ran before
+}
+
+func (a *checkedApply) String() string {
+	var names []string
+	for _, c := range a.members {
+		names = append(names, c.Name)
+	}
+
+	return handler.Listed(names)
+}
+
+func (c *change) checkAllowed(t *Transaction) error {
+	switch spec := c.HealthChecks; {
+	case spec == nil:
+		return nil
 	case spec.Paused:
 		return errors.New("the change is blocked by spec.rollout.paused: remove that field, or use --skip-rollout")
-	case spec.Drains && Live(a.env, &a.tree.View):
+	case spec.Drains && Live(t.env, &t.tree.View):
 		return report.Invalid(errors.New("spec.rollout.disruption: draining needs a cluster: remove the field, or use --skip-rollout"))
 	default:
 		return nil
 	}
 }
 
-func (a *checkedApply) run(ctx context.Context, res drift.Result) drift.Result {
+func (a *checkedApply) forget() {
+	for _, target := range a.targets {
+		drift.Forget(target)
+	}
+}
+
+// run makes the change and fills in a.results. It returns an error if the change is not in effect.
+func (a *checkedApply) run(ctx context.Context) error {
+	for _, c := range a.members {
+		if err := c.checkAllowed(a.Transaction); err != nil {
+			return err
+		}
+	}
+
 	unlock, err := a.env.Lock(ctx, a.tree, watchdog.ApplyLockHolder)
 	if err != nil {
-		res.Err = err
-		return res
+		return err
 	}
 	defer unlock()
 
-	drift.Forget(a.target)
+	a.forget()
 
-	res.Err = a.prepare(ctx)
-	if res.Err != nil {
-		return res
+	if err := a.prepare(ctx); err != nil {
+		return err
 	}
 	defer a.watchWith(nil)
 
-	res = a.apply(ctx)
-
-	cause := res.Err
-	if cause == nil || handler.OnlyNeedsReboot(res) {
+	cause := a.apply(ctx)
+	if cause == nil {
 		cause = a.verify(ctx)
 	}
 
-	if a.change.Watchdog == watchdog.Apply {
-		a.change.Watchdog = ""
+	for _, c := range a.members {
+		if c.Watchdog == watchdog.Apply {
+			c.Watchdog = ""
+		}
 	}
 
 	if cause == nil {
-		return res
+		return nil
 	}
 
-	res.Err = a.abortAndRollBack(context.WithoutCancel(ctx), unlock, cause)
-	a.change.Error = report.OneLine(res.Err)
-	drift.Forget(a.target)
-
-	if a.change.Result == history.RolledBack {
-		res.MarkUndone()
+	if unapplied, ok := errors.AsType[*UnappliedError](cause); ok && len(a.members) > 1 {
+		cause = fmt.Errorf("%s: %w", unapplied.Target, cause)
 	}
 
-	return res
+	err = a.abortAndRollBack(context.WithoutCancel(ctx), unlock, cause)
+	if len(a.members) > 1 {
+		err = fmt.Errorf("%w; these documents were applied together: %s", err, a)
+	}
+
+	a.forget()
+
+	for i, c := range a.members {
+		c.Error = report.OneLine(err)
+
+		if c.Result == history.RolledBack {
+			a.results[i].MarkUndone()
+		}
+	}
+
+	return err
 }
 
 // prepare finds out which health checks and units must work after the change, and starts the watchdog that rolls the
 // change back if they do not.
-func (a *checkedApply) prepare(ctx context.Context) (err error) {
+func (a *checkedApply) prepare(ctx context.Context) error {
 	if err := a.CheckIdle(); err != nil {
 		return err
 	}
 
-	c := a.change
-	spec := c.HealthChecks
-	c.withChecks = true
-
-	if !Live(a.env, &a.tree.View) {
-		spec.MinReady = 0
-		spec.Checks = nil
-
-		return nil // an image runs no health checks, but a failed change is still rolled back
-	}
-
-	if !Booted(&a.tree.View) {
+	isLive := Live(a.env, &a.tree.View)
+	if isLive && !Booted(&a.tree.View) {
 		return errors.New("the rollback watchdog needs systemd: remove spec.rollout, or use --skip-rollout")
 	}
 
-	a.takeBaseline(ctx)
-	a.listed = spec.Required
+	for _, c := range a.members {
+		c.withChecks = true
 
-	spec.Required, err = health.ActiveUnits(ctx, a.env.Run, a.listed)
-	if err != nil {
-		return err
+		a.update.Units = a.update.Units.With(c.Units)
+		a.update.Window = max(a.update.Window, c.Verifier().Window)
+		a.update.Sensitive = a.update.Sensitive || c.HidesOutput()
+
+		switch spec := c.HealthChecks; {
+		case spec == nil:
+		case !isLive: // an image runs no health checks, but a failed change is still rolled back
+			spec.MinReady = 0
+			spec.Checks = nil
+		default:
+			if err := a.addChecks(ctx, c); err != nil {
+				return err
+			}
+		}
+	}
+
+	if !isLive {
+		return nil
 	}
 
 	w := watchdog.Open(a.tree, a.env, watchdog.Apply)
-	update := watchdog.Update{
-		UnhealthyTimeout: spec.UnhealthyTimeout,
-		Deadline:         spec.Deadline,
-		Units:            c.Units,
-		Window:           c.Verifier().Window,
-		Sensitive:        c.HidesOutput(),
-	}
-
-	if err := arm(ctx, w, update); err != nil {
+	if err := arm(ctx, w, a.update); err != nil {
 		return fmt.Errorf("nothing was changed, because the rollback watchdog could not be set up: %w", err)
 	}
 
 	a.watchWith(w)
 
-	if c.Watchdog == "" {
-		c.Watchdog = watchdog.Apply
+	for _, c := range a.members {
+		c.Watchdog = cmp.Or(c.Watchdog, watchdog.Apply)
 	}
 
 	return nil
 }
 
+// addChecks adds the health checks of one document, and its timeouts.
+func (a *checkedApply) addChecks(ctx context.Context, c *change) (err error) {
+	spec := c.HealthChecks
+
+	a.minReady = max(a.minReady, spec.MinReady)
+	a.update.UnhealthyTimeout = max(a.update.UnhealthyTimeout, spec.UnhealthyTimeout)
+	a.update.Deadline = max(a.update.Deadline, spec.Deadline)
+
+	a.takeBaseline(ctx, c)
+	a.listed = append(a.listed, spec.Required...)
+
+	spec.Required, err = health.ActiveUnits(ctx, a.env.Run, spec.Required)
+	a.required = append(a.required, spec.Required...)
+
+	return err
+}
+
 // takeBaseline runs the health check scripts before the change, and drops those that already fail,
 // so that the change is not blamed for them.
-func (a *checkedApply) takeBaseline(ctx context.Context) {
-	spec := a.change.HealthChecks
-	scripts := health.Scripts(a.env.Run, spec.Checks, a.change.HidesOutput())
+func (a *checkedApply) takeBaseline(ctx context.Context, c *change) {
+	spec := c.HealthChecks
+	scripts := health.Scripts(a.env.Run, spec.Checks, c.HidesOutput())
 
-	before := health.TakeBaseline(ctx, scripts, nil, a.env.Log.With("target", a.change.Name))
+	before := health.TakeBaseline(ctx, scripts, nil, a.env.Log.With("target", c.Name))
 	if len(before.Skipped) > 0 {
-		a.env.Note(a.change.Name, "skipped checks that failed before the change: "+strings.Join(before.Skipped, ", "))
+		a.env.Note(c.Name, "skipped checks that failed before the change: "+strings.Join(before.Skipped, ", "))
 	}
 
-	a.checks = before.Select(scripts)
+	for _, check := range before.Select(scripts) {
+		if len(a.members) > 1 {
+			check.Name += " of " + c.Name
+		}
+
+		a.checks = append(a.checks, check)
+	}
+
 	// The history stores only the scripts that pass now, because they must also pass after an undo.
 	spec.Checks = before.PassedScripts(spec.Checks)
 }
@@ -220,8 +299,8 @@ func (a *checkedApply) pause(ctx context.Context) error {
 	return a.interrupted(ctx)
 }
 
-// apply changes the host while the checks run in the background.
-func (a *checkedApply) apply(ctx context.Context) drift.Result {
+// apply changes the host while the checks run in the background, and returns the first failure.
+func (a *checkedApply) apply(ctx context.Context) error {
 	if w := a.Watchdog; w != nil {
 		stop := every(ctx, health.Interval, func(ctx context.Context) {
 			_, _ = health.Probe(ctx, w, a.checks, false) // Probe passes the result to the watchdog
@@ -234,15 +313,21 @@ func (a *checkedApply) apply(ctx context.Context) drift.Result {
 		Hook:       func(context.Context, int, drift.Step, *drift.Outcome) error { return a.interrupted(ctx) },
 	}
 
-	for {
-		res := drift.Ensure(ctx, a.target, options)
+	var members []Member
+	for _, target := range a.targets {
+		members = append(members, Member{Target: target, Options: options})
+	}
 
-		mustWait := errors.As(res.Err, new(*drift.Wait)) && a.Watchdog != nil // its deadline ends the waiting
+	for {
+		results, err := EnsureTogether(ctx, members)
+		copy(a.results, results)
+
+		mustWait := errors.As(err, new(*drift.Wait)) && a.Watchdog != nil // its deadline ends the waiting
 		if !mustWait || a.pause(ctx) != nil {
-			return res
+			return err
 		}
 
-		drift.Forget(a.target)
+		a.forget()
 	}
 }
 
@@ -252,22 +337,23 @@ func (a *checkedApply) verify(ctx context.Context) error {
 		return nil
 	}
 
-	spec := a.change.HealthChecks
-
 	units, err := health.ActiveUnits(ctx, a.env.Run, a.listed)
 	if err != nil {
 		return err
 	}
 
-	checks := health.Units(a.env.Run, slices.Concat(units, spec.Required), a.change.Verifier())
+	// No log may be quoted if any of the documents has secrets.
+	strictest := a.members[max(0, slices.IndexFunc(a.members, func(c *change) bool { return c.HidesOutput() }))]
+
+	checks := health.Units(a.env.Run, slices.Concat(units, a.required), strictest.Verifier())
 	checks = append(checks, a.checks...)
 
 	if len(checks) > 0 {
-		a.env.Log.Info("checking the change", "target", a.change.Name, "for", spec.MinReady)
+		a.env.Log.Info("checking the change", "target", a.String(), "for", a.minReady)
 
-		defer wait.Announce(ctx, fmt.Sprintf("the health checks of %s, which must pass for %s", a.change.Name, spec.MinReady))()
+		defer wait.Announce(ctx, fmt.Sprintf("the health checks of %s, which must pass for %s", a, a.minReady))()
 
-		watch := health.Watch{Watchdog: a.Watchdog, MinReady: spec.MinReady, Now: a.env.Now, Pause: a.pause}
+		watch := health.Watch{Watchdog: a.Watchdog, MinReady: a.minReady, Now: a.env.Now, Pause: a.pause}
 		if err := watch.Until(ctx, checks); err != nil {
 			return err
 		}
@@ -278,7 +364,7 @@ func (a *checkedApply) verify(ctx context.Context) error {
 	}
 
 	if err := disarm(ctx, a.Watchdog); err != nil {
-		a.env.Note(a.change.Name, "failed to remove the watchdog: "+report.OneLine(err))
+		a.env.Note(a.members[0].Name, "failed to remove the watchdog: "+report.OneLine(err))
 	}
 
 	return nil
@@ -287,31 +373,49 @@ func (a *checkedApply) verify(ctx context.Context) error {
 // abortAndRollBack rolls the change back, and returns the error to report. The unlock argument is the function that
 // releases the host lock.
 func (a *checkedApply) abortAndRollBack(ctx context.Context, unlock func(), cause error) error {
-	c := a.change
+	changed := slices.DeleteFunc(slices.Clone(a.members), func(c *change) bool {
+		return len(c.described) == 0 || c.Result == history.RolledBack || c.Result == history.PartlyUndone
+	})
 
 	switch {
-	case len(c.described) == 0 && a.Watchdog != nil:
-		return errors.Join(cause, disarm(ctx, a.Watchdog))
-	case len(c.described) == 0, c.Result == history.RolledBack, c.Result == history.PartlyUndone:
-		return cause
 	case a.Watchdog == nil:
-		_, err := a.rollBack(ctx, c, nil, cause)
-		return err
+		return a.rollBackImage(ctx, changed, cause)
+	case len(changed) == 0:
+		return errors.Join(cause, disarm(ctx, a.Watchdog))
 	}
 
-	defer wait.Announce(ctx, "the rollback of "+c.Name)()
+	defer wait.Announce(ctx, "the rollback of "+a.String())()
 
 	unlock()
 	a.guard.forget()
 
-	c.Result = history.PartlyUndone
+	for _, c := range changed {
+		c.Result = history.PartlyUndone
+	}
 
 	result, err := abort(ctx, a.Watchdog, health.Describe(cause))
 	if err != nil {
 		return fmt.Errorf("rollback incomplete (%w) after: %w", err, cause)
 	}
 
-	c.NoteRollback(result.InHistory(), strings.Join(result.Problems, "; "))
+	for _, c := range changed {
+		c.NoteRollback(result.InHistory(), strings.Join(result.Problems, "; "))
+	}
 
 	return errors.New(result.String())
+}
+
+// rollBackImage rolls documents back without a watchdog, the latest first. It stops at an incomplete rollback.
+func (a *checkedApply) rollBackImage(ctx context.Context, changed []*change, cause error) error {
+	outcome := cause
+
+	for _, c := range slices.Backward(changed) {
+		var complete bool
+
+		if complete, outcome = a.rollBack(ctx, c, nil, cause); !complete {
+			break
+		}
+	}
+
+	return outcome
 }

@@ -109,15 +109,6 @@ func (u Units) Has(unit string) bool {
 	return slices.ContainsFunc(u.All(), func(listed string) bool { return systemd.FullName(listed) == systemd.FullName(unit) })
 }
 
-// Shared returns the full name of the first unit that both u and other list, or "" if there is none.
-func (u Units) Shared(other Units) string {
-	if at := slices.IndexFunc(u.All(), other.Has); at >= 0 {
-		return systemd.FullName(u.All()[at])
-	}
-
-	return ""
-}
-
 // With returns the union of two sets of units. If one set reloads a unit and the other restarts it, the result restarts
 // the unit, because a reload may not pick up every change.
 func (u Units) With(other Units) Units {

@@ -146,6 +146,10 @@ spec:
                       Policies identifies the NetworkPolicies that select the Pod, and the containers that were injected into it. If
                       the value changes during an update, the update is not blamed for a failure of the Pod.
                     type: string
+                  refused:
+                    description: Refused is true if a policy of the cluster keeps
+                      the Pod from running on any node, such as an admission webhook.
+                    type: boolean
                   report:
                     description: Report holds the results of the tests that ran inside
                       the Pod.
@@ -546,6 +550,16 @@ spec:
                   description: NodeRollout is an agent's report on the rollout of
                     one NodeConfig.
                   properties:
+                    awaits:
+                      description: |-
+                        Awaits names the NodeConfigs that must succeed on the node before it prunes this one, because they may replace it.
+                        The pruning can share their slot.
+                      items:
+                        maxLength: 253
+                        type: string
+                      maxItems: 1000
+                      type: array
+                      x-kubernetes-list-type: atomic
                     currentRevision:
                       description: CurrentRevision is the committed revision that
                         the node enforces, if any.
@@ -626,6 +640,11 @@ spec:
                         from which the agent computed UpdateRevision.
                       format: int64
                       type: integer
+                    ownFault:
+                      description: |-
+                        OwnFault is true if UpdateRevision has failed in one of its own resources or health checks. Otherwise the
+                        combination with another NodeConfig may be the cause.
+                      type: boolean
                     phase:
                       description: Phase is Waiting, Updating, Updated, RolledBack,
                         Failed or Idle.
@@ -652,6 +671,12 @@ spec:
                         when spec.confirmedReboot has the same value.
                       format: int64
                       type: integer
+                    retry:
+                      description: |-
+                        Retry is set if the node's last slot for UpdateRevision ended without a verdict on it, and says why: Suspected or
+                        Untested. The node gets another slot before any other node does.
+                      maxLength: 32
+                      type: string
                     slotID:
                       description: |-
                         SlotID is the ID of the slot in which the node applied CurrentRevision. It is 0 if the host already matched that

@@ -236,8 +236,9 @@ spec:
                       type: array
                       x-kubernetes-list-type: atomic
                     failures:
-                      description: Failures lists the first maxFailed+1 nodes that
-                        have failed. An entry remains even if its Node is deleted.
+                      description: |-
+                        Failures lists the first maxFailed+1 nodes that have failed. An entry remains even if its Node is deleted, except
+                        as LostNode describes.
                       items:
                         description: NodeIssue is a problem of one node in a rollout.
                         properties:
@@ -262,6 +263,11 @@ spec:
                               problem.
                             format: date-time
                             type: string
+                          unconfirmedBy:
+                            description: |-
+                              UnconfirmedBy is the UID of the Node, if the controller has inferred the failure from the node's silence or its
+                              conditions. It is empty if the agent has reported the failure.
+                            type: string
                         required:
                         - message
                         - node
@@ -284,6 +290,28 @@ spec:
                       description: Leaving is true if the revision prunes the NodeConfig
                         from nodes that the NodeConfig no longer selects.
                       type: boolean
+                    lostNode:
+                      description: |-
+                        LostNode is a node that halted the rollout without a verdict of its agent, and was then deleted. The rollout went
+                        on with a single node, and shared no slot, until a later slot passed. That happens only once, because the revision
+                        may be what destroys the nodes.
+                      properties:
+                        name:
+                          description: Name of the Node.
+                          type: string
+                        slotID:
+                          description: SlotID is the ID of the latest slot at that
+                            moment.
+                          format: int64
+                          type: integer
+                        uid:
+                          description: UID of the Node.
+                          type: string
+                      required:
+                      - name
+                      - slotID
+                      - uid
+                      type: object
                     message:
                       description: Message explains State.
                       type: string
@@ -327,6 +355,11 @@ spec:
                               problem.
                             format: date-time
                             type: string
+                          unconfirmedBy:
+                            description: |-
+                              UnconfirmedBy is the UID of the Node, if the controller has inferred the failure from the node's silence or its
+                              conditions. It is empty if the agent has reported the failure.
+                            type: string
                         required:
                         - message
                         - node
@@ -339,6 +372,32 @@ spec:
                         RepeatedAs is the latest other revision ID under which agents have reported the same content, for example after a
                         Secret got a new annotation.
                       type: string
+                    retrying:
+                      description: |-
+                        Retrying lists the nodes whose slot has ended without a verdict on the revision. No other node gets the revision
+                        until they have tried again.
+                      items:
+                        description: NodeAtSlot identifies a node, and a moment in
+                          the sequence of slots.
+                        properties:
+                          name:
+                            description: Name of the Node.
+                            type: string
+                          slotID:
+                            description: SlotID is the ID of the latest slot at that
+                              moment.
+                            format: int64
+                            type: integer
+                          uid:
+                            description: UID of the Node.
+                            type: string
+                        required:
+                        - name
+                        - slotID
+                        - uid
+                        type: object
+                      type: array
+                      x-kubernetes-list-type: atomic
                     revision:
                       description: Revision is the revision that the agents have reported.
                       type: string

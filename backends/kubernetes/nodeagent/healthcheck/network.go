@@ -80,6 +80,8 @@ type PodNetwork struct {
 	Broken []string `json:"broken,omitempty"`
 	// Problem tells the user why a check Pod could not test the node.
 	Problem string `json:"problem,omitempty"`
+	// Refused is set if that problem is a policy of the cluster; see v1alpha1.CheckPodResult.
+	Refused bool `json:"refused,omitempty"`
 
 	// Ports, DNS and Policies describe the check Pod that ran before the update.
 	Ports    []int               `json:"ports,omitempty"`
@@ -245,6 +247,7 @@ func (n *network) surveyNewPod(ctx context.Context, running []cri.Sandbox, notRe
 		_ = n.checkPods.with(ctx, func(pod v1alpha1.CheckPodResult) { // outcomes has the error
 			n.before.DNS = pod.Report.DNS
 			n.before.Policies = pod.Policies
+			n.before.Refused = pod.Refused
 			outcomes = n.probe(ctx, paths, running, pod)
 		})
 	}

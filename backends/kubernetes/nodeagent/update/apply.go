@@ -13,7 +13,6 @@ import (
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/change/watchdog"
-	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/service/systemd"
@@ -64,6 +63,10 @@ func (m *Manager) begin(ctx context.Context, bt *batch, configs []*nodeconfig.Co
 	bt.align()
 
 	if err := m.health.takeBaseline(ctx, bt, m.store.podPorts); err != nil {
+		return err
+	}
+
+	if err := bt.checkTestable(configs); err != nil {
 		return err
 	}
 
@@ -194,6 +197,11 @@ func (m *Manager) finish(ctx context.Context, bt *batch, phase watchdog.Phase) {
 		}
 	}
 
+	isRestored := phase == watchdog.Reverted && len(bt.watchdog.Result().Problems) == 0 && after.failure == nil
+	if phase != watchdog.Committed && phase != watchdog.Idle {
+		m.assignBlame(ctx, bt, isRestored)
+	}
+
 	for _, s := range open.members {
 		m.record(ctx, bt, s, phase, after.failure)
 
@@ -215,12 +223,7 @@ func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdo
 
 	if phase != watchdog.Committed {
 		result := bt.watchdog.Result()
-		if suspects := bt.suspects(); len(suspects) > 1 {
-			// Shorten the cause, which may quote a long log, so that the names fit into the report.
-			names := "; these NodeConfigs were applied together: " + handler.Listed(suspects)
-			result.Cause = nodeconfig.Truncate(result.Cause, max(maxMessage/4, maxMessage-len(rolledBack+names))) + names
-		}
-
+		result.Cause = bt.describeCause(result.Cause)
 		s.recordRollback(m.Env.Now(), result, unhealthy)
 
 		return

@@ -2,12 +2,12 @@ package update
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/tlspu/keel/api/v1alpha1"
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/change/watchdog"
 )
@@ -81,8 +81,9 @@ func (bt *batch) damage() (before *baseline) {
 	return before
 }
 
-// align gives all updates of the batch the same settings: the longest of each timeout, and the union of the skipped
-// checks. If any of them involves Secret data, all are treated as if they did.
+// align gives all updates of the batch the same settings: the longest of each timeout, and the checks that any of them
+// wants. A joining node skips what any of them skips, as it would if it applied them one by one. If any of them involves
+// Secret data, all are treated as if they did.
 func (bt *batch) align() {
 	longest := func(of func(*v1alpha1.Rollout) time.Duration) *int64 {
 		var d time.Duration
@@ -101,6 +102,12 @@ func (bt *batch) align() {
 		sensitive = sensitive || s.Attempt.Sensitive
 	}
 
+	if !bt.first().isJoin() {
+		for _, s := range bt.members {
+			skipped = slices.DeleteFunc(skipped, func(check string) bool { return !s.Attempt.Rollout.Skips(check) })
+		}
+	}
+
 	for _, s := range bt.members {
 		a := s.Attempt
 		a.Sensitive = sensitive
@@ -111,35 +118,15 @@ func (bt *batch) align() {
 	}
 }
 
-// A memberError is a failure that is known to be caused by one NodeConfig of a batch.
-type memberError struct {
-	name string
-	err  error
-}
+// checkTestable returns a health.UnusableError if the cluster refuses the check Pod that a new revision needs. A repair
+// and a deletion go ahead without it: the one is urgent, and the other has no spec in which to skip the check.
+func (bt *batch) checkTestable(configs []*nodeconfig.Config) error {
+	a := bt.first()
+	needsPod := func(c *nodeconfig.Config) bool { return !c.Deleted && !c.Rollout.Skips(v1alpha1.CheckNewPod) }
 
-func (e *memberError) Error() string { return e.err.Error() }
-func (e *memberError) Unwrap() error { return e.err }
-
-// blame returns the message for an update that failed with cause. If cause names one NodeConfig
-// (see memberError), blame also flags the other NodeConfigs in bt as not at fault, so that they can
-// be tried again.
-func (bt *batch) blame(cause error) string {
-	culprit, known := errors.AsType[*memberError](cause)
-
-	for _, s := range bt.open() {
-		s.Attempt.Bystander = known && s.Name != culprit.name
+	if a.Node.Connectivity.Pods.Refused && a.Slot.Purpose == v1alpha1.PurposeCanary && slices.ContainsFunc(configs, needsPod) {
+		return health.UnusableError(a.Untested)
 	}
 
-	return health.Describe(cause)
-}
-
-// suspects returns the names of the batch's NodeConfigs that may have caused a failure.
-func (bt *batch) suspects() (names []string) {
-	for _, s := range bt.open() {
-		if !s.Attempt.Bystander {
-			names = append(names, s.Name)
-		}
-	}
-
-	return names
+	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/kubernetes/nodeagent/healthcheck"
+	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/change/watchdog"
@@ -146,19 +147,92 @@ func TestBatch_blamesOnlyAKnownCulprit(t *testing.T) {
 
 	p.runBatch(p.both)
 	p.expectBoth("Waiting:old RolledBack:")
+
+	if !p.reportOn("two").OwnFault {
+		t.Error("the controller would suspect a combination")
+	}
 }
 
-func TestBatch_namesAllSuspectsAfterALongCause(t *testing.T) {
+func TestBatch_triesItsSuspectsOneAtATime(t *testing.T) {
 	p := newPair(t, v1alpha1.PurposeCanary, v1alpha1.DisruptionNone)
 	p.checks = failsOnceApplied(strings.Repeat("long ", maxMessage))
 
 	p.runBatch(p.both)
-	p.expectBoth("RolledBack:old RolledBack:")
+	p.expectBoth("Waiting:old Waiting:")
 
 	for _, name := range []string{"one", "two"} {
-		if got := p.reportOn(name).Message; !strings.HasSuffix(got, "applied together: one, two") {
-			t.Errorf("%s reports %q", name, got)
+		if r := p.reportOn(name); r.Retry != v1alpha1.RetrySuspected || !strings.Contains(r.Message, "applied together: one, two") {
+			t.Errorf("%s reports %+v", name, r)
 		}
+	}
+
+	p.runBatch(p.both.For("two"))
+	p.checks = nil
+	p.runBatch(p.both.For("one"))
+	p.expectBoth("Updated:new RolledBack:")
+
+	if r := p.reportOn("one"); r.Retry != "" || !strings.HasSuffix(r.Message, "applied together: one, two") {
+		t.Errorf("the combination is not reported: %+v", r)
+	}
+	if r := p.reportOn("two"); r.Retry != "" || r.OwnFault {
+		t.Errorf("got %+v", r)
+	}
+}
+
+func TestBatch_triesNothingAgainOnADamagedNode(t *testing.T) {
+	p := newPair(t, v1alpha1.PurposeCanary, v1alpha1.DisruptionNone)
+	p.runBatch(p.both)
+
+	bt := &batch{watchdog: p.manager.store.watchdog("one")}
+	for _, name := range []string{"one", "two"} {
+		bt.members = append(bt.members, &state{Name: name, Attempt: &attempt{Revision: new(nodeconfig.Revision)}})
+	}
+
+	p.manager.assignBlame(t.Context(), bt, false)
+
+	if s := bt.members[0]; s.Retry != nil || s.Attempt.Bystander {
+		t.Errorf("got %+v", s)
+	}
+}
+
+func TestBatch_skipsOnlyTheChecksThatAllMembersSkip(t *testing.T) {
+	shared := new(batch)
+	for _, skipped := range [][]string{{"a", "b"}, {"b"}} {
+		shared.members = append(shared.members, &state{Attempt: &attempt{Rollout: v1alpha1.Rollout{SkipChecks: skipped}}})
+	}
+
+	shared.align()
+
+	if r := shared.first().Rollout; r.Skips("a") || !r.Skips("b") {
+		t.Errorf("got %q", r.SkipChecks)
+	}
+}
+
+func TestRefusedCheckPod_holdsBackOnlyANewRevision(t *testing.T) {
+	for purpose, want := range map[v1alpha1.Purpose]string{
+		v1alpha1.PurposeCanary: "Waiting:old Waiting:",
+		v1alpha1.PurposeRepair: "Updated:new Updated:new",
+	} {
+		t.Run(string(purpose), func(t *testing.T) {
+			p := newPair(t, purpose, v1alpha1.DisruptionNone)
+			p.before.Connectivity.Pods = healthcheck.PodNetwork{Refused: true, Problem: "a webhook"}
+
+			p.runBatch(p.both)
+			p.expectBoth(want)
+
+			if r := p.reportOn("one"); (r.Retry == v1alpha1.RetryUntested) != (r.Phase == v1alpha1.PhaseWaiting) {
+				t.Errorf("got %+v", r)
+			}
+
+			p.spec = strings.Replace(p.spec, "None", "None, skipChecks: ["+v1alpha1.CheckNewPod+"]", 1)
+			alone := p.slotFor("one")
+			alone.Disruption = v1alpha1.DisruptionNone
+			p.runBatch(alone)
+
+			if r := p.reportOn("one"); r.Phase != v1alpha1.PhaseUpdated {
+				t.Errorf("with skipChecks: %+v", r)
+			}
+		})
 	}
 }
 
@@ -243,7 +317,8 @@ func TestNewCheckSettings_tryFailedContentAgain(t *testing.T) {
 	p := newPair(t, v1alpha1.PurposeCanary, v1alpha1.DisruptionNone)
 	p.checks = failsOnceApplied("app")
 
-	p.runBatch(p.both)
+	p.runBatch(p.both.For("one"))
+	p.runBatch(p.both.For("two"))
 	p.expectBoth("RolledBack:old RolledBack:")
 
 	p.spec = strings.Replace(p.spec, "None", "Reboot", 1)

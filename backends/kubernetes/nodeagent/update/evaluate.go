@@ -24,27 +24,22 @@ type evaluation struct {
 
 // awaits reports whether the node still needs the update or rollback that the controller has
 // permitted in s. For an update, the node must be in the phase Waiting, and for a rollback in the
-// phase Updated.
+// phase Updated. A pruning also needs the NodeConfigs that it waits for in the same slot.
 func (e evaluation) awaits(s v1alpha1.SlotSpec) bool {
 	required := v1alpha1.PhaseWaiting
 	if s.Rollback {
 		required = v1alpha1.PhaseUpdated
 	}
 
-	return e.revision != nil && e.report.Phase == required
+	isMissing := func(awaited string) bool { return !s.Covers(awaited) }
+
+	return e.revision != nil && e.report.Phase == required && !slices.ContainsFunc(e.report.Awaits, isMissing)
 }
 
 // evaluate decides which revision of a NodeConfig the node enforces now, and what it reports.
 func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation {
 	s := m.store.stateOf(c)
 	s.leaving = c.Intent == nodeconfig.Leaving
-
-	// The node reports that it is idle, so that the controller gives it no slot.
-	if err := m.awaitReplacement(c); err != nil {
-		idle := s.report(c.Generation, "", v1alpha1.PhaseIdle, err.Error())
-
-		return evaluation{state: s, Selection: Selection{Outdated: err}, report: idle}
-	}
 
 	revision, err := m.revisionOf(c)
 	if revision == nil {
@@ -67,19 +62,9 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	}
 
 	if steps, needed := m.needsSlot(ctx, c, s, revision); needed {
-		if m.NodeChecker != nil && c.Rollout.Disruption.Drains() {
-			m.store.notePodPorts(ctx, s, m.NodeChecker.PodPorts(ctx))
-		}
-
-		message := "waiting for an update slot to apply revision " + revision.ID
-		if c.Rollout.Paused {
-			message = "revision " + revision.ID + " is blocked by spec.rollout.paused"
-		} else if s.JoinError != "" {
-			message = "waiting to join again; the last attempt failed: " + s.JoinError
-		}
-
-		e := m.hold(c, s, revision, v1alpha1.PhaseWaiting, message)
+		e := m.awaitSlot(ctx, c, s, revision)
 		e.report.Plan = steps
+
 		return e
 	}
 
@@ -92,6 +77,41 @@ func (m *Manager) evaluate(ctx context.Context, c *nodeconfig.Config) evaluation
 	e.checksum = revision.Checksum
 	e.report = s.report(c.Generation, revision.ID, v1alpha1.PhaseUpdated, s.Note)
 	e.report.Error = m.soakMonitor.lateError(c.Name, revision.Checksum)
+
+	return e
+}
+
+// awaitSlot returns the decision to apply a revision once the node has a slot for it.
+func (m *Manager) awaitSlot(ctx context.Context, c *nodeconfig.Config, s *state, revision *nodeconfig.Revision) evaluation {
+	if m.NodeChecker != nil && c.Rollout.Disruption.Drains() {
+		m.store.notePodPorts(ctx, s, m.NodeChecker.PodPorts(ctx))
+	}
+
+	if s.Retry != nil && (s.Retry.Revision != revision.ID || s.Retry.Checksum != revision.Checksum) {
+		s.Retry = nil
+		_ = m.store.save(ctx, s) // logged
+	}
+
+	message := "waiting for an update slot to apply revision " + revision.ID
+	awaited := m.awaited(ctx, c)
+
+	switch {
+	case len(awaited) > 0:
+		message = m.explainDelay(c, awaited)
+	case c.Rollout.Paused:
+		message = "revision " + revision.ID + " is blocked by spec.rollout.paused"
+	case s.Retry != nil:
+		message = "waiting to try again: " + s.Retry.Message
+	case s.JoinError != "":
+		message = "waiting to join again; the last attempt failed: " + s.JoinError
+	}
+
+	e := m.hold(c, s, revision, v1alpha1.PhaseWaiting, message)
+	e.report.Awaits = awaited
+
+	if s.Retry != nil {
+		e.report.Retry = s.Retry.Reason
+	}
 
 	return e
 }
@@ -125,12 +145,14 @@ func (m *Manager) hold(
 	e := evaluation{state: s, revision: revision}
 	e.Enforce = m.current(c, s)
 
+	hasOtherReason := s.Unrecovered != nil || s.Retry != nil || s.leaving
+
 	switch {
 	case s.lost != nil:
 		message += "; the current revision is lost and not enforced: " + report.OneLine(s.lost)
 	case m.host.Claims.Displaced(c.Name):
 		message += "; the current revision is not enforced, because another NodeConfig now declares a part of it"
-	case s.Current == nil && phase == v1alpha1.PhaseWaiting && s.Unrecovered == nil:
+	case s.Current == nil && phase == v1alpha1.PhaseWaiting && !hasOtherReason:
 		message += "; no earlier revision is stored, so none is enforced"
 	}
 

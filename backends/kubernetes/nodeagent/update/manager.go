@@ -7,10 +7,12 @@ package update
 
 import (
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig"
+	"github.com/tlspu/keel/core/change/health"
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
@@ -45,8 +47,10 @@ type Catalog interface {
 	Desired(name string) *nodeconfig.Config
 	// Deleted reports whether a NodeConfig is known not to exist.
 	Deleted(name string) bool
-	// IsUnapplied reports whether a NodeConfig without a rollout has yet to put its resources in place on this node.
-	IsUnapplied(name string) bool
+	// Leaving returns the sorted names of the NodeConfigs that this node has yet to prune.
+	Leaving() []string
+	// Awaited returns the sorted names of the NodeConfigs that must succeed before the named one is pruned.
+	Awaited(ctx context.Context, name string) []string
 	// Invalidate tells the Catalog that the result of Manager.Enforced has changed for a NodeConfig.
 	Invalidate(name string)
 }
@@ -70,9 +74,6 @@ type Manager struct {
 	soakMonitor *soakMonitor
 	applied     map[string]*Applied             // not yet returned by Select
 	reports     map[string]v1alpha1.NodeRollout // the published reports that are in phase Updated
-
-	// replacements maps a leaving NodeConfig to the NodeConfig that must succeed before it is pruned.
-	replacements map[string]replacement
 }
 
 // Applied describes the changes of a committed update.
@@ -114,7 +115,6 @@ func (m *Manager) Open(a *nodeconfig.Applier) (err error) {
 	m.host = a
 	m.applied = map[string]*Applied{}
 	m.reports = map[string]v1alpha1.NodeRollout{}
-	m.replacements = map[string]replacement{}
 	m.health = healthChecker{env: m.Env, checker: m.NodeChecker}
 	m.store, err = openStore(a.Tree, m.Env, m.owns)
 
@@ -184,8 +184,8 @@ func (m *Manager) Select(ctx context.Context, c *nodeconfig.Config) Selection {
 			m.forget(c.Name)
 		}
 
-		if err := m.awaitReplacement(c); err != nil {
-			return Selection{Outdated: err}
+		if awaited := m.awaited(ctx, c); len(awaited) > 0 {
+			return Selection{Outdated: &OutdatedError{Phase: v1alpha1.PhaseWaiting, Message: m.explainDelay(c, awaited)}}
 		}
 
 		return Selection{Enforce: c}
@@ -245,7 +245,7 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 		known = append(known, m.Coordinator.Rollouts()...)
 	}
 
-	for _, g := range m.slots(candidates) {
+	for _, g := range m.slots(ctx, candidates) {
 		if ctx.Err() == nil {
 			finished = append(finished, m.update(ctx, g)...)
 		}
@@ -258,14 +258,18 @@ func (m *Manager) Advance(ctx context.Context, candidates []string) (finished []
 		}
 	}
 
-	return append(finished, m.takeReplaced()...)
+	return finished
 }
 
 // slots returns the updates that this node may begin now. In a cluster, that is the one that the
 // controller has permitted, if any. Without a controller, every NodeConfig in candidates may
 // update.
-func (m *Manager) slots(candidates []string) (slots []v1alpha1.SlotSpec) {
+func (m *Manager) slots(ctx context.Context, candidates []string) (slots []v1alpha1.SlotSpec) {
 	if m.Coordinator == nil {
+		if len(candidates) > 0 {
+			slots = m.replacingSlots(ctx)
+		}
+
 		for _, name := range candidates {
 			slots = append(slots, v1alpha1.SlotSpec{Revisions: []v1alpha1.SlotRevision{{NodeConfig: name}}})
 		}
@@ -317,6 +321,7 @@ func (m *Manager) update(ctx context.Context, s v1alpha1.SlotSpec) []string {
 			Slot:          s,
 			Rollout:       spec,
 			CheckSettings: c.Rollout.CheckSettings(),
+			Follows:       len(e.report.Awaits) > 0,
 		}
 
 		reports[name] = e.state.updating()
@@ -367,14 +372,22 @@ func (m *Manager) perform(ctx context.Context, bt *batch, configs []*nodeconfig.
 	err := m.begin(ctx, bt, configs)
 	if err == nil {
 		m.complete(ctx, bt)
-	} else if ctx.Err() == nil {
-		for _, s := range bt.members {
+		return
+	}
+	if ctx.Err() != nil {
+		return
+	}
+
+	for _, s := range bt.members {
+		if errors.Is(err, health.ErrUnusable) {
+			s.askForRetry(v1alpha1.RetryUntested, "nothing was changed, because "+err.Error())
+		} else {
 			s.fail(m.Env.Now(), v1alpha1.PhaseFailed,
 				"nothing was changed, because the rollback watchdog could not be set up: "+report.OneLine(err))
 		}
-
-		m.conclude(ctx, bt)
 	}
+
+	m.conclude(ctx, bt)
 }
 
 // RecordRun tells the controller the result of a routine run of the named NodeConfig, so that a

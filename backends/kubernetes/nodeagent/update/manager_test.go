@@ -38,6 +38,7 @@ type node struct {
 	others    map[string]string // the specs of NodeConfigs besides "one"
 	deleted   string
 	tombstone *nodeconfig.Config
+	awaited   map[string][]string // by the name of a leaving NodeConfig
 	checks    []health.Check
 	before    healthcheck.Baseline
 	journal   string // what journalctl prints during runUpdate
@@ -74,14 +75,15 @@ func (n *node) Sync(ctx context.Context) {
 	}
 }
 
-func (n *node) Deleted(name string) bool                     { return name == n.deleted }
-func (n *node) Names() []string                              { return slices.Sorted(maps.Keys(n.others)) }
-func (n *node) IsUnapplied(string) bool                      { return true }
-func (n *node) Invalidate(string)                            {}
-func (n *node) Rollouts() []string                           { return nil }
-func (n *node) Slot() (v1alpha1.SlotSpec, bool)              { return n.slot, n.slot.ID > 0 }
-func (*node) Register()                                      {}
-func (n *node) SetRollout(_ string, r *v1alpha1.NodeRollout) { n.report = r }
+func (n *node) Deleted(name string) bool                        { return name == n.deleted }
+func (n *node) Names() []string                                 { return slices.Sorted(maps.Keys(n.others)) }
+func (n *node) Leaving() []string                               { return slices.Sorted(maps.Keys(n.awaited)) }
+func (n *node) Awaited(_ context.Context, name string) []string { return n.awaited[name] }
+func (n *node) Invalidate(string)                               {}
+func (n *node) Rollouts() []string                              { return nil }
+func (n *node) Slot() (v1alpha1.SlotSpec, bool)                 { return n.slot, n.slot.ID > 0 }
+func (*node) Register()                                         {}
+func (n *node) SetRollout(_ string, r *v1alpha1.NodeRollout)    { n.report = r }
 
 func (n *node) PodPorts(context.Context) []int { return n.podPorts }
 

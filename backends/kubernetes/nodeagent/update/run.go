@@ -13,7 +13,6 @@ import (
 	"github.com/tlspu/keel/core/change/transaction"
 	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/wait"
 )
 
@@ -157,14 +156,20 @@ func (r *run) applyAll(ctx context.Context) error {
 
 // applyRemaining makes one pass over the batch's NodeConfigs that are not applied yet, and returns the first failure.
 func (r *run) applyRemaining(ctx context.Context) (mayRetry bool, failure error) {
-	for _, s := range r.members {
-		if r.applied[s.Name] != nil {
+	// Members go one by one, which shows whose restart fails. But no service may restart between a pruning and the
+	// updates that it follows.
+	size := 1
+	if slices.ContainsFunc(r.members, func(s *state) bool { return s.Attempt.Follows }) {
+		size = len(r.members)
+	}
+
+	for group := range slices.Chunk(r.members, size) {
+		if r.applied[group[0].Name] != nil {
 			continue
 		}
 
-		applied, err := r.apply(ctx, s)
+		err := r.apply(ctx, group)
 		if err == nil {
-			r.applied[s.Name] = applied
 			continue
 		}
 
@@ -172,75 +177,127 @@ func (r *run) applyRemaining(ctx context.Context) (mayRetry bool, failure error)
 			return false, cause
 		}
 
-		// Only a join retries, and never after a lockout: the second attempt would find the administrators already
-		// locked out, and so the lockout check would let the change pass.
-		if !s.Attempt.isJoin() || transaction.IsLockout(err) {
-			return false, &memberError{name: s.Name, err: err}
+		if unapplied, ok := errors.AsType[*transaction.UnappliedError](err); ok {
+			err = &memberError{name: unapplied.Target, err: err}
+		} else if size == 1 {
+			err = &memberError{name: group[0].Name, err: err}
 		}
 
-		if failure == nil {
-			failure = &memberError{name: s.Name, err: err}
+		// Only a join retries, and never after a lockout: the second attempt would find the administrators already
+		// locked out, and so the lockout check would let the change pass.
+		if !r.first().isJoin() || transaction.IsLockout(err) {
+			return false, err
 		}
+
+		failure = cmp.Or(failure, err)
 	}
 
 	return true, failure
 }
 
-// apply changes the host to the new revision of one NodeConfig of the batch. If it succeeds, the Err field of the
-// result is either nil or a request for a reboot.
-func (r *run) apply(ctx context.Context, s *state) (*Applied, error) {
-	for r.manager.Catalog.Desired(s.Name) == nil { // a new agent has not synced yet
+// apply changes the host to the new revisions of some members, restarts their services once, and fills in r.applied.
+// The Err field of such a result is either nil or a request for a reboot.
+func (r *run) apply(ctx context.Context, group []*state) error {
+	// A pruning that had to wait halfway would leave the old and the new files in place together.
+	for len(group) > 1 && r.manager.host.Claims.Settled(r.manager.Env.Now()) != nil {
+		if err := r.pause(ctx); err != nil {
+			return err
+		}
+	}
+
+	r.manager.host.Handlers.Forget() // drop cached queries, which another member may have made outdated
+
+	var changes []*memberChange
+
+	for _, s := range group {
+		change, err := r.newChange(ctx, s)
+		if err != nil {
+			return err
+		}
+		defer change.transaction.FinishPass(ctx)
+
+		changes = append(changes, change)
+	}
+
+	results, err := r.ensure(ctx, changes)
+	for errors.As(err, new(*drift.Wait)) { // for example, the package manager is locked
+		if err := r.pause(ctx); err != nil {
+			return err
+		}
+
+		results, err = r.ensure(ctx, changes)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	for i, change := range changes {
+		units, err := health.ActiveUnits(ctx, r.manager.Env.Run, change.listed)
+		if err != nil {
+			return err
+		}
+
+		name := change.config.Name
+		r.unitChecks[name] = health.Units(r.manager.Env.Run, slices.Concat(units, change.attempt.Running), change.host.Verifier)
+		r.applied[name] = &Applied{results[i], change.host.Restarted}
+	}
+
+	return nil
+}
+
+// A memberChange applies one member of a batch, and records that in the member's own undo log.
+type memberChange struct {
+	attempt     *attempt
+	config      *nodeconfig.Config
+	host        *nodeconfig.Applier
+	transaction *transaction.Transaction
+	// listed holds the member's units, as read before the change. Afterwards, those of pruned objects are unknown.
+	listed []string
+}
+
+func (r *run) newChange(ctx context.Context, s *state) (*memberChange, error) {
+	m := r.manager
+
+	for m.Catalog.Desired(s.Name) == nil { // a new agent has not synced yet
 		if err := r.pause(ctx); err != nil {
 			return nil, err
 		}
 	}
 
-	c, err := r.manager.Catalog.Desired(s.Name).Writable().At(s.Attempt.Revision)
+	c, err := m.Catalog.Desired(s.Name).Writable().At(s.Attempt.Revision)
 	if err != nil {
 		return nil, err
 	}
 
-	r.manager.host.Handlers.Forget() // drop cached queries, which another member may have made outdated
+	options := transaction.Options{Command: m.command(), Agent: true, Watchdog: m.store.watchdog(s.Name)}
+	t := transaction.New(m.Env, m.host.Tree, options)
 
-	listed := r.manager.host.Units(c) // read first: afterwards, the units of pruned objects are unknown
-
-	change := transaction.New(r.manager.Env, r.manager.host.Tree, transaction.Options{
-		Command:  r.manager.command(),
-		Agent:    true,
-		Watchdog: r.manager.store.watchdog(s.Name),
-	})
-	defer change.FinishPass(ctx)
-
-	h := r.manager.host.Recording(change)
+	h := m.host.Recording(t)
 	h.Verifier.Interrupt = func() error { return r.interrupted(ctx) }
 
 	if s.Attempt.Sensitive {
 		h.Verifier.Sensitive = func(string) bool { return true }
 	}
 
-	options := drift.Options{
-		Lock:       r.lock,
-		Supervisor: change,
-		Hook:       func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) },
+	return &memberChange{attempt: s.Attempt, config: c, host: h, transaction: t, listed: m.host.Units(c).All()}, nil
+}
+
+func (r *run) ensure(ctx context.Context, changes []*memberChange) ([]drift.Result, error) {
+	var members []transaction.Member
+
+	for _, change := range changes {
+		members = append(members, transaction.Member{
+			Target: updateRun{change.host.Target(change.config.Name, change.config), change.attempt},
+			Options: drift.Options{
+				Lock:       r.lock,
+				Supervisor: change.transaction,
+				Hook:       func(context.Context, int, drift.Step, *drift.Outcome) error { return r.interrupted(ctx) },
+			},
+		})
 	}
 
-	res := drift.Ensure(ctx, updateRun{h.Target(c.Name, c), s.Attempt}, options)
-	for errors.As(res.Err, new(*drift.Wait)) { // for example, the package manager is locked
-		if err := r.pause(ctx); err != nil {
-			return nil, err
-		}
-
-		res = drift.Ensure(ctx, updateRun{h.Target(c.Name, c), s.Attempt}, options)
-	}
-
-	if res.Err != nil && !handler.OnlyNeedsReboot(res) {
-		return nil, res.Err
-	}
-
-	units, err := health.ActiveUnits(ctx, r.manager.Env.Run, listed.All())
-	r.unitChecks[s.Name] = health.Units(r.manager.Env.Run, slices.Concat(units, s.Attempt.Running), h.Verifier)
-
-	return &Applied{res, h.Restarted}, err
+	return transaction.EnsureTogether(ctx, members)
 }
 
 // An updateRun wraps the run that applies a NodeConfig during an update, to adjust its entry in the host's history.

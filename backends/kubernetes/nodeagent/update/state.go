@@ -62,6 +62,8 @@ type state struct {
 	Attempt    *attempt  `json:"attempt,omitempty"`
 	Failures   []failure `json:"failures,omitempty"` // oldest first
 	LastFailed bool      `json:"lastFailed,omitempty"`
+	// Retry is set if the latest update has ended without a verdict on its revision.
+	Retry *retry `json:"retry,omitempty"`
 	// JoinError is why the latest update failed, if its slot was a join.
 	JoinError string `json:"joinError,omitempty"`
 	// Damage is set after an incomplete rollback, and holds the node's health from before the failed update. While it
@@ -95,6 +97,14 @@ type historyEntry struct {
 	Time       time.Time      `json:"time"`
 }
 
+// retry describes why a revision needs another update.
+type retry struct {
+	Reason   v1alpha1.RetryReason `json:"reason"`
+	Revision string               `json:"revision"`
+	Checksum string               `json:"checksum"`
+	Message  string               `json:"message"`
+}
+
 // unrecovered describes a rollback after which the health checks have not passed yet.
 type unrecovered struct {
 	Attempt attempt `json:"attempt"`
@@ -126,6 +136,10 @@ type attempt struct {
 	Unbooted bool `json:"unbooted,omitempty"`
 	// Bystander is set if the batch has failed because of another NodeConfig.
 	Bystander bool `json:"bystander,omitempty"`
+	// OwnFault is set if one of this NodeConfig's resources has failed.
+	OwnFault bool `json:"ownFault,omitempty"`
+	// Follows is set for a pruning that shares the slot with the NodeConfigs that it waits for.
+	Follows bool `json:"follows,omitempty"`
 }
 
 func (a *attempt) isJoin() bool { return a.Slot.Purpose == v1alpha1.PurposeJoin }
@@ -153,6 +167,8 @@ type failure struct {
 	// Outage is set if the check that caused the rollback still failed afterwards, which points to an outage elsewhere.
 	// The revision then gets another attempt.
 	Outage bool `json:"outage,omitempty"`
+	// OwnFault is reported as v1alpha1.NodeRollout.OwnFault.
+	OwnFault bool `json:"ownFault,omitempty"`
 }
 
 func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, message string) v1alpha1.NodeRollout {
@@ -170,6 +186,8 @@ func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, 
 
 	// Do not report the node as unhealthy after an undo: a check that depends on the undone revision is bound to fail.
 	r.Unhealthy = s.Unrecovered != nil && !s.Unrecovered.Attempt.Slot.Rollback
+
+	r.OwnFault = s.LastFailed && s.Failures[len(s.Failures)-1].OwnFault
 
 	if s.Current != nil {
 		r.CurrentRevision = s.Current.ID
@@ -255,6 +273,9 @@ func (s *state) commit(now time.Time, irreversible []string) {
 	if len(a.Skipped) > 0 {
 		notes = append(notes, "skipped checks that could not be used on this node: "+strings.Join(a.Skipped, ", "))
 	}
+	if s.Retry != nil && s.Retry.Reason == v1alpha1.RetrySuspected {
+		notes = append(notes, "passed at the second attempt; the first was "+s.Retry.Message)
+	}
 	if a.AwaitingReboot {
 		notes = append(notes, "the update asked for a reboot, which spec.rollout.disruption does not allow")
 	}
@@ -267,6 +288,7 @@ func (s *state) commit(now time.Time, irreversible []string) {
 	s.Note = strings.Join(notes, "; ")
 
 	s.LastFailed = false
+	s.Retry = nil
 	s.JoinError = ""
 	s.lost = nil
 	s.Damage = nil
@@ -298,6 +320,7 @@ func (s *state) fail(now time.Time, phase v1alpha1.Phase, message string) {
 		return
 	}
 
+	s.Retry = nil
 	s.Failures = append(s.Failures, failure{
 		Revision:      a.Revision.ID,
 		Checksum:      a.Revision.Checksum,
@@ -305,11 +328,22 @@ func (s *state) fail(now time.Time, phase v1alpha1.Phase, message string) {
 		CheckSettings: a.CheckSettings,
 		Phase:         phase,
 		Message:       nodeconfig.Truncate(message, maxMessage),
+		OwnFault:      a.OwnFault || strings.HasPrefix(message, rolledBack+health.ScriptPrefix),
 	})
 
 	s.Failures = s.Failures[max(0, len(s.Failures)-maxFailures):]
 	s.LastFailed = !a.Slot.Rollback
 	s.addHistory(a.Revision.ID, a.Generation, phase, now)
+}
+
+// askForRetry notes in s that the update in progress has ended without a verdict on its revision.
+func (s *state) askForRetry(reason v1alpha1.RetryReason, message string) {
+	s.Retry = &retry{
+		Reason:   reason,
+		Revision: s.Attempt.Revision.ID,
+		Checksum: s.Attempt.Revision.Checksum,
+		Message:  nodeconfig.Truncate(message, maxMessage),
+	}
 }
 
 // store loads and saves the state of each NodeConfig. It reads a state from the host whenever needed instead of caching

@@ -79,7 +79,7 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 
 	switch {
 	case i >= 0:
-		return s.progressOfPruning(ctx, policy, policy.Status.Prunable[i], pending, s.postponedPruning(nodes))
+		return s.progressOfPruning(ctx, policy, policy.Status.Prunable[i], pending)
 	case len(alive) > 0:
 		return "the NodeConfig is deleted; waiting for " + handler.Listed(alive), false, nil
 	default:
@@ -87,25 +87,11 @@ func (s *session) progressOfDeleted(ctx context.Context, notFound error) (line s
 	}
 }
 
-// postponedPruning explains why one of the nodes that the NodeConfig leaves does not ask to prune it yet. It returns ""
-// if there is no such node.
-func (s *session) postponedPruning(nodes []*rollout.Node) string {
-	for _, n := range nodes {
-		report := n.State.Status.Rollouts[s.name]
-		if n.Ready && report.Leaving && report.Phase == v1alpha1.PhaseIdle {
-			return n.Name + ": " + report.Message
-		}
-	}
-
-	return ""
-}
-
 func (s *session) progressOfPruning(
 	ctx context.Context,
 	policy *v1alpha1.RolloutPolicy,
 	deleted v1alpha1.Prunable,
 	pending []string,
-	postponed string,
 ) (line string, done bool, err error) {
 	progress := rollout.Progress(policy, v1alpha1.Tombstone(deleted.Name, deleted.UID, deleted.Rollout))
 
@@ -119,8 +105,6 @@ func (s *session) progressOfPruning(
 	switch {
 	case deleted.DeletionTime == nil:
 		return "the NodeConfig is deleted; waiting for the controller to confirm the deletion", false, nil
-	case postponed != "" && !progress.Is(v1alpha1.RolloutHalted):
-		return "the NodeConfig is deleted; " + postponed, false, nil
 	case progress.Is(v1alpha1.RolloutHalted), progress.Is(v1alpha1.RolloutStalled), onlyFailuresLeft:
 		err := fmt.Errorf("the pruning of the deleted NodeConfig has stopped: %s; apply the NodeConfig again, or run: keel rollout prune %s",
 			progress.Message, s.name)

@@ -13,7 +13,6 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/tlspu/keel/api/v1alpha1"
-	"github.com/tlspu/keel/backends/kubernetes/rollout"
 )
 
 // editedCluster records the writes to its NodeConfig. It has no controller.
@@ -88,7 +87,7 @@ func TestStatus_followsThePruning(t *testing.T) {
 	deleted := v1alpha1.Prunable{Name: "a", Rollout: &v1alpha1.Rollout{}, DeletionTime: new(metav1.Now())}
 
 	for _, pending := range [][]string{nil, {"node-1"}} {
-		line, done, err := p.progressOfPruning(t.Context(), new(v1alpha1.RolloutPolicy), deleted, pending, "")
+		line, done, err := p.progressOfPruning(t.Context(), new(v1alpha1.RolloutPolicy), deleted, pending)
 		if err != nil || done != (pending == nil) {
 			t.Errorf("with %v left: %q, %t, %v", pending, line, done, err)
 		}
@@ -107,16 +106,10 @@ func TestStatus_failsIfOnlyFailedNodesHaveYetToPrune(t *testing.T) {
 
 	// No node is pending once the failed node has been deleted.
 	for _, pending := range [][]string{{"node-1"}, nil} {
-		line, _, err := p.progressOfPruning(t.Context(), policy, deleted, pending, "")
+		line, _, err := p.progressOfPruning(t.Context(), policy, deleted, pending)
 		if (err != nil) != (pending != nil) {
 			t.Errorf("with %v left: %q, %v", pending, line, err)
 		}
-	}
-
-	// A node that waits for a replacement has not failed.
-	line, done, err := p.progressOfPruning(t.Context(), policy, deleted, []string{"node-1"}, "node-1: not pruned yet")
-	if err != nil || done || !strings.HasSuffix(line, "not pruned yet") {
-		t.Errorf("got %q, %t, %v", line, done, err)
 	}
 }
 
@@ -168,7 +161,7 @@ func TestStatus_namesWhatPruningHasKept(t *testing.T) {
 	for failure, want := range map[error]string{nil: "node-1: /etc/motd", io.ErrClosedPipe: "closed pipe"} {
 		p.Client = keepingCluster{err: failure}
 
-		line, _, err := p.progressOfPruning(t.Context(), new(v1alpha1.RolloutPolicy), deleted, nil, "")
+		line, _, err := p.progressOfPruning(t.Context(), new(v1alpha1.RolloutPolicy), deleted, nil)
 		if !strings.Contains(fmt.Sprint(line, err), want) {
 			t.Errorf("got %q, %v", line, err)
 		}
@@ -182,20 +175,5 @@ func TestPrune_keepNeverTurnsPruningOn(t *testing.T) {
 
 	if err := p.run(t.Context(), io.Discard); err != nil || strings.Join(cluster.writes, " ") != "prune=false prune=false prune=false delete" {
 		t.Errorf("got %v, %v", cluster.writes, err)
-	}
-}
-
-func TestStatus_explainsAPostponedPruningUnlessTheNodeIsDown(t *testing.T) {
-	p, _ := newPruner()
-
-	state := new(v1alpha1.NodeState)
-	state.Status.Rollouts = map[string]v1alpha1.NodeRollout{
-		"a": {Leaving: true, Phase: v1alpha1.PhaseIdle, Message: "not pruned yet"},
-	}
-
-	for isReady, want := range map[bool]string{true: "node-1: not pruned yet", false: ""} {
-		if got := p.postponedPruning([]*rollout.Node{{Name: "node-1", Ready: isReady, State: state}}); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
 	}
 }

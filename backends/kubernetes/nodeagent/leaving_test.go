@@ -1,11 +1,15 @@
 package nodeagent
 
 import (
+	"context"
 	"os"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/test/support/must"
 	"github.com/tlspu/keel/test/support/nodetest"
 )
@@ -28,8 +32,8 @@ func newLabelledFixture(t *testing.T) *dirFixture {
 }
 
 func TestAgent_prunesOnlyAfterTheReplacementHasSucceeded(t *testing.T) {
-	old := withFields(pruningDoc("a"), "services: [a.service]")
-	replacement := withFields(nodetest.Doc("b", "one"), "services: [a.service]")
+	old := pruningDoc("a")
+	replacement := nodetest.Doc("b", "one")
 
 	faults := map[string]string{
 		"failing":               strings.Replace(replacement, "/etc/b", "/etc/blocker/b", 1),
@@ -66,24 +70,45 @@ func TestAgent_prunesOnlyAfterTheReplacementHasSucceeded(t *testing.T) {
 	}
 }
 
-func TestAgent_IsUnapplied_untilTheLatestVersionHasRun(t *testing.T) {
-	f := newDirFixture(t)
-	f.pass(t)
+func TestAgent_prunesDespiteAnOldFailure(t *testing.T) {
+	for name, depart := range departures {
+		for age, wantKept := range map[time.Duration]bool{commitSpan / 2: true, 2 * commitSpan: false} {
+			t.Run(name+"/"+age.String(), func(t *testing.T) {
+				f := newLabelledFixture(t)
+				f.write(t, "a.yaml", pruningDoc("a"))
+				f.pass(t)
 
-	for _, version := range []string{"first", "edited"} {
-		f.write(t, "a.yaml", nodetest.Doc("a", version))
-		must.NoError(t, f.agent.sync(t.Context()))
+				f.write(t, "b.yaml", withFields(nodetest.Doc("b", "one"), "interval: 1ms"))
+				f.later(t, age)
 
-		if !f.agent.IsUnapplied("a") {
-			t.Errorf("the %s version counts as applied before it has run", version)
-		}
-
-		f.later(t, time.Minute)
-
-		if f.agent.IsUnapplied("a") {
-			t.Errorf("the %s version has run, but does not count as applied", version)
+				f.stop(t)
+				depart(t, f, pruningDoc("a"))
+				f.later(t, time.Minute)
+				f.expectFiles(t, map[string]bool{"a": wantKept})
+			})
 		}
 	}
+}
+
+func TestAgent_prunesBeforeTheReplacementRestarts(t *testing.T) {
+	f := newDirFixture(t)
+	f.Env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		if slices.Contains(c.Argv, "restart") && f.content(t, "a") != "" && f.content(t, "b") != "" {
+			t.Error("the service has restarted with both files")
+		}
+
+		return f.Systemd.Run(ctx, c)
+	})
+
+	f.write(t, "a.yaml", pruningDoc("a"))
+	f.pass(t)
+
+	f.write(t, "b.yaml", withFields(nodetest.Doc("b", "one"), "services: [a.service]"))
+	f.remove(t, "a.yaml")
+	f.later(t, time.Minute)
+
+	f.expectFiles(t, map[string]bool{"a": false, "b": true})
+	f.Restarts(t, "daemon-reload", "restart a.service")
 }
 
 func TestScheduler_runsALeavingNodeConfigLast(t *testing.T) {
@@ -92,4 +117,29 @@ func TestScheduler_runsALeavingNodeConfigLast(t *testing.T) {
 	if leaving.rank() <= (trigger{}).rank() {
 		t.Error("a single pass would prune before it has tried the replacement")
 	}
+}
+
+func TestAgent_onceKeepsACheckedNodeConfigUntilItsReplacementHasSucceeded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newSimulatedHost(t)
+		h.stop(t)
+		h.settings.Once = true
+
+		h.write(t, "a.yaml", withFields(pruningDoc("a"), "rollout: {minReadySeconds: 0}"))
+		must.NoError(t, h.run(t))
+
+		must.NoError(t, os.WriteFile(h.Env.Root+"/etc/blocker", nil, 0o600))
+		h.write(t, "b.yaml", strings.Replace(nodetest.Doc("b", "one"), "/etc/b", "/etc/blocker/b", 1))
+		h.remove(t, "a.yaml")
+
+		if err := h.run(t); err == nil || !strings.Contains(h.out.String(), "keel node prune a") {
+			t.Errorf("got %v:\n%s", err, &h.out)
+		}
+
+		h.expectFiles(t, map[string]bool{"a": true})
+
+		h.write(t, "b.yaml", nodetest.Doc("b", "one"))
+		must.NoError(t, h.run(t))
+		h.expectFiles(t, map[string]bool{"a": false, "b": true})
+	})
 }
