@@ -204,6 +204,10 @@ type NodeRollout struct {
 	// Untested. The node gets another slot before any other node does.
 	// +optional
 	Retry RetryReason `json:"retry"`
+	// Replaces is true if the update to CurrentRevision has also pruned another NodeConfig. A rollback would leave the
+	// node with neither, so onFailure: Rollback skips the node.
+	// +optional
+	Replaces bool `json:"replaces"`
 	// OwnFault is true if UpdateRevision has failed in one of its own resources or health checks. Otherwise the
 	// combination with another NodeConfig may be the cause.
 	// +optional

@@ -142,8 +142,7 @@ func (a *Applier) deletedFromFolders(ctx context.Context, given []*Config) (tomb
 		}
 	}
 
-	// A missing NodeConfig may be in an unreadable file, or in a document whose name is broken.
-	if len(folders) == 0 || a.env.ReadErr != nil || isGiven[FileName("")] {
+	if len(folders) == 0 || !a.isComplete(given) {
 		return nil
 	}
 
@@ -162,6 +161,12 @@ func (a *Applier) deletedFromFolders(ctx context.Context, given []*Config) (tomb
 	}
 
 	return tombstones
+}
+
+// isComplete reports whether a NodeConfig that is missing from a command's input is known not to exist. It may otherwise
+// be in an unreadable file, or in a document whose name is broken.
+func (a *Applier) isComplete(given []*Config) bool {
+	return a.env.ReadErr == nil && !slices.ContainsFunc(given, func(c *Config) bool { return c != nil && c.Name == "" })
 }
 
 func (a *Applier) folderTombstone(ctx context.Context, list *inventory.List) *Config {

@@ -69,13 +69,15 @@ func (a *Applier) noteArrivals(ctx context.Context, set documents) {
 
 	slices.Sort(folders)
 
+	isComplete := a.isComplete(set.configs)
+
 	a.Arrivals = arrivals.Open(a.Tree, strings.Join(slices.Compact(folders), "\n"))
 
 	if mayPrune {
-		a.Arrivals.Note(a.env.Now(), revisions)
+		a.Arrivals.Note(a.env.Now(), revisions, isComplete)
 	}
 
-	if a.env.ReadErr == nil { // a missing NodeConfig may be in the unreadable file
+	if isComplete {
 		a.Arrivals.ForgetFunc(func(name string) bool { return revisions[name].Digest == "" })
 	}
 

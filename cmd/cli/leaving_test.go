@@ -92,3 +92,17 @@ func TestApply_rollsBackAReplacementWithThePruning(t *testing.T) {
 	s.expectFile("old", "")
 	s.expectFile("first", "a")
 }
+
+func TestApply_keepsWaitingOnceAnUnreadableFileIsRepaired(t *testing.T) {
+	s := newSite(t)
+	s.declare("a.yaml", "old", "prune: true, "+fileSpec("old", "content: a"))
+	s.expect("apply -f site", 0)
+
+	s.declare("a.yaml", "new", "prune: true, "+fileSpec("hosts/new", "content: a"))
+	s.write("site/b.yaml", "}")
+	s.runReal("apply", "-f", s.dir+"/site", "--root", s.dir+"/root")
+
+	s.remove("b.yaml")
+	s.expect("apply -f site", 16, "keel node prune old")
+	s.expectFile("old", "a")
+}

@@ -47,6 +47,14 @@ func TestReplace(t *testing.T) {
 			h.must("systemctl is-active " + name + ".socket")
 		}
 
+		// A unit that cannot start keeps Keel from writing the job after it.
+		job := "{type: file, params: {path: /etc/cron.d/%s, content: \"# job\\n\"}}"
+
+		h.write("/etc/systemd/system/broken.service", "[Service]\nType=oneshot\nExecStart=false\n")
+		replace("backup", "resources: ["+fmt.Sprintf(job, "backup")+"]", 0)
+		replace("all", "resources: [{type: service, params: {unit: broken, active: 'true'}}, "+fmt.Sprintf(job, "all")+"]", 16)
+		h.must("test -e /etc/cron.d/backup")
+
 		// A rename changes nothing that a service reads.
 		const setting = "services: [nginx], type: sysctl, params: {key: net.ipv4.tcp_keepalive_time, value: '601'}"
 		const invocation = "systemctl show --value -p InvocationID nginx"

@@ -315,7 +315,7 @@ func (a *agent) syncWith(ctx context.Context, earlier []string) error {
 		}
 	}
 
-	a.noteArrivals(append(earlier, changed...))
+	a.noteArrivals(append(earlier, changed...), incomplete == nil)
 
 	a.health.SetReady(a.catalog.ready(), errors.Join(a.catalog.err(), a.backend.store.Err()))
 	a.metrics.FactsCollected(a.catalog.facts.collected)

@@ -38,7 +38,7 @@ func (a *agent) Awaited(ctx context.Context, name string) []string {
 func (a *agent) Leaving() []string { return slices.Sorted(maps.Keys(a.leaving)) }
 
 // noteArrivals records the latest revisions of the named NodeConfigs.
-func (a *agent) noteArrivals(changed []string) {
+func (a *agent) noteArrivals(changed []string, isComplete bool) {
 	revisions := map[string]arrivals.Revision{}
 
 	for _, name := range changed {
@@ -54,7 +54,7 @@ func (a *agent) noteArrivals(changed []string) {
 		}
 	}
 
-	a.runner.host.Arrivals.Note(a.env.Now(), revisions)
+	a.runner.host.Arrivals.Note(a.env.Now(), revisions, isComplete)
 
 	// A leaving NodeConfig runs in the same pass as the edit that it waits for, and so before the services restart.
 	for name, awaited := range a.leaving {

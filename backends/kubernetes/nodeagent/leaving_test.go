@@ -143,3 +143,18 @@ func TestAgent_onceKeepsACheckedNodeConfigUntilItsReplacementHasSucceeded(t *tes
 		h.expectFiles(t, map[string]bool{"a": false, "b": true})
 	})
 }
+
+func TestAgent_keepsWaitingOnceAnUnreadableFileIsRepaired(t *testing.T) {
+	f := newDirFixture(t)
+	f.write(t, "a.yaml", pruningDoc("a"))
+	f.pass(t)
+
+	f.write(t, "b.yaml", withFields(nodetest.Doc("b", "one"), "interval: 1ms"))
+	f.write(t, "c.yaml", "}")
+	f.remove(t, "a.yaml")
+	f.later(t, 2*commitSpan)
+
+	f.remove(t, "c.yaml")
+	f.later(t, time.Minute)
+	f.expectFiles(t, map[string]bool{"a": true})
+}

@@ -68,6 +68,11 @@ func (p planner) withLeaving(w *wave, n *Node, l limits, together []*revision) (
 func (p planner) missingFor(leaving, w *wave, n *Node, l limits, together []*revision) (missing []*revision, canShare bool, wait error) {
 	wait = p.checkDue(leaving.revision, n, l)
 
+	// The revisions may have passed their canaries before the deletion arrived.
+	if leaving.LastProgressTime == nil && len(leaving.active) > 0 {
+		wait = fmt.Errorf("one node tries the pruning of %s first", leaving.NodeConfig)
+	}
+
 	for _, name := range n.Report(leaving.config).Awaits {
 		if slices.Contains(namesOf(together), name) {
 			continue

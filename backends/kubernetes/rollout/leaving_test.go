@@ -53,3 +53,37 @@ func TestPruning_losesItsSlotIfItMustNowWait(t *testing.T) {
 	w.editReport(0, "old", func(r *v1alpha1.NodeRollout) { r.Awaits = []string{"new"} })
 	expect(t, w.step(), "")
 }
+
+func TestPruning_thatCameLateHasACanaryToo(t *testing.T) {
+	w := newWorld(3, "100%")
+	w.commit(v1alpha1.Rollout{}, "good")
+	w.wave()
+
+	w.apply("old", "leaving", v1alpha1.Rollout{})
+	w.config("old").Spec.Prune = true
+
+	for i := range w.nodes {
+		w.report(i)
+		w.editReport(i, "old", func(r *v1alpha1.NodeRollout) {
+			r.Leaving = true
+
+			if i > 0 {
+				r.Awaits = []string{"c0"}
+			}
+		})
+	}
+
+	expect(t, len(w.step()), "1")
+}
+
+func TestAutomaticRollback_sparesAReplacement(t *testing.T) {
+	w := newWorld(3, "100%")
+	w.apply("a", "good", v1alpha1.Rollout{OnFailure: v1alpha1.OnFailureRollback})
+	w.wave()
+	w.editReport(0, "a", func(r *v1alpha1.NodeRollout) { r.Replaces = true })
+
+	w.runFailing(func(int) bool { return true })
+
+	expect(t, w.nodesIn("a", v1alpha1.PhaseUpdated), "1")
+	expect(t, w.progress("a"), "Halted: .*1 nodes keep the revision.*")
+}

@@ -257,12 +257,18 @@ func (r *revision) candidates() []*Node {
 	case r.paused():
 		return nil
 	case r.reverting():
-		return r.updated
+		return r.revertible()
 	case r.halted():
 		return nil
 	}
 
 	return r.waiting
+}
+
+// revertible returns the updated nodes that a rollback concerns. An automatic one spares a node on which the revision
+// has replaced another NodeConfig, because that node would be left with neither.
+func (r *revision) revertible() []*Node {
+	return slices.DeleteFunc(slices.Clone(r.updated), func(n *Node) bool { return r.Undo == nil && n.Report(r.config).Replaces })
 }
 
 // failedBefore reports whether the node's last update of this NodeConfig failed. The agent's word
@@ -391,8 +397,13 @@ func (r *revision) describeHalt() string {
 		parts = append(parts, fmt.Sprintf("%d nodes failed in total", len(r.Failures)))
 	}
 
-	if r.reverting() && len(r.updated) > 0 {
-		remaining := fmt.Sprintf("%d updated nodes have yet to roll back", len(r.updated))
+	revertible := len(r.revertible())
+	if kept := len(r.updated) - revertible; r.reverting() && kept > 0 {
+		parts = append(parts, fmt.Sprintf("%d nodes keep the revision, which has replaced another NodeConfig there: revert the commit", kept))
+	}
+
+	if r.reverting() && revertible > 0 {
+		remaining := fmt.Sprintf("%d updated nodes have yet to roll back", revertible)
 		if r.blocked != nil && len(r.active) == 0 {
 			remaining += ": " + r.blocked.Error()
 		}

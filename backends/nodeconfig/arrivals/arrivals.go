@@ -30,6 +30,8 @@ type Revision struct {
 type arrival struct {
 	Revision
 	Time time.Time `json:"time"`
+	// Provisional is set if the source was incomplete at that time.
+	Provisional bool `json:"provisional,omitempty"`
 }
 
 type record struct {
@@ -44,10 +46,11 @@ type Log struct {
 
 	record
 
-	tree    *host.Tree
-	file    string
-	latest  time.Time
-	unsaved bool
+	tree           *host.Tree
+	file           string
+	latest         time.Time
+	unsaved        bool
+	hasProvisional bool
 }
 
 // Open returns the Log of a source, such as a folder. If the stored Log is unreadable, the result is empty. All
@@ -63,6 +66,8 @@ func Open(tree *host.Tree, source string) *Log {
 		if a.Time.After(l.latest) {
 			l.latest = a.Time
 		}
+
+		l.hasProvisional = l.hasProvisional || a.Provisional
 	}
 
 	return l
@@ -70,17 +75,33 @@ func Open(tree *host.Tree, source string) *Log {
 
 // Note records that the given revisions, which are keyed by name, are current. Those that are new arrive together, and
 // after all earlier ones even if the clock was set back.
-func (l *Log) Note(now time.Time, revisions map[string]Revision) {
+//
+// While a source is incomplete, for example because a file is unreadable, its deletions are unknown. The revisions of
+// that time therefore arrive once more when it is complete, together with those deletions.
+func (l *Log) Note(now time.Time, revisions map[string]Revision, isComplete bool) {
 	now = now.Round(0) // without the monotonic reading, which a stored time lacks
 	if !now.After(l.latest) {
 		now = l.latest.Add(time.Nanosecond)
 	}
 
+	arrive := func(name string, r Revision) {
+		l.Arrivals[name] = arrival{Revision: r, Time: now, Provisional: !isComplete}
+		l.hasProvisional = !isComplete
+		l.latest = now
+		l.unsaved = true
+	}
+
+	if isComplete && l.hasProvisional {
+		for name, a := range l.Arrivals {
+			if a.Provisional {
+				arrive(name, a.Revision)
+			}
+		}
+	}
+
 	for name, r := range revisions {
 		if known, ok := l.Arrivals[name]; !ok || known.Revision != r {
-			l.Arrivals[name] = arrival{Revision: r, Time: now}
-			l.latest = now
-			l.unsaved = true
+			arrive(name, r)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func TestMayReplace(t *testing.T) {
 			tree, _ := openTree(t)
 
 			l := Open(tree, "site")
-			l.Note(noon.Add(-tc.earlier), map[string]Revision{"new": tc.revision, "old": {Digest: "1", Prunes: true}})
+			l.Note(noon.Add(-tc.earlier), map[string]Revision{"new": tc.revision, "old": {Digest: "1", Prunes: true}}, true)
 			must.NoError(t, l.Save(t.Context()))
 
 			current := tc.revision
@@ -53,7 +53,7 @@ func TestMayReplace(t *testing.T) {
 
 			l = Open(tree, "site")
 			l.Slack = tc.slack
-			l.Note(noon, map[string]Revision{"new": current, "old": leaving})
+			l.Note(noon, map[string]Revision{"new": current, "old": leaving}, true)
 
 			if got := l.MayReplace("new", "old"); got != tc.want {
 				t.Errorf("got %t", got)
@@ -69,12 +69,28 @@ func TestForget_letsARevisionArriveAgain(t *testing.T) {
 	tree, _ := openTree(t)
 
 	l := Open(tree, "site")
-	l.Note(noon, map[string]Revision{"new": edited})
+	l.Note(noon, map[string]Revision{"new": edited}, true)
 	l.ForgetFunc(func(string) bool { return true })
-	l.Note(noon.Add(time.Hour), map[string]Revision{"new": edited, "old": leaving})
+	l.Note(noon.Add(time.Hour), map[string]Revision{"new": edited, "old": leaving}, true)
 
 	if !l.MayReplace("new", "old") {
 		t.Error("a commit that is made again would lose the old NodeConfig")
+	}
+}
+
+func TestNote_datesARevisionFromWhenTheSourceIsComplete(t *testing.T) {
+	tree, _ := openTree(t)
+
+	l := Open(tree, "site")
+	l.Note(noon, map[string]Revision{"old": {Digest: "1", Prunes: true}, "unrelated": edited}, true)
+	l.Note(noon.Add(time.Hour), map[string]Revision{"new": edited, "unrelated": edited}, false)
+	must.NoError(t, l.Save(t.Context()))
+
+	l = Open(tree, "site")
+	l.Note(noon.Add(2*time.Hour), map[string]Revision{"old": leaving}, true)
+
+	if !l.MayReplace("new", "old") || l.MayReplace("unrelated", "old") {
+		t.Errorf("got %+v", l.Arrivals)
 	}
 }
 
@@ -83,7 +99,7 @@ func TestSave_keepsAFileOnlyWhileSomethingPrunes(t *testing.T) {
 	l := Open(tree, "site")
 
 	for _, r := range []Revision{edited, leaving, edited} {
-		l.Note(noon, map[string]Revision{"a": r})
+		l.Note(noon, map[string]Revision{"a": r}, true)
 		must.NoError(t, l.Save(t.Context()))
 
 		if _, err := os.Stat(root + l.file); (err == nil) != r.Prunes {
@@ -93,7 +109,7 @@ func TestSave_keepsAFileOnlyWhileSomethingPrunes(t *testing.T) {
 }
 
 func TestRecord_storedFormat(t *testing.T) {
-	example := record{Arrivals: map[string]arrival{"motd": {Revision: Revision{Digest: "5f", Applies: true, Prunes: true}, Time: noon}}}
+	example := record{Arrivals: map[string]arrival{"motd": {Revision: Revision{Digest: "5f", Applies: true, Prunes: true}, Time: noon, Provisional: true}}}
 
 	statetest.Check(t, "node-agent", Dir+"/example.json", format(), example)
 }

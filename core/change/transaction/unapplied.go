@@ -19,8 +19,36 @@ import (
 // replaces must then stay on the host.
 //
 // It returns false if it was the service that failed. The service may have rejected the old and the new configuration
-// together, in which case pruning the old one repairs it.
-func IsUnapplied(r drift.Result) bool {
+// together, in which case pruning the old one repairs it. But it returns true if that failure has kept Keel from
+// applying a later resource.
+func IsUnapplied(r drift.Result) bool { return hasFailedResource(r) || hasSkippedResource(r) }
+
+// hasSkippedResource reports whether a resource still differs because its step was skipped.
+func hasSkippedResource(r drift.Result) bool {
+	var skipped, failed []string
+
+	for _, o := range r.Steps {
+		// Only the step of a resource writes a single field of the top level.
+		if writes := o.Step.Writes; len(writes) != 1 || len(writes[0]) != 1 || IsRestart(o) {
+			continue
+		}
+
+		if o.Failed() {
+			failed = append(failed, o.Step.Writes[0][0])
+		} else if o.Skipped {
+			skipped = append(skipped, o.Step.Writes[0][0])
+		}
+	}
+
+	return len(failed) > 0 && slices.ContainsFunc(r.Last(), func(f drift.Finding) bool {
+		isSkipped := len(f.Path) > 0 && slices.Contains(skipped, f.Path[0]) && !slices.Contains(failed, f.Path[0])
+
+		return isSkipped && !drift.Report{f}.InSync()
+	})
+}
+
+// hasFailedResource reports whether a run has failed for a reason other than a service or a required reboot.
+func hasFailedResource(r drift.Result) bool {
 	isFailedRestart := func(o drift.Outcome) bool { return o.Err != nil && IsRestart(o) }
 
 	hasServiceFailed := errors.As(r.Err, new(*systemd.UnitError)) || slices.ContainsFunc(r.Steps, isFailedRestart)
@@ -98,7 +126,7 @@ func beginAll(ctx context.Context, members []Member) (runs []*drift.PassRun, una
 	for i, m := range members {
 		runs = append(runs, drift.Begin(ctx, m.Target, m.Options))
 
-		if IsUnapplied(runs[i].Interim()) {
+		if hasFailedResource(runs[i].Interim()) {
 			return runs, i
 		}
 	}

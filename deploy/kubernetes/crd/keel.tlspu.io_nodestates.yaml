@@ -671,6 +671,11 @@ spec:
                         when spec.confirmedReboot has the same value.
                       format: int64
                       type: integer
+                    replaces:
+                      description: |-
+                        Replaces is true if the update to CurrentRevision has also pruned another NodeConfig. A rollback would leave the
+                        node with neither, so onFailure: Rollback skips the node.
+                      type: boolean
                     retry:
                       description: |-
                         Retry is set if the node's last slot for UpdateRevision ended without a verdict on it, and says why: Suspected or

@@ -236,7 +236,15 @@ func (m *Manager) record(ctx context.Context, bt *batch, s *state, phase watchdo
 		m.discardUndoLog(ctx, watchdog)
 	}
 
-	s.commit(m.Env.Now(), irreversibleChanges(watchdog))
+	irreversible := irreversibleChanges(watchdog)
+
+	replaced := slices.DeleteFunc(bt.open(), func(other *state) bool { return !other.Attempt.Follows || s.Attempt.Follows })
+	for _, other := range replaced {
+		irreversible = append(irreversible, "the pruning of "+other.Name)
+	}
+
+	s.commit(m.Env.Now(), irreversible)
+	s.Replaces = len(replaced) > 0
 
 	if removesSecret {
 		s.Previous = nil

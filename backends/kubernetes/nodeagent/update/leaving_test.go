@@ -67,6 +67,21 @@ func TestPruning_commitsWithItsReplacement(t *testing.T) {
 
 	p.runBatch(p.both)
 	p.expectBoth("Updated:old Updated:new")
+
+	if r := p.reportOn("two"); !r.Replaces || r.Irreversible != "the pruning of one" {
+		t.Errorf("an undo would lose both: %+v", r)
+	}
+}
+
+func TestPruning_isNotTiedToANodeThatCannotRunTheCheckPod(t *testing.T) {
+	p := replacing(t, "new")
+	p.before.Connectivity.Pods.Refused = true
+
+	p.runBatch(p.both)
+
+	if one, two := p.reportOn("one"), p.reportOn("two"); one.Retry != "" || two.Retry != v1alpha1.RetryUntested {
+		t.Errorf("got %+v and %+v", one, two)
+	}
 }
 
 func TestPruning_isRolledBackWithItsReplacementAndNotBlamed(t *testing.T) {

@@ -379,9 +379,11 @@ func (m *Manager) perform(ctx context.Context, bt *batch, configs []*nodeconfig.
 	}
 
 	for _, s := range bt.members {
-		if errors.Is(err, health.ErrUnusable) {
+		switch {
+		case s.Attempt.Follows: // it goes wherever the updates that it waits for go next
+		case errors.Is(err, health.ErrUnusable):
 			s.askForRetry(v1alpha1.RetryUntested, "nothing was changed, because "+err.Error())
-		} else {
+		default:
 			s.fail(m.Env.Now(), v1alpha1.PhaseFailed,
 				"nothing was changed, because the rollback watchdog could not be set up: "+report.OneLine(err))
 		}

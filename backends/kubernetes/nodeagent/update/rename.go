@@ -62,6 +62,7 @@ func (m *Manager) successorOf(old *state, c *nodeconfig.Config) *state {
 	s.Disruptive = old.Disruptive
 	s.Unverified = old.Unverified
 	s.Irreversible = old.Irreversible
+	s.Replaces = old.Replaces
 	s.RanBefore = old.RanBefore
 
 	return s

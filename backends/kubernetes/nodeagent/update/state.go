@@ -46,9 +46,10 @@ type state struct {
 	// allow.
 	RebootFields []string `json:"rebootFields,omitempty"`
 	Note         string   `json:"note,omitempty"`
-	// Unverified and Irreversible describe the update that applied Current; see v1alpha1.NodeRollout.
+	// Unverified, Irreversible and Replaces describe the update that applied Current; see v1alpha1.NodeRollout.
 	Unverified   bool   `json:"unverified,omitempty"`
 	Irreversible string `json:"irreversible,omitempty"`
+	Replaces     bool   `json:"replaces,omitempty"`
 	// RanBefore names the units of spec.services and spec.reload that were running before that update.
 	RanBefore []string `json:"ranBefore,omitempty"`
 	// Soak is the soak period of the latest update, in which its units are still watched.
@@ -196,6 +197,7 @@ func (s *state) report(generation int64, revision string, phase v1alpha1.Phase, 
 	if s.SlotID != 0 {
 		r.Unverified = s.Unverified
 		r.Irreversible = s.Irreversible
+		r.Replaces = s.Replaces
 
 		if s.Previous != nil {
 			r.PreviousRevision = s.Previous.ID

@@ -143,6 +143,7 @@ func TestState_storedFormat(t *testing.T) {
 		PodPorts:     []int{8080},
 		RanBefore:    []string{"a.service"},
 		Irreversible: "package nginx",
+		Replaces:     true,
 		Seen:         seenContent{FirstID: "0f", LatestID: "2f", Checksum: "1f", CheckSettings: "Reboot", Retry: 1},
 		History: []historyEntry{
 			{Revision: "0f", Generation: 2, Phase: v1alpha1.PhaseRolledBack, Time: time.Date(2026, 10, 15, 11, 0, 0, 0, time.UTC)},
