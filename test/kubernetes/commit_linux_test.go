@@ -65,6 +65,12 @@ func (f *fixture) awaitRollouts(t *testing.T, names ...string) {
 	}
 }
 
+// deleteAll removes the NodeConfigs of an earlier case, whose pruning would put all of the next commit into one slot.
+func (f *fixture) deleteAll(t *testing.T) {
+	f.run(t, "kubectl delete nodeconfigs --all")
+	f.awaitRollouts(t)
+}
+
 // count returns how many workers have a file.
 func (f *fixture) count(t *testing.T, path string) int {
 	return len(slices.DeleteFunc(slices.Clone(f.workers()), func(n *kubetest.Node) bool { return hostFile(t, n, path) == "" }))
@@ -127,6 +133,8 @@ func checkedFile(name, check string) string {
 
 // The culprit passes its canary, and fails on the node that first gets both NodeConfigs.
 func (f *fixture) testCulpritOfASharedSlot(t *testing.T) {
+	f.deleteAll(t)
+
 	innocent := checkedFile("innocent", "true")
 
 	f.commit(t, "innocent", innocent, "culprit", checkedFile("culprit", "test ! -e /etc/culprit || test ! -e /etc/innocent"))
@@ -141,6 +149,7 @@ func (f *fixture) testCulpritOfASharedSlot(t *testing.T) {
 }
 
 func (f *fixture) testClash(t *testing.T) {
+	f.deleteAll(t)
 	f.commit(t, "low", kubeletSetting(lowThreshold), "high", kubeletSetting(highThreshold))
 
 	var messages string
@@ -168,6 +177,7 @@ func (f *fixture) testClash(t *testing.T) {
 }
 
 func (f *fixture) testDeadNode(t *testing.T) {
+	f.deleteAll(t)
 	f.commit(t, "one", checkedFile("one", "true"), "two", checkedFile("two", "true"))
 
 	var victim *kubetest.Node

@@ -85,7 +85,7 @@ func (all *combinations) hasPassed(c combination) bool {
 // suspects returns the other revisions that may share the blame for a revision's failure on a node, which may be nil.
 // These are the ones that the node has, and that have never passed together with the failed one.
 func (all *combinations) suspects(failed *revision, n *Node) []*revision {
-	if n == nil || n.Report(failed.config).OwnFault || len(failed.updated) == 0 {
+	if n == nil || n.Report(failed.config).OwnFault {
 		return nil
 	}
 
