@@ -272,6 +272,11 @@ type RolloutProgress struct {
 	// may be what destroys the nodes.
 	// +optional
 	LostNode *NodeAtSlot `json:"lostNode,omitempty"`
+	// Clashes lists the revisions of other NodeConfigs that have failed on a node that had this one. A node that has
+	// one of them gets this revision only after that one is replaced or pruned.
+	// +optional
+	// +listType=atomic
+	Clashes []SlotRevision `json:"clashes,omitempty"`
 	// Retrying lists the nodes whose slot has ended without a verdict on the revision. No other node gets the revision
 	// until they have tried again.
 	// +optional

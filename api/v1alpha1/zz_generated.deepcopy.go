@@ -1041,6 +1041,11 @@ func (in *RolloutProgress) DeepCopyInto(out *RolloutProgress) {
 		*out = new(NodeAtSlot)
 		**out = **in
 	}
+	if in.Clashes != nil {
+		in, out := &in.Clashes, &out.Clashes
+		*out = make([]SlotRevision, len(*in))
+		copy(*out, *in)
+	}
 	if in.Retrying != nil {
 		in, out := &in.Retrying, &out.Retrying
 		*out = make([]NodeAtSlot, len(*in))

@@ -92,25 +92,51 @@ func (all *combinations) suspects(failed *revision, n *Node) []*revision {
 	return slices.DeleteFunc(slices.Clone(all.on[n]), func(r *revision) bool { return all.hasPassed(combination{failed}.with(r)) })
 }
 
+// recordClashes notes a revision's failures in the other revisions that may share the blame. The note outlasts the failed
+// revision, whose changes remain on other nodes for a while after it was deleted or corrected.
+func (d *decider) recordClashes(failed *revision) {
+	for _, failure := range failed.Failures {
+		for _, r := range d.combinations.suspects(failed, d.node(failure.Node)) {
+			if failure.UnconfirmedBy == "" && !slices.Contains(r.Clashes, failed.assigned()) {
+				r.Clashes = append(r.Clashes, failed.assigned())
+			}
+		}
+	}
+}
+
+// checkClashes returns an error if a node would keep a revision that has failed together with the given one.
+func checkClashes(r *revision, n *Node, together []*revision) error {
+	for _, clash := range r.Clashes {
+		report := n.State.Status.Rollouts[clash.NodeConfig]
+		hasClash := report.CurrentRevision == clash.Revision || (report.Leaving && report.Phase != v1alpha1.PhaseUpdated)
+
+		switch {
+		case !hasClash, slices.Contains(namesOf(together), clash.NodeConfig):
+		case report.Phase == v1alpha1.PhaseUpdated:
+			return stallError(fmt.Sprintf("%s has %s, which has failed together with %s: correct or revert one of them",
+				n.Name, clash.NodeConfig, r.NodeConfig))
+		default:
+			return fmt.Errorf("%s must update %s first, which has failed together with %s", n.Name, clash.NodeConfig, r.NodeConfig)
+		}
+	}
+
+	return nil
+}
+
 // checkCombination returns an error if a slot would give a node an untried combination while another node is trying it,
 // or one that has already failed.
 func (p planner) checkCombination(n *Node, together []*revision) error {
+	for _, r := range together {
+		if err := checkClashes(r, n, together); err != nil {
+			return err
+		}
+	}
+
 	all := p.combinations
 
 	planned := all.on[n].with(together...)
 	if all.hasPassed(planned) {
 		return nil
-	}
-
-	for _, present := range all.on[n] {
-		for _, failure := range present.Failures {
-			suspects := all.suspects(present, p.node(failure.Node))
-
-			if i := slices.IndexFunc(together, func(r *revision) bool { return slices.Contains(suspects, r) }); i >= 0 {
-				return stallError(fmt.Sprintf("%s has %s, which has failed together with %s on %s: correct or revert one of them",
-					n.Name, present.NodeConfig, together[i].NodeConfig, failure.Node))
-			}
-		}
 	}
 
 	for _, slot := range p.Status.Slots {

@@ -83,6 +83,9 @@ func Decide(c Cluster) Decision {
 	}
 
 	d.combinations = newCombinations(d.revisions)
+	for _, r := range d.revisions {
+		d.recordClashes(r)
+	}
 
 	for _, slot := range slots {
 		d.advance(slot)

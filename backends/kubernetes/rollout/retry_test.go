@@ -136,10 +136,20 @@ func TestCombination_thatClashesReachesOneNode(t *testing.T) {
 	}
 
 	expect(t, w.progress(halted), "Halted: .*the combination of "+halted+" with "+stalled+".*")
-	expect(t, w.progress(stalled), "Stalled: n00. has "+halted+", which has failed together with "+stalled+" on n00.: .*")
+	expect(t, w.progress(stalled), "Stalled: n00. has "+halted+", which has failed together with "+stalled+": .*")
 
-	w.deleteConfig(halted)
-	w.run()
+	// The node that has the halted revision gets its correction before the other NodeConfig.
+	w.apply(halted, "corrected", v1alpha1.Rollout{})
+
+	w.runFailing(func(i int) bool {
+		isCorrected := w.states[i].Spec.Slot.Covers(halted) || w.states[i].Status.Rollouts[halted].CurrentRevision != "good"
+		if !isCorrected {
+			t.Errorf("%s gets the combination", nodeName(i))
+		}
+
+		return false
+	})
+
 	expect(t, w.nodesIn(stalled, v1alpha1.PhaseUpdated), "12")
 }
 
@@ -169,4 +179,16 @@ func TestRetry_needsAnEarlierSlot(t *testing.T) {
 	w.editReport(2, "a", func(r *v1alpha1.NodeRollout) { r.Retry = v1alpha1.RetrySuspected })
 
 	expect(t, w.step(), "0")
+}
+
+func TestClash_lastsUntilTheOtherNodeConfigIsPruned(t *testing.T) {
+	r := new(revision)
+	r.Clashes = []v1alpha1.SlotRevision{{NodeConfig: "deleted", Revision: "1"}}
+
+	n := &Node{State: new(v1alpha1.NodeState)}
+	n.State.Status.Rollouts = map[string]v1alpha1.NodeRollout{"deleted": {Leaving: true, Phase: v1alpha1.PhaseWaiting}}
+	expect(t, checkClashes(r, n, nil) != nil, "true")
+
+	clear(n.State.Status.Rollouts)
+	expect(t, checkClashes(r, n, nil) != nil, "false")
 }

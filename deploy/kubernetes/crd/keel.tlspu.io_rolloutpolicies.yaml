@@ -235,6 +235,26 @@ spec:
                         type: string
                       type: array
                       x-kubernetes-list-type: atomic
+                    clashes:
+                      description: |-
+                        Clashes lists the revisions of other NodeConfigs that have failed on a node that had this one. A node that has
+                        one of them gets this revision only after that one is replaced or pruned.
+                      items:
+                        description: SlotRevision names a NodeConfig and the revision
+                          of it that a node may apply in an update slot.
+                        properties:
+                          nodeConfig:
+                            description: NodeConfig is the name of the NodeConfig.
+                            type: string
+                          revision:
+                            description: Revision is the revision to apply.
+                            type: string
+                        required:
+                        - nodeConfig
+                        - revision
+                        type: object
+                      type: array
+                      x-kubernetes-list-type: atomic
                     failures:
                       description: |-
                         Failures lists the first maxFailed+1 nodes that have failed. An entry remains even if its Node is deleted, except
