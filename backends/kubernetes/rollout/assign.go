@@ -112,7 +112,7 @@ func (p planner) assign(w *wave, n *Node, l limits) error {
 func (p planner) checkTurn(w *wave, n *Node, l limits) error {
 	r := w.revision
 
-	if err := cmp.Or(r.checkAwaited(n), p.checkDue(r, n, l)); err != nil {
+	if err := p.checkDueAlone(r, n, l); err != nil {
 		return err
 	}
 

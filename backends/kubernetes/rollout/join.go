@@ -73,7 +73,7 @@ func (p planner) assignJoins(l limits) {
 				continue
 			}
 
-			if err := cmp.Or(r.checkAwaited(n), p.checkDue(r, n, l)); err != nil {
+			if err := p.checkDueAlone(r, n, l); err != nil {
 				r.blocked = cmp.Or(r.blocked, err)
 			} else {
 				due[n] = append(due[n], r)

@@ -25,13 +25,13 @@ func (p planner) awaitDeletions(r *revision) error {
 	return nil
 }
 
-// checkAwaited returns an error if a node may prune a NodeConfig only together with, or after, other NodeConfigs.
-func (r *revision) checkAwaited(n *Node) error {
+// checkDueAlone is like checkDue, but also returns an error for a pruning that must go with, or after, other NodeConfigs.
+func (p planner) checkDueAlone(r *revision, n *Node, l limits) error {
 	if report := n.Report(r.config); len(report.Awaits) > 0 {
 		return fmt.Errorf("%s: %s", n.Name, report.Message)
 	}
 
-	return nil
+	return p.checkDue(r, n, l)
 }
 
 // withLeaving adds the prunings that wait for one of a slot's revisions, and the other revisions that they wait for. The

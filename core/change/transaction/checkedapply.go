@@ -410,11 +410,12 @@ func (a *checkedApply) rollBackImage(ctx context.Context, changed []*change, cau
 	outcome := cause
 
 	for _, c := range slices.Backward(changed) {
-		var complete bool
-
-		if complete, outcome = a.rollBack(ctx, c, nil, cause); !complete {
-			break
+		complete, err := a.rollBack(ctx, c, nil, cause)
+		if !complete {
+			return err
 		}
+
+		outcome = err
 	}
 
 	return outcome

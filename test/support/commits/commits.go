@@ -63,7 +63,10 @@ func Jobs(root string) (jobs []string) {
 	return jobs
 }
 
-type job struct{ text, file string }
+type job struct {
+	text string
+	file string
+}
 
 type document struct {
 	jobs []job
@@ -116,7 +119,8 @@ func Run(t *testing.T, s System, seed uint64, changes int) {
 			h.fail(title, current, h.spoil(next, written))
 
 			if h.IntN(3) > 0 {
-				next, title = current, "revert it"
+				next = current
+				title = "revert it"
 			}
 		}
 
@@ -168,7 +172,8 @@ func (h *history) change(current tree) (next tree, title string, written []strin
 		return next, "add " + added, []string{added}
 	}
 
-	old, other := names[0], names[1]
+	old := names[0]
+	other := names[1]
 	jobs := current[old].jobs
 
 	delete(next, old)
@@ -258,8 +263,8 @@ func (h *history) converge(title string, docs tree) {
 	h.commit(title, docs)
 
 	for i, root := range h.Roots {
-		if got, want := Jobs(root), docs.jobs(); !slices.Equal(got, want) {
-			h.t.Fatalf("host %d has the jobs %v, want %v", i, got, want)
+		if got := Jobs(root); !slices.Equal(got, docs.jobs()) {
+			h.t.Fatalf("host %d has the jobs %v, want %v", i, got, docs.jobs())
 		}
 	}
 }
