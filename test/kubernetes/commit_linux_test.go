@@ -173,6 +173,10 @@ func (f *fixture) testClash(t *testing.T) {
 	}
 
 	f.commit(t, "low", kubeletSetting(lowThreshold))
+
+	await.Until(t, "the controller has seen the commit", func() bool {
+		return !strings.Contains(f.run(t, "kubectl get rolloutpolicy default -o jsonpath={.status.rollouts[*].state}"), "Stalled")
+	})
 	f.awaitRollouts(t, "low")
 }
 

@@ -105,14 +105,17 @@ func (d *decider) recordClashes(failed *revision) {
 }
 
 // checkClashes returns an error if a node would keep a revision that has failed together with the given one.
-func checkClashes(r *revision, n *Node, together []*revision) error {
+func (p planner) checkClashes(r *revision, n *Node, together []*revision) error {
 	for _, clash := range r.Clashes {
 		report := n.State.Status.Rollouts[clash.NodeConfig]
 		hasClash := report.CurrentRevision == clash.Revision || (report.Leaving && report.Phase != v1alpha1.PhaseUpdated)
 
+		other := p.revision(clash.NodeConfig, clash.Revision)
+		isCurrent := other != nil && other.ObservedGeneration == other.config.Generation && !other.reverting()
+
 		switch {
 		case !hasClash, slices.Contains(namesOf(together), clash.NodeConfig):
-		case report.Phase == v1alpha1.PhaseUpdated:
+		case isCurrent:
 			return stallError(fmt.Sprintf("%s has %s, which has failed together with %s: correct or revert one of them",
 				n.Name, clash.NodeConfig, r.NodeConfig))
 		default:
@@ -127,7 +130,7 @@ func checkClashes(r *revision, n *Node, together []*revision) error {
 // or one that has already failed.
 func (p planner) checkCombination(n *Node, together []*revision) error {
 	for _, r := range together {
-		if err := checkClashes(r, n, together); err != nil {
+		if err := p.checkClashes(r, n, together); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -182,13 +183,14 @@ func TestRetry_needsAnEarlierSlot(t *testing.T) {
 }
 
 func TestClash_lastsUntilTheOtherNodeConfigIsPruned(t *testing.T) {
+	p := planner{decider: new(decider)}
 	r := new(revision)
 	r.Clashes = []v1alpha1.SlotRevision{{NodeConfig: "deleted", Revision: "1"}}
 
-	n := &Node{State: new(v1alpha1.NodeState)}
+	n := &Node{Name: "n", State: new(v1alpha1.NodeState)}
 	n.State.Status.Rollouts = map[string]v1alpha1.NodeRollout{"deleted": {Leaving: true, Phase: v1alpha1.PhaseWaiting}}
-	expect(t, checkClashes(r, n, nil) != nil, "true")
+	expect(t, fmt.Sprint(p.checkClashes(r, n, nil)), "n must update deleted first, .*")
 
 	clear(n.State.Status.Rollouts)
-	expect(t, checkClashes(r, n, nil) != nil, "false")
+	expect(t, p.checkClashes(r, n, nil) != nil, "false")
 }
