@@ -81,7 +81,7 @@ func (r *Run) resolveResources(spec v1alpha1.NodeConfigSpec) (files []string, _ 
 			return nil, fmt.Errorf("%s.type: %w", at, entry.typeErr)
 		}
 
-		res := r.newResource(entry)
+		res := r.newResource(entry, spec.Services)
 		r.resources = append(r.resources, res)
 
 		var written []string
@@ -184,7 +184,7 @@ func (r *resource) findings(found drift.Report) (own drift.Report) {
 	return own
 }
 
-func (r *Run) newResource(entry describedResource) *resource {
+func (r *Run) newResource(entry describedResource, restarts []string) *resource {
 	a := r.applier
 	c := r.config
 
@@ -199,6 +199,7 @@ func (r *Run) newResource(entry describedResource) *resource {
 		Unclaimed:      a.unclaimed,
 		Listed:         func(files []string) (file, by string) { return a.Claims.Listed(r.id, files) },
 		Note:           func(note string) { a.env.Note(r.id, redactor{values: c.Hidden}.text(note)) },
+		Restarts:       restarts,
 		Tracker:        r.inventory.tracker(entry.Resource),
 		Settled:        func() error { return a.Claims.Settled(a.env.Now()) },
 	}

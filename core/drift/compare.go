@@ -119,6 +119,7 @@ func compareField(field Field, seen map[string]Field) Finding {
 	case Skip:
 		finding.Verdict = NotCompared
 		finding.Reason = declared.Reason
+		finding.Hint = actual.Hint
 		finding.Declared = Canon(declared.Value)
 
 		if _, unknown := actual.Value.(Unknown); !unknown {

@@ -59,7 +59,7 @@ type Field struct {
 	// run then knows that installing a package will not help.
 	Conflict bool
 	// Hint, on an observed field, helps to understand its drift. Unlike Note, it does
-	// not prevent a correction.
+	// not prevent a correction. The hint of a skipped field is shown even if the target is in sync.
 	Hint string
 }
 

@@ -44,6 +44,8 @@ type Effect struct {
 	Subject string
 	// NoUndo is set with Subject for a script that has no undo script.
 	NoUndo bool
+	// Copied is set with Package if Keel first copies the package, so that a rollback can install it again.
+	Copied bool
 	// Package, together with Absent, is the name of a package that the step removes.
 	Package string
 	// Unknown is set instead of all other fields for a step that can do anything, such as a script.

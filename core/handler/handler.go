@@ -97,6 +97,10 @@ type Call struct {
 	// StillNeeded is set for Undoer.Undo if another NodeConfig runs the same Script when its own resources change. Undo
 	// must then not revert the script's effect, but update the effect to account for the pruned files.
 	StillNeeded bool
+	// Final is set if nobody can undo this change, as in a rollback. The handler may then skip costly backups.
+	Final bool
+	// Restarts are the units that Keel restarts after the change.
+	Restarts []string
 
 	root   string
 	prunes bool

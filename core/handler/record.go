@@ -122,6 +122,8 @@ func (c Call) Record(ctx context.Context, change host.Change) error {
 
 // effects returns what the next Ensure would change, as far as that is known beforehand.
 func (t *target) effects(ctx context.Context) (effects []drift.Effect) {
+	reverter, hasTransactions := t.spec.Handler.(TransactionReverter)
+
 	for _, o := range Describe(t.spec.Handler, t.spec.Params).Objects {
 		subject := o.ID.String()
 		if o.Script != nil {
@@ -131,10 +133,15 @@ func (t *target) effects(ctx context.Context) (effects []drift.Effect) {
 		effects = append(effects, drift.Effect{Subject: subject, NoUndo: o.Script != nil && o.Script.Undo == ""})
 
 		if o.Absent && o.ID.Kind == KindPackage {
-			effects = append(effects, drift.Effect{Package: o.ID.Name, Absent: true})
+			isCopied := hasTransactions && reverter.KeepsCopies(ctx, t.request())
+			effects = append(effects, drift.Effect{Package: o.ID.Name, Absent: true, Copied: isCopied})
 		} else if o.ID.Kind == KindPackage || o.Script != nil {
 			effects = append(effects, drift.Effect{Unknown: true})
 		}
+	}
+
+	if hasTransactions && effects == nil {
+		effects = []drift.Effect{{Unknown: true}} // it upgrades packages that the resource does not name
 	}
 
 	if previewer, ok := t.spec.Handler.(Previewer); ok {

@@ -75,7 +75,8 @@ type Spec struct {
 	Listed         func(files []string) (file, by string)
 	Settled        func() error          // nil: other claims do not change
 	Note           func(sentence string) // nil: notes are dropped
-	Tracker        Tracker               // nil: nothing is recorded for pruning
+	Restarts       []string
+	Tracker        Tracker // nil: nothing is recorded for pruning
 }
 
 // Target returns the drift.Target for a resource. Its plan is one step that calls Ensure.
@@ -167,7 +168,7 @@ func (t *target) Texts(ctx context.Context) drift.Texts {
 	return preview.Texts
 }
 
-func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
+func (t *target) Plan(ctx context.Context, r drift.Report) ([]drift.Step, error) {
 	step := drift.Step{Text: text(t.spec, r), AllowUnknown: IsPlain(t.spec.Handler), OwnErrors: true}
 	for _, f := range r {
 		if f.Verdict != drift.NotDeclared {
@@ -176,11 +177,19 @@ func (t *target) Plan(_ context.Context, r drift.Report) ([]drift.Step, error) {
 	}
 
 	reverter, ok := t.spec.Handler.(Reverter)
-	step.Irreversible = !ok || !reverter.Reversible(t.spec.Params, r)
+	irreversible := !ok || !reverter.Reversible(t.spec.Params, r)
+	step.Irreversible = irreversible
+
+	if h, ok := t.spec.Handler.(TransactionReverter); ok {
+		if obstacle := h.Obstacle(ctx, t.request()); obstacle != "" {
+			step.Irreversible = true // Ensure records that itself, because the package index may change until then
+			step.Text += ": " + obstacle
+		}
+	}
 
 	step.Effects = t.effects
 	step.Do = func(ctx context.Context) (bool, error) {
-		return t.ensure(ctx, step.Irreversible)
+		return t.ensure(ctx, irreversible)
 	}
 
 	return []drift.Step{step}, nil
@@ -226,11 +235,13 @@ func (t *target) ensure(ctx context.Context, irreversible bool) (bool, error) {
 // nil.
 func (t *target) call(ctx context.Context, tracking Tracking) Call {
 	c := Call{
-		Request: t.request(),
-		Run:     tools.Native(t.executor.run, &t.executor.tree.View),
-		Settled: t.spec.Settled,
-		Note:    t.spec.Note,
-		root:    t.executor.root,
+		Request:  t.request(),
+		Run:      tools.Native(t.executor.run, &t.executor.tree.View),
+		Settled:  t.spec.Settled,
+		Note:     t.spec.Note,
+		Final:    t.executor.undo == nil,
+		Restarts: t.spec.Restarts,
+		root:     t.executor.root,
 	}
 
 	if t.executor.undo != nil {

@@ -79,6 +79,8 @@ type Reversal struct {
 	// Left maps the name of each such object to a digest of its state after the change, or to "" if that state cannot
 	// be predicted.
 	Left map[string]string `json:"left,omitempty"`
+	// Transaction is set instead of Objects for a whole transaction of the package manager.
+	Transaction Transaction `json:"transaction,omitempty"`
 	// Validator is the command that must accept the content of the file, or "".
 	Validator string `json:"validator,omitempty"`
 }

@@ -216,10 +216,21 @@ func resultOf(r drift.Result, dryRun bool) Result {
 		result.Result = Changed
 	default:
 		result.Result = Unchanged
-		result.Reason = notCompared(r.Last())
+		result.Reason = JoinMessages(notCompared(r.Last()), skipHint(r.Last()))
 	}
 
 	return result
+}
+
+// skipHint returns the first hint of a field that was not compared, or "".
+func skipHint(r drift.Report) string {
+	for _, f := range r {
+		if f.Verdict == drift.NotCompared && f.Hint != "" {
+			return f.Hint
+		}
+	}
+
+	return ""
 }
 
 // notCompared returns the reasons why none of the declared fields was compared. It returns "" if at least one field was

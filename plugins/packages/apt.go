@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/lazy/regexp"
+	"github.com/tlspu/keel/plugins/packages/dpkg"
 )
 
 // Apt returns the package manager of Debian and its derivatives.
@@ -217,26 +218,22 @@ func failedFetch(out string) string {
 // the change.
 func (a apt) Do(ctx context.Context, c handler.Call, change Change) error {
 	do := func(argv ...string) error {
-		out, err := c.Run.Run(ctx, command.Cmd{
-			Argv: argv,
-			Env:  []string{"DEBIAN_FRONTEND=noninteractive", "NEEDRESTART_MODE=l", "APT_LISTCHANGES_FRONTEND=none"},
-		})
+		out, err := c.Run.Run(ctx, command.Cmd{Argv: argv, Env: dpkg.Env()})
 
 		failed := failedFetch(string(out))
 		if failed != "" && err == nil && change.Action == Refresh {
 			return fmt.Errorf("run apt-get update: cannot fetch %s", credentials.ReplaceAllString(failed, "://"))
 		}
 
-		return conflict(change, string(out), diagnoseScript(string(out), err))
+		return conflict(change, string(out), dpkg.DiagnoseScript(string(out), err))
 	}
 
-	install := []string{
+	aptGet := []string{
 		"apt-get", "-q", "-y", "--allow-downgrades", "--no-remove",
 		"-o", "Acquire::Retries=0",
 		"-o", "DPkg::Lock::Timeout=5",
 		"-o", "DPkg::Options::=--force-confdef",
 		"-o", "DPkg::Options::=--force-confold",
-		"install",
 	}
 
 	switch change.Action {
@@ -247,26 +244,18 @@ func (a apt) Do(ctx context.Context, c handler.Call, change Change) error {
 
 		exit, exited := errors.AsType[*command.ExitError](err)
 		if exited && strings.Contains(exit.Stderr, "dependency problems") {
-			return do(append(install, "--fix-broken")...) // a dependency was not unpacked yet
+			return do(append(aptGet, "install", "--fix-broken")...) // a dependency was not unpacked yet
 		}
 
 		return err
 	case Install:
-		needsInstall := slices.ContainsFunc(change.Items, func(i Item) bool {
-			return i.Current.Broken != dependency || i.Current.Version != i.Version
-		})
-		if !needsInstall {
+		if change.onlyMarks() {
 			return do(change.names("apt-mark", "manual", "--")...)
 		}
 
-		if change.reinstalls() {
-			install = append(install, "--reinstall")
-		} else {
-			change.Items = slices.Concat(change.Items, change.Keep)
-		}
-
-		install = append(install, "--")
-		return do(change.specs("=", install...)...)
+		return do(append(aptGet, change.aptArgs()...)...)
+	case Upgrade:
+		return do(append(aptGet, change.Args...)...)
 	case Remove:
 		// Simulate the removal first, because a failed removal leaves the package marked for removal in dpkg's
 		// database.
@@ -280,7 +269,29 @@ func (a apt) Do(ctx context.Context, c handler.Call, change Change) error {
 	return do(change.names("apt-mark", string(change.Action), "--")...)
 }
 
+// onlyMarks reports whether the packages of an installation only have to be marked as manually installed.
+func (c Change) onlyMarks() bool {
+	return !slices.ContainsFunc(c.Items, func(i Item) bool {
+		return i.Current.Broken != dependency || i.Current.Version != i.Version
+	})
+}
+
+// aptArgs returns the arguments of apt-get for an installation.
+func (c Change) aptArgs() []string {
+	if c.reinstalls() {
+		return c.specs("=", "install", "--reinstall", "--")
+	}
+
+	c.Items = slices.Concat(c.Items, c.Keep)
+
+	return c.specs("=", "install", "--")
+}
+
 func (apt) checkRemoval(ctx context.Context, req handler.Request, names []string) error {
+	if at := slices.IndexFunc(names, readerOf(req).IsRunningKernel); at >= 0 {
+		return fmt.Errorf("package %s is required by the running kernel: boot another kernel first", names[at])
+	}
+
 	_, err := query(ctx, req, append([]string{"dpkg", "--no-act", "--remove", "--"}, names...)...)
 	return err
 }
@@ -324,21 +335,4 @@ func removalIn(change Change, out string) error {
 
 	byHand := change.specs("=", "apt-get", "install")
 	return conflictsWith(change, others, byHand...)
-}
-
-// scriptFailure matches dpkg's report of a failed maintainer script and the line before it.
-var scriptFailure = regexp.MustCompile(`(?m)^(?:(?:Setting up|Preparing to unpack|Removing) .*\n|(.*)\n)?dpkg: error processing .*\n (.* script subprocess [^\r\n]*)`)
-
-// diagnoseScript shortens the error of a package's failed maintainer script, such as postinst, to
-// the script's last line of output and dpkg's summary. It returns other errors unchanged.
-func diagnoseScript(stdout string, err error) error {
-	// The first attempt fails in apt-get and later attempts fail in dpkg. Both get the same
-	// message.
-	if exit, ok := errors.AsType[*command.ExitError](err); ok {
-		if m := scriptFailure.FindStringSubmatch(stdout + exit.Stderr); m != nil {
-			return command.Diagnosed(err, m[1], m[2])
-		}
-	}
-
-	return err
 }

@@ -37,7 +37,7 @@ const autoremoveSettings = "#clear APT::NeverAutoRemove;\nAPT::AutoRemove::Sugge
 // saveBaselines records which packages are installed now, so that Keel can later tell which dependencies an
 // installation has added. It stores that list once for each package that is about to be added.
 func (j *job) saveBaselines(ctx context.Context) (err error) {
-	if _, isApt := j.Tool.(apt); !isApt || j.want.absent {
+	if !j.isApt() || j.want.absent {
 		return nil
 	}
 

@@ -22,6 +22,10 @@ func (h Handler) DryRun(ctx context.Context, req handler.Request) error {
 		return nil //nolint:nilerr // Observe reports it
 	}
 
+	if c.want.upgrade != nil {
+		return nil
+	}
+
 	found, _ := c.observe(ctx, req) // Observe reports this error too
 	if err := c.checkHolds(found); err != nil {
 		return err

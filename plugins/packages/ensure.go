@@ -26,6 +26,10 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	}
 
 	j.call.Query = c.Run // another program may have changed packages since the last query
+	if j.want.upgrade != nil {
+		return j.ensureUpgrade(ctx)
+	}
+
 	if err := j.observe(ctx); err != nil {
 		return false, err
 	}
@@ -43,7 +47,7 @@ func (h Handler) Ensure(ctx context.Context, c handler.Call) (changed bool, err 
 	err = j.run(ctx)
 
 	sameState := func(a, b packageState) bool { return reflect.DeepEqual(a.State, b.State) }
-	changed = j.stateUnknown || !slices.EqualFunc(before, j.found, sameState)
+	changed = j.stateUnknown || j.restored || !slices.EqualFunc(before, j.found, sameState)
 
 	if !changed {
 		record.Void = true
@@ -60,6 +64,7 @@ type job struct {
 	found        []packageState // never empty
 	stateUnknown bool           // the state after the last action is unknown
 	refreshed    bool
+	restored     bool // a failed transaction was taken back, and may have restarted services
 	marked       bool // change has already been repeated to mark packages as manually installed
 }
 
@@ -197,7 +202,7 @@ func (j *job) change(ctx context.Context) error {
 		}
 	}
 
-	err = j.do(ctx, change)
+	err = j.doReversibly(ctx, change)
 	if downloadFailed(err) && !j.refreshed && !j.stateUnknown {
 		// Mirrors delete superseded versions, which a stale index still lists.
 		if refreshErr := j.refresh(ctx); refreshErr != nil {
@@ -281,12 +286,8 @@ func (j *job) choose(ctx context.Context, state packageState) (string, error) {
 		if present && slices.Contains(offer.Versions, state.Version) {
 			return state.Version, nil
 		}
-		if offer.Candidate != "" && state.pin.accepts(offer.Candidate) {
-			return offer.Candidate, nil
-		}
-
-		if i := slices.IndexFunc(offer.Versions, state.pin.accepts); i >= 0 && state.pin.version != "" {
-			return offer.Versions[i], nil
+		if version := offer.best(state.pin); version != "" {
+			return version, nil
 		}
 
 		if j.refreshed || refreshErr != nil {
@@ -332,7 +333,7 @@ func (j *job) do(ctx context.Context, change Change) error {
 
 func (j *job) act(ctx context.Context, change Change) error {
 	activity := fmt.Sprintf("the package manager, to %s %s", change.Action, cmp.Or(handler.Listed(change.names()), "its index"))
-	if change.Action == Refresh || change.Action == Install {
+	if change.Action == Refresh || change.Action == Install || change.Action == Upgrade {
 		activity += "; this needs DNS and the mirrors"
 	}
 	defer wait.Announce(ctx, activity)()

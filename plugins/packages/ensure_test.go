@@ -287,7 +287,7 @@ func TestWant_accepts(t *testing.T) {
 
 func TestHandler_plansNameBothVersions(t *testing.T) {
 	root, run := fakeHost(t, "keel-tool 2-1\n")
-	for params, want := range map[string]string{"version 1-1": "ensure package keel-tool (version from 2-1 to 1-1)", "ensure absent": "remove package keel-tool (version)"} {
+	for params, want := range map[string]string{"version 1-1": "ensure package keel-tool (version from 2-1 to 1-1): " + onlyWithApt, "ensure absent": "remove package keel-tool (version)"} {
 		key, value, _ := strings.Cut(params, " ")
 		spec := handler.Spec{ID: "x", Handler: withFake(), Params: map[string]string{"name": "keel-tool", key: value}}
 		r := drift.Ensure(t.Context(), contract.Machine(t, root, run).Target(spec), drift.Options{DryRun: true})

@@ -62,6 +62,7 @@ func (r retryingRunner) Run(ctx context.Context, c command.Cmd) ([]byte, error) 
 		} else {
 			c.Finish = true
 			c.Unit = unit
+			c.Timeout = r.want.timeout
 		}
 	}
 

@@ -89,11 +89,25 @@ type Offer struct {
 	Providers []string // packages that a virtual name or a group stands for
 }
 
+// best returns the version to install for a pin, or "" if none is acceptable.
+func (o Offer) best(p pin) string {
+	if o.Candidate != "" && p.accepts(o.Candidate) {
+		return o.Candidate
+	}
+
+	if i := slices.IndexFunc(o.Versions, p.accepts); i >= 0 && p.version != "" {
+		return o.Versions[i]
+	}
+
+	return ""
+}
+
 // A Change is one transaction for a package manager, such as installing a list of packages.
 type Change struct {
 	Action
-	Items []Item // empty for Refresh and Repair
-	Keep  []Item // for Install: pinned packages that are already in place
+	Items []Item   // empty for Refresh and Repair
+	Keep  []Item   // for Install: pinned packages that are already in place
+	Args  []string // for Upgrade: the arguments of apt-get that select the Items
 }
 
 // An Item is one package of a Change.
@@ -132,7 +146,8 @@ const (
 	Refresh Action = "refresh"
 	Repair  Action = "repair" // complete the run that State.Interrupted describes
 	Install Action = "install"
-	Remove  Action = "remove" // fails if other packages depend on a removed package
+	Upgrade Action = "upgrade" // only apt
+	Remove  Action = "remove"  // fails if other packages depend on a removed package
 	Hold    Action = "hold"
 	Unhold  Action = "unhold"
 )

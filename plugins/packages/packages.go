@@ -2,7 +2,8 @@
 // whether it is held.
 //
 // [Handler] compares the declared state with the machine and decides what to change. A [Manager] describes one package
-// manager, such as apt or dnf, and its [Tool] runs the commands and parses their output.
+// manager, such as apt or dnf, and its [Tool] runs the commands and parses their output. Package dpkg makes the
+// transactions of apt reversible.
 //
 // Package plugins/all registers the handler and the managers, and package nodeconfig calls the handler for the
 // resources of a NodeConfig. The directory handler calls [Handler.Unowned] before it purges files.
@@ -23,8 +24,10 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
-// Handler manages one or several packages. It keeps no state between calls.
+// Handler manages one or several packages, or installs the pending updates. It keeps no state between calls.
 type Handler struct {
+	handler.AlwaysReversible // unless Obstacle finds a reason
+
 	managers *plugin.Registry[Manager]
 	now      func() time.Time
 }
@@ -67,6 +70,22 @@ func (Handler) Params() []handler.Param {
 			Help: `Whether the package is held, so that other programs do not upgrade it. If omitted, Keel keeps an existing hold and never changes a held package.`,
 		},
 		{
+			Name: "upgrade",
+			Kind: "string",
+			Help: `With apt: any text, such as "2027-01". A host installs its pending updates once for each text. With name or names, only those packages and what they need are upgraded.`,
+		},
+		{
+			Name:    "security",
+			Kind:    "bool",
+			Default: "false",
+			Help:    `With upgrade: whether to install only security updates, and what they need.`,
+		},
+		{
+			Name: "exclude",
+			Kind: "list",
+			Help: `With upgrade: packages to leave as they are. "*" stands for any text, as in "postgresql-*".`,
+		},
+		{
 			Name:   "manager",
 			Policy: true,
 			Kind:   "string",
@@ -79,12 +98,24 @@ func (Handler) Params() []handler.Param {
 			Default: defaultLockTimeout,
 			Help:    `How long to retry while another program has locked the package manager.`,
 		},
+		{
+			Name:    "timeout",
+			Policy:  true,
+			Kind:    "duration",
+			Default: defaultTimeout,
+			Help:    `How long one run of the package manager may take. Keel then stops the run, for example if a package's script hangs.`,
+		},
 	}
 }
 
 // Describe returns one object for each package.
 func (Handler) Describe(params map[string]string) handler.Resource {
 	r := handler.Resource{Lenient: true, ConfigDirs: []string{"/etc/apt"}}
+	if _, upgrades := params["upgrade"]; upgrades {
+		r.Step = "install the pending updates"
+		return r // an upgrade claims no package, and leaves nothing to prune
+	}
+
 	if params["ensure"] == "latest" {
 		r.Floating = "ensure"
 	}
@@ -146,6 +177,10 @@ func (h Handler) client(ctx context.Context, req handler.Request) (c client, err
 	c.Manager, err = h.manager(req, c.want.manager)
 	if err != nil && c.want.manager == "" && !errors.Is(err, errNoManager) {
 		return c, fmt.Errorf("%w; or name the package manager with the parameter manager", err)
+	}
+
+	if err == nil && c.want.upgrade != nil && !c.isApt() {
+		return c, errUpgradeNeedsApt
 	}
 
 	return c, err
@@ -215,6 +250,10 @@ func (h Handler) Observe(ctx context.Context, req handler.Request) (declared, ob
 	c, err := h.client(ctx, req)
 	if err != nil {
 		return nil, nil, err
+	}
+
+	if c.want.upgrade != nil {
+		return c.observeUpgrade(ctx, req)
 	}
 
 	found, err := c.observe(ctx, req)

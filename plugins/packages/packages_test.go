@@ -10,6 +10,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/plugin"
+	"github.com/tlspu/keel/plugins/packages/dpkg"
 	"github.com/tlspu/keel/test/support/contract"
 	"github.com/tlspu/keel/test/support/recorded"
 )
@@ -24,7 +25,7 @@ func with(managers map[string]Manager) Handler {
 }
 
 func withFake() Handler {
-	return with(map[string]Manager{"fake": {Systems: []string{"fakeos"}, Tool: fake{}}})
+	return with(map[string]Manager{"fake": {Systems: []string{"fakeos"}, Tool: fake{}}, "apt": Apt()})
 }
 
 // put writes files below a root. The keys are their paths.
@@ -66,7 +67,7 @@ func TestHandler_contract(t *testing.T) {
 		May:     []string{"/var/lib/fake"},
 		Good: []contract.Good{
 			{Name: "install", Replacement: params{"name": "keel-rival", "ensure": "absent"},
-				Params: params{"name": "keel-tool", "manager": "fake", "lockTimeout": "1m"}, Setup: machine("")},
+				Params: params{"name": "keel-tool", "manager": "fake", "lockTimeout": "1m", "timeout": "1h"}, Setup: machine("")},
 			{Name: "another version, which is to be held", Kept: []string{"version"},
 				Params: params{"name": "keel-tool", "version": "1-1", "hold": "true"}, Setup: machine("keel-tool 2-1 held\n")},
 			{Name: "several", Kept: []string{"keel-tool.version"},
@@ -75,6 +76,8 @@ func TestHandler_contract(t *testing.T) {
 				Params: params{"name": "keel-tool", "ensure": "latest"}, Setup: machine("keel-tool 1-1\n")},
 			{Name: "remove after an interrupted run", Inexact: true,
 				Params: params{"name": "keel-tool", "ensure": "absent"}, Setup: machine("keel-tool 1-1\ninterrupted yes\n")},
+			{Name: "an upgrade that was made", Params: params{"upgrade": "a", "security": "true", "exclude": "db*", "manager": "apt"}, Met: true, NoClaims: true,
+				Setup: contract.Files((&upgrade{text: "a", Selection: dpkg.Selection{Security: true}}).file(), `{"formatVersion":1,"text":"a","time":"2027-01-15T12:00:00Z"}`)},
 			{Name: "it is there", Params: params{"name": "keel-tool", "ensure": "present"}, Setup: machine("keel-tool 1-1 held\n"), Met: true},
 			{Name: "it is not there", Params: params{"name": "keel-tool", "ensure": "absent"}, Setup: machine("keel-user 1-1\n"), Met: true},
 		},
@@ -102,6 +105,12 @@ func TestHandler_contract(t *testing.T) {
 			bad("another hold", "hold", params{"hold": "yes"}),
 			bad("hold nothing", "hold", params{"hold": "true", "ensure": "absent"}),
 			bad("another manager", "manager", params{"manager": "brew"}),
+			{Name: "an empty upgrade", Key: "upgrade", Params: params{"upgrade": ""}},
+			{Name: "an option among exclusions", Key: "exclude", Params: params{"upgrade": "a", "exclude": "a* -x"}},
+			{Name: "an upgrade to a version", Key: "names", Params: params{"upgrade": "a", "names": "a=1"}},
+			bad("an upgrade with a hold", "hold", params{"upgrade": "a", "hold": "true"}),
+			bad("security without upgrade", "security", params{"security": "true"}),
+			bad("no time to run", "timeout", params{"timeout": "0s"}),
 			bad("no time", "lockTimeout", params{"lockTimeout": "0s"}),
 			bad("another form of time", "lockTimeout", params{"lockTimeout": "10"}),
 		},

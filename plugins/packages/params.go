@@ -13,6 +13,7 @@ import (
 
 const (
 	defaultLockTimeout = "10m"
+	defaultTimeout     = "30m"
 	maxText            = 200 // bytes of a name or version; a limit inside the expressions would be slow to compile
 )
 
@@ -36,11 +37,24 @@ type desired struct {
 	hold        *bool // nil if hold is not declared
 	manager     string
 	lockTimeout time.Duration // how long to wait for another program's lock
+	timeout     time.Duration // of one run of the package manager
+	upgrade     *upgrade      // nil unless the resource installs the pending updates
 }
 
 // read parses the parameters. The error reports every missing or invalid parameter.
 func (h Handler) read(v *handler.Values) (want desired, err error) {
-	want.packages = readPins(v)
+	if _, upgrades := v.Params["upgrade"]; upgrades {
+		want.upgrade = readUpgrade(v)
+		want.packages = []pin{{name: "dpkg"}} // its State describes the whole database
+	} else {
+		want.packages = readPins(v)
+	}
+
+	for _, key := range []string{"security", "exclude"} {
+		if _, set := v.Params[key]; set && want.upgrade == nil {
+			v.Fail(key, "requires upgrade")
+		}
+	}
 
 	ensure, ok := v.Get("ensure")
 	want.absent = ensure == "absent"
@@ -75,17 +89,24 @@ func (h Handler) read(v *handler.Values) (want desired, err error) {
 		}
 	}
 
-	timeout, ok := v.Get("lockTimeout")
-	if !ok {
-		timeout = defaultLockTimeout
-	}
-
-	want.lockTimeout, err = time.ParseDuration(timeout)
-	if err != nil || want.lockTimeout <= 0 {
-		v.Fail("lockTimeout", `%s is not a duration: write one such as "10m"`, v.Show(timeout))
-	}
+	want.lockTimeout = readDuration(v, "lockTimeout", defaultLockTimeout)
+	want.timeout = readDuration(v, "timeout", defaultTimeout)
 
 	return want, v.Err()
+}
+
+func readDuration(v *handler.Values, key, defaultText string) time.Duration {
+	text, ok := v.Get(key)
+	if !ok {
+		text = defaultText
+	}
+
+	d, err := time.ParseDuration(text)
+	if err != nil || d <= 0 {
+		v.Fail(key, `%s is not a duration: write one such as "10m"`, v.Show(text))
+	}
+
+	return d
 }
 
 // readPins returns the declared packages and their versions, from the parameters "name" or "names", and "version".

@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/lazy/regexp"
@@ -56,17 +55,6 @@ func (s packageState) outcome() string {
 	s.Present = !s.want.absent
 
 	return s.captured().Digest()
-}
-
-// Reversible implements handler.Reverter. An installation or a removal can be undone, but a change of version cannot.
-func (Handler) Reversible(_ map[string]string, r drift.Report) bool {
-	return !slices.ContainsFunc(r, func(f drift.Finding) bool {
-		wanted, _ := f.Declared.(string)
-		found, _ := f.Observed.(string)
-		version, _, _ := strings.Cut(found, " ") // drop a remark such as "(half-configured)"
-
-		return f.Verdict == drift.Drift && wanted != "" && found != "" && version != wanted
-	})
 }
 
 // undoRecord returns the undo record for this job. It holds the current states of the packages that are about to

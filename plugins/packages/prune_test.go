@@ -70,10 +70,20 @@ func TestCapture_unknownIsNotAbsent(t *testing.T) {
 	}
 }
 
-func TestReversible_unlessAVersionChanges(t *testing.T) {
-	for found, want := range map[any]bool{nil: true, Package{Version: "2", Broken: dependency}.String(): true, "1": false} {
-		if got := (Handler{}).Reversible(nil, drift.Report{{Verdict: drift.Drift, Declared: "2", Observed: found}}); got != want {
-			t.Errorf("from %v: got %t", found, got)
+func TestEnsure_onlyAptUndoesAChangeOfVersion(t *testing.T) {
+	for installed, want := range map[string]bool{"": false, "keel-tool 1-1\n": true} {
+		root := t.TempDir()
+		contract.Files(fakeDatabase, installed)(t, root)
+
+		run := newFakeMachine(root)
+		params := map[string]string{"name": "keel-tool", "version": "2-1", "manager": "fake"}
+		obstacle := withFake().Obstacle(t.Context(), contract.Call(t, root, run, params).Request)
+
+		records, _ := contract.Recorded(t, root, run, handler.Spec{Handler: withFake(), Params: params})
+		isRecorded := slices.ContainsFunc(records, func(r *host.UndoRecord) bool { return r.Irreversible != "" })
+
+		if (obstacle != "") != want || isRecorded != want {
+			t.Errorf("from %q: the obstacle is %q, and recorded is %t", installed, obstacle, isRecorded)
 		}
 	}
 }

@@ -181,7 +181,8 @@ func worthKeeping(argv []string, line string) bool {
 	case "dpkg-query":
 		return strings.HasPrefix(line, "keel-") || strings.HasPrefix(line, "dpkg\t")
 	case "apt-get":
-		return strings.HasPrefix(line, "The following") || strings.HasPrefix(line, "  ")
+		isList := strings.HasPrefix(line, "The following") || (strings.HasPrefix(line, "  ") && !strings.Contains(line, "not found"))
+		return isList || strings.HasPrefix(line, "Inst ") || strings.HasPrefix(line, "Remv ")
 	}
 	return true
 }

@@ -35,7 +35,7 @@ func TestUpdater(t *testing.T) {
 	h := machine.Boot(t, machine.Options{Root: "packages-root", Links: map[string]string{"/usr/bin/keel": parts.Keel(t) + "/keel"}})
 	h.Exec(t, "sh", "-euc", offerPatches)
 
-	h.Exec(t, "sh", "-euc", `echo "$0" | keel apply -f -`, codeBlocks(t, patchingGuide, "Install the updater", "yaml"))
+	h.Exec(t, "sh", "-euc", `echo "$0" | keel apply -f -`, codeBlocks(t, patchingGuide, "Use the distribution's updater instead", "yaml"))
 	h.Exec(t, "test", "!", "-e", "/run/reboot-required")
 
 	h.Exec(t, "systemctl", "start", "apt-daily-upgrade.service")

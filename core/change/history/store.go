@@ -256,6 +256,8 @@ func (s *Store) Settle(ctx context.Context, watchdog string, result Result, caus
 		return changed
 	})
 
+	s.trimCopies()
+
 	// If a rolled-back change was itself an undo, the change that it had undone is in effect again.
 	return errors.Join(err, s.Reopen(ctx, undone))
 }

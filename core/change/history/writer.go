@@ -101,6 +101,7 @@ func (w *Writer) Close(ctx context.Context, documents ...*Document) error {
 	if w.log == nil {
 		return nil
 	}
+	defer w.store.trimCopies() // after the unlock, because the entry counts as running until then
 	defer w.unlock()
 
 	sealErr := errors.Join(w.Seal(ctx), w.log.Sync())

@@ -244,6 +244,10 @@ func (d display) steps(doc *history.Document, records []*host.UndoRecord) (steps
 			steps = append(steps, d.fileStep(doc, r))
 		case r.Irreversible != "":
 			steps = append(steps, shownStep{Text: r.Irreversible + " (cannot be undone)"})
+		case !r.Transaction().OnlyAdds():
+			for _, c := range r.Transaction() {
+				steps = append(steps, shownStep{Text: "package " + c.String()})
+			}
 		case r.IsOfObjects():
 			steps = append(steps, d.objectSteps(r)...)
 		case r.Account == nil:

@@ -194,9 +194,14 @@ func (u *undo) details(d display, a *revert.Action) string {
 		return d.file(doc, a.Record, version{f.Now, f.NowText}, version{f.Want, f.WantText})
 	case a.Account != nil:
 		return d.account(a.Record, a.Account.Now, a.Account.Want)
-	default:
-		return ""
 	}
+
+	var versions string
+	for _, c := range a.Transaction() {
+		versions += host.PackageChange{Name: c.Name, From: c.To, To: c.From}.String() + "\n"
+	}
+
+	return versions
 }
 
 func errUntrusted(root string) error {

@@ -132,6 +132,8 @@ func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
 		a.Decision, a.Err = Decide(p.Mode, files, Change{Record: &host.UndoRecord{Account: tools.Combine(changes)}})
 	case r.InSnapshot && p.Mode == Rollback:
 		// Nothing to do: restoring the netstate.Snapshot reverts this script, unless a reboot already has.
+	case r.Transaction() != nil:
+		a.Err = p.decideTransaction(ctx, a)
 	case r.IsOfObjects():
 		a.Err = p.decideObjects(ctx, a)
 	case r.Irreversible != "":

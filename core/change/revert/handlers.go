@@ -45,7 +45,10 @@ func (p *Plan) ValidateFirst(ctx context.Context) error {
 func (p *Plan) call(ctx context.Context, a *Action) handler.Call {
 	spec := handler.Spec{ID: a.Record.Document, Subject: a.Object, WithholdOutput: p.Sensitive || a.Record.Secret}
 
-	return handler.NewExecutor(p.Root, p.Tree.Foreign(), p.Run).WithUndo(p.recorder(a)).Call(ctx, spec)
+	call := handler.NewExecutor(p.Root, p.Tree.Foreign(), p.Run).WithUndo(p.recorder(a)).Call(ctx, spec)
+	call.Final = p.Recorder == nil || p.OnlyOverwritten
+
+	return call
 }
 
 // validate runs a file's validate command on the content that an undo is about to restore. It does
@@ -167,7 +170,7 @@ func (p *Plan) objection(o object) string {
 	case o.condition == Modified && p.Mode.keepsLater():
 		return changedSince
 	case o.isMissing && p.Mode == Rollback:
-		return "a rollback never installs packages"
+		return "Keel has no copy of the package, and a rollback does not use the network"
 	case o.state.Absent() && p.Mode == KeepLater && p.Needed != nil:
 		return p.Needed(&host.UndoRecord{Subject: o.id.String()})
 	default:
@@ -224,6 +227,10 @@ func (p *Plan) restoreObjects(ctx context.Context, a *Action) error {
 
 // RemovedPackages returns the names of the packages that the action removes.
 func (a *Action) RemovedPackages() (names []string) {
+	if a.Acts() {
+		names = a.Transaction().Added()
+	}
+
 	for _, o := range a.objects {
 		if a.Acts() && o.id.Kind == handler.KindPackage && o.state.Absent() {
 			names = append(names, o.id.Name)

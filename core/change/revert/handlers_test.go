@@ -78,7 +78,7 @@ func TestPlan_ofAPackageAndItsConfiguration(t *testing.T) {
 		},
 		"was removed": {
 			pkg: onePackage{state: absent}, options: Options{Mode: Rollback},
-			wantAbsent: true, wantConfig: "old\n", wantErr: "never installs packages",
+			wantAbsent: true, wantConfig: "old\n", wantErr: "has no copy of the package",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -183,6 +183,8 @@ func groupOf(r *host.UndoRecord) string {
 	switch {
 	case r.Account != nil:
 		return r.Account.Kind + " " + r.Account.Name
+	case r.Transaction() != nil:
+		return "transaction " + r.Reversal.Handler
 	case r.IsOfObjects(): // packages may depend on each other, so they are reverted together
 		return r.Reversal.Handler
 	default:

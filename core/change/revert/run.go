@@ -123,6 +123,8 @@ func (p *Plan) attempt(ctx context.Context, a *Action) {
 		a.Err = p.restoreFile(ctx, a)
 	case a.Account != nil:
 		a.Err = p.restoreAccount(ctx, a)
+	case r.Transaction() != nil:
+		a.Err = p.restoreTransaction(ctx, a)
 	case r.IsOfObjects():
 		a.Err = p.restoreObjects(ctx, a)
 	default:

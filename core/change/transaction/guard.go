@@ -21,8 +21,8 @@ import (
 const maxPolicyFile = 16 << 20
 
 // errForGood says that removing a package would lock the administrators out permanently. A rollback
-// could not help, because it never installs packages.
-var errForGood = errors.New("the removal of a package cannot be reverted")
+// might not help, because it can install a package only with apt.
+var errForGood = errors.New("the removal of a package cannot be reverted on every host")
 
 // errPossibleLockout says that a plan seems to lock the administrators out, but an earlier script
 // or package might give them another way in. Such a plan may start, and is checked again just

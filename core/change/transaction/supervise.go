@@ -113,7 +113,7 @@ func (t *Transaction) warnOfFinalSteps(ctx context.Context, c *change, steps []d
 	}
 
 	for _, e := range effects {
-		if t.ConfirmWithin > 0 && e.Package != "" {
+		if t.ConfirmWithin > 0 && e.Package != "" && !e.Copied {
 			t.env.Note(c.Name, "--confirm-within cannot revert this step: remove package "+e.Package)
 		}
 

@@ -272,6 +272,10 @@ func (r *reverter) revertLog(ctx context.Context, early bool) Result {
 		entry.markUndone(ctx, result)
 	}
 
+	if restored := plan.RestoredVersions(); restored != "" {
+		result.Cause += "; " + restored
+	}
+
 	if lost := plan.Overwritten(); lost != nil {
 		result.Cause += "; later edits to " + strings.Join(lost, ", ") + " were overwritten, see keel history"
 	}

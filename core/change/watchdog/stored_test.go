@@ -106,7 +106,10 @@ func TestWatchdog_storedFormat(t *testing.T) {
 		Deferred:       true,
 		Irreversible:   "a command",
 		Account:        &account,
-		Reversal:       &host.Reversal{Left: map[string]string{"vim": "digest"}, Handler: "keys", Objects: []map[string]string{{"key": "a"}}, Validator: "check %s"},
+		Reversal: &host.Reversal{
+			Left: map[string]string{"vim": "digest"}, Handler: "keys", Objects: []map[string]string{{"key": "a"}}, Validator: "check %s",
+			Transaction: host.Transaction{{Name: "vim", From: "9.1", To: "9.2", Copy: host.PackageCopies + "/A/vim.deb", Held: true}},
+		},
 
 		Number:   1,
 		Document: "motd",

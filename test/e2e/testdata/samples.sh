@@ -95,7 +95,7 @@ by_prune() {
 	done
 }
 
-# An undo changes no version of a package, and pruning then finds little left.
+# An undo takes no package back to another series, and pruning then finds little left.
 by_undo() {
 	keel undo --rerun 2>errors || true
 	grep '^Error' errors | fails grep -vE 'cannot be undone: package|not undone completely$'

@@ -62,6 +62,8 @@ type Good struct {
 	Kept []string
 	// Inexact compares only the verdicts after pruning, because a value such as a line number may differ.
 	Inexact bool
+	// NoClaims is set if the resource manages no object with these parameters.
+	NoClaims bool
 	// Needs lists parts that this case requires.
 	Needs []string
 }

@@ -257,7 +257,7 @@ func allSame(ctx context.Context, t testing.TB, m machine) bool {
 func (hs *handlers) claims(t *testing.T, g Good) {
 	m := hs.prepare(t, g)
 	claims := m.handler.Describe(m.params).Claims()
-	if len(claims) == 0 && !hs.NoClaims {
+	if len(claims) == 0 && !hs.NoClaims && !g.NoClaims {
 		t.Error("it claims nothing")
 	}
 

@@ -46,6 +46,8 @@ func (o Options) root() string { return cmp.Or(o.Root, "debian-root") }
 // file system. It stops with its test, even if the test process is killed.
 type Host struct {
 	PID int // of its systemd, in the PID namespace of the test
+	// MayDegrade lets a reboot succeed although units have failed.
+	MayDegrade bool
 
 	containers bool
 	userns     bool
@@ -340,7 +342,7 @@ func (h *Host) awaitBoot(ctx context.Context, exited <-chan struct{}) error {
 
 		out, err := h.exec(ctx, "systemctl", "is-system-running")
 		state = out
-		if state == "running" {
+		if state == "running" || (state == "degraded" && h.MayDegrade) {
 			return nil
 		}
 

@@ -112,7 +112,7 @@ func find(name string) error {
 		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
 			return fmt.Errorf("build it once with `make parts` as root")
 		}
-	case "more-apps-root":
+	case "more-apps-root", "updates-root":
 		if _, err := os.Stat(filepath.Join(Dir(name), ".complete")); err != nil {
 			return fmt.Errorf("build it once with `make parts KEEL_SOAK=1` as root")
 		}

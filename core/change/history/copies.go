@@ -1,0 +1,78 @@
+package history
+
+import (
+	"path"
+	"slices"
+
+	"github.com/tlspu/keel/core/host"
+)
+
+// trimCopies deletes the copies of packages (host.PackageCopies) that no undo or rollback is meant to use any longer.
+// They are large, so it keeps only those of the latest change that has any, and those of undecided changes.
+func (s *Store) trimCopies() {
+	dirs, _ := s.tree.List(host.PackageCopies) // most hosts have none
+	if len(dirs) == 0 {
+		return
+	}
+
+	needed, isKnown := s.neededCopies()
+
+	for _, dir := range dirs {
+		if dir := path.Join(host.PackageCopies, dir); isKnown && !slices.Contains(needed, dir) {
+			_ = s.tree.RemoveFlat(dir) // the next change tries again
+		}
+	}
+}
+
+// neededCopies returns the directories of the copies to keep. The result isKnown is false if a relevant entry of the
+// history is unreadable.
+func (s *Store) neededCopies() (needed []string, isKnown bool) {
+	hasLatest := false
+	related := map[int]bool{} // the first attempt of the latest change, and the change that it undoes
+
+	for e, err := range s.All() {
+		isUndecided := s.isRunning(e.Number) || slices.ContainsFunc(e.Documents, func(d *Document) bool { return d.Watchdog != "" })
+		isInEffect := slices.ContainsFunc(e.Documents, func(d *Document) bool { return d.Result.InEffect() })
+		isCandidate := isInEffect && (!hasLatest || related[e.Number])
+
+		if err != nil && !hasLatest {
+			return nil, false
+		}
+
+		if !isUndecided && !isCandidate {
+			continue
+		}
+
+		records, err := s.Log(e.Number).Records()
+		if err != nil {
+			return nil, false
+		}
+
+		own := copiesIn(records)
+		needed = append(needed, own...)
+
+		if len(own) > 0 && !hasLatest && !isUndecided {
+			hasLatest = true
+			related[e.Undoes] = true
+
+			for _, d := range e.Documents {
+				related[d.RetryOf] = true
+			}
+		}
+	}
+
+	return needed, true
+}
+
+// copiesIn returns the directories of the copies of packages that the records refer to.
+func copiesIn(records []*host.UndoRecord) (dirs []string) {
+	for _, r := range records {
+		for _, c := range r.Transaction() {
+			if c.Copy != "" && !r.Void {
+				dirs = append(dirs, path.Dir(c.Copy))
+			}
+		}
+	}
+
+	return slices.Compact(dirs)
+}

@@ -1,0 +1,47 @@
+package history
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/tlspu/keel/core/host"
+)
+
+// upgrade adds an entry that has copies of packages in a directory with the given name.
+func (f *fixture) upgrade(d Document, dir string) {
+	file := host.PackageCopies + "/" + dir + "/web.deb"
+	f.Write(file, "")
+
+	f.entry(d, f.recording(host.UndoRecord{Reversal: &host.Reversal{Transaction: host.Transaction{{Name: "web", From: "1", Copy: file}}}}))
+}
+
+func (f *fixture) expectPackageCopies(want string) {
+	f.T.Helper()
+
+	if dirs, err := f.Tree.List(host.PackageCopies); fmt.Sprint(dirs) != want {
+		f.T.Errorf("the copies are %v, %v; want %s", dirs, err, want)
+	}
+}
+
+func TestClose_keepsThePackagesOfTheLatestChange(t *testing.T) {
+	f := newFixture(t)
+
+	f.upgrade(change, "a")
+	f.upgrade(change, "b")
+	f.add(change)
+	f.expectPackageCopies("[b]")
+
+	f.upgrade(Document{Name: "a", Result: Applied, Watchdog: "w"}, "c")
+	f.expectPackageCopies("[b c]")
+
+	f.Must(f.store.Settle(t.Context(), "w", RolledBack, "", ""))
+	f.expectPackageCopies("[b]")
+
+	f.upgrade(Document{Name: "a", Result: Failed}, "d")
+	f.upgrade(Document{Name: "a", Result: Applied, RetryOf: 5}, "e")
+	f.expectPackageCopies("[d e]")
+
+	f.Write(dirOf(6)+"/records", "damaged\n")
+	f.add(change)
+	f.expectPackageCopies("[d e]")
+}

@@ -1,0 +1,312 @@
+package packages
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/core/wait"
+	"github.com/tlspu/keel/plugins/packages/dpkg"
+)
+
+// onlyWithApt is the reason why other package managers cannot undo a change of version.
+const onlyWithApt = "only apt can go back to an earlier version"
+
+func (c client) isApt() bool {
+	_, isApt := c.Tool.(apt)
+	return isApt
+}
+
+func readerOf(req handler.Request) dpkg.Reader {
+	return dpkg.Reader{Files: req.Files, Query: req.Query}
+}
+
+// writerOf returns a dpkg.Writer that waits while another program holds dpkg's lock. Unlike a change, a rollback has no
+// later pass that could try again.
+func (c client) writerOf(call handler.Call) dpkg.Writer {
+	next := retryingRunner{client: c, files: call.Files, next: call.Run}
+
+	patient := func(ctx context.Context, cmd command.Cmd) (out []byte, runErr error) {
+		_ = wait.Poll{Interval: lockPoll, Timeout: c.want.lockTimeout}.Until(ctx, func() (bool, error) {
+			out, runErr = next.Run(ctx, cmd)
+			return !mustWait(runErr), nil
+		})
+
+		return out, runErr
+	}
+
+	return dpkg.Writer{
+		Reader: dpkg.Reader{Files: call.Files, Query: call.Run},
+		Tree:   call.Tree.Own(),
+		Run:    call.Run,
+		Change: command.RunnerFunc(patient),
+	}
+}
+
+// simulate returns all that apt would do to make a change.
+func simulate(ctx context.Context, r dpkg.Reader, change Change) (host.Transaction, error) {
+	if change.Action == Remove {
+		return r.Removal(ctx, change.names())
+	}
+
+	if change.onlyMarks() {
+		return nil, nil
+	}
+
+	return r.Simulate(ctx, change.aptArgs()...)
+}
+
+// KeepsCopies implements handler.TransactionReverter.
+func (h Handler) KeepsCopies(ctx context.Context, req handler.Request) bool {
+	c, err := h.client(ctx, req)
+	return err == nil && c.isApt()
+}
+
+// Obstacle implements handler.TransactionReverter. It ignores errors, because Ensure reports them.
+func (h Handler) Obstacle(ctx context.Context, req handler.Request) string {
+	c, err := h.client(ctx, req)
+	if err != nil || c.want.upgrade != nil || c.want.absent {
+		return ""
+	}
+
+	found, _ := c.observe(ctx, req)
+	if !c.isApt() {
+		if slices.ContainsFunc(found, packageState.changesVersion) {
+			return onlyWithApt
+		}
+
+		return ""
+	}
+
+	change := Change{Action: Install}
+
+	var declared host.Transaction // for versions that the index lacks until Ensure refreshes it
+
+	for _, f := range slices.DeleteFunc(found, packageState.met) {
+		version := f.Version
+		if !f.Present || f.changesVersion() {
+			offer, _ := c.Offer(ctx, req, f.pin.name)
+			version = offer.best(f.pin)
+		}
+
+		if version == "" {
+			declared = append(declared, host.PackageChange{Name: f.pin.name, From: f.Version, To: f.pin.version})
+		} else {
+			change.Items = append(change.Items, Item{Name: f.pin.name, Version: version, Current: f.Package})
+		}
+	}
+
+	t, _ := simulate(ctx, readerOf(req), change)
+	obstacle, _ := readerOf(req).Obstacle(ctx, append(t, declared...))
+
+	return obstacle
+}
+
+// changesVersion reports whether the package is installed, but not in an acceptable version.
+func (s packageState) changesVersion() bool {
+	return s.Present && !s.want.absent && (s.newer != "" || !s.pin.accepts(s.Version))
+}
+
+// doReversibly installs or removes packages, and first records how to take that back.
+func (j *job) doReversibly(ctx context.Context, change Change) error {
+	switch {
+	case !j.isApt() && slices.ContainsFunc(j.found, packageState.changesVersion):
+		return j.doRecorded(ctx, change, irreversible(change.names(), onlyWithApt))
+	case !j.isApt(), j.call.Final:
+		return j.do(ctx, change)
+	}
+
+	t, err := simulate(ctx, j.writerOf(j.call).Reader, change)
+	if err != nil {
+		return err
+	}
+
+	// apt refuses an installation that removes packages, and its error names them.
+	removes := slices.ContainsFunc(t, func(c host.PackageChange) bool { return c.To == "" })
+	if t == nil || (removes && change.Action == Install) {
+		return j.do(ctx, change)
+	}
+
+	for i, c := range t {
+		isDeclared := slices.ContainsFunc(j.want.packages, func(p pin) bool { return p.name == c.Name })
+		t[i].Held = isDeclared && j.want.hold != nil && *j.want.hold
+	}
+
+	return j.doTransaction(ctx, change, t)
+}
+
+func irreversible(names []string, reason string) host.Change {
+	return host.Change{UndoRecord: host.UndoRecord{Irreversible: "package " + handler.Listed(names) + ": " + reason}}
+}
+
+func (h Handler) recordOf(t host.Transaction) host.Change {
+	return host.Change{UndoRecord: host.UndoRecord{Reversal: &host.Reversal{Handler: h.Name(), Transaction: t}}}
+}
+
+// doRecorded makes a change. The record remains only if the installed packages have changed.
+func (j *job) doRecorded(ctx context.Context, change Change, record host.Change) error {
+	if err := j.call.Record(ctx, record); err != nil {
+		return err
+	}
+
+	before := j.found[0].All
+	err := j.do(ctx, change)
+
+	if j.isAt(before) {
+		return joinErrors(err, withdraw(ctx, j.call))
+	}
+
+	return err
+}
+
+// isAt reports whether the installed packages are known to be those of an earlier State.All.
+func (j *job) isAt(all string) bool { return !j.stateUnknown && j.found[0].All == all }
+
+// withdraw cancels the latest record, because its change was not made.
+func withdraw(ctx context.Context, c handler.Call) error {
+	return c.Record(context.WithoutCancel(ctx), host.Change{UndoRecord: host.UndoRecord{Void: true}})
+}
+
+// doTransaction makes a change of which t is the simulation. It first copies the packages that t changes or removes. If
+// apt fails halfway, doTransaction restores them at once, so that no package remains half configured.
+func (j *job) doTransaction(ctx context.Context, change Change, t host.Transaction) error {
+	w := j.writerOf(j.call)
+
+	obstacle, err := w.Obstacle(ctx, t)
+
+	switch {
+	case err != nil:
+		return err
+	case obstacle != "":
+		return j.doRecorded(ctx, change, irreversible(change.names(), obstacle))
+	case t.OnlyAdds():
+		return j.doRecorded(ctx, change, j.recordOf(t))
+	}
+
+	// Copying takes a while, and would be repeated for as long as the lock is held.
+	if who := holder(j.call.Files, j.Manager); who != "" {
+		return retryingRunner{client: j.client}.wait(who, lockPause)
+	}
+
+	t, err = j.stage(ctx, j.call, t)
+	if err != nil {
+		return err
+	}
+
+	before := j.found[0].All
+	wasInterrupted := j.found[0].Interrupted != ""
+	failure := j.do(ctx, change)
+
+	switch {
+	case j.isAt(before):
+		return joinErrors(failure, errors.Join(withdraw(ctx, j.call), w.Discard(t)))
+	case failure == nil, j.stateUnknown:
+		return failure
+	case wasInterrupted:
+		return failure // apt also fails because of an unrelated package that it cannot configure
+	}
+
+	j.restored = true
+
+	if err := w.Restore(context.WithoutCancel(ctx), t); err != nil {
+		return fmt.Errorf("%w; the earlier versions could not be restored: %w", failure, err)
+	}
+
+	return joinErrors(fmt.Errorf("%w; the packages are at their earlier versions again", failure), j.observe(ctx))
+}
+
+// stage records a transaction and makes its copies. The record comes first, so that the history never takes the copies
+// for leftovers.
+func (c client) stage(ctx context.Context, call handler.Call, t host.Transaction) (host.Transaction, error) {
+	defer wait.Announce(ctx, "the copies of the installed packages, for a rollback")()
+
+	t = dpkg.WithCopies(t)
+	if err := call.Record(ctx, c.recordOf(t)); err != nil {
+		return nil, err
+	}
+
+	if err := c.writerOf(call).Copy(ctx, t); err != nil {
+		return nil, joinErrors(err, withdraw(ctx, call))
+	}
+
+	return t, nil
+}
+
+// InspectTransaction implements handler.TransactionReverter.
+func (Handler) InspectTransaction(ctx context.Context, req handler.Request, t host.Transaction) (handler.TransactionState, error) {
+	if err := req.CheckIdle(ctx, unit); err != nil {
+		return handler.TransactionState{}, err
+	}
+
+	return readerOf(req).Inspect(ctx, t)
+}
+
+// RevertTransaction implements handler.TransactionReverter.
+func (h Handler) RevertTransaction(ctx context.Context, call handler.Call, t host.Transaction) error {
+	c := client{Handler: h, Manager: Apt()}
+	c.want.lockTimeout, _ = time.ParseDuration(defaultLockTimeout)
+	w := c.writerOf(call)
+
+	if !call.Final {
+		if err := c.stageReversal(ctx, call, t); err != nil {
+			return err
+		}
+	}
+
+	var services []string
+
+	for _, name := range t.Added() {
+		own, _ := servicesOf(ctx, call.Request, []string{name}) // fails if the package is already gone
+		services = append(services, own...)
+	}
+
+	if err := w.Restore(ctx, t); err != nil {
+		return err
+	}
+
+	services = slices.DeleteFunc(services, func(unit string) bool { return strings.HasSuffix(unit, "@.service") })
+
+	return errors.Join(stopRemoved(ctx, call, services), removeBaselines(call, t.Added()))
+}
+
+// stageReversal records how to revert the undo of a transaction. The undo is more urgent than its own reversal, so it
+// continues without copies if there is no room for them.
+func (c client) stageReversal(ctx context.Context, call handler.Call, t host.Transaction) error {
+	r := c.writerOf(call).Reader
+
+	reversal, err := r.Reversal(ctx, t)
+	if err != nil || reversal == nil {
+		return err
+	}
+
+	// If the undo only brings removed packages back, it is recorded like any installation.
+	if reversal.OnlyAdds() {
+		installation := &host.Reversal{Handler: c.Name()}
+		for _, name := range reversal.Added() {
+			installation.Objects = append(installation.Objects, packageState{pin: pin{name: name}}.captured())
+		}
+
+		return call.Record(ctx, host.Change{UndoRecord: host.UndoRecord{Reversal: installation}})
+	}
+
+	obstacle, err := r.Obstacle(ctx, reversal)
+	if err == nil && obstacle == "" {
+		_, err = c.stage(ctx, call, reversal)
+	}
+
+	if err != nil {
+		obstacle = err.Error()
+	}
+
+	if obstacle == "" {
+		return nil
+	}
+
+	return call.Record(ctx, irreversible([]string{reversal[0].Name}, obstacle))
+}
