@@ -91,7 +91,7 @@ parts: ## as root on Debian: install and build what tests need
 	@test/support/parts/unpack.sh '$(CACHE)' wireguard-go
 	@$(GO) build -o '$(CACHE)/pebble' github.com/letsencrypt/pebble/v2/cmd/pebble
 	@[ -n "$$KUBEBUILDER_ASSETS" ] || $(FETCH) kubeadm kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet kube-proxy
-	@$(FETCH) actionlint coredns docker-compose goreleaser helm mdbook-mermaid syft weed
+	@$(FETCH) actionlint caddy coredns docker-compose goreleaser helm mdbook-mermaid syft weed
 
 # The linter compiles all dependencies for each platform, so for FreeBSD it reads only the
 # packages that have files for it. Each checkout has its own lint cache: cached findings keep

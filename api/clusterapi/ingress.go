@@ -49,6 +49,8 @@ type IngressState struct {
 	// Both are false while the node is still applying the generation.
 	Listening bool `json:"listening,omitempty"`
 	Failed    bool `json:"failed,omitempty"`
+	// Refused is true if the node will not serve this generation as declared, for the reason in LastError.
+	Refused bool `json:"refused,omitempty"`
 	// OrderFailed is true if the last attempt to order a certificate failed.
 	OrderFailed bool `json:"orderFailed,omitempty"`
 	// Certificate is a newly ordered certificate with its key. The node keeps reporting the certificate until the
@@ -56,6 +58,8 @@ type IngressState struct {
 	Certificate []byte `json:"certificate,omitempty"`
 	// Local is true for an Ingress that was applied directly to the host, and not through the cluster.
 	Local bool `json:"local,omitempty"`
+	// Hosts lists the host names of a Local Ingress, which the cluster's Ingresses must not take on this node.
+	Hosts []string `json:"hosts,omitempty"`
 }
 
 // An Ingress is the status of an Ingress.
@@ -72,6 +76,8 @@ type Ingress struct {
 	Expires   time.Time `json:"expires,omitzero" yaml:"expires,omitempty"` // when the certificate expires
 	Message   string    `json:"message"`                                   // what the Ingress is waiting for
 	LastError string    `json:"lastError" yaml:"lastError"`
+	// Refused is true if waiting does not help, for example because the node does not allow the address of a backend.
+	Refused bool `json:"refused,omitempty" yaml:"refused,omitempty"`
 
 	Others []string `json:"others,omitempty" yaml:"others,omitempty"` // the other nodes that nodeSelector matches
 }

@@ -21,6 +21,7 @@ import (
 //   - A map[string]string accepts any key.
 //   - A map type with the method AcceptsListsAndBools also accepts true, false and lists of strings as values. The
 //     items of a list are joined with newlines.
+//   - A slice type with the method AcceptsOne also accepts a mapping, as its only item.
 //   - A *Value accepts any value.
 type Decoder struct {
 	// Secret keeps the text of the document out of error messages, except for the names of known keys.
@@ -204,6 +205,13 @@ func (r *reader) asText(v *Value, path Path) *Value {
 }
 
 func (r *reader) list(v *Value, to reflect.Value, path Path) {
+	if _, acceptsOne := to.Interface().(interface{ AcceptsOne() }); acceptsOne && v.Kind != List {
+		to.Set(reflect.MakeSlice(to.Type(), 1, 1))
+		r.value(v, to.Index(0), path)
+
+		return
+	}
+
 	if v.Kind != List {
 		must := "must be a list"
 		if to.Type().Elem().Kind() == reflect.String {

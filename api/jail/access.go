@@ -2,6 +2,7 @@ package jail
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 
 	"github.com/tlspu/keel/api/document"
@@ -81,6 +82,21 @@ func (n Network) IsInternal() bool {
 	leadsOut := func(name string) bool { return !slices.Contains(n.InternalNetworks, name) }
 
 	return len(n.Networks) > 0 && !slices.ContainsFunc(n.Networks, leadsOut)
+}
+
+// MetadataRanges returns the addresses of the metadata services through which cloud providers hand out a machine's
+// credentials. Some providers also serve DNS and NTP there, so a driver leaves those ports open.
+func MetadataRanges() []netip.Prefix {
+	return []netip.Prefix{
+		netip.MustParsePrefix("169.254.0.0/16"),
+		netip.MustParsePrefix("168.63.129.16/32"),   // Azure's WireServer
+		netip.MustParsePrefix("100.100.100.200/32"), // Alibaba Cloud
+	}
+}
+
+// IsMetadataAddress reports whether an address is in one of the [MetadataRanges].
+func IsMetadataAddress(address netip.Addr) bool {
+	return slices.ContainsFunc(MetadataRanges(), func(r netip.Prefix) bool { return r.Contains(address) })
 }
 
 func namesSchema() Schema { return Schema{"type": "array", "items": matching(domainPattern)} }

@@ -40,7 +40,7 @@ const libraryDescription = "With true, the files need no consistent snapshot, as
 // A ServiceExtension is the value of x-keel on a service of a Compose file.
 type ServiceExtension struct {
 	UpdateTrial *UpdateTrial      `json:"updateTrial,omitempty" yaml:"updateTrial,omitempty"`
-	Ingress     *IngressExtension `json:"ingress,omitempty" yaml:"ingress,omitempty"`
+	Ingress     IngressExtensions `json:"ingress,omitempty" yaml:"ingress,omitempty"`
 	Binds       []BindExtension   `json:"binds,omitempty" yaml:"binds,omitempty"`
 	AllowFrom   []string          `json:"allowFrom,omitempty" yaml:"allowFrom,omitempty"`
 	HostUsers   *bool             `json:"hostUsers,omitempty" yaml:"hostUsers,omitempty"`
@@ -54,7 +54,7 @@ func (ServiceExtension) fields() []field {
 			Description: "Rolls back an update and its data if the new version does not pass the service's " +
 				"healthcheck. {} selects the defaults.",
 		},
-		{Key: "ingress", Description: "Publishes the service over HTTPS."},
+		{Key: "ingress", Description: "Publishes the service over HTTPS. For several Ingresses, write a list."},
 		{Key: "binds", Description: "The bind directories that hold the service's data. If an updateTrial fails, " +
 			"Keel restores them too."},
 		{Key: "allowFrom", Description: "Other applications that may connect to the service.", Schema: namesSchema()},
@@ -79,7 +79,13 @@ func (BindExtension) fields() []field {
 	}
 }
 
-// An IngressExtension is x-keel.ingress on a service of a Compose file. It is like an [IngressSpec] with that service
+// IngressExtensions is x-keel.ingress on a service of a Compose file: one Ingress, or a list of them.
+type IngressExtensions []IngressExtension
+
+// AcceptsOne lets a [document.Decoder] read a mapping as a list with one item.
+func (IngressExtensions) AcceptsOne() {}
+
+// An IngressExtension is an item of x-keel.ingress on a service of a Compose file. It is like an [IngressSpec] with that service
 // as the backend. Paths can lead to other services of the file.
 type IngressExtension struct {
 	Host    string   `json:"host" yaml:"host"`
@@ -97,6 +103,8 @@ type IngressExtension struct {
 	Redirects              []Redirect     `json:"redirects,omitempty" yaml:"redirects,omitempty"`
 	ResponseHeaderModifier HeaderModifier `json:"responseHeaderModifier,omitzero" yaml:"responseHeaderModifier,omitempty"`
 	Access                 []AccessRule   `json:"access,omitempty" yaml:"access,omitempty"`
+
+	Compression string `json:"compression,omitempty" yaml:"compression,omitempty"`
 
 	MaxBodySize         Memory `json:"maxBodySize,omitempty" yaml:"maxBodySize,omitempty"`
 	ReadTimeoutSeconds  int    `json:"readTimeoutSeconds,omitempty" yaml:"readTimeoutSeconds,omitempty"`
@@ -123,6 +131,7 @@ func (e *IngressExtension) Spec(service string) IngressSpec {
 		NodeSelector:        e.NodeSelector,
 		Protocol:            e.Protocol,
 		TLS:                 e.TLS,
+		Compression:         e.Compression,
 		MaxBodySize:         e.MaxBodySize,
 		ReadTimeoutSeconds:  e.ReadTimeoutSeconds,
 		WriteTimeoutSeconds: e.WriteTimeoutSeconds,

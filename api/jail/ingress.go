@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"path"
 	"slices"
 	"strings"
@@ -52,10 +53,16 @@ type IngressSpec struct {
 	ResponseHeaderModifier HeaderModifier `json:"responseHeaderModifier,omitzero" yaml:"responseHeaderModifier,omitempty"`
 	Access                 []AccessRule   `json:"access,omitempty" yaml:"access,omitempty"`
 
+	// Compression is Gzip, or empty if responses are passed on as they are.
+	Compression string `json:"compression,omitempty" yaml:"compression,omitempty"`
+
 	MaxBodySize         Memory `json:"maxBodySize,omitempty" yaml:"maxBodySize,omitempty"`
 	ReadTimeoutSeconds  int    `json:"readTimeoutSeconds,omitempty" yaml:"readTimeoutSeconds,omitempty"`
 	WriteTimeoutSeconds int    `json:"writeTimeoutSeconds,omitempty" yaml:"writeTimeoutSeconds,omitempty"`
 }
+
+// Gzip is the only compression that an Ingress offers.
+const Gzip = "gzip"
 
 // The default timeouts of an Ingress, in seconds.
 const (
@@ -114,8 +121,8 @@ func (IngressSpec) fields() []field {
 		},
 		{
 			Key: "trustedProxies",
-			Description: "The addresses or networks of proxies in front of the Ingress. Only their X-Forwarded-For " +
-				"and X-Forwarded-Proto headers are believed.",
+			Description: "The addresses, networks or service names of proxies in front of the Ingress. Only their " +
+				"X-Forwarded-For and X-Forwarded-Proto headers are believed.",
 			Since: 1,
 		},
 		{
@@ -132,6 +139,12 @@ func (IngressSpec) fields() []field {
 			Key:         "access",
 			Description: "Up to 20 rules that restrict the whole Ingress, or one path, to some networks or users.",
 			Since:       1,
+		},
+		{
+			Key:         "compression",
+			Description: "Compresses text, such as HTML, scripts and JSON, but not event streams. Default: no compression.",
+			Since:       1,
+			Schema:      Schema{"enum": []string{Gzip}},
 		},
 		{
 			Key: "maxBodySize",
@@ -174,6 +187,29 @@ func (s *IngressSpec) Hosts() []string {
 	return hosts
 }
 
+// CheckHostsOfNode returns an error if a cluster's Ingress would take requests from an Ingress that root has applied to
+// the node itself. The arguments are the name and the Hosts of that Ingress.
+func (s *IngressSpec) CheckHostsOfNode(ingress string, hosts []string) error {
+	for _, host := range s.Hosts() {
+		if HostsMatch(hosts, host) {
+			return fmt.Errorf("host %s belongs to the node's own ingress %s: choose another host or node, "+
+				"or run keel delete ingress %[2]s --context-file= on that node", host, ingress)
+		}
+	}
+
+	return nil
+}
+
+// HostsMatch reports whether a host name matches one of the hosts. All names must be in lower case. As in nginx, a
+// wildcard matches names of any depth: *.example.net matches a.b.example.net, and *.b.example.net too.
+func HostsMatch(hosts []string, host string) bool {
+	return slices.ContainsFunc(hosts, func(own string) bool {
+		domain, isWildcard := strings.CutPrefix(own, "*")
+
+		return own == host || (isWildcard && strings.HasSuffix(host, domain))
+	})
+}
+
 // CheckHostsAgainst returns an error if two Ingresses declare the same host. If both have the same name, they are
 // versions of one Ingress, and do not conflict.
 func (i *Ingress) CheckHostsAgainst(other *Ingress) error {
@@ -193,6 +229,11 @@ func (i *Ingress) CheckHostsAgainst(other *Ingress) error {
 // Routes returns all routes: first the default Backend as a route with an empty prefix, and then Paths.
 func (s *IngressSpec) Routes() []Route {
 	return append([]Route{{Backend: s.Backend}}, s.Paths...)
+}
+
+// ServiceRoutes is like Routes, but omits the routes whose backend is an address.
+func (s *IngressSpec) ServiceRoutes() []Route {
+	return slices.DeleteFunc(s.Routes(), func(r Route) bool { return r.Backend.Address != "" })
 }
 
 // A Route sends the requests for a path, and for everything below that path, to a backend. If several routes match, the
@@ -218,10 +259,21 @@ func (Route) fields() []field {
 	}
 }
 
-// A Backend is the service that receives the requests.
+// A Backend receives the requests. It is either a service, or an IPv4 address outside the jails.
 type Backend struct {
-	Service string `json:"service" yaml:"service"`
+	Service string `json:"service,omitempty" yaml:"service,omitempty"`
+	Address string `json:"address,omitempty" yaml:"address,omitempty"`
 	Port    int    `json:"port" yaml:"port"`
+}
+
+// String returns the backend as "web:80" or "192.168.1.20:80".
+func (b Backend) String() string { return fmt.Sprintf("%s%s:%d", b.Service, b.Address, b.Port) }
+
+// AddrPort returns the address and the port of a valid Backend. The result is invalid if the backend is a service.
+func (b Backend) AddrPort() netip.AddrPort {
+	address, _ := netip.ParseAddr(b.Address)
+
+	return netip.AddrPortFrom(address, uint16(b.Port))
 }
 
 func (Backend) fields() []field {
@@ -233,8 +285,15 @@ func (Backend) fields() []field {
 			Schema:      matching(labelPattern),
 		},
 		{
+			Key: "address",
+			Description: "In place of service: the IPv4 address of a device, or of a program on the host. " +
+				"In a cluster, the node's agent must list it in allow-backend.",
+			Since:  1,
+			Schema: matching(`[0-9]{1,3}(\.[0-9]{1,3}){3}`),
+		},
+		{
 			Key:         "port",
-			Description: "The port of the Service, or on a single host the port in the Jail.",
+			Description: "The port of the Service or at the address, or on a single host the port in the Jail.",
 			Since:       1,
 			Schema:      portSchema(),
 		},
@@ -379,6 +438,7 @@ func (i *Ingress) Validate() document.Problems {
 	v.seconds(at("writeTimeoutSeconds"), s.WriteTimeoutSeconds)
 
 	v.rules(document.Path{"spec"}, s)
+	v.require(s.Compression == "" || s.Compression == Gzip, at("compression"), s.Compression, "must be gzip")
 
 	switch s.Protocol {
 	case "", HTTPS:
@@ -412,8 +472,35 @@ func (v ingressValidator) route(at document.Path, r Route, earlier []Route) {
 }
 
 func (v ingressValidator) backend(at document.Path, b Backend) {
-	v.check(BadName, at.Key("service"), b.Service, CheckName(b.Service))
+	switch {
+	case b.Service == "" && b.Address == "":
+		v.fail(document.Missing, at.Key("service"), "", "is missing: name a service, or set address")
+	case b.Address == "":
+		v.check(BadName, at.Key("service"), b.Service, CheckName(b.Service))
+	case b.Service == "":
+		v.check(document.Invalid, at.Key("address"), b.Address, checkBackendAddress(b.Address))
+	default:
+		v.fail(document.Invalid, at, "", "has both service and address: remove one of them")
+	}
+
 	v.port(at.Key("port"), b.Port)
+}
+
+func checkBackendAddress(text string) error {
+	address, _ := netip.ParseAddr(text)
+
+	switch {
+	case !address.Is4():
+		return errors.New("must be an IPv4 address, such as 192.168.1.20")
+	case IsMetadataAddress(address):
+		return errors.New("is the address of a cloud's metadata service, which hands out the host's credentials")
+	case address.IsLoopback():
+		return errors.New("would lead to nginx's own jail: let the program listen on another address of the host, and use that")
+	case !address.IsGlobalUnicast():
+		return errors.New("must be the address of one machine")
+	default:
+		return nil
+	}
 }
 
 func (v ingressValidator) tls(at document.Path, t TLS, hosts []string) {

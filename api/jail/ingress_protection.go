@@ -55,15 +55,12 @@ func narrowerNetworks(own, other []string) (common []string) {
 
 	for _, ownText := range own {
 		for _, otherText := range other {
-			ownNetwork, _ := ParseNetwork(ownText) // both lists are valid
-			otherNetwork, _ := ParseNetwork(otherText)
-
 			smaller := otherText
-			if ownNetwork.Bits() >= otherNetwork.Bits() {
+			if includes(otherText, ownText) {
 				smaller = ownText
 			}
 
-			if ownNetwork.Overlaps(otherNetwork) && !slices.Contains(common, smaller) {
+			if includes(ownText, smaller) && !slices.Contains(common, smaller) {
 				common = append(common, smaller)
 			}
 		}
@@ -74,4 +71,83 @@ func narrowerNetworks(own, other []string) (common []string) {
 	}
 
 	return common
+}
+
+// includes reports whether one valid entry of an allow-list matches every client that another entry matches. No network
+// includes a service, because jails only match by name.
+func includes(outer, inner string) bool {
+	if NamesService(outer) || NamesService(inner) {
+		return outer == inner
+	}
+
+	outerNetwork, _ := ParseNetwork(outer)
+	innerNetwork, _ := ParseNetwork(inner)
+
+	return outerNetwork.Bits() <= innerNetwork.Bits() && outerNetwork.Overlaps(innerNetwork)
+}
+
+// notIncluded returns the entries of next that no entry of current includes.
+func notIncluded(next, current []string) []string {
+	return slices.DeleteFunc(slices.Clone(next), func(entry string) bool {
+		return slices.ContainsFunc(current, func(old string) bool { return includes(old, entry) })
+	})
+}
+
+// LostProtection lists the ways in which s protects a site less than current does. Each item is a phrase for the user,
+// such as "the login for /admin". An unattended release must not lose any of them.
+func (s *IngressSpec) LostProtection(current *IngressSpec) (lost []string) {
+	for _, old := range current.Access {
+		path := cmp.Or(old.Prefix, "/")
+
+		if old.BasicAuth != nil && s.loginAt(old.Prefix) != *old.BasicAuth {
+			lost = append(lost, "the login for "+path)
+		}
+
+		restricts := func(rule AccessRule) bool {
+			return rule.covers(old.Prefix) && rule.AllowedNetworks != nil && len(notIncluded(rule.AllowedNetworks, old.AllowedNetworks)) == 0
+		}
+
+		if old.AllowedNetworks != nil && !slices.ContainsFunc(s.Access, restricts) {
+			lost = append(lost, "the limits of allowedNetworks for "+path)
+		}
+	}
+
+	// The login of a longer prefix replaces that of a shorter one.
+	for _, rule := range s.Access {
+		old := current.loginAt(rule.Prefix)
+
+		if rule.BasicAuth != nil && old != (BasicAuth{}) && old != *rule.BasicAuth {
+			lost = append(lost, "the login for "+cmp.Or(rule.Prefix, "/"))
+		}
+	}
+
+	// A trusted proxy can claim any address, to the allow-lists and to the backend.
+	for _, proxy := range notIncluded(s.TrustedProxies, current.TrustedProxies) {
+		lost = append(lost, "the check of addresses that "+proxy+" forwards")
+	}
+
+	if s.Protocol == HTTP && current.Protocol != HTTP {
+		lost = append(lost, "TLS")
+	}
+
+	return slices.Compact(slices.Sorted(slices.Values(lost)))
+}
+
+// loginAt returns the login that a visitor of a path needs, or the zero value.
+func (s *IngressSpec) loginAt(path string) (login BasicAuth) {
+	longest := -1
+
+	for _, rule := range s.Access {
+		if rule.BasicAuth != nil && rule.covers(path) && len(rule.Prefix) > longest {
+			longest = len(rule.Prefix)
+			login = *rule.BasicAuth
+		}
+	}
+
+	return login
+}
+
+// covers reports whether a rule applies to a path and to everything below that path.
+func (r AccessRule) covers(path string) bool {
+	return strings.HasPrefix(strings.ToLower(path)+"/", strings.ToLower(r.Prefix)+"/")
 }

@@ -1,7 +1,10 @@
 package jail
 
 import (
+	"fmt"
 	"reflect"
+	"slices"
+	"strings"
 	"testing"
 )
 
@@ -29,6 +32,87 @@ func TestWithProtectionOf(t *testing.T) {
 		got, differs := tt.previous.WithProtectionOf(tt.release)
 		if !reflect.DeepEqual(got, tt.want) || differs == reflect.DeepEqual(tt.previous, tt.want) {
 			t.Errorf("%s: got %+v, %t, want %+v", name, got, differs, tt.want)
+		}
+	}
+}
+
+func TestLostProtection(t *testing.T) {
+	team := &BasicAuth{Secret: "team"}
+	lan := []string{"192.0.2.0/24", "probe"}
+
+	current := IngressSpec{TrustedProxies: lan, Access: []AccessRule{{Prefix: "/admin", BasicAuth: team}, {Prefix: "/metrics", AllowedNetworks: lan}}}
+
+	for name, tt := range map[string]struct {
+		edit func(*IngressSpec)
+		want string
+	}{
+		"no change":        {func(*IngressSpec) {}, ""},
+		"the whole site":   {func(s *IngressSpec) { s.Access = []AccessRule{{BasicAuth: team, AllowedNetworks: lan[1:]}} }, ""},
+		"fewer proxies":    {func(s *IngressSpec) { s.TrustedProxies = []string{"192.0.2.1"} }, ""},
+		"a longer prefix":  {func(s *IngressSpec) { s.Access[0].Prefix = "/admin/a" }, "the login for /admin"},
+		"a part of a word": {func(s *IngressSpec) { s.Access[0].Prefix = "/adm" }, "the login for /admin"},
+		"another Secret":   {func(s *IngressSpec) { s.Access[0].BasicAuth = &BasicAuth{Secret: "all"} }, "the login for /admin"},
+		"a nested login": {func(s *IngressSpec) {
+			s.Access = append(s.Access, AccessRule{Prefix: "/admin/a", BasicAuth: &BasicAuth{Secret: "all"}})
+		}, "the login for /admin/a"},
+		"a larger network":  {func(s *IngressSpec) { s.Access[1].AllowedNetworks = []string{"192.0.0.0/16"} }, "the limits of allowedNetworks for /metrics"},
+		"another jail":      {func(s *IngressSpec) { s.Access[1].AllowedNetworks = []string{"bank-web"} }, "the limits of allowedNetworks for /metrics"},
+		"a login in return": {func(s *IngressSpec) { s.Access[1] = AccessRule{Prefix: "/metrics", BasicAuth: team} }, "the limits of allowedNetworks for /metrics"},
+		"another proxy":     {func(s *IngressSpec) { s.TrustedProxies = []string{"tunnel"} }, "the check of addresses that tunnel forwards"},
+		"plain HTTP":        {func(s *IngressSpec) { s.Protocol = HTTP }, "TLS"},
+	} {
+		next := current
+		next.Access = slices.Clone(current.Access)
+		tt.edit(&next)
+
+		if got := strings.Join(next.LostProtection(&current), ", "); got != tt.want {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
+func TestNarrowerNetworks_keepsOnlyTheServicesThatBothName(t *testing.T) {
+	got := narrowerNetworks([]string{"0.0.0.0/0", "probe", "old"}, []string{"new", "probe", "192.0.2.1"})
+
+	if !slices.Equal(got, []string{"192.0.2.1", "probe"}) {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestValidate_backendsAndClients(t *testing.T) {
+	byAddress := func(address string) func(*IngressSpec) {
+		return func(s *IngressSpec) { s.Backend = Backend{Address: address, Port: 80} }
+	}
+
+	allowing := func(entry string) func(*IngressSpec) {
+		return func(s *IngressSpec) { s.Access = []AccessRule{{AllowedNetworks: []string{entry}}} }
+	}
+
+	for i, tt := range []struct {
+		edit func(*IngressSpec)
+		want string
+	}{
+		{byAddress("192.168.1.20"), "<nil>"},
+		{byAddress("169.254.169.254"), "metadata service"},
+		{byAddress("100.100.100.200"), "metadata service"},
+		{byAddress("::ffff:169.254.169.254"), "must be an IPv4 address"},
+		{byAddress("printer.lan"), "must be an IPv4 address"},
+		{byAddress("127.0.0.1"), "nginx's own jail"},
+		{byAddress("0.0.0.0"), "one machine"},
+		{byAddress("255.255.255.255"), "one machine"},
+		{byAddress(""), "is missing"},
+		{func(s *IngressSpec) { s.Backend.Address = "192.168.1.20" }, "both service and address"},
+		{func(s *IngressSpec) { s.Compression = "br" }, "must be gzip"},
+		{allowing("shop-probe"), "<nil>"},
+		{allowing("10"), "must be an IP address"},
+		{allowing("255.255.255.255"), "broadcast"},
+	} {
+		doc := Ingress{APIVersion: APIVersion, Kind: IngressKind, Metadata: Metadata{Name: "a"}}
+		doc.Spec = IngressSpec{Host: "a.test", Protocol: HTTP, Backend: Backend{Service: "web", Port: 80}}
+		tt.edit(&doc.Spec)
+
+		if got := fmt.Sprint(doc.Validate().Err()); !strings.Contains(got, tt.want) {
+			t.Errorf("case %d: got %s, want %s", i, got, tt.want)
 		}
 	}
 }

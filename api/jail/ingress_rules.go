@@ -142,9 +142,10 @@ func (AccessRule) fields() []field {
 			Schema:      matching(prefixPattern),
 		},
 		{
-			Key:         "allowedNetworks",
-			Description: "Addresses, or networks such as 192.168.1.0/24. All other visitors get status 403.",
-			Since:       1,
+			Key: "allowedNetworks",
+			Description: "Addresses, networks such as 192.168.1.0/24, or names of services. A jail is only admitted " +
+				"by its name. All other visitors get status 403.",
+			Since: 1,
 		},
 		{
 			Key:         "basicAuth",
@@ -210,11 +211,19 @@ func ParseNetwork(text string) (netip.Prefix, error) {
 	switch {
 	case err != nil, network.Addr().Is4In6():
 		return network, errors.New("must be an IP address, or a network such as 192.168.1.0/24")
+	case network.Addr() == netip.AddrFrom4([4]byte{255, 255, 255, 255}): // nginx cannot parse it
+		return network, errors.New("is the broadcast address, from which nobody connects: to match everyone, write 0.0.0.0/0")
 	case network != network.Masked():
 		return network, fmt.Errorf("is neither one address nor a whole network: write %s or %s", network.Addr(), network.Masked())
 	default:
 		return network, nil
 	}
+}
+
+// NamesService reports whether an entry of TrustedProxies or AllowedNetworks is the name of a Service or a Jail, as
+// opposed to an address or a network.
+func NamesService(entry string) bool {
+	return CheckName(entry) == nil && strings.ContainsFunc(entry, unicode.IsLetter)
 }
 
 // rules validates the trusted proxies, response headers, access rules and redirects of an Ingress.
@@ -246,8 +255,10 @@ func (v ingressValidator) networks(at document.Path, networks []string) {
 	v.require(len(networks) <= maxNetworks, at, "", fmt.Sprintf("has more than %d networks", maxNetworks))
 
 	for n, text := range networks {
-		_, err := ParseNetwork(text)
-		v.check(document.Invalid, at.Item(n), text, err)
+		if !NamesService(text) {
+			_, err := ParseNetwork(text)
+			v.check(document.Invalid, at.Item(n), text, err)
+		}
 	}
 }
 
@@ -330,12 +341,6 @@ func (v ingressValidator) exactPath(at document.Path, text string) {
 func (s *IngressSpec) findRedirectLoop() string {
 	hosts := s.Hosts()
 
-	isServed := func(host string) bool {
-		matchesWildcard := func(own string) bool { return strings.HasPrefix(own, "*") && strings.HasSuffix(host, own[1:]) }
-
-		return slices.Contains(hosts, host) || slices.ContainsFunc(hosts, matchesWildcard)
-	}
-
 	// After a first redirect, the host and the path each come from the request or from a redirect. So a visitor who is
 	// redirected more often than there are such pairs has seen one pair twice.
 	limit := (len(s.Redirects) + 1) * (len(s.Redirects) + 1)
@@ -343,7 +348,7 @@ func (s *IngressSpec) findRedirectLoop() string {
 	loops := func(host, path string) bool {
 		for range limit {
 			n := slices.IndexFunc(s.Redirects, func(r Redirect) bool { return r.From == path || strings.EqualFold(r.From, host) })
-			if n < 0 || !isServed(host) {
+			if n < 0 || !HostsMatch(hosts, host) {
 				return false
 			}
 

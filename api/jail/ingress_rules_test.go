@@ -53,7 +53,7 @@ func TestReadIngress_rules(t *testing.T) {
 		plain(`access: [{prefix: /a}]`):                                                               "must have allowedNetworks or basicAuth",
 		plain(`access: [{allowedNetworks: [], basicAuth: {secret: b}}]`):                              "is empty",
 		plain(`access: [{allowedNetworks: [10.0.0.1], basicAuth: {secret: ""}}]`):                     "basicAuth.secret",
-		plain(`access: [{allowedNetworks: [all]}]`):                                                   "must be an IP address",
+		plain(`access: [{allowedNetworks: [lan.test]}]`):                                              "must be an IP address",
 		plain(`access: [{prefix: "/a|.*", basicAuth: {secret: b}}]`):                                  "clean path",
 		plain(`access: [{prefix: /a, basicAuth: {secret: b}}, {prefix: /A, basicAuth: {secret: c}}]`): "same prefix",
 	} {

@@ -93,6 +93,9 @@ func (m member) propertySchema(inTemplate bool) Schema {
 
 func (m member) valueSchema(inTemplate bool) Schema {
 	switch {
+	case m.goType == reflect.TypeFor[IngressExtensions]():
+		one := objectSchema(m.nested(), inTemplate)
+		return anyOf(one, Schema{"type": "array", "items": one})
 	case m.isList():
 		return Schema{"type": "array", "items": objectSchema(m.nested(), inTemplate)}
 	case m.nested() != nil:
@@ -140,6 +143,8 @@ func rulesAcrossFields(t reflect.Type) Schema {
 	case reflect.TypeFor[IngressSpec](), reflect.TypeFor[IngressExtension]():
 		hasTLS := has("tls", Schema{"type": "object"})
 		return Schema{"oneOf": []Schema{hasTLS, has("protocol", Schema{"const": HTTP})}}
+	case reflect.TypeFor[Backend]():
+		return Schema{"oneOf": []Schema{has("service", matching(".+")), has("address", matching(".+"))}}
 	case reflect.TypeFor[TLS]():
 		set := Schema{"type": "string", "minLength": 1}
 		return Schema{"oneOf": []Schema{has("email", set), allOf(has("certificate", set), has("key", set))}}

@@ -263,6 +263,9 @@ type Image struct {
 	Name   string   `json:"name" yaml:"name"`                         // empty if the tag has moved to another image
 	Digest string   `json:"digest,omitempty" yaml:"digest,omitempty"` // empty for a base image
 	Jails  []string `json:"jails" yaml:"jails"`                       // the jails that use it
+
+	// Imported is true if the image comes from keel image import, and not from a registry.
+	Imported bool `json:"imported,omitempty" yaml:"imported,omitempty"`
 }
 
 // Pruned is the response to PruneImages. It describes what was removed.

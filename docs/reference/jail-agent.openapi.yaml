@@ -443,6 +443,9 @@ components:
                 digest:
                     description: empty for a base image
                     type: string
+                imported:
+                    description: Imported is true if the image comes from keel image import, and not from a registry.
+                    type: boolean
                 jails:
                     description: the jails that use it
                     items:
@@ -470,6 +473,8 @@ components:
                     items:
                         type: string
                     type: array
+                refused:
+                    type: boolean
             required:
                 - lastError
             type: object

@@ -101,6 +101,8 @@ components:
             type: object
         Backend:
             properties:
+                address:
+                    type: string
                 port:
                     type: integer
                 service:
@@ -364,6 +366,8 @@ components:
                         - "null"
                 ready:
                     type: boolean
+                refused:
+                    type: boolean
             type: object
         IngressAssignment:
             properties:
@@ -412,6 +416,12 @@ components:
                     type: boolean
                 generation:
                     type: integer
+                hosts:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
                 lastError:
                     type: string
                 listening:
@@ -423,6 +433,8 @@ components:
                 orderFailed:
                     type: boolean
                 ready:
+                    type: boolean
+                refused:
                     type: boolean
             type: object
         IssuedCertificate:

@@ -88,7 +88,7 @@ EOF
 systemctl enable --now keel-jail-agent`, i+1, servers, c.sh(asOperator+"keel cluster token"), registry))
 	}
 
-	c.eventually(asOperator + "test $(keel get nodes -o wide | grep -c 'Alive.* 0/8 ') = 3")
+	c.eventually(asOperator + "test $(keel get nodes -o wide | grep -c 'Alive.* [01]/8 ') = 3") // nginx may run already
 }
 
 // deploy joins the nodes, and runs web, a client on node-1, and a stateful replica on node-3.

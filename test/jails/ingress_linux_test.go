@@ -200,7 +200,7 @@ const echoService = `{apiVersion: keel/v1, kind: Service, metadata: {name: api},
   command: [/bin/nc, -ll, -p, "8080", -e, /bin/sh, /echo], files: [{path: /echo, content: '
     while read -r line && [ ${#line} -gt 1 ]; do head="$head${line%?};"; done;
     case $head in
-    *"Upgrade: websocket;Connection: upgrade"*) printf "HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: upgrade\r\n\r\n"; cat ;;
+    *"Upgrade: websocket;Connection: Upgrade"*) printf "HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: upgrade\r\n\r\n"; cat ;;
     *) printf "HTTP/1.0 200 OK\r\n\r\n%s" "$head" ;;
     esac'}]}}}`
 

@@ -295,7 +295,7 @@ func (a *agent) openHost(ctx context.Context, s settings) error {
 
 	a.metrics = newMetrics(a.manager)
 
-	a.nginx, err = a.openIngress(ctx, s.ingressSettings, dir, membership)
+	a.nginx, err = a.openIngress(ctx, s, dir, options.Subnet, membership)
 	if err != nil || membership == nil {
 		return err
 	}

@@ -12,10 +12,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/freebsd"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/storage"
@@ -67,6 +70,7 @@ type settings struct {
 	Devices      []string `flag:"allow-device" usage:"device or directory of devices that restricted jails may use, such as /dev/net/tun"`
 	Capabilities []string `flag:"allow-capability" usage:"capability that restricted jails may add, such as NET_ADMIN"`
 	Sysctls      []string `flag:"allow-sysctl" usage:"network sysctl that restricted jails may set, such as net.ipv4.ip_forward or net.*"`
+	Backends     []string `flag:"allow-backend" usage:"IPv4 address or network, with an optional port, that restricted Ingresses may use as a backend, such as 192.168.1.20:8123"`
 	Metadata     []string `flag:"allow-metadata" usage:"name of an application that may reach the cloud's metadata service, or of a jail or Service that belongs to no application"`
 
 	UserNamespaces bool `flag:"user-namespaces" usage:"on Linux: run jails in user namespaces by default, as with hostUsers: false"`
@@ -184,6 +188,24 @@ func (s settings) lowDiskSpace() (int64, error) {
 	return size, nil
 }
 
+// ownPorts returns the ports on which Keel's daemons may listen on this host: the default ports of the control plane
+// and the agent, and the ports in the agent's settings.
+func (s settings) ownPorts() (ports []uint16) {
+	const controlPlanePort = 7620
+
+	for port := uint16(controlPlanePort); port <= driver.RelayPort; port++ {
+		ports = append(ports, port)
+	}
+
+	for _, address := range []string{s.MetricsAddr, s.HealthAddr, s.Advertise} {
+		if port, err := strconv.ParseUint(address[strings.LastIndex(address, ":")+1:], 10, 16); err == nil {
+			ports = append(ports, uint16(port))
+		}
+	}
+
+	return ports
+}
+
 func (s settings) permissions() permission.Policy {
 	return permission.Policy{
 		Restrict:     s.Restrict,
@@ -192,6 +214,7 @@ func (s settings) permissions() permission.Policy {
 		Capabilities: s.Capabilities,
 		Sysctls:      s.Sysctls,
 		Metadata:     s.Metadata,
+		Backends:     s.Backends,
 		BackupPaths:  s.BackupPaths,
 	}
 }

@@ -5,7 +5,9 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"net/netip"
 	"net/url"
 	"path/filepath"
 	"time"
@@ -14,6 +16,8 @@ import (
 	"github.com/tlspu/keel/backends/acme"
 	"github.com/tlspu/keel/backends/jail/agent/ingress"
 	"github.com/tlspu/keel/backends/jail/agent/member"
+	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/localfile"
@@ -22,7 +26,7 @@ import (
 )
 
 type ingressSettings struct {
-	IngressImage  string `flag:"ingress-image" usage:"image of the nginx jail that serves Ingresses; default: docker.io/library/nginx:1.28, on FreeBSD base/keel-ingress"`
+	IngressImage  string `flag:"ingress-image" usage:"image of the nginx jail that serves Ingresses; default: docker.io/library/nginx:stable, on FreeBSD base/keel-ingress"`
 	IngressCPU    string `flag:"ingress-cpu" usage:"CPU limit, in cores, of the nginx jail that serves Ingresses"`
 	IngressMemory string `flag:"ingress-memory" usage:"memory limit of the nginx jail that serves Ingresses"`
 
@@ -82,9 +86,9 @@ func (s ingressSettings) acmeOptions(ctx context.Context) (o acme.Options, err e
 }
 
 // openIngress creates the Ingress controller and its directories. The agent's manager must already be set. The
-// membership argument is nil on a standalone host.
+// host's jails get their addresses from subnet. The membership argument is nil on a standalone host.
 func (a *agent) openIngress(
-	ctx context.Context, s ingressSettings, dir string, membership *member.Options,
+	ctx context.Context, s settings, dir string, subnet netip.Prefix, membership *member.Options,
 ) (*ingress.Controller, error) {
 	resources := apijail.Resources{CPU: apijail.CPU(s.IngressCPU), Memory: apijail.Memory(s.IngressMemory)}
 
@@ -142,10 +146,16 @@ func (a *agent) openIngress(
 		Unsupported:  a.drv.NoIngress,
 		Log:          a.log,
 		Now:          a.env.Now,
+
+		Subnet:   subnet,
+		Allowed:  s.permissions(),
+		OwnPorts: s.ownPorts(),
+		CopyOutput: func(ctx context.Context, w io.Writer, since time.Time) error {
+			return a.runs.CopyOutput(ctx, driver.JailName(apijail.IngressJail), w, supervisor.Selection{Tail: -1, Since: since})
+		},
 	}
 
 	if membership != nil {
-		options.Subnet = membership.Subnet
 		options.ShortenKeepAlive = a.drv.ShortenKeepAlive
 	}
 

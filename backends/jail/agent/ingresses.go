@@ -58,6 +58,10 @@ func (h ingressHandlers) read(r request) (*apijail.Ingress, error) {
 		return nil, jailapi.Invalid.Errorf("%v", err)
 	}
 
+	if err := h.nginx.CheckAddresses(doc); err != nil {
+		return nil, jailapi.Invalid.Errorf("%v", err)
+	}
+
 	return doc, nil
 }
 
@@ -91,7 +95,7 @@ func (h ingressHandlers) put(ctx context.Context, r request) (int, any, error) {
 		return 0, nil, err
 	}
 
-	for _, route := range doc.Spec.Routes() {
+	for _, route := range doc.Spec.ServiceRoutes() {
 		if _, exists := h.manager.StatusOf(route.Backend.Service); !exists {
 			return 0, nil, jailapi.Invalid.Errorf("there is no jail %s: apply it before the ingress", route.Backend.Service)
 		}

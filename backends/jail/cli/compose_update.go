@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"path/filepath"
 	"slices"
 
@@ -12,7 +14,9 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli/compose"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/internal/registryauth"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
+	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 )
@@ -33,7 +37,9 @@ is restored too. Otherwise keel status shows the command that restores it.
 The command refuses a change that would give a service more access to the host,
 and files that a service or another user can write to. keel status reports why.
 
-A service with x-keel.autoUpdate: false stays as it is.`,
+A service with x-keel.autoUpdate: false stays as it is.
+
+If the host has an Ingress, the command also pulls the image of its nginx.`,
 		Example: `  # In a directory with a compose.yaml that is deployed, update the services
   keel compose update
 
@@ -160,7 +166,50 @@ func (u *unattendedUpdate) run(ctx context.Context) (*project, error) {
 		u.note.Refusal = firstFailure(p.results)
 	}
 
+	// The release comes first, so that a new nginx cannot make it fail, and so that it does not depend on nginx's registry.
+	if pulled := u.pullNginx(ctx, &p.Client); pulled.Changed || pulled.Err != nil {
+		p.results.Add(pulled)
+		u.note.Refusal = cmp.Or(u.note.Refusal, report.OneLine(pulled.Err))
+	}
+
 	return p, nil
+}
+
+// pullNginx pulls the image of the host's Ingresses, unless the host has no Ingress or that image was imported. The
+// agent then tries the new image, and replaces nginx if the image works.
+func (u *unattendedUpdate) pullNginx(ctx context.Context, c *Client) drift.Result {
+	result := drift.Result{Target: "jail/" + apijail.IngressJail}
+
+	nginx, err := fetch[jailapi.JailStatus](ctx, c, jailapi.GetJail, apijail.IngressJail, nil)
+	if exitCode(err) == report.ExitNotFound || (err == nil && nginx.Record.Spec == nil) {
+		return result
+	}
+
+	var images []jailapi.Image
+	if err == nil {
+		images, err = fetch[[]jailapi.Image](ctx, c, jailapi.GetImages, "", nil)
+	}
+
+	isImported := func(image jailapi.Image) bool {
+		return (image.Imported || image.Digest == "") && slices.Contains(image.Jails, apijail.IngressJail)
+	}
+
+	if err != nil || slices.ContainsFunc(images, isImported) {
+		result.Err = err
+		return result
+	}
+
+	ref := nginx.Record.Spec.Spec.Image
+	c.login = registryauth.OfUser(ref)
+
+	result.Target = "image/" + ref
+
+	result.Changed, err = c.pull(ctx, io.Discard, ref)
+	if err != nil {
+		result.Err = fmt.Errorf("nginx is not updated: %w", err)
+	}
+
+	return result
 }
 
 func firstFailure(results *report.Results) string {

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -31,6 +32,13 @@ func ingresses() clusterKind[apijail.Ingress, clusterapi.Ingress] {
 		progress: func(i clusterapi.Ingress) (string, bool) {
 			return cmp.Or(i.LastError, i.Message), i.Ready
 		},
+		failure: func(i clusterapi.Ingress) error {
+			if i.Refused {
+				return errors.New(i.LastError)
+			}
+
+			return nil
+		},
 	}
 }
 
@@ -41,7 +49,7 @@ func (d *deployment) checkIngress(ctx context.Context, o application.Object) ver
 	server := d.server.withQuery(url.Values{jailapi.Replacing: replaced.IDs()})
 	v := server.checkDocument(ctx, jailapi.DiffIngress, o)
 
-	for _, route := range spec.Routes() {
+	for _, route := range spec.ServiceRoutes() {
 		if v.refusal == nil {
 			v.refusal = d.checkBackend(ctx, route.Backend)
 		}
@@ -114,11 +122,11 @@ func getIngresses(ctx context.Context, env plugin.Env, name string) (plugin.List
 
 	listing.Rows = [][]string{{"NAME", "READY", "HOSTS", "BACKEND", "NODE", "EXPIRES", "MESSAGE"}}
 	for _, ingress := range all {
-		backends := fmt.Sprintf("%s:%d", ingress.Backend.Service, ingress.Backend.Port)
+		backends := ingress.Backend.String()
 		expires := ""
 
 		for _, route := range ingress.Paths {
-			backends += fmt.Sprintf(",%s=%s:%d", route.Prefix, route.Backend.Service, route.Backend.Port)
+			backends += fmt.Sprintf(",%s=%s", route.Prefix, route.Backend)
 		}
 
 		if !ingress.Expires.IsZero() {

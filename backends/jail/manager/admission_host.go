@@ -47,7 +47,7 @@ func (a *admission) checkSpec(ctx context.Context, wanted Record) error {
 		}
 	}
 
-	if field := spec.SingleHostField(); field != "" && !wanted.isStandalone() {
+	if field := spec.SingleHostField(); field != "" && wanted.owner() == jailapi.ClusterOwner {
 		return jailapi.Invalid.Errorf("spec.%s only applies to a single host: remove it", field)
 	}
 

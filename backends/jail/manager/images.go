@@ -21,25 +21,28 @@ func (m *Manager) Images(ctx context.Context) ([]jailapi.Image, error) {
 	entries, err := m.options.Images.List(ctx)
 	list := make([]jailapi.Image, len(entries))
 	for i, e := range entries {
-		list[i] = jailapi.Image{Name: e.Name, Digest: e.Digest, Jails: m.registry.imageUsers(e.ID)}
+		list[i] = jailapi.Image{Name: e.Name, Digest: e.Digest, Imported: e.Imported, Jails: m.registry.imageUsers(e.ID)}
 	}
 
 	return list, err
 }
 
-// HasNewerImage reports whether the tag of a jail's image now refers to another digest than when the jail was applied,
-// because of a pull or an import.
-func (m *Manager) HasNewerImage(name string) bool {
+// NewerImage returns the digest to which the tag of a jail's image now refers, if a pull or an import has moved the tag
+// since the jail was applied. Otherwise it returns "".
+func (m *Manager) NewerImage(name string) (digest string) {
 	current, _ := m.registry.get(name)
 
 	latest := cmp.Or(current.record.Next, &current.record)
 	if latest.Image == nil {
-		return false
+		return ""
 	}
 
 	tagged := m.options.Images.Tagged(latest.Spec.Spec.Image)
+	if tagged == nil || tagged.Digest == latest.Image.Digest {
+		return ""
+	}
 
-	return tagged != nil && tagged.Digest != latest.Image.Digest
+	return tagged.Digest
 }
 
 // DeleteImage removes an image by name or digest. It returns ErrBusy if a jail uses the image.

@@ -12,7 +12,8 @@ import (
 )
 
 // An accessCheck keeps an unattended release from gaining access to the host, or to what other applications own. Whoever
-// can commit to the Compose file would otherwise be root on the host.
+// can commit to the Compose file would otherwise be root on the host. It also keeps the release from dropping a
+// protection, such as a login or an internal network.
 type accessCheck struct {
 	set       *jailapi.Set
 	members   []Record // the jails of the application
@@ -26,9 +27,9 @@ type accessCheck struct {
 func (c accessCheck) check() error {
 	var gains []string
 
-	note := func(name string, items []string) {
+	note := func(name, verb string, items []string) {
 		if len(items) > 0 {
-			gains = append(gains, name+" would gain access to "+strings.Join(items, ", "))
+			gains = append(gains, name+" would "+verb+" "+strings.Join(items, ", "))
 		}
 	}
 
@@ -36,11 +37,15 @@ func (c accessCheck) check() error {
 		gained := permission.GainedAccess(c.currentVersionOf(j), j)
 		secrets := c.foreignSecrets(secretNames(&j.Spec))
 
-		note(j.Metadata.Name, slices.Concat(gained, c.foreignVolumes(j), c.foreignNetworks(j), c.newAliases(j), secrets))
+		note(j.Metadata.Name, "gain access to", slices.Concat(gained, c.foreignVolumes(j), c.foreignNetworks(j), c.newAliases(j), secrets))
+		note(j.Metadata.Name, "lose", c.lostConfinement(j))
 	}
 
 	for _, doc := range c.set.Ingresses {
-		note("ingress "+doc.Metadata.Name, slices.Concat(c.newHosts(doc), c.foreignSecrets(doc.Spec.SecretNames())))
+		name := "ingress " + doc.Metadata.Name
+
+		note(name, "gain access to", slices.Concat(c.newHosts(doc), c.newAddresses(doc), c.foreignSecrets(doc.Spec.SecretNames())))
+		note(name, "lose", c.lostProtection(doc))
 	}
 
 	if len(gains) == 0 {
@@ -133,6 +138,67 @@ func (c accessCheck) newHosts(doc *apijail.Ingress) (items []string) {
 	}
 
 	return items
+}
+
+// newAddresses lists the backends by address to which an Ingress does not route yet.
+func (c accessCheck) newAddresses(doc *apijail.Ingress) (items []string) {
+	for _, route := range doc.Spec.Routes() {
+		isKnown := func(old *apijail.Ingress) bool {
+			return sharesHost(old, doc) && slices.Contains(old.Spec.Routes(), route)
+		}
+
+		// The same address under another path could escape the rule that protects it.
+		if route.Backend.Address != "" && !slices.ContainsFunc(c.ingresses, isKnown) {
+			items = append(items, "backend "+route.Backend.String())
+		}
+	}
+
+	return items
+}
+
+// lostProtection lists what would no longer protect the host names and the backends of an Ingress. The names of the
+// Ingresses do not matter, because a commit can move an alias or a backend from a protected Ingress to an open one.
+func (c accessCheck) lostProtection(doc *apijail.Ingress) (items []string) {
+	var known []apijail.Route // the routes that already serve these host names
+
+	for _, old := range c.ingresses {
+		if sharesHost(old, doc) {
+			items = append(items, doc.Spec.LostProtection(&old.Spec)...)
+			known = append(known, old.Spec.Routes()...)
+		}
+	}
+
+	for _, route := range doc.Spec.Routes() {
+		hasSameBackend := func(other apijail.Route) bool { return other.Backend == route.Backend }
+
+		for _, old := range c.ingresses {
+			if !slices.ContainsFunc(known, hasSameBackend) && slices.ContainsFunc(old.Spec.Routes(), hasSameBackend) {
+				items = append(items, doc.Spec.LostProtection(&old.Spec)...)
+			}
+		}
+	}
+
+	return slices.Compact(slices.Sorted(slices.Values(items)))
+}
+
+func sharesHost(a, b *apijail.Ingress) bool {
+	return slices.ContainsFunc(a.Spec.Hosts(), func(host string) bool { return slices.Contains(b.Spec.Hosts(), host) })
+}
+
+// lostConfinement lists the restrictions that j would no longer have. A new jail is compared with the jails that the
+// release removes, because a commit could otherwise drop a restriction by renaming the service.
+func (c accessCheck) lostConfinement(j *apijail.Jail) (items []string) {
+	if current := c.currentVersionOf(j); current != nil {
+		return permission.LostConfinement(current, j)
+	}
+
+	for _, member := range c.members {
+		if slices.Contains(c.set.Leaving, targetID(member.name())) {
+			items = append(items, permission.LostConfinement(member.Spec, j)...)
+		}
+	}
+
+	return slices.Compact(slices.Sorted(slices.Values(items)))
 }
 
 // foreignSecrets lists those of the named Secrets that the application neither declares nor uses yet.

@@ -126,3 +126,136 @@ func TestRollBack_keepsTheLoginOfTheRelease(t *testing.T) {
 		})
 	}
 }
+
+func TestRollBack_keepsAPortClosedThatAnIngressHasReplaced(t *testing.T) {
+	ports := []apijail.Port{{HostPort: 8080, ContainerPort: 80}, {HostPort: 2222, ContainerPort: 22}}
+
+	guard := []*apijail.Ingress{{Metadata: apijail.Metadata{Name: "site"}, Spec: apijail.IngressSpec{
+		Host:    "shop.test",
+		Backend: apijail.Backend{Service: "web", Port: 80},
+		Access:  []apijail.AccessRule{{AllowedNetworks: []string{"192.0.2.0/24"}}},
+	}}}
+
+	for _, command := range []string{"/exit 3 after 30s", "/2"} {
+		ingresses := new(ingressList)
+
+		runLiveAfter(t, func(f *fixture) { f.ingresses = ingresses }, func(l *live) {
+			finds := func(ports []apijail.Port, docs []*apijail.Ingress) {
+				l.Helper()
+
+				got, _ := ingresses.OfApplication("shop")
+				l.hasVersions("web=/1")
+				l.equal("ports", l.statusOf("web").Record.Spec.Spec.Ports, ports)
+				l.equal("Ingresses", got, docs)
+				l.equal("problems", len(l.latestRelease().Problems), 0)
+			}
+
+			l.deploy(31, service("web", "/1", func(s *apijail.Spec) { s.Ports = ports }))
+			l.deploy(0, service("web", command))
+			l.do(ingresses.Restore(l.Context(), "shop", guard))
+			l.elapse(2 * time.Minute)
+
+			if command == "/2" {
+				l.rollBack(60)
+			}
+
+			finds(ports[1:], guard)
+			l.equal("kept", l.latestRelease().KeptAccess, []string{"site"})
+
+			_, err := l.manager.Releases.RollBack(l.Context(), "shop", jailapi.Rollback{RestoreAccess: true})
+			l.do(err)
+			l.elapse(time.Minute)
+			finds(ports, nil)
+		})
+	}
+}
+
+func TestUnattendedRelease_losesNoConfinement(t *testing.T) {
+	confined := func(s *apijail.Spec) {
+		s.User = "1000"
+		s.Network.Networks = []string{"back"}
+		s.Network.InternalNetworks = []string{"back"}
+		s.SecurityContext = apijail.SecurityContext{
+			Capabilities:             apijail.Capabilities{Drop: []string{"ALL"}},
+			ReadOnlyRootFilesystem:   true,
+			AllowPrivilegeEscalation: new(false),
+		}
+	}
+
+	losses := map[string]func(*apijail.Spec){
+		"its user 1000":                        func(s *apijail.Spec) { s.User = "" },
+		"the setting internal of network back": func(s *apijail.Spec) { s.Network.InternalNetworks = nil },
+		"its limit to internal networks":       func(s *apijail.Spec) { s.Network.Networks = []string{"back", "front"} },
+		"its isolation from application bank":  func(s *apijail.Spec) { s.Network.AllowFrom = []string{"bank"} },
+		"the drop of capability CHOWN":         func(s *apijail.Spec) { s.SecurityContext.Capabilities.Add = []string{"CHOWN"} },
+		"its read-only root":                   func(s *apijail.Spec) { s.SecurityContext.ReadOnlyRootFilesystem = false },
+		"no-new-privileges":                    func(s *apijail.Spec) { s.SecurityContext.AllowPrivilegeEscalation = nil },
+	}
+
+	runLive(t, func(l *live) {
+		l.deploy(31, service("web", "/1"))
+		l.do(l.updateUnattended(service("web", "/2", confined)))
+
+		for want, edit := range losses {
+			l.says(l.updateUnattended(service("web", "/3", confined, edit)), "web would lose "+want)
+
+			renamed := &jailapi.Set{Jails: []*apijail.Jail{service("www", "/3", confined, edit)}, Leaving: []string{"jail/web"}}
+			_, err := l.manager.Releases.BeginUnattended(l.Context(), "shop", renamed)
+			l.says(err, "www would lose "+want)
+		}
+
+		l.do(l.updateUnattended(service("web", "/3", confined)))
+		l.hasVersions("web=/3")
+	})
+}
+
+func TestUnattendedRelease_opensNoSite(t *testing.T) {
+	device := apijail.Route{Prefix: "/printer", Backend: apijail.Backend{Address: "192.0.2.9", Port: 80}}
+
+	sites := func(edit func(public, admin *apijail.IngressSpec)) []*apijail.Ingress {
+		public := apijail.IngressSpec{Host: "shop.test", Backend: apijail.Backend{Service: "web", Port: 80}}
+		admin := apijail.IngressSpec{
+			Host:    "admin.test",
+			Aliases: []string{"ops.test"},
+			Backend: apijail.Backend{Service: "web", Port: 81},
+			Paths:   []apijail.Route{device},
+			Access:  []apijail.AccessRule{{AllowedNetworks: []string{"192.0.2.0/24"}}},
+		}
+
+		edit(&public, &admin)
+
+		return []*apijail.Ingress{{Metadata: apijail.Metadata{Name: "public"}, Spec: public}, {Metadata: apijail.Metadata{Name: "admin"}, Spec: admin}}
+	}
+
+	ingresses := &ingressList{docs: sites(func(_, _ *apijail.IngressSpec) {})}
+
+	runLiveAfter(t, func(f *fixture) { f.ingresses = ingresses }, func(l *live) {
+		update := func(edit func(public, admin *apijail.IngressSpec)) error {
+			set := &jailapi.Set{Jails: []*apijail.Jail{service("web", "/2")}, Ingresses: sites(edit)}
+			_, err := l.manager.Releases.BeginUnattended(l.Context(), "shop", set)
+
+			return err
+		}
+
+		l.deploy(31, service("web", "/1"))
+
+		for _, tt := range []struct {
+			want string
+			edit func(public, admin *apijail.IngressSpec)
+		}{
+			{"admin would lose the limits of allowedNetworks", func(_, admin *apijail.IngressSpec) { admin.Access = nil }},
+			{"public would lose the limits of allowedNetworks", func(public, admin *apijail.IngressSpec) { public.Backend = admin.Backend }},
+			{"public would lose the limits of allowedNetworks", func(public, admin *apijail.IngressSpec) { public.Aliases, admin.Aliases = admin.Aliases, nil }},
+			{"addresses that shop-tunnel forwards", func(public, _ *apijail.IngressSpec) { public.TrustedProxies = []string{"shop-tunnel"} }},
+			{"public would gain access to backend 192.0.2.9:80", func(public, admin *apijail.IngressSpec) { public.Paths = admin.Paths }},
+			{"admin would gain access to backend 192.0.2.9:22", func(_, admin *apijail.IngressSpec) { admin.Paths[0].Backend.Port = 22 }},
+		} {
+			l.says(update(tt.edit), tt.want)
+		}
+
+		l.do(update(func(public, admin *apijail.IngressSpec) {
+			public.Compression = apijail.Gzip
+			admin.Access[0].AllowedNetworks = []string{"192.0.2.7"}
+		}))
+	})
+}

@@ -28,6 +28,9 @@ const (
 type rollback struct {
 	manager *Manager
 	release release
+
+	// guards are the Ingresses that have replaced a published port. See withoutReplacedPorts.
+	guards []*apijail.Ingress
 }
 
 // run performs the rollback. It restores the data if an operator has asked for that, then the previous definitions of
@@ -43,6 +46,8 @@ func (r rollback) run(ctx context.Context) (result rollbackResult) {
 	_ = wait.Poll{Interval: rollbackInterval, Timeout: interval}.Until(ctx, func() (bool, error) {
 		return r.manager.Observed(), nil
 	})
+
+	r = r.keepingPortsClosed()
 
 	if r.options().RestoreData && !r.release.DataRestored {
 		if err := (dataRestore{r}).run(ctx); err != nil {
@@ -380,7 +385,7 @@ func (r rollback) restoreIngresses(ctx context.Context) (keptAccess []string, er
 	var docs []*apijail.Ingress
 
 	for _, previous := range r.release.Ingresses {
-		for _, route := range previous.Spec.Routes() {
+		for _, route := range previous.Spec.ServiceRoutes() {
 			if _, exists := r.manager.registry.get(route.Backend.Service); !exists {
 				return nil, fmt.Errorf("the routes were not rolled back, because their previous backend %s no longer exists",
 					route.Backend.Service)
@@ -398,6 +403,9 @@ func (r rollback) restoreIngresses(ctx context.Context) (keptAccess []string, er
 
 		docs = append(docs, &doc)
 	}
+
+	docs, guards := r.withGuards(docs)
+	keptAccess = slices.Sorted(slices.Values(append(keptAccess, guards...)))
 
 	if err := store.Restore(ctx, r.release.Application, docs); err != nil {
 		return nil, err

@@ -373,7 +373,7 @@ func (t *target) outputOfVersion(ctx context.Context) string {
 }
 
 // previous returns the jail definition to store in order to roll back a failed update. That is the
-// definition from before the update, without any ports that other jails have taken since.
+// definition from before the update, without any ports that other jails or an Ingress have taken since.
 func (p rolloutPlan) previous() Record {
 	t := p.t
 
@@ -384,6 +384,7 @@ func (p rolloutPlan) previous() Record {
 		})
 	})
 
+	previous, _ = withoutReplacedPorts(previous, t.rec, t.Ingresses)
 	previous.HadSecrets = t.rec.HadSecrets || t.rec.Spec.Spec.Sensitive()
 
 	return previous.keepingItsSecrets(t.workers.secrets)

@@ -88,7 +88,7 @@ func (r *registry) surgeOf(name string) (surge entry, exists bool) {
 }
 
 // needsSurge reports whether the new version must prove healthy in a temporary jail (a surge replica) before the jail
-// is replaced. That applies to a working Ingress backend with spec.update, if both versions can run at once.
+// is replaced. That applies to a working Ingress backend with spec.update, and to nginx, if both versions can run at once.
 func (a *admission) needsSurge(current *entry, next Record) bool {
 	old := current.record
 	spec := &next.Spec.Spec
@@ -106,7 +106,13 @@ func (a *admission) needsSurge(current *entry, next Record) bool {
 
 	canOverlap := !sharesPorts && !inheritsData && (!hasData || spec.Update.SharesVolumes())
 
-	return isServing && canOverlap && a.options.Traffic.IsBackend(old.name())
+	return isServing && canOverlap && servesVisitors(a.options.Traffic, old.name())
+}
+
+// servesVisitors reports whether a jail is nginx or one of its backends. The surge replica of nginx gets no requests,
+// but shows that a new image works with the real configuration.
+func servesVisitors(traffic Traffic, name string) bool {
+	return name == apijail.IngressJail || traffic.IsBackend(name)
 }
 
 // checkRoomForSurge refuses to start a temporary second jail for an update (a surge replica) if the host has so little
@@ -276,7 +282,7 @@ func (c *surgeController) advance(ctx context.Context, e *entry) error {
 	isDown := record.Phase.keepsStopped() || record.Phase == Finished
 
 	switch {
-	case isDown, !c.options.Traffic.IsBackend(record.name()):
+	case isDown, !servesVisitors(c.options.Traffic, record.name()):
 		return c.letReplace(ctx, record, false)
 
 	case !exists:

@@ -297,3 +297,24 @@ func TestSurge_isRefusedWithoutMemoryForTwoCopies(t *testing.T) {
 		s.runs("/new", "")
 	})
 }
+
+func TestSurge_triesANewNginxBesideTheOldOne(t *testing.T) {
+	nginx := func(command string) *apijail.Jail {
+		j := release(command)
+		j.Metadata = apijail.Metadata{Name: apijail.IngressJail}
+
+		return j
+	}
+
+	runSite(t, func(s *site) {
+		s.ship(nginx("/1"), 31)
+		pid := s.statusOf(apijail.IngressJail).PID
+
+		s.ship(nginx("/exit 3 after 1s"), 31)
+		s.hasVersions("ingress=/1")
+		s.equal("PID", s.statusOf(apijail.IngressJail).PID, pid)
+
+		s.ship(nginx("/2"), 31)
+		s.hasVersions("ingress=/2")
+	})
+}

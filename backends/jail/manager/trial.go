@@ -270,7 +270,7 @@ func reverted(r Record, message string) Record {
 // agent receives that assignment again each time it starts, and must not repeat the update.
 func (r Record) hasTried(j *apijail.Jail) bool {
 	generation := j.Metadata.Labels[clusterapi.GenerationLabel]
-	isAssigned := !r.isStandalone() && generation == r.Spec.Metadata.Labels[clusterapi.GenerationLabel]
+	isAssigned := r.owner() == jailapi.ClusterOwner && generation == r.Spec.Metadata.Labels[clusterapi.GenerationLabel]
 
 	return isAssigned && (r.FailedUpdate != "" || r.Trial.is(Reverting))
 }

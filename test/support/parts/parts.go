@@ -57,7 +57,7 @@ func Dir(name string) string {
 
 // The programs that tools/fetch.sh downloads.
 var (
-	tools      = []string{"actionlint", "coredns", "docker-compose", "goreleaser", "helm", "mdbook-mermaid", "syft", "weed"}
+	tools      = []string{"actionlint", "caddy", "coredns", "docker-compose", "goreleaser", "helm", "mdbook-mermaid", "syft", "weed"}
 	kubernetes = []string{"kubeadm", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "kubelet", "kube-proxy"}
 )
 

@@ -43,12 +43,55 @@ type site struct {
 
 type route struct {
 	Prefix string
-	// Service names the nginx upstream: "web" for the main port of a Service, and "8080.web" for another port or for a
-	// jail on a single host.
+	// Service names the nginx upstream: "web" for the main port of a Service, "8080.web" for another port,
+	// "8080.web.local" for one of the host's own jails, and "8080.192.168.1.20" for an address.
 	Service string
 	VIP     netip.AddrPort // zero if the service is missing
 	Direct  netip.AddrPort // zero if nginx only uses the relay
 	Backup  netip.AddrPort // the jail that is being replaced, if VIP is its surge replica; otherwise zero
+}
+
+// Locations returns the arguments of the nginx locations that match the route's prefix, and everything below it.
+func (r route) Locations() []string {
+	if r.Prefix == "" {
+		return []string{"/"}
+	}
+
+	return []string{"= " + r.Prefix, r.Prefix + "/"}
+}
+
+// A capacity says how much work nginx takes on at once, so that it stays within the resources of its jail.
+type capacity struct {
+	Workers int64
+
+	// An HTTP/2 client can send one buffer of a request's body per round trip. Uploads is the number of requests that
+	// get a buffer of 1 MiB, and UploadsPerClient is the share of one client on one site.
+	Uploads          int64
+	UploadsPerClient int64
+
+	// RequestsPerClient limits the other requests of one client on one site.
+	RequestsPerClient int64
+
+	// Overflow is the number of requests beyond those limits that each worker still sends to one backend, with small
+	// buffers and without compression.
+	Overflow int64
+}
+
+// capacityOf divides the valid resources of the nginx jail.
+func capacityOf(resources apijail.Resources) capacity {
+	percent, _ := resources.CPU.Percent()
+	memory, _ := resources.Memory.Bytes()
+
+	workers := max(1, (percent+99)/100)
+	mebibytes := min(max(memory>>20, 16), 16<<10) // limit_conn accepts at most 65535
+
+	return capacity{
+		Workers:           workers,
+		Uploads:           mebibytes / 4,
+		UploadsPerClient:  mebibytes / 16,
+		RequestsPerClient: mebibytes * 2,
+		Overflow:          max(1, mebibytes*2/workers),
+	}
 }
 
 type limits struct {
@@ -94,6 +137,33 @@ func newPlainSite(name string, hosts []string) site {
 	return site{Name: name, IsPlain: true, Hosts: hosts, File: name + plainSuffix}
 }
 
+// closed returns a site with the same host names and certificate, which answers every request with 503.
+func (s site) closed() site {
+	s.rules = rules{}
+	s.Routes = []route{{}}
+	s.Limits = limitsOf(&apijail.IngressSpec{})
+
+	return s
+}
+
+// fingerprint identifies everything that the site adds to the configuration.
+func (s site) fingerprint() string {
+	s.Relay = netip.Addr{} // not known yet when the Controller looks the site up
+	_, version := render([]site{s}, capacity{})
+
+	return version
+}
+
+// RedirectHost returns the nginx expression for the host and the port to which a redirect leads. A visitor who stays on
+// this site keeps the port, because a router may forward another port than 443.
+func (s site) RedirectHost(r apijail.Redirect) string {
+	if r.Hostname == "" || apijail.HostsMatch(s.Hosts, strings.ToLower(r.Hostname)) {
+		return cmp.Or(r.Hostname, "${host}") + "${host_port}"
+	}
+
+	return r.Hostname
+}
+
 // uses reports whether the named file is the site's certificate or one of its password files.
 func (s site) uses(file string) bool {
 	return s.File == file || slices.ContainsFunc(s.Access, func(rule accessRule) bool { return rule.File == file })
@@ -116,27 +186,47 @@ func pairFile(name string, pair *acme.Pair) string {
 	return name + "." + pki.Fingerprint(pair.PEM)[:32] + pairSuffix
 }
 
-// lookalikes returns the forwarding headers spelled with underscores, such as X_Real_IP. The configuration removes
-// these headers from requests. A CGI application cannot tell them from the real ones, so a client could otherwise forge
-// its address.
-func lookalikes() (spellings []string) {
-	headers := []string{"X-Real-IP", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Port", "X-Forwarded-Proto"}
+// droppedHeaders returns the headers that the configuration removes from requests, because applications expect only a
+// proxy to set them. It includes the spellings with underscores, such as X_Real_IP, which a CGI application cannot tell
+// from the real ones.
+func droppedHeaders() (names []string) {
+	replaced := []string{"X-Real-IP", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Port", "X-Forwarded-Proto"}
 
-	for _, header := range headers {
-		words := strings.Split(header, "-")
-		spellings = append(spellings,
-			words[0]+"_"+words[1]+"_"+words[2],
-			words[0]+"-"+words[1]+"_"+words[2],
-			words[0]+"_"+words[1]+"-"+words[2],
-		)
+	removed := []string{
+		"Forwarded", "Proxy", "Proxy-Authorization", "Proxy-Connection",
+		"X-Forwarded-Prefix", "X-Forwarded-Path", "X-Forwarded-Uri", "X-Original-URI", "X-Original-URL", "X-Rewrite-URL", "X-Script-Name",
+		"X-Forwarded-Protocol", "X-Forwarded-Scheme", "X-Forwarded-Server", "X-Forwarded-Ssl",
+		"X-Sendfile-Type", "X-Accel-Mapping",
 	}
 
-	return spellings
+	for _, header := range replaced {
+		names = append(names, spellings(header)[1:]...)
+	}
+
+	for _, header := range removed {
+		names = append(names, spellings(header)...)
+	}
+
+	return names
+}
+
+// spellings returns a header name, followed by all variants in which some hyphens are underscores.
+func spellings(header string) (all []string) {
+	word, rest, hasMore := strings.Cut(header, "-")
+	if !hasMore {
+		return []string{header}
+	}
+
+	for _, end := range spellings(rest) {
+		all = append(all, word+"-"+end, word+"_"+end)
+	}
+
+	return all
 }
 
 // render returns the content of nginx.conf and its version, which is a digest of that content. nginx serves the version
 // on versionPort, so the agent can tell which configuration is running.
-func render(sites []site, workers int64) (text []byte, version string) {
+func render(sites []site, size capacity) (text []byte, version string) {
 	const placeholder = "<version>"
 	upstreams := map[string]route{}
 	for _, s := range sites {
@@ -147,14 +237,14 @@ func render(sites []site, workers int64) (text []byte, version string) {
 		}
 	}
 
-	functions := template.FuncMap{"without": without, "quote": quote, "lookalikes": lookalikes}
+	functions := template.FuncMap{"without": without, "quote": quote, "droppedHeaders": droppedHeaders}
 
 	var out bytes.Buffer
 	err := template.Must(template.New("").Funcs(functions).Parse(configTemplate)).Execute(&out, map[string]any{
 		"Sites":       sites,
 		"Serves":      slices.ContainsFunc(sites, func(s site) bool { return len(s.Hosts) > 0 }),
 		"Upstreams":   upstreams,
-		"Workers":     workers,
+		"Capacity":    size,
 		"Dir":         mountPath,
 		"VersionPort": versionPort,
 		"Version":     placeholder,

@@ -26,6 +26,7 @@ import (
 	"github.com/tlspu/keel/backends/acme"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/manager"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
@@ -45,8 +46,14 @@ type Options struct {
 	// because on a direct connection it would not notice that the replica is gone.
 	ShortenKeepAlive func(pid int) error
 
-	// Subnet is the range from which this node's jails get their addresses. It is the zero value on a single host.
+	// Subnet is the range from which this host's jails get their addresses.
 	Subnet netip.Prefix
+
+	// Allowed says which addresses may be backends. OwnPorts lists the ports of Keel's daemons, which never may.
+	Allowed  permission.Policy
+	OwnPorts []uint16
+
+	CopyOutput CopyOutput
 
 	Dial        driver.DialFunc          // driver.Driver.Dial
 	CheckPort   func(apijail.Port) error // driver.Driver.CheckPort
@@ -72,7 +79,8 @@ type Controller struct {
 // desired describes what nginx should serve: the Ingresses and their backends.
 type desired struct {
 	*clusterapi.Assignments
-	services map[string]clusterapi.Endpoints
+	network clusterapi.Network // the zero value on a single host
+	refused map[string]error   // why the node does not serve an Ingress of the cluster
 
 	// jails holds the backends of the host's own Ingresses, by jail name. It is nil if all Ingresses belong to a
 	// cluster.
@@ -87,7 +95,6 @@ const (
 
 // New returns a Controller without doing any I/O. Options.Jail must be valid.
 func New(o Options) *Controller {
-	percent, _ := o.Jail.Spec.Resources.CPU.Percent()
 	c := &Controller{
 		options: o,
 		wake:    wait.NewSignal(),
@@ -95,7 +102,7 @@ func New(o Options) *Controller {
 		nginx: nginx{
 			server:   &jailServer{Options: o},
 			files:    files{o.Files},
-			workers:  (percent + 99) / 100,
+			capacity: capacityOf(o.Jail.Spec.Resources),
 			log:      o.Log,
 			rejected: map[string]error{},
 		},
@@ -123,7 +130,7 @@ func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Networ
 		return
 	}
 
-	c.desired.Store(&desired{Assignments: a, services: network.Services})
+	c.desired.Store(&desired{Assignments: a, network: network})
 	c.wake.Notify()
 }
 
@@ -141,7 +148,7 @@ func (c *Controller) DirectBackends() map[string]bool {
 			continue
 		}
 
-		for _, route := range assignment.Ingress.Spec.Routes() {
+		for _, route := range assignment.Ingress.Spec.ServiceRoutes() {
 			services[route.Backend.Service] = true
 		}
 	}
@@ -200,7 +207,7 @@ func (c *Controller) Run(ctx context.Context, changed func()) {
 func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
 	want, err := c.withKept(want)
 	if err != nil {
-		_, states := validate(want.Ingresses)
+		_, states := validate(want)
 		c.publish(want, states, err)
 
 		return false
@@ -208,8 +215,11 @@ func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
 
 	c.options.Traffic.expect(want.jails)
 
+	// nginx may reject a site's certificate, then its rules, and then even the closed site.
+	const maxRejections = 3
+
 	states, err := c.converge(ctx, want)
-	if errors.Is(err, errIsolated) {
+	for i := 0; i < maxRejections && errors.Is(err, errIsolated); i++ {
 		states, err = c.converge(ctx, want)
 	}
 
@@ -302,7 +312,7 @@ func blocked(state clusterapi.IngressState, cause error) clusterapi.IngressState
 // every assigned Ingress. A problem of a single Ingress appears in that Ingress's state. Only a problem that affects
 // all Ingresses is returned as an error.
 func (c *Controller) converge(ctx context.Context, want *desired) (map[string]clusterapi.IngressState, error) {
-	documents, states := validate(want.Ingresses)
+	documents, states := validate(want)
 	if c.options.Unsupported != "" {
 		return states, errors.New(c.options.Unsupported)
 	}
@@ -327,38 +337,19 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 		return states, err
 	}
 
-	sites := make([]site, len(documents))
-	for i, doc := range documents {
+	var sites []site
+
+	book := c.addressBook(want.network)
+
+	for _, doc := range documents {
 		name := doc.Metadata.Name
-		cert := c.certificate(doc, issued[name])
 
-		// Keep serving the previous certificate until the new one is usable.
-		sites[i] = newSite(name, doc.Spec.Hosts(), cmp.Or(cert.Pair, installed[name]))
-		if doc.Spec.Protocol == apijail.HTTP {
-			sites[i] = newPlainSite(name, doc.Spec.Hosts())
-		}
-
-		var rulesErr error
-		sites[i].rules, rulesErr = rulesOf(doc, want.Ingresses[name].Passwords)
-
-		sites[i].Limits = limitsOf(&doc.Spec)
-		sites[i].Challenges = c.options.Certificates.Challenges(name)
-		sites[i].Orderer = want.Ingresses[name].Orderer
-
-		var backendErr error
-		if want.isLocal(name) {
-			sites[i].Routes, backendErr = routeToJails(doc.Spec.Routes(), want.jails)
-		} else {
-			sites[i].Routes, backendErr = c.resolve(doc.Spec.Routes(), want.services)
-		}
-
-		state := describe(sites[i], cert, cmp.Or(rulesErr, backendErr), c.options.Now())
-		state.Local = want.isLocal(name)
-		if !state.Local {
-			state.Certificate = offer(want.Ingresses[name], cert)
-		}
-
+		built, state := c.build(doc, want, book, issued[name], installed[name])
 		states[name] = state
+
+		if c.nginx.rejection(built) == nil {
+			sites = append(sites, built)
+		}
 	}
 
 	if err := c.enterSubnet(ctx, want); err != nil {
@@ -378,9 +369,64 @@ func (c *Controller) converge(ctx context.Context, want *desired) (map[string]cl
 	}
 
 	c.ports.run(ctx, want, states)
-	c.addJailWarning(states)
+	c.addJailWarning(ctx, states)
 
 	return states, nil
+}
+
+// build returns the site for a valid Ingress, and the state to report once nginx serves that site. The argument issued
+// is the Ingress's ACME certificate, and installed is the certificate that nginx currently uses, or nil.
+func (c *Controller) build(
+	doc *apijail.Ingress, want *desired, book addressBook, issued acme.Status, installed *acme.Pair,
+) (site, clusterapi.IngressState) {
+	name := doc.Metadata.Name
+	assignment := want.Ingresses[name]
+	isLocal := want.isLocal(name)
+	cert := c.certificate(doc, issued)
+
+	// Keep serving the previous certificate until the new one is usable.
+	if installed != nil && c.nginx.rejected[pairFile(name, installed)] != nil {
+		installed = nil
+	}
+
+	s := newSite(name, doc.Spec.Hosts(), cmp.Or(cert.Pair, installed))
+	if doc.Spec.Protocol == apijail.HTTP {
+		s = newPlainSite(name, doc.Spec.Hosts())
+	}
+
+	s.Limits = limitsOf(&doc.Spec)
+	s.Challenges = c.options.Certificates.Challenges(name)
+	s.Orderer = assignment.Orderer
+
+	var rulesErr, backendErr error
+	s.rules, rulesErr = rulesOf(doc, assignment.Passwords, book, isLocal)
+
+	if isLocal {
+		s.Routes, backendErr = routeToJails(doc.Spec.ServiceRoutes(), want.jails)
+	} else {
+		s.Routes, backendErr = c.resolve(doc.Spec.ServiceRoutes(), want.network.Services)
+	}
+
+	toAddresses, refusal := c.routeToAddresses(doc.Spec.Routes(), book, isLocal)
+	s.Routes = append(s.Routes, toAddresses...)
+
+	// The previous version of the site is no substitute, because it may admit more visitors.
+	if err := c.nginx.rejection(s); err != nil {
+		refusal = err
+		s = s.closed()
+	}
+
+	state := describe(s, cert, cmp.Or(refusal, rulesErr, backendErr), c.options.Now())
+	state.Refused = refusal != nil
+	state.Local = isLocal
+
+	if isLocal {
+		state.Hosts = doc.Spec.Hosts()
+	} else {
+		state.Certificate = offer(assignment, cert)
+	}
+
+	return s, state
 }
 
 // openBackends updates the firewall, so that nginx can reach the applications of its backends, and no other
@@ -389,7 +435,7 @@ func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingr
 	var jails, services []string
 
 	for _, doc := range documents {
-		for _, route := range doc.Spec.Routes() {
+		for _, route := range doc.Spec.ServiceRoutes() {
 			if !want.isLocal(doc.Metadata.Name) {
 				services = append(services, route.Backend.Service)
 			} else {
@@ -419,11 +465,17 @@ func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingr
 // addJailWarning copies any warning about the jail that runs nginx into the state of every Ingress.
 // Users would not see the warning otherwise, because a cluster hides that jail. If a firewall
 // blocks nginx's traffic, the Ingresses are also marked as not ready.
-func (c *Controller) addJailWarning(states map[string]clusterapi.IngressState) {
+func (c *Controller) addJailWarning(ctx context.Context, states map[string]clusterapi.IngressState) {
 	status := c.nginx.server.status()
+	warning := report.JoinMessages(status.Warning, c.nginx.server.lostWorker(ctx))
+
+	if status.FailedUpdate != "" {
+		warning = report.JoinMessages(warning, "nginx keeps its previous image: "+status.FailedUpdate+
+			": see keel logs ingress --failed-update on the node")
+	}
 
 	for name, state := range states {
-		state.Message = report.JoinMessages(state.Message, status.Warning)
+		state.Message = report.JoinMessages(state.Message, warning)
 
 		if status.Blocked {
 			state.Ready = false
@@ -456,21 +508,24 @@ func (c *Controller) shortenKeepAlive() {
 // validate returns the valid Ingresses, sorted by name, and an initial state for every assignment. The node must
 // validate the documents itself, because their fields are copied into nginx.conf verbatim, and a newer control plane
 // may accept values that this version cannot handle.
-func validate(
-	assigned map[string]clusterapi.IngressAssignment,
-) (valid []*apijail.Ingress, states map[string]clusterapi.IngressState) {
+func validate(want *desired) (valid []*apijail.Ingress, states map[string]clusterapi.IngressState) {
 	states = map[string]clusterapi.IngressState{}
 
-	for _, name := range slices.Sorted(maps.Keys(assigned)) {
+	for _, name := range slices.Sorted(maps.Keys(want.Ingresses)) {
 		states[name] = clusterapi.IngressState{}
 
-		doc := assigned[name].Ingress
+		doc := want.Ingresses[name].Ingress
 		if doc == nil {
 			continue
 		}
 
 		if err := doc.Validate().Err(); err != nil {
 			states[name] = clusterapi.IngressState{LastError: report.OneLine(err)}
+			continue
+		}
+
+		if err := want.refused[name]; err != nil {
+			states[name] = clusterapi.IngressState{LastError: err.Error(), Refused: true}
 			continue
 		}
 
@@ -598,6 +653,7 @@ func describe(s site, cert acme.Status, problem error, now time.Time) (state clu
 	}
 
 	state.Ready = cert.Current && problem == nil
+	state.Message = s.warning()
 
 	if !cert.Current {
 		state.Message = "waiting for a certificate"

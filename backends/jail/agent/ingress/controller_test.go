@@ -40,6 +40,7 @@ type fixture struct {
 	reloads  int
 	deaf     bool // to reloads
 	applyErr error
+	lost     string           // the message about a killed worker
 	dialErr  map[string]error // by address
 	step     func()
 }
@@ -53,10 +54,17 @@ func (f *fixture) load(file string) (string, error) {
 		}
 		text = append(text, data...)
 	}
+	if strings.Contains(string(text), "unloadable") {
+		return "", errRejected
+	}
 	return string(text), err
 }
 
 func (f *fixture) status() jailapi.JailStatus { return f.jail }
+
+func (f *fixture) allJails() []jailapi.JailStatus { return nil }
+
+func (f *fixture) lostWorker(context.Context) string { return f.lost }
 
 func (f *fixture) apply(context.Context) (err error) {
 	if f.step(); !f.jail.Running && f.applyErr == nil {
@@ -142,9 +150,9 @@ func TestController(t *testing.T) {
 	// Each case starts with the Ingresses a and b, and gets the certificate of a.
 	for name, run := range map[string]func(*fixture, string){
 		"no replica listens on the port": func(f *fixture, old string) {
-			web := f.services["web"]
+			web := f.network.Services["web"]
 			web.Replicas = []netip.AddrPort{netip.MustParseAddrPort("10.9.0.2:80"), netip.MustParseAddrPort("10.9.0.3:80")}
-			f.services["web"] = web
+			f.network.Services["web"] = web
 
 			f.dialErr = map[string]error{"10.9.0.2:80": syscall.ECONNREFUSED, "10.9.0.3:80": context.DeadlineExceeded}
 			f.expect("a", "^true $", old)
@@ -170,7 +178,7 @@ func TestController(t *testing.T) {
 		"no change, no reload": func(f *fixture, old string) {
 			before := must.Get(os.Stat(f.dir + "/" + configFile))
 			f.restart()
-			f.services["web"] = clusterapi.Endpoints{VIP: f.services["web"].VIP}
+			f.network.Services["web"] = clusterapi.Endpoints{VIP: f.network.Services["web"].VIP}
 			f.expect("a", "false service web has no ready replica", old)
 			if f.reloads != 1 || !os.SameFile(before, must.Get(os.Stat(f.dir+"/"+configFile))) {
 				f.Errorf("the configuration was written again; %d reloads", f.reloads)
@@ -297,6 +305,7 @@ func TestController(t *testing.T) {
 				return &desired{Assignments: &clusterapi.Assignments{Ingresses: maps.Clone(own)}, jails: map[string]jailBackend{}}, unreadable
 			}
 			delete(f.Ingresses, "a")
+			delete(own, "b")
 			f.expect("a", "there is no jail web", old)
 			f.expect("b", "true", old)
 
@@ -307,7 +316,50 @@ func TestController(t *testing.T) {
 			successor := *own["a"].Ingress
 			successor.Metadata.Name = "c"
 			f.Ingresses["c"] = clusterapi.IngressAssignment{Ingress: &successor}
-			f.expect("a", "gone", old)
+			f.expect("c", "^false host a.test belongs to the node's own ingress a", old)
+
+			if report := f.Report().States; !report["c"].Refused || strings.Contains(f.running, "Ingress c") || report["a"].Hosts[0] != "a.test" {
+				f.Errorf("got %+v with\n%s", report, f.running)
+			}
+
+			delete(own, "a")
+			f.expect("c", "^true $", "Ingress c")
+		},
+		"rules that nginx rejects": func(f *fixture, _ string) {
+			certificate := f.declare("a", func(s *apijail.IngressSpec) { s.ResponseHeaderModifier.Remove = []string{"unloadable"} })
+			f.expect("b", "^true $", f.declare("b"))
+			f.expect("a", "^false nginx rejected", certificate)
+			f.expect("a", "", "return 503;\n        }")
+			f.expect("a", "^true $", f.declare("a"))
+		},
+		"a host name that nginx rejects": func(f *fixture, _ string) {
+			f.declare("unloadable")
+			f.expect("b", "^true $", f.declare("b"))
+			f.expect("unloadable", "^false nginx rejected", "")
+		},
+		"a backend by address": func(f *fixture, _ string) {
+			f.declare("a", func(s *apijail.IngressSpec) { s.Backend = apijail.Backend{Address: "198.51.100.7", Port: 81} })
+			f.expect("a", "^false backend 198.51.100.7:81 is not allowed: add it to the agent's --allow-backend", "")
+
+			if strings.Contains(f.running, "198.51.100.7") || !f.Report().States["a"].Refused {
+				f.Errorf("got %+v with\n%s", f.Report(), f.running)
+			}
+
+			f.options.Allowed.Backends = []string{"198.51.100.7:81"}
+			f.dialErr = map[string]error{"198.51.100.7:81": syscall.ECONNREFUSED}
+			f.expect("a", "^false 198.51.100.7:81 refuses connections", "server 198.51.100.7:81")
+
+			f.dialErr = nil
+			f.expect("a", "^true $", "")
+		},
+		"an allow-list that matches nobody": func(f *fixture, _ string) {
+			f.declare("a", func(s *apijail.IngressSpec) { s.Access = []apijail.AccessRule{{AllowedNetworks: []string{"typo"}}} })
+			f.expect("a", "^true typo matches no client", "{ default 1; }")
+			f.expect("a", "", "return 403")
+		},
+		"trouble that nginx has survived": func(f *fixture, old string) {
+			f.lost, f.jail.FailedUpdate = "a worker was killed", "it exited"
+			f.expect("a", "^true a worker was killed; nginx keeps its previous image: it exited", old)
 		},
 		"an nginx from before the cluster": func(f *fixture, old string) {
 			f.options.Subnet, f.jail.Address = netip.MustParsePrefix("10.78.1.0/24"), "10.77.0.2"
@@ -369,7 +421,7 @@ func TestController(t *testing.T) {
 				vip := netip.MustParseAddrPort("10.79.0.9:80")
 				f := &fixture{T: t, dir: t.TempDir(), desired: desired{
 					Assignments: &clusterapi.Assignments{Ingresses: map[string]clusterapi.IngressAssignment{}},
-					services:    map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: []netip.AddrPort{vip}}},
+					network:     clusterapi.Network{Services: map[string]clusterapi.Endpoints{"web": {VIP: vip, Replicas: []netip.AddrPort{vip}}}},
 				}}
 				f.restart()
 				f.declare("b")

@@ -31,36 +31,55 @@ const (
 // JailSpec returns the document of the nginx jail for an operating system. The jail mounts dir, which contains the
 // configuration and the certificates. An empty image selects the default image for that system.
 func JailSpec(os, image, dir string, resources apijail.Resources) *apijail.Jail {
+	// Without this limit, the kernel queues megabytes for each slow peer, and charges them to the jail's memory. The
+	// limit does not apply to data in flight, so it costs no speed.
+	sysctls := []apijail.Sysctl{{Name: "net.ipv4.tcp_notsent_lowat", Value: "65536"}}
 	program := "/usr/sbin/nginx"
-	defaultImage := "docker.io/library/nginx:1.28"
+	defaultImage := "docker.io/library/nginx:stable"
+
 	if os == "freebsd" {
+		sysctls = nil
 		program = "/usr/local/sbin/nginx"
 		defaultImage = "base/keel-ingress"
+	}
+
+	spec := apijail.Spec{
+		Image:           cmp.Or(image, defaultImage),
+		Command:         nginxCommand(program, configFile),
+		User:            "0",
+		Ports:           apijail.IngressPorts(),
+		Resources:       resources,
+		RestartPolicy:   apijail.Always,
+		SecurityContext: apijail.SecurityContext{Sysctls: sysctls},
+
+		// A stopping nginx accepts no connections, and a single WebSocket would keep it for the whole period.
+		StopGracePeriod: "3s",
+
+		LivenessProbe: &apijail.Probe{
+			HTTPGet:             &apijail.HTTPGetAction{Port: versionPort},
+			InitialDelaySeconds: 5,
+			PeriodSeconds:       5,
+			TimeoutSeconds:      5,
+		},
+		Volumes: []apijail.Volume{{Name: "config", MountPath: mountPath, HostPath: dir, ReadOnly: true}},
+	}
+
+	// When a newer image has been pulled, a surge replica first runs it with the real configuration.
+	if !apijail.IsBaseImage(spec.Image) {
+		spec.RecreateOnChange = true
+		spec.Update = &apijail.Update{
+			AutoRollback:            true,
+			MinReadySeconds:         2,
+			ProgressDeadlineSeconds: 60,
+			HTTPGet:                 &apijail.HTTPGetAction{Port: versionPort},
+		}
 	}
 
 	return &apijail.Jail{
 		APIVersion: apijail.APIVersion,
 		Kind:       apijail.Kind,
 		Metadata:   apijail.Metadata{Name: apijail.IngressJail},
-		Spec: apijail.Spec{
-			Image:         cmp.Or(image, defaultImage),
-			Command:       nginxCommand(program, configFile),
-			User:          "0",
-			Ports:         apijail.IngressPorts(),
-			Resources:     resources,
-			RestartPolicy: apijail.Always,
-
-			// Recreate the jail when a newer image has been pulled.
-			RecreateOnChange: !apijail.IsBaseImage(cmp.Or(image, defaultImage)),
-
-			LivenessProbe: &apijail.Probe{
-				HTTPGet:             &apijail.HTTPGetAction{Port: versionPort},
-				InitialDelaySeconds: 5,
-				PeriodSeconds:       5,
-				TimeoutSeconds:      5,
-			},
-			Volumes: []apijail.Volume{{Name: "config", MountPath: mountPath, HostPath: dir, ReadOnly: true}},
-		},
+		Spec:       spec,
 	}
 }
 
@@ -72,6 +91,10 @@ func nginxCommand(program, file string, args ...string) []string {
 type server interface {
 	// status returns the status of the nginx jail. The phase is empty if the jail does not exist.
 	status() jailapi.JailStatus
+	// allJails returns the status of all jails of the host.
+	allJails() []jailapi.JailStatus
+	// lostWorker describes a worker of nginx that was killed recently, or returns "".
+	lostWorker(ctx context.Context) string
 	// apply creates or updates the jail, and remove deletes it. Both return before the jail has started or stopped.
 	apply(ctx context.Context) error
 	remove(ctx context.Context) error
@@ -90,13 +113,21 @@ var errRejected = errors.New("nginx rejected the configuration")
 // A jailServer runs nginx in an ordinary jail of the Manager, which restarts nginx and publishes its ports.
 type jailServer struct {
 	Options
+	workers  workerWatch
 	applied  bool
+	tried    string // the digest of the last newer image that was applied, and that may have been rolled back
 	retry    drift.BackoffState
 	applyErr error
 }
 
+func (j *jailServer) allJails() []jailapi.JailStatus { return j.Manager.Status() }
+
+func (j *jailServer) lostWorker(ctx context.Context) string {
+	return j.workers.check(ctx, j.CopyOutput, j.status(), j.Now())
+}
+
 func (j *jailServer) status() jailapi.JailStatus {
-	for _, s := range j.Manager.Status() {
+	for _, s := range j.allJails() {
 		if s.Name == apijail.IngressJail {
 			return s
 		}
@@ -110,7 +141,9 @@ func (j *jailServer) apply(ctx context.Context) error {
 
 	// Back off after a failure, because each attempt may query a registry that has a rate limit.
 	backoff := drift.Backoff{Min: time.Second, Max: time.Minute}
-	upToDate := j.applied && old.Spec != nil && !j.Manager.HasNewerImage(apijail.IngressJail)
+	newer := j.Manager.NewerImage(apijail.IngressJail)
+
+	upToDate := j.applied && old.Spec != nil && (newer == "" || newer == j.tried)
 	if upToDate || old.Deleting || !backoff.Ready(j.retry, j.Now()) {
 		return j.applyErr
 	}
@@ -120,6 +153,7 @@ func (j *jailServer) apply(ctx context.Context) error {
 	j.applied = j.applyErr == nil
 
 	if j.applied {
+		j.tried = newer
 		j.retry = drift.BackoffState{}
 	} else {
 		j.retry = backoff.Started(j.retry, j.Now())
@@ -202,6 +236,8 @@ func (j *jailServer) version(ctx context.Context) (string, error) {
 		return "", err
 	}
 	defer res.Body.Close() //nolint:errcheck // read-only
+
+	j.workers.answering = res.Header.Get("Worker")
 
 	body, err := io.ReadAll(io.LimitReader(res.Body, 128))
 	return string(body), err

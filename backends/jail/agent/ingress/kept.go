@@ -7,17 +7,14 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
-	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/manager"
 )
 
 // KeepServing makes the Controller of a cluster node also serve the Ingresses that the host had before it joined the
 // cluster. Call it before the Controller runs.
 func (s *Standalone) KeepServing(manager *manager.Manager, c *Controller) {
-	s.node = c
 	c.kept = func() (*desired, error) {
 		record, err := s.load()
 		if err != nil {
@@ -29,8 +26,8 @@ func (s *Standalone) KeepServing(manager *manager.Manager, c *Controller) {
 }
 
 // withKept returns the cluster's desired state together with the Ingresses that the host had before it joined the
-// cluster. If both have an Ingress for the same host name, such as example.com, the cluster's Ingress serves that name.
-// The older Ingress continues to serve its other host names.
+// cluster. It refuses each Ingress of the cluster that would take a host name from those, because the cluster's
+// operators would otherwise receive the requests and the passwords that are meant for root's sites.
 func (c *Controller) withKept(cluster *desired) (*desired, error) {
 	if c.kept == nil {
 		return cluster, nil
@@ -43,11 +40,15 @@ func (c *Controller) withKept(cluster *desired) (*desired, error) {
 
 	own := kept.Ingresses
 	kept.Ingresses = map[string]clusterapi.IngressAssignment{}
+	kept.refused = map[string]error{}
 
-	for name, assignment := range own {
-		left, _ := cluster.divideHosts(assignment.Ingress.Spec.Hosts())
-		if len(left) == 0 {
-			continue
+	for _, name := range slices.Sorted(maps.Keys(own)) {
+		assignment := own[name]
+
+		for otherName, other := range cluster.Ingresses {
+			if other.Ingress != nil && kept.refused[otherName] == nil {
+				kept.refused[otherName] = other.Ingress.Spec.CheckHostsOfNode(name, assignment.Ingress.Spec.Hosts())
+			}
 		}
 
 		if _, isTaken := cluster.Ingresses[name]; isTaken {
@@ -56,52 +57,20 @@ func (c *Controller) withKept(cluster *desired) (*desired, error) {
 
 		assignment.Ingress = new(*assignment.Ingress)
 		assignment.Ingress.Metadata.Name = name
-		assignment.Ingress.Spec.Host = left[0]
-		assignment.Ingress.Spec.Aliases = left[1:]
-		assignment.Ingress.Spec.Redirects = redirectsOf(left, assignment.Ingress.Spec.Redirects)
 		kept.Ingresses[name] = assignment
 	}
 
 	maps.Copy(kept.Ingresses, cluster.Ingresses)
 	kept.Position = cluster.Position
-	kept.services = cluster.services
+	kept.network = cluster.network
 	kept.ofCluster = cluster.Ingresses
 
 	return kept, nil
 }
 
-// redirectsOf filters a list of redirects. It keeps all redirects from a path, but keeps a redirect
-// from a host name only if that name is in hosts.
-func redirectsOf(hosts []string, all []apijail.Redirect) []apijail.Redirect {
-	return slices.DeleteFunc(slices.Clone(all), func(r apijail.Redirect) bool {
-		return !r.MatchesPath() && !slices.Contains(hosts, strings.ToLower(r.From))
-	})
-}
-
 // spareName returns a substitute name for one of the host's own Ingresses. The host uses it when the cluster has
 // assigned an Ingress with the same name.
 func spareName(name string) string { return fmt.Sprintf("local-%.6x", sha256.Sum256([]byte(name))) }
-
-// divideHosts splits host names into those that no desired Ingress uses, and those that are taken.
-func (d *desired) divideHosts(hosts []string) (free, taken []string) {
-	var served []string
-
-	for _, assignment := range d.Ingresses {
-		if assignment.Ingress != nil {
-			served = append(served, assignment.Ingress.Spec.Hosts()...)
-		}
-	}
-
-	for _, host := range hosts {
-		if slices.Contains(served, host) {
-			taken = append(taken, host)
-		} else {
-			free = append(free, host)
-		}
-	}
-
-	return free, taken
-}
 
 // withOwnNames returns a copy of a report in which the Ingresses that are stored on this host appear under their real
 // names. Such an Ingress is served under a substitute name if the cluster has an Ingress of the same name.
@@ -116,20 +85,6 @@ func (r standaloneRecord) withOwnNames(served clusterapi.IngressReport) clustera
 	}
 
 	return served
-}
-
-// noteTakenHosts adds a message to the status of one of the host's own Ingresses if an Ingress of the cluster has taken
-// over some of its host names.
-func (s *Standalone) noteTakenHosts(status clusterapi.Ingress) clusterapi.Ingress {
-	if s.node == nil || s.node.desired.Load() == nil {
-		return status
-	}
-
-	if _, taken := s.node.desired.Load().divideHosts(status.Hosts); len(taken) > 0 {
-		status.Message = "an ingress of the cluster has taken over " + strings.Join(taken, ", ")
-	}
-
-	return status
 }
 
 // isLocal reports whether an Ingress is stored on this host, and was not assigned by a cluster. Its backends are then
@@ -148,7 +103,7 @@ func (c *Controller) enterSubnet(ctx context.Context, want *desired) error {
 	isOutside := c.options.Subnet.IsValid() && address.IsValid() && !c.options.Subnet.Contains(address)
 
 	for name := range want.Ingresses {
-		if isOutside && !want.isLocal(name) {
+		if isOutside && !want.isLocal(name) && want.refused[name] == nil {
 			return c.nginx.shutDown(ctx)
 		}
 	}

@@ -2,7 +2,6 @@ package ingress
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -13,36 +12,44 @@ import (
 	"github.com/tlspu/keel/test/support/must"
 )
 
-func TestKept_releasesOnlyTheHostsOfTheCluster(t *testing.T) {
+func TestKept_keepsItsHostsFromTheCluster(t *testing.T) {
 	s, _ := openStandalone(t)
 	own := toWeb("site", "a.test")
-	own.Spec.Aliases = []string{"b.test"}
-	own.Spec.Redirects = []apijail.Redirect{{From: "a.test", Hostname: "b.test"}}
+	own.Spec.Aliases = []string{"*.b.test"}
 	must.Get(s.Apply(t.Context(), own))
 
-	for assigned, servedAs := range map[string]string{"other": "site", "site": spareName("site")} {
-		cluster := &desired{Assignments: &clusterapi.Assignments{
-			Ingresses: map[string]clusterapi.IngressAssignment{assigned: {Ingress: toWeb(assigned, "A.test")}},
-		}}
+	node := &Controller{kept: func() (*desired, error) {
+		return s.desired(func(string) (none manager.Backend, exists bool) { return none, false }), nil
+	}}
 
-		s.node = &Controller{kept: func() (*desired, error) {
-			return s.desired(func(string) (none manager.Backend, exists bool) { return none, false }), nil
-		}}
-		s.node.desired.Store(cluster)
+	for host, isRefused := range map[string]bool{"A.test": true, "x.y.b.test": true, "*.x.b.test": true, "b.test": false, "*.a.test": false} {
+		for assigned, servedAs := range map[string]string{"other": "site", "site": spareName("site")} {
+			all := must.Get(node.withKept(&desired{Assignments: &clusterapi.Assignments{
+				Ingresses: map[string]clusterapi.IngressAssignment{assigned: {Ingress: toWeb(assigned, host)}},
+			}}))
 
-		all := must.Get(s.node.withKept(cluster))
-		if !all.isLocal(servedAs) || all.isLocal(assigned) || fmt.Sprint(all.Ingresses[servedAs].Ingress.Spec.Hosts()) != "[b.test]" {
-			t.Errorf("beside %s: got %+v", assigned, all.Ingresses)
+			keepsHosts := fmt.Sprint(all.Ingresses[servedAs].Ingress.Spec.Hosts()) == "[a.test *.b.test]"
+			if !all.isLocal(servedAs) || all.isLocal(assigned) || !keepsHosts || (all.refused[assigned] != nil) != isRefused {
+				t.Errorf("beside %s for %s: got %+v, refused: %v", assigned, host, all.Ingresses, all.refused)
+			}
+
+			listed := must.Get(s.List(clusterapi.IngressReport{States: map[string]clusterapi.IngressState{servedAs: {Generation: 1, Ready: true}}}))
+			if len(listed) != 1 || !listed[0].Ready {
+				t.Errorf("beside %s: got %+v", assigned, listed)
+			}
 		}
+	}
+}
 
-		if left := all.Ingresses[servedAs].Ingress.Spec.Redirects; len(left) > 0 {
-			t.Errorf("beside %s: the redirects %v would make the Ingress invalid", assigned, left)
-		}
+// nginx has one upstream for each name, so a Service would otherwise get the requests for root's jail.
+func TestRoutes_toAJailAndToAServiceHaveDifferentNames(t *testing.T) {
+	declared := []apijail.Route{{Backend: apijail.Backend{Service: "web", Port: 80}}}
 
-		listed := must.Get(s.List(clusterapi.IngressReport{States: map[string]clusterapi.IngressState{servedAs: {Generation: 1, Ready: true}}}))
-		if len(listed) != 1 || !listed[0].Ready || !strings.HasSuffix(listed[0].Message, "taken over a.test") {
-			t.Errorf("beside %s: got %+v", assigned, listed)
-		}
+	toJail, _ := routeToJails(declared, nil)
+	toService, _ := new(Controller).resolve(declared, nil)
+
+	if toJail[0].Service == toService[0].Service {
+		t.Errorf("both are named %s", toJail[0].Service)
 	}
 }
 

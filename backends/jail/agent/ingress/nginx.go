@@ -15,11 +15,12 @@ import (
 // nginx brings the nginx jail and its files to the desired state. It compares the desired configuration with the one
 // that nginx is actually running, so it needs no journal to continue after a crash of the agent.
 type nginx struct {
-	server  server
-	files   files
-	workers int64
-	log     *slog.Logger
-	// rejected maps the name of each certificate file that nginx has refused to the reason.
+	server   server
+	files    files
+	capacity capacity
+	log      *slog.Logger
+	// rejected holds the reasons for which nginx has refused certificates, by the name of their file, and sites, by
+	// their fingerprint.
 	rejected map[string]error
 	// ignoredReloads counts the consecutive reloads that had no effect.
 	ignoredReloads int
@@ -124,7 +125,7 @@ func (n *nginx) prepareStart(ctx context.Context, sites []site) error {
 		return nil
 	}
 
-	text, _ = render(nil, n.workers)
+	text, _ = render(nil, n.capacity)
 	if err := n.files.write(ctx, configFile, text); err != nil {
 		return err
 	}
@@ -151,7 +152,7 @@ func (n *nginx) configure(ctx context.Context, sites []site) error {
 		}
 	}
 
-	text, version := render(sites, n.workers)
+	text, version := render(sites, n.capacity)
 	if running != version {
 		if err := n.test(ctx, sites); err != nil {
 			return n.isolate(ctx, sites, err)
@@ -176,7 +177,7 @@ func (n *nginx) configure(ctx context.Context, sites []site) error {
 }
 
 func (n *nginx) test(ctx context.Context, sites []site) error {
-	text, _ := render(sites, n.workers)
+	text, _ := render(sites, n.capacity)
 	if err := n.files.write(ctx, candidateFile, text); err != nil {
 		return err
 	}
@@ -184,33 +185,43 @@ func (n *nginx) test(ctx context.Context, sites []site) error {
 	return n.server.test(ctx)
 }
 
-// errIsolated means that nginx has refused a certificate, which is now listed in nginx.rejected. The caller must build
-// the sites again without that certificate.
-var errIsolated = errors.New("nginx rejected a certificate")
+// errIsolated means that nginx has refused a certificate or a site, which is now listed in nginx.rejected. The caller
+// must build the sites again.
+var errIsolated = errors.New("nginx rejected an Ingress")
 
-// isolate finds out whether bad certificates made nginx reject a configuration, by testing each
-// site with a new certificate on its own. It adds the bad certificates to n.rejected and returns
-// errIsolated. If it finds none, it returns cause, the error of the original test.
+// isolate finds the sites that made nginx reject a configuration, by testing each site on its own. It adds them or
+// their certificates to n.rejected, and returns errIsolated. If it finds none, it returns cause, the error of the
+// original test.
 func (n *nginx) isolate(ctx context.Context, sites []site, cause error) error {
-	// Only certificates are suspected, because validation rules out other problems of a single
-	// Ingress.
-	current, err := n.files.config()
-	if err != nil || !errors.Is(cause, errRejected) || n.test(ctx, nil) != nil {
+	if !errors.Is(cause, errRejected) || n.test(ctx, nil) != nil {
 		return cause
 	}
 
 	for _, s := range sites {
-		if s.pair == nil || refersTo(current, s.File) {
+		err := n.test(ctx, []site{s})
+		if !errors.Is(err, errRejected) {
 			continue
 		}
 
-		if err := n.test(ctx, []site{s}); errors.Is(err, errRejected) {
+		cause = errIsolated
+
+		if s.pair != nil && errors.Is(n.test(ctx, []site{s.closed()}), errRejected) {
 			n.rejected[s.File] = err
-			cause = errIsolated
+		} else {
+			n.rejected[s.fingerprint()] = err
 		}
 	}
 
 	return cause
+}
+
+// rejection returns the error with which nginx has refused exactly this site, or nil.
+func (n *nginx) rejection(s site) error {
+	if len(n.rejected) == 0 {
+		return nil
+	}
+
+	return n.rejected[s.fingerprint()]
 }
 
 var errReloadIgnored = errors.New("nginx did not load its new configuration: see keel logs ingress on the node")

@@ -70,22 +70,30 @@ func (p *portCheck) run(ctx context.Context, want *desired, states map[string]cl
 					"use the port on which the program listens inside its jail, not a published host port",
 				route.Backend.Service, route.Backend.Port)
 
+			if route.Backend.Address != "" {
+				state.LastError = route.Backend.String() + " refuses connections: start the program, and let it listen on that address"
+			}
+
 			states[name] = state
 		}
 	}
 }
 
-// listeners returns the addresses that finally receive the requests for a backend of an Ingress: either a jail of this
-// host, or the replicas of a Service.
+// listeners returns the addresses that finally receive the requests for a backend of an Ingress: the declared address,
+// a jail of this host, or the replicas of a Service.
 func (d *desired) listeners(ingress string, backend apijail.Backend) (all []listener) {
 	port := uint16(backend.Port)
+
+	if backend.Address != "" {
+		return []listener{{address: backend.AddrPort()}}
+	}
 
 	if d.isLocal(ingress) {
 		jail := d.jails[backend.Service]
 		return []listener{{address: netip.AddrPortFrom(jail.address, port), pid: jail.pid}}
 	}
 
-	service := d.services[backend.Service]
+	service := d.network.Services[backend.Service]
 
 	// For the main port, use the port that each replica reports. While an update changes the main port, old and new
 	// replicas listen on different ports.

@@ -19,11 +19,18 @@ type rules struct {
 	Redirects      []apijail.Redirect
 	Headers        apijail.HeaderModifier
 	Access         []accessRule // longest prefix first
+	Compresses     bool
+
+	// unmatched lists the entries of trustedProxies and allowedNetworks that match no client.
+	unmatched []string
 }
 
 type accessRule struct {
-	Pattern  string // a regular expression for the paths; empty if the rule covers the whole site
-	Networks []netip.Prefix
+	Pattern string // a regular expression for the paths; empty if the rule covers the whole site
+
+	// If HasAllowList is set, only clients in Networks are admitted. Networks may then be empty.
+	HasAllowList bool
+	Networks     []netip.Prefix
 
 	// Exact is set if the rule's login replaces the login of a shorter prefix. It matches only the declared spelling of
 	// the path. The backend could assign the other spellings of Pattern to either rule, so those admit nobody.
@@ -36,10 +43,12 @@ type accessRule struct {
 }
 
 // rulesOf converts the rules of a valid Ingress. The passwords argument holds an htpasswd file for each Secret. If a
-// file is missing, its rule admits nobody, and the returned error says so.
-func rulesOf(doc *apijail.Ingress, passwords map[string]string) (r rules, err error) {
+// file is missing, its rule admits nobody, and the returned error says so. Set isLocal for an Ingress of the host itself.
+func rulesOf(doc *apijail.Ingress, passwords map[string]string, book addressBook, isLocal bool) (r rules, err error) {
 	spec := &doc.Spec
-	r = rules{TrustedProxies: parseNetworks(spec.TrustedProxies), Headers: spec.ResponseHeaderModifier}
+
+	r = rules{Headers: spec.ResponseHeaderModifier, Compresses: spec.Compression == apijail.Gzip}
+	r.TrustedProxies, r.unmatched = book.clients(spec.TrustedProxies, isLocal)
 
 	for _, redirect := range spec.Redirects {
 		redirect.StatusCode = cmp.Or(redirect.StatusCode, apijail.DefaultRedirectStatus)
@@ -53,7 +62,9 @@ func rulesOf(doc *apijail.Ingress, passwords map[string]string) (r rules, err er
 	longestFirst := func(a, b apijail.AccessRule) int { return len(b.Prefix) - len(a.Prefix) }
 
 	for _, declared := range slices.SortedStableFunc(slices.Values(spec.Access), longestFirst) {
-		rule := accessRule{Networks: parseNetworks(declared.AllowedNetworks)}
+		networks, unmatched := book.clients(declared.AllowedNetworks, isLocal)
+		rule := accessRule{HasAllowList: declared.AllowedNetworks != nil, Networks: networks}
+		r.unmatched = append(r.unmatched, unmatched...)
 
 		// Many applications treat /ADMIN, /admin.json and /admin;x like /admin, so the pattern matches those too.
 		if declared.Prefix != "" {
@@ -88,6 +99,18 @@ func replacesLogin(rule apijail.AccessRule, all []apijail.AccessRule) bool {
 	})
 }
 
+// warning returns a message about the first entry of trustedProxies or allowedNetworks that matches no client, or "".
+func (r rules) warning() string {
+	switch {
+	case len(r.unmatched) == 0:
+		return ""
+	case apijail.NamesService(r.unmatched[0]):
+		return r.unmatched[0] + " matches no client, because no service with that name has an address of its own"
+	default:
+		return r.unmatched[0] + " matches no client, because jails only match by name: name the service instead"
+	}
+}
+
 // HasLogin reports whether any access rule asks for a password.
 func (r rules) HasLogin() bool {
 	return slices.ContainsFunc(r.Access, func(rule accessRule) bool { return rule.File != "" })
@@ -96,26 +119,22 @@ func (r rules) HasLogin() bool {
 // HasPathRule reports whether access depends on the path of a request.
 func (r rules) HasPathRule() bool { return len(r.Access) > 0 && r.Access[0].Pattern != "" }
 
-func parseNetworks(texts []string) (networks []netip.Prefix) {
-	for _, text := range texts {
-		network, _ := apijail.ParseNetwork(text) // the document is valid
-		networks = append(networks, network)
-	}
-
-	return networks
+// without returns networks that contain the same addresses as the given networks, except for one address.
+func without(excluded netip.Addr, networks []netip.Prefix) []netip.Prefix {
+	return subtract(networks, single(excluded))
 }
 
-// without returns networks that contain the same addresses as the given networks, except for one address.
-func without(excluded netip.Addr, networks []netip.Prefix) (rest []netip.Prefix) {
+// subtract returns networks that contain the same addresses as the given networks, except for those in excluded.
+func subtract(networks []netip.Prefix, excluded netip.Prefix) (rest []netip.Prefix) {
 	for _, network := range networks {
-		if !network.Contains(excluded) {
+		if !network.Overlaps(excluded) {
 			rest = append(rest, network)
 			continue
 		}
 
-		// Halve the network repeatedly, and keep each half that lacks the address.
-		for bit := network.Bits(); bit < excluded.BitLen(); bit++ {
-			bytes := excluded.AsSlice()
+		// Halve the network repeatedly, and keep each half that lacks the excluded addresses.
+		for bit := network.Bits(); bit < excluded.Bits(); bit++ {
+			bytes := excluded.Addr().AsSlice()
 			bytes[bit/8] ^= 0x80 >> (bit % 8)
 
 			other, _ := netip.AddrFromSlice(bytes)

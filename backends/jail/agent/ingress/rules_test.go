@@ -12,20 +12,20 @@ import (
 	"github.com/tlspu/keel/test/support/must"
 )
 
-func TestWithout_removesExactlyOneAddress(t *testing.T) {
+func TestSubtract_removesExactlyOneNetwork(t *testing.T) {
 	address := rapid.Custom(func(t *rapid.T) netip.Addr {
 		return netip.AddrFrom4([4]byte{10, 0, rapid.ByteMax(1).Draw(t, "high"), rapid.Byte().Draw(t, "low")})
 	})
 
 	rapid.Check(t, func(t *rapid.T) {
 		network := netip.PrefixFrom(address.Draw(t, "network"), rapid.IntRange(0, 32).Draw(t, "bits")).Masked()
-		excluded := address.Draw(t, "excluded")
-		rest := without(excluded, []netip.Prefix{network})
+		excluded := netip.PrefixFrom(address.Draw(t, "excluded"), rapid.IntRange(20, 32).Draw(t, "its bits")).Masked()
+		rest := subtract([]netip.Prefix{network}, excluded)
 
-		for _, visitor := range []netip.Addr{excluded, excluded.Next(), address.Draw(t, "visitor")} {
+		for _, visitor := range []netip.Addr{excluded.Addr(), excluded.Addr().Next(), address.Draw(t, "visitor")} {
 			got := slices.ContainsFunc(rest, func(p netip.Prefix) bool { return p.Contains(visitor) })
 
-			if want := network.Contains(visitor) && visitor != excluded; got != want {
+			if want := network.Contains(visitor) && !excluded.Contains(visitor); got != want {
 				t.Fatalf("%v contains %s: %t", rest, visitor, got)
 			}
 		}
@@ -44,16 +44,16 @@ func TestRender_guardsEveryLocation(t *testing.T) {
 	}}
 
 	s := newPlainSite("a", []string{"a.test"})
-	s.rules = must.Get(rulesOf(doc, map[string]string{"team": "ann:hash"}))
+	s.rules = must.Get(rulesOf(doc, map[string]string{"team": "ann:hash"}, addressBook{}, true))
 	s.Routes = []route{{}, {Prefix: "/admin/api"}}
 	s.Relay = netip.MustParseAddr("10.9.0.1")
 
-	text, _ := render([]site{s}, 1)
+	text, _ := render([]site{s}, capacity{})
 
 	for directive, want := range map[string]int{
-		"if ($ambiguous_path)":     3,
-		"if ($denied_":             3,
-		"auth_basic_user_file":     3,
+		"if ($ambiguous_path)":     7,
+		"if ($denied_":             7,
+		"auth_basic_user_file":     7,
 		"auth_request":             1,
 		"10.9.0.0/32":              3,
 		"10.9.0.0/31":              0,
@@ -76,10 +76,10 @@ func TestRender_givesANestedLoginOnlyItsOwnPath(t *testing.T) {
 	}}}
 
 	s := newPlainSite("a", []string{"a.test"})
-	s.rules = must.Get(rulesOf(doc, map[string]string{"team": "ann:hash", "guests": "bob:hash"}))
+	s.rules = must.Get(rulesOf(doc, map[string]string{"team": "ann:hash", "guests": "bob:hash"}, addressBook{}, true))
 
 	want := `"~^/guests(/|$)" ` + s.Access[0].File + `; "~*^/guests(?![a-z0-9_-])" /dev/null;`
-	if text, _ := render([]site{s}, 1); !strings.Contains(string(text), want) {
+	if text, _ := render([]site{s}, capacity{}); !strings.Contains(string(text), want) {
 		t.Errorf("%s is missing from:\n%s", want, text)
 	}
 }

@@ -42,8 +42,6 @@ type Standalone struct {
 	wake  wait.Signal
 
 	mu sync.Mutex // held while the file is being changed
-
-	node *Controller // set by KeepServing on a cluster node; otherwise nil
 }
 
 // OpenStandalone returns the store for the Ingresses of a single host, given the agent's state directory. It does no
@@ -247,7 +245,7 @@ func (s *Standalone) List(served clusterapi.IngressReport) ([]clusterapi.Ingress
 
 	all := []clusterapi.Ingress{}
 	for _, name := range slices.Compact(names) {
-		all = append(all, s.noteTakenHosts(record.status(name, served)))
+		all = append(all, record.status(name, served))
 	}
 
 	return all, nil
@@ -289,6 +287,7 @@ func (r standaloneRecord) status(name string, served clusterapi.IngressReport) c
 		Expires:   state.Expires,
 		Message:   state.Message,
 		LastError: state.LastError,
+		Refused:   state.Refused,
 	}
 }
 
@@ -338,6 +337,9 @@ func (r standaloneRecord) desired(backendOf backendLookup) *desired {
 
 		for i, route := range routes {
 			jail := route.Backend.Service
+			if jail == "" {
+				continue
+			}
 
 			// Look up each jail only once, so that all routes to it agree even if its surge replica takes over during
 			// this loop.
@@ -437,7 +439,7 @@ func routeToJails(declared []apijail.Route, jails map[string]jailBackend) (route
 
 		routes = append(routes, route{
 			Prefix:  wanted.Prefix,
-			Service: fmt.Sprintf("%d.%s", wanted.Backend.Port, name),
+			Service: fmt.Sprintf("%d.%s.local", wanted.Backend.Port, name),
 			VIP:     netip.AddrPortFrom(backend.address, uint16(wanted.Backend.Port)),
 			Backup:  netip.AddrPortFrom(backend.backup, uint16(wanted.Backend.Port)),
 		})

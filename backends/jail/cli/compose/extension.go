@@ -242,17 +242,26 @@ func (s *service) checkBindOnTrial(key, source string, readOnly bool) {
 	}
 }
 
-func (s *service) addIngress() {
-	extension := s.serviceExtensions[s.config.Name].Ingress
-	if extension == nil {
-		return
-	}
+func (s *service) addIngresses() {
+	all := s.serviceExtensions[s.config.Name].Ingress
 
-	key := s.key(apijail.ExtensionKey + ".ingress")
+	for i := range all {
+		index := ""
+		if len(all) > 1 {
+			index = "[" + strconv.Itoa(i) + "]"
+		}
+
+		s.addIngress(index, &all[i])
+	}
+}
+
+// addIngress converts one Ingress of the service. The index, such as "[1]", is empty if the service has only one.
+func (s *service) addIngress(index string, extension *apijail.IngressExtension) {
+	key := s.key(apijail.ExtensionKey + ".ingress" + index)
 
 	// The Ingress is named after its host name, so that it keeps its certificate when the service is renamed.
 	name := s.inProject(strings.ReplaceAll(extension.Host, "*", "any"))
-	s.claim(key, "ingress", name, s.config.Name)
+	s.claim(key, "ingress", name, s.config.Name+index)
 
 	doc := &apijail.Ingress{
 		APIVersion: apijail.APIVersion,
@@ -262,10 +271,16 @@ func (s *service) addIngress() {
 	}
 
 	for i, route := range doc.Spec.Paths {
-		doc.Spec.Paths[i].Backend.Service = s.backendName(key+".paths", route.Backend.Service)
+		if route.Backend.Service != "" {
+			doc.Spec.Paths[i].Backend.Service = s.backendName(key+".paths", route.Backend.Service)
+		}
 	}
 
+	doc.Spec.TrustedProxies = s.clientNames(doc.Spec.TrustedProxies)
+
 	for i, rule := range doc.Spec.Access {
+		doc.Spec.Access[i].AllowedNetworks = s.clientNames(rule.AllowedNetworks)
+
 		if rule.BasicAuth != nil {
 			doc.Spec.Access[i].BasicAuth = &apijail.BasicAuth{Secret: s.secretName(rule.BasicAuth.Secret)}
 		}
@@ -276,6 +291,20 @@ func (s *service) addIngress() {
 	}
 
 	s.result.Ingresses = append(s.result.Ingresses, doc)
+}
+
+// clientNames returns a copy of trustedProxies or allowedNetworks in which the services of the file have their names in
+// Keel. Any other name is kept, because it may belong to another application, such as tunnel-connector.
+func (c *converter) clientNames(entries []string) []string {
+	entries = slices.Clone(entries)
+
+	for i, entry := range entries {
+		if _, isOwn := c.project.AllServices()[entry]; isOwn {
+			entries[i] = c.nameOf(entry)
+		}
+	}
+
+	return entries
 }
 
 // backendName returns the name of the Jail or Service to which an Ingress sends the requests for a Compose service. It
@@ -341,7 +370,7 @@ func (s *service) servicePorts() (ports []apijail.ServicePort) {
 // ingresses returns the Ingress specs of all services. Their backends are still named as in the Compose file.
 func (c *converter) ingresses() (all []apijail.IngressSpec) {
 	for _, name := range sortedKeys(c.serviceExtensions) {
-		if ingress := c.serviceExtensions[name].Ingress; ingress != nil {
+		for _, ingress := range c.serviceExtensions[name].Ingress {
 			all = append(all, ingress.Spec(name))
 		}
 	}

@@ -139,3 +139,44 @@ func TestExtension_aDumpRunsInTheServiceThatWrites(t *testing.T) {
 	must.NoError(t, err)
 	readBack(t, result) // a reader with the dump would be invalid
 }
+
+func TestExtension_severalIngressesOfOneService(t *testing.T) {
+	const file = `services:
+  my_tunnel: {image: app}
+  web:
+    image: app
+    restart: always
+    x-keel:
+      ingress:
+        - {host: a.test, port: 80, protocol: HTTP, compression: gzip, trustedProxies: [my_tunnel, other-tunnel, 192.0.2.1]}
+        - host: b.test
+          port: 81
+          protocol: HTTP
+          paths: [{prefix: /printer, backend: {address: 192.0.2.9, port: 631}}]
+          access: [{allowedNetworks: [my_tunnel]}]`
+
+	for _, cluster := range []bool{false, true} {
+		result, err := convert(t, file, cluster)
+		must.NoError(t, err)
+
+		first := result.Ingresses[0].Spec
+		second := result.Ingresses[1].Spec
+		project := result.Ingresses[0].Metadata.Application()
+
+		got := fmt.Sprint(first.Compression, " ", first.TrustedProxies, second.Routes(), second.Access[0].AllowedNetworks)
+		want := fmt.Sprintf("gzip [%s-my-tunnel other-tunnel 192.0.2.1] [{ %[1]s-web:81} {/printer 192.0.2.9:631}] [%[1]s-my-tunnel]", project)
+
+		if got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+
+	for edit, want := range map[[2]string]string{
+		{"b.test", "a.test"}:             "web[0] and web[1] would both be the ingress",
+		{"192.0.2.9", "169.254.169.254"}: "ingress[1].paths[0].backend.address",
+	} {
+		if _, err := convert(t, strings.Replace(file, edit[0], edit[1], 1), false); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}

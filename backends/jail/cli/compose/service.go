@@ -76,7 +76,7 @@ func (c *converter) convertService(config types.ServiceConfig) {
 	// After an error the documents would be incomplete, and validating them would report the same problem again.
 	if len(c.errors) == errorsBefore {
 		s.addDocuments()
-		s.addIngress()
+		s.addIngresses()
 	}
 }
 

@@ -65,6 +65,10 @@ func (pg *pages) ingressTable() ui.Table {
 
 // backendLink returns a link to the backend of an Ingress, which is a Service in a cluster and a jail on a single host.
 func (pg *pages) backendLink(i clusterapi.Ingress) ui.Cell {
+	if i.Backend.Address != "" {
+		return ui.Text(i.Backend.String())
+	}
+
 	if pg.fleet.IsCluster {
 		return ui.Link(serviceKind, i.Backend.Service)
 	}

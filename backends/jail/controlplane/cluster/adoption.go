@@ -85,6 +85,34 @@ func (i Ingresses) checkLocalName(name string) error {
 	return nil
 }
 
+// checkLocalHosts refuses an Ingress that could take the visitors of a node's own Ingress, together with their
+// passwords. The node refuses such an Ingress too, so this check only makes the error come earlier.
+func (i Ingresses) checkLocalHosts(document *apijail.Ingress) error {
+	spec := &document.Spec
+
+	chosen := spec.Node
+	if old := i.state.Ingresses[document.Metadata.Name]; old != nil && chosen == "" && spec.NodeSelector == nil {
+		chosen = old.Node
+	}
+
+	for _, name := range state.SortedKeys(i.state.Nodes) {
+		node := i.state.Nodes[name]
+
+		mayServe := (chosen == "" || chosen == name) && node.Labels.Match(spec.NodeSelector)
+		if !mayServe || !node.Alive() {
+			continue
+		}
+
+		for _, local := range state.SortedKeys(node.Report.Ingress.States) {
+			if err := spec.CheckHostsOfNode(local, node.Report.Ingress.States[local].Hosts); err != nil {
+				return jailapi.Conflict.Errorf("on node %s, %v", name, err)
+			}
+		}
+	}
+
+	return nil
+}
+
 // LocateDirectories records that the shared host directories which spec mounts are on node, so that
 // the scheduler places their jails there. The node must have agreed to mount them. Directories
 // whose node is already known are skipped.

@@ -75,3 +75,14 @@ func TestAdoption_waitsForAnUnreachableHost(t *testing.T) {
 	s.Services().LocateDirectories(&doc.Spec.Template, "node-2")
 	contains(t, s.Services().CheckAdoption(doc, nil), "has not reported")
 }
+
+func TestIngress_takesNoHostOfANodesOwnIngress(t *testing.T) {
+	s := simulate(2)
+	s.run(2)
+	s.state.Nodes["node-1"].Report.Ingress.States = map[string]clusterapi.IngressState{"own": {Local: true, Hosts: []string{"*.a.test"}}}
+
+	contains(t, s.Ingresses().Check(ingressDoc("site", "www.a.test", "")), "on node node-1, host www.a.test belongs to the node's own ingress own")
+	contains(t, s.Ingresses().Check(ingressDoc("site", "www.a.test", "node-1")), "own ingress own")
+	contains(t, s.Ingresses().Check(ingressDoc("site", "www.a.test", "node-2")), "<nil>")
+	contains(t, s.Ingresses().Check(ingressDoc("site", "a.test", "node-1")), "<nil>")
+}

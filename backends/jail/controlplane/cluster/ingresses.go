@@ -31,6 +31,10 @@ func (i Ingresses) Check(document *apijail.Ingress, replacing ...string) error {
 		return err
 	}
 
+	if err := i.checkLocalHosts(document); err != nil {
+		return err
+	}
+
 	if err := i.checkSelector(document); err != nil {
 		return err
 	}
@@ -39,7 +43,7 @@ func (i Ingresses) Check(document *apijail.Ingress, replacing ...string) error {
 		return err
 	}
 
-	for _, route := range document.Spec.Routes() {
+	for _, route := range document.Spec.ServiceRoutes() {
 		backend := route.Backend
 		service := i.state.Services[backend.Service]
 		if service == nil || slices.Contains(replacing, "service/"+backend.Service) {
@@ -117,7 +121,7 @@ func (i Ingresses) Apply(document *apijail.Ingress) (changed bool, err error) {
 		return false, err
 	}
 
-	for _, route := range document.Spec.Routes() {
+	for _, route := range document.Spec.ServiceRoutes() {
 		if service := route.Backend.Service; i.state.Services[service] == nil {
 			return false, jailapi.Invalid.Errorf("the cluster has no service %q: apply it before the ingress", service)
 		}
@@ -238,6 +242,7 @@ func (i Ingresses) statusOnAll(nodes []*state.Node, ingress *state.Ingress, stat
 		}
 
 		status.Ready = status.Ready && its.Ready
+		status.Refused = status.Refused || its.Refused
 		status.Message = cmp.Or(status.Message, its.Message)
 
 		if status.LastError == "" && its.LastError != "" {
@@ -274,6 +279,7 @@ func (i Ingresses) statusOn(node *state.Node, ingress *state.Ingress, status clu
 	default:
 		problem := i.backendProblem(node, &ingress.Document.Spec)
 		status.Ready = reported.Ready && problem == ""
+		status.Refused = reported.Refused
 		status.Message = reported.Message
 		status.LastError = cmp.Or(reported.LastError, problem)
 	}
@@ -283,7 +289,7 @@ func (i Ingresses) statusOn(node *state.Node, ingress *state.Ingress, status clu
 
 // backendProblem returns why the node cannot reach one of the backends, or "".
 func (i Ingresses) backendProblem(node *state.Node, spec *apijail.IngressSpec) string {
-	for _, route := range spec.Routes() {
+	for _, route := range spec.ServiceRoutes() {
 		if problem := serviceProblem(node, route.Backend.Service); problem != "" {
 			return "service " + route.Backend.Service + ": " + problem
 		}

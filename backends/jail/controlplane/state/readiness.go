@@ -60,7 +60,7 @@ func (s *State) visitorsRequest(service *apijail.Service) *apijail.HTTPGetAction
 	for _, name := range SortedKeys(s.Ingresses) {
 		spec := &s.Ingresses[name].Document.Spec
 
-		for _, route := range spec.Routes() {
+		for _, route := range spec.ServiceRoutes() {
 			backend := route.Backend
 			if backend.Service != service.Metadata.Name || !slices.Contains(service.Spec.TCPPorts(), backend.Port) {
 				continue
@@ -76,7 +76,7 @@ func (s *State) visitorsRequest(service *apijail.Service) *apijail.HTTPGetAction
 // refreshBackends recomputes the default probe of the services behind an Ingress. Only future replicas get the new
 // probe, because changing the probe of the running replicas would make them all unready at once.
 func (s *State) refreshBackends(ingress *Ingress) {
-	for _, route := range ingress.Document.Spec.Routes() {
+	for _, route := range ingress.Document.Spec.ServiceRoutes() {
 		if service := s.Services[route.Backend.Service]; service != nil {
 			s.indexService(service.ServiceRecord)
 		}
@@ -87,7 +87,7 @@ func (s *State) refreshBackends(ingress *Ingress) {
 // an Ingress get by default. It only changes services that are still in their first rollout, whose
 // replicas may have been created just before the Ingress existed.
 func (s *State) ProbeNewBackends(ingress *apijail.Ingress) {
-	for _, route := range ingress.Spec.Routes() {
+	for _, route := range ingress.Spec.ServiceRoutes() {
 		service := s.Services[route.Backend.Service]
 		if service.LastGood() != 0 {
 			continue

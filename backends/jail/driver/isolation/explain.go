@@ -45,7 +45,6 @@ func (p *Policy) Explain(name string, refusals Refusals) string {
 func (p *Policy) explain(name string, refusal Refusal) string {
 	client := p.Jails[name]
 	description, server := p.find(refusal)
-	isMetadata := slices.ContainsFunc(MetadataRanges(), func(r netip.Prefix) bool { return r.Contains(refusal.Address) })
 
 	switch {
 	case client.Access.Ingress:
@@ -59,7 +58,7 @@ func (p *Policy) explain(name string, refusal Refusal) string {
 	case p.Internal()[name].IsValid():
 		return fmt.Sprintf("isolation refused its connection to %s: add this jail to a network that is not internal",
 			refusal.Address)
-	case isMetadata && !client.Metadata:
+	case apijail.IsMetadataAddress(refusal.Address) && !client.Metadata:
 		return fmt.Sprintf("isolation refused its connection to the metadata service %s: add %s to the agent's --allow-metadata",
 			refusal.Address, cmp.Or(client.Access.Application, name))
 	default:

@@ -46,7 +46,7 @@ type Jail struct {
 	Address netip.Prefix   `json:"address"`
 	Access  apijail.Access `json:"access,omitzero"`
 
-	// Metadata allows the jail to connect to the MetadataRanges.
+	// Metadata allows the jail to connect to the apijail.MetadataRanges.
 	Metadata bool `json:"metadata,omitempty"`
 }
 
@@ -125,14 +125,4 @@ func (p *Policy) Internal() map[string]netip.Addr {
 	}
 
 	return internal
-}
-
-// MetadataRanges returns the addresses of the metadata services through which cloud providers hand out a machine's
-// credentials. Some providers also serve DNS and NTP there, so a driver leaves those ports open.
-func MetadataRanges() []netip.Prefix {
-	return []netip.Prefix{
-		netip.MustParsePrefix("169.254.0.0/16"),
-		netip.MustParsePrefix("168.63.129.16/32"),   // Azure's WireServer
-		netip.MustParsePrefix("100.100.100.200/32"), // Alibaba Cloud
-	}
 }

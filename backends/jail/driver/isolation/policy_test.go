@@ -190,7 +190,7 @@ func TestAllows_onlyInTheDeclaredDirection(t *testing.T) {
 func TestMetadataRanges_includeThoseForContainers(t *testing.T) {
 	for _, text := range []string{"169.254.170.2", "169.254.0.23"} {
 		covers := func(r netip.Prefix) bool { return r.Contains(netip.MustParseAddr(text)) }
-		if !slices.ContainsFunc(MetadataRanges(), covers) {
+		if !slices.ContainsFunc(apijail.MetadataRanges(), covers) {
 			t.Errorf("%s is open", text)
 		}
 	}

@@ -82,7 +82,7 @@ type Permissions struct {
 	ServerIn []Zone // the RemoteClients of these zones may connect to the jail
 
 	Internal bool // outside its zones, the jail may reach only the cluster's DNS server
-	Metadata bool // the jail may reach the MetadataRanges
+	Metadata bool // the jail may reach the apijail.MetadataRanges
 }
 
 // Rules compiles the policy to the rules for this host.

@@ -45,6 +45,56 @@ func GainedAccess(current, next *apijail.Jail) (gained []string) {
 	return gained
 }
 
+// LostConfinement lists the restrictions of a jail's current version that the version next lacks. Each item is a phrase
+// for the user, such as "its read-only root".
+func LostConfinement(current, next *apijail.Jail) (lost []string) {
+	before := &current.Spec
+	after := &next.Spec
+
+	note := func(isLost bool, item string) {
+		if isLost {
+			lost = append(lost, item)
+		}
+	}
+
+	for _, network := range before.Network.InternalNetworks {
+		isOpened := slices.Contains(after.Network.Networks, network) && !slices.Contains(after.Network.InternalNetworks, network)
+		note(isOpened, "the setting internal of network "+network)
+	}
+
+	note(len(lost) == 0 && before.Network.IsInternal() && !after.Network.IsInternal(), "its limit to internal networks")
+
+	for _, application := range after.Network.AllowFrom {
+		note(!slices.Contains(before.Network.AllowFrom, application), "its isolation from application "+application)
+	}
+
+	// GainedAccess lists the capabilities that are not defaults.
+	had := before.SecurityContext.Capabilities.Effective()
+	for _, name := range after.SecurityContext.Capabilities.Effective() {
+		note(!slices.Contains(had, name) && slices.Contains(apijail.DefaultCapabilities(), name), "the drop of capability "+name)
+	}
+
+	// Only the image knows which ID a name stands for, so any change may lead to root.
+	note(!mayBeRoot(before.User) && after.User != before.User, "its user "+before.User)
+	note(before.SecurityContext.ReadOnlyRootFilesystem && !after.SecurityContext.ReadOnlyRootFilesystem, "its read-only root")
+	note(forbidsEscalation(before) && !forbidsEscalation(after), "no-new-privileges")
+
+	return lost
+}
+
+// mayBeRoot reports whether a spec's user is root, or leaves the choice to the image.
+func mayBeRoot(user string) bool {
+	name, _, _ := strings.Cut(user, ":")
+
+	return name == "" || name == "0" || name == "root"
+}
+
+func forbidsEscalation(spec *apijail.Spec) bool {
+	allowed := spec.SecurityContext.AllowPrivilegeEscalation
+
+	return allowed != nil && !*allowed
+}
+
 func describeMount(v apijail.Volume) string {
 	if v.ReadOnly {
 		return v.HostPath + " (read-only)"

@@ -24,8 +24,8 @@ import (
 
 // A Policy is what the operator of a host allows its jails, beyond the default sandbox.
 type Policy struct {
-	// Restrict selects the jails to which HostPaths, Devices, Capabilities and Sysctls apply. The zero value means
-	// RestrictAll.
+	// Restrict selects the jails to which HostPaths, Devices, Capabilities and Sysctls apply, and the Ingresses to
+	// which Backends applies. The zero value means RestrictAll.
 	Restrict string
 
 	HostPaths    []string // files and directories that may be mounted, with everything below them
@@ -33,6 +33,7 @@ type Policy struct {
 	Capabilities []string // such as NET_ADMIN
 	Sysctls      []string // names, or prefixes that end in *
 	Metadata     []string // applications, and jails or Services outside any, that may reach a metadata service
+	Backends     []string // what an Ingress may use as backend.address: addresses or networks, each with an optional port
 	BackupPaths  []string // directories that may be restic repositories, with everything below them
 
 	// Private lists the agent's own directories, including those that hold the volumes, with symlinks resolved.
@@ -52,14 +53,27 @@ const (
 // With RestrictCluster, they apply only to jails that a control plane has assigned. Other jails are
 // trusted then, because only the host's root user can create them.
 func (p Policy) Binds(j *apijail.Jail) bool {
+	return p.restricts(j.Metadata.Labels[clusterapi.ClusterLabel] != "")
+}
+
+func (p Policy) restricts(isFromCluster bool) bool {
 	switch p.Restrict {
 	case RestrictNone:
 		return false
 	case RestrictCluster:
-		return j.Metadata.Labels[clusterapi.ClusterLabel] != ""
+		return isFromCluster
 	default:
 		return true
 	}
+}
+
+// isNginx reports whether j is the agent's own ingress jail, or its surge replica. No other jail can pass for those:
+// clients can use neither the name nor the label, and jails from a control plane always carry another label.
+func isNginx(j *apijail.Jail) bool {
+	labels := j.Metadata.Labels
+	isSurge := len(labels) == 1 && labels[apijail.SurgeLabel] == apijail.IngressJail
+
+	return isSurge || (len(labels) == 0 && j.Metadata.Name == apijail.IngressJail)
 }
 
 // LetsClusterUse reports whether the jails of a control plane may mount a path of the host.
@@ -100,6 +114,12 @@ func (p Policy) Validate() error {
 		}
 	}
 
+	for _, entry := range p.Backends {
+		if _, _, err := parseBackend(entry); err != nil {
+			return fmt.Errorf("allow-backend %q: %w", entry, err)
+		}
+	}
+
 	for _, name := range p.Sysctls {
 		if !strings.HasPrefix(name, "net.") {
 			return fmt.Errorf("allow-sysctl %q: must be a network setting, such as net.ipv4.ip_forward or net.*", name)
@@ -130,7 +150,7 @@ func (p Policy) CheckBackup(secret string, values apijail.SecretData) (restic.Co
 // CheckSandbox returns an error if the allow-lists apply to a jail, and the jail asks for a capability, device or
 // sysctl that they do not list. It also rejects fields that give up the isolation, such as hostNetwork.
 func (p Policy) CheckSandbox(j *apijail.Jail) error {
-	if !p.Binds(j) {
+	if !p.Binds(j) || isNginx(j) {
 		return nil
 	}
 
@@ -189,11 +209,7 @@ func (p Policy) CheckHostPath(j *apijail.Jail, v apijail.Volume) error {
 		return nil
 	}
 
-	// The agent's own ingress jail is exempt. No other jail can pass for it: clients cannot use this name, and jails
-	// from a control plane always carry a label.
-	agentsOwn := j.Metadata.Name == apijail.IngressJail && len(j.Metadata.Labels) == 0
-
-	if p.Binds(j) && !agentsOwn && !rootfs.CoveredBy(path, p.HostPaths) {
+	if p.Binds(j) && !isNginx(j) && !rootfs.CoveredBy(path, p.HostPaths) {
 		return jailapi.Invalid.Errorf("hostPath %s is not allowed: add it to the agent's --allow-host-path", path)
 	}
 

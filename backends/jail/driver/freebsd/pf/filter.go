@@ -87,7 +87,7 @@ func (r Rules) Forbids(protocol string, client netip.Addr, server netip.AddrPort
 	return slices.ContainsFunc(r.bans, func(b ban) bool { return b.clients.contains(client) && b.servers.contains(server.Addr()) })
 }
 
-func metadata() table { return table{}.set(true, isolation.MetadataRanges()...) }
+func metadata() table { return table{}.set(true, apijail.MetadataRanges()...) }
 
 // A compiler builds the Rules for a Filter.
 type compiler struct {

@@ -11,6 +11,7 @@ import (
 	"github.com/google/nftables"
 
 	"github.com/tlspu/keel/api/clusterapi"
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver/isolation"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 )
@@ -121,7 +122,7 @@ func (b policyBuilder) addDepartures() {
 		rule(nft.Destination.In(b.Services), nft.Drop())
 	}
 
-	for _, subnet := range isolation.MetadataRanges() {
+	for _, subnet := range apijail.MetadataRanges() {
 		rule(nft.Destination.In(subnet), nft.Jump("metadata"))
 	}
 
@@ -148,7 +149,7 @@ func (b policyBuilder) addClientChain(name string, jail isolation.Permissions) {
 	}
 
 	if jail.Metadata {
-		for _, subnet := range isolation.MetadataRanges() {
+		for _, subnet := range apijail.MetadataRanges() {
 			rule(nft.Destination.In(subnet), nft.Destination.NotInSet(knownSet), nft.Accept())
 		}
 	}
