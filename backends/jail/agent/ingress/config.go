@@ -65,7 +65,7 @@ type capacity struct {
 	Workers int64
 
 	// An HTTP/2 client can send one buffer of a request's body per round trip. Uploads is the number of requests that
-	// get a buffer of 1 MiB, and UploadsPerClient is the share of one client on one site.
+	// get a buffer of 2 MiB, and UploadsPerClient is the share of one client on one site.
 	Uploads          int64
 	UploadsPerClient int64
 
@@ -83,12 +83,12 @@ func capacityOf(resources apijail.Resources) capacity {
 	memory, _ := resources.Memory.Bytes()
 
 	workers := max(1, (percent+99)/100)
-	mebibytes := min(max(memory>>20, 16), 16<<10) // limit_conn accepts at most 65535
+	mebibytes := min(max(memory>>20, 32), 16<<10) // limit_conn accepts at most 65535
 
 	return capacity{
 		Workers:           workers,
-		Uploads:           mebibytes / 4,
-		UploadsPerClient:  mebibytes / 16,
+		Uploads:           mebibytes / 8,
+		UploadsPerClient:  mebibytes / 32,
 		RequestsPerClient: mebibytes * 2,
 		Overflow:          max(1, mebibytes*2/workers),
 	}
