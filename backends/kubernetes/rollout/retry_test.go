@@ -103,16 +103,21 @@ func TestSharedSlot_goesOnOneAtATimeOnceItsDeadNodeIsDeleted(t *testing.T) {
 }
 
 func TestLostNode_isFollowedByASingleNode(t *testing.T) {
-	w := newWorld(12, "100%")
+	w := newWorld(16, "100%")
 	w.apply("a", "good", v1alpha1.Rollout{})
 	w.wave()
 	w.wave()
+	w.wave()
+	w.accept(w.step()[0])
+	w.lose(7)
 
-	w.lose(2)
+	w.now = w.now.Add(time.Hour)
 	expect(t, w.step(), "")
 
-	w.deleteNode(2)
-	expect(t, w.run(), "1 4 4")
+	w.now = w.now.Add(time.Hour)
+	w.deleteNode(7)
+	w.collectGarbage()
+	expect(t, w.run(), "1 7")
 }
 
 func TestDeletedNode_doesNotLiftItsAgentsVerdict(t *testing.T) {
@@ -193,4 +198,19 @@ func TestClash_lastsUntilTheOtherNodeConfigIsPruned(t *testing.T) {
 
 	clear(n.State.Status.Rollouts)
 	expect(t, p.checkClashes(r, n, nil) != nil, "false")
+}
+
+func TestOwnFault_holdsNoOtherNodeConfigBack(t *testing.T) {
+	w := newWorld(4, "100%")
+	w.commit(v1alpha1.Rollout{}, "good", "good")
+	w.wave()
+
+	// The canary of c1 gets c0, which fails its own health check there.
+	expect(t, w.step(), "1")
+	w.accept(1)
+	w.finish(1, true)
+	w.editReport(1, "c0", func(r *v1alpha1.NodeRollout) { r.OwnFault = true })
+	w.run()
+
+	expect(t, w.nodesIn("c1", v1alpha1.PhaseUpdated), "4")
 }
