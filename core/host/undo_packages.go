@@ -58,16 +58,30 @@ func (t Transaction) Index(name string) int {
 func (t Transaction) Then(next Transaction) Transaction {
 	sum := slices.Clone(t)
 
+	// If next repeats all of t, then t may have been killed before its copies were complete.
+	isRepeat := !slices.ContainsFunc(t, func(c PackageChange) bool {
+		at := next.Index(c.Name)
+		return c.From != "" && (at < 0 || next[at].From != c.From)
+	})
+
 	for _, c := range next {
-		if at := sum.Index(c.Name); at >= 0 {
+		switch at := sum.Index(c.Name); {
+		case at < 0:
+			sum = append(sum, c)
+		case isRepeat && sum[at].From == c.From:
+			sum[at] = c
+		default:
 			sum[at].To = c.To
 			sum[at].Held = c.Held
-		} else {
-			sum = append(sum, c)
 		}
 	}
 
 	return sum
+}
+
+// SameVersions reports whether two transactions make the same changes, wherever their copies are.
+func (t Transaction) SameVersions(other Transaction) bool {
+	return slices.EqualFunc(t, other, func(a, b PackageChange) bool { return a.String() == b.String() })
 }
 
 // Transaction returns the transaction of the package manager that r describes, or nil for any other record.

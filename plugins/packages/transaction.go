@@ -204,7 +204,7 @@ func (j *job) doTransaction(ctx context.Context, change Change, t host.Transacti
 	failure := j.do(ctx, change)
 
 	switch {
-	case j.isAt(before):
+	case j.isAt(before), mustWait(failure): // in the latter case, the changes are those of the lock's holder
 		return joinErrors(failure, errors.Join(withdraw(ctx, j.call), w.Discard(t)))
 	case failure == nil, j.stateUnknown:
 		return failure

@@ -222,7 +222,7 @@ func (j *job) noteUpdates(updates dpkg.Updates) {
 
 // noteRestarts tells the user what must restart before the new versions take effect.
 func (j *job) noteRestarts(ctx context.Context, t host.Transaction) error {
-	if _, err := j.call.Files.Lstat("/run/systemd/system"); err != nil || t == nil {
+	if _, err := j.call.Files.Lstat("/run/systemd/system"); err != nil {
 		return nil //nolint:nilerr // nothing runs in an image
 	}
 
@@ -240,8 +240,11 @@ func (j *job) noteRestarts(ctx context.Context, t host.Transaction) error {
 	}
 
 	// On Debian, a kernel creates the flag only if unattended-upgrades is installed.
+	// An attempt that was killed may have installed the kernel, and then t lacks it.
+	hasKernel := slices.ContainsFunc(t, func(c host.PackageChange) bool { return dpkg.IsKernel(c.Name) })
+
 	_, err = j.call.Files.Lstat(rebootFlag)
-	if err != nil && slices.ContainsFunc(t, func(c host.PackageChange) bool { return dpkg.IsKernel(c.Name) }) {
+	if err != nil && (hasKernel || readerOf(j.call.Request).HasNewKernel(ctx)) {
 		_, err = j.call.Tree.Put(ctx, rebootFlag, strings.NewReader(""), host.Attr{})
 	}
 

@@ -192,6 +192,10 @@ func TestPackages_reportsRestartsAndAReboot(t *testing.T) {
 
 	h.must(`printf '#!/bin/sh\necho NEEDRESTART-SVC: python.service\n' >/usr/sbin/needrestart; chmod +x /usr/sbin/needrestart`)
 	h.expect("apply"+h.packages("upgrade: a", ""), 0, "until they restart: python.service\n")
+
+	// An attempt that is killed at its end leaves a new kernel, and nothing pending.
+	h.packaging("rm /run/reboot-required; ship /boot/vmlinuz-2 new; offer linux-image-2 1; install_now linux-image-2")
+	h.expect("apply"+h.packages("upgrade: b", ""), 0, "after a reboot")
 }
 
 func TestPackages_badInput(t *testing.T) {

@@ -8,7 +8,8 @@ import (
 )
 
 // trimCopies deletes the copies of packages (host.PackageCopies) that no undo or rollback is meant to use any longer.
-// They are large, so it keeps only those of the latest change that has any, and those of undecided changes.
+// They are large, so it keeps only those of the latest change that has any, and those of undecided changes. A failed
+// change has usually restored its packages, so it does not displace the successful change before it.
 func (s *Store) trimCopies() {
 	dirs, _ := s.tree.List(host.PackageCopies) // most hosts have none
 	if len(dirs) == 0 {
@@ -28,12 +29,15 @@ func (s *Store) trimCopies() {
 // history is unreadable.
 func (s *Store) neededCopies() (needed []string, isKnown bool) {
 	hasLatest := false
+	hasFailure := false
 	related := map[int]bool{} // the first attempt of the latest change, and the change that it undoes
 
 	for e, err := range s.All() {
 		isUndecided := s.isRunning(e.Number) || slices.ContainsFunc(e.Documents, func(d *Document) bool { return d.Watchdog != "" })
 		isInEffect := slices.ContainsFunc(e.Documents, func(d *Document) bool { return d.Result.InEffect() })
-		isCandidate := isInEffect && (!hasLatest || related[e.Number])
+		isFailure := !slices.ContainsFunc(e.Documents, func(d *Document) bool { return d.Result != Failed })
+		isDisplaced := hasLatest || (hasFailure && isFailure)
+		isCandidate := isInEffect && (!isDisplaced || related[e.Number])
 
 		if err != nil && !hasLatest {
 			return nil, false
@@ -52,7 +56,8 @@ func (s *Store) neededCopies() (needed []string, isKnown bool) {
 		needed = append(needed, own...)
 
 		if len(own) > 0 && !hasLatest && !isUndecided {
-			hasLatest = true
+			hasLatest = !isFailure
+			hasFailure = true
 			related[e.Undoes] = true
 
 			for _, d := range e.Documents {

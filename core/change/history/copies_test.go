@@ -38,10 +38,24 @@ func TestClose_keepsThePackagesOfTheLatestChange(t *testing.T) {
 	f.expectPackageCopies("[b]")
 
 	f.upgrade(Document{Name: "a", Result: Failed}, "d")
+	f.expectPackageCopies("[b d]")
+
 	f.upgrade(Document{Name: "a", Result: Applied, RetryOf: 5}, "e")
 	f.expectPackageCopies("[d e]")
 
 	f.Write(dirOf(6)+"/records", "damaged\n")
 	f.add(change)
 	f.expectPackageCopies("[d e]")
+}
+
+func TestClose_keepsTheCopiesOfOneFailure(t *testing.T) {
+	f := newFixture(t)
+
+	f.upgrade(Document{Name: "a", Result: Failed}, "a")
+	f.upgrade(Document{Name: "a", Result: Failed, RetryOf: 1}, "b")
+	f.expectNumbers("[1]")
+	f.expectPackageCopies("[a]")
+
+	f.upgrade(Document{Name: "other", Result: Failed}, "c")
+	f.expectPackageCopies("[c]")
 }

@@ -175,7 +175,9 @@ func (w *Writer) countAsRetry(ctx context.Context, effects map[string][]*host.Un
 
 	isNew := func(r *host.UndoRecord) bool {
 		return r.File != nil || r.Account != nil || !slices.ContainsFunc(earlier, func(other *host.UndoRecord) bool {
-			isAlike := other.Irreversible == r.Irreversible && reflect.DeepEqual(other.Reversal, r.Reversal)
+			isSameUpgrade := r.Transaction() != nil && r.Transaction().SameVersions(other.Transaction())
+			isAlike := other.Irreversible == r.Irreversible && (isSameUpgrade || reflect.DeepEqual(other.Reversal, r.Reversal))
+
 			return !other.Void && isAlike && slices.Equal(other.Command, r.Command)
 		})
 	}

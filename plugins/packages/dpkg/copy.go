@@ -31,6 +31,8 @@ type manifest struct {
 	Conffiles map[string]conffileState `json:"conffiles,omitempty"`
 	// Offered lists the conffiles that already had a .dpkg-dist file.
 	Offered []string `json:"offered,omitempty"`
+	// Spares maps each edited conffile to the path of a copy, for the case that a newer version moves or deletes it.
+	Spares map[string]string `json:"spares,omitempty"`
 	// Auto is apt's mark for a package that is installed only as a dependency.
 	Auto bool `json:"auto,omitempty"`
 }
@@ -122,6 +124,11 @@ func (w Writer) copyAll(ctx context.Context, t host.Transaction) error {
 		m := all[i].manifest
 		m.Auto = slices.Contains(strings.Fields(auto), c.Name)
 
+		m.Spares, err = w.saveEdits(ctx, m.Conffiles, c.Copy)
+		if err != nil {
+			return err
+		}
+
 		// The manifest is written last, so that it proves that the copy is complete.
 		if err := manifestFormat().Save(ctx, w.Tree, manifestOf(c), m, host.Attr{}); err != nil {
 			return err
@@ -129,6 +136,32 @@ func (w Writer) copyAll(ctx context.Context, t host.Transaction) error {
 	}
 
 	return nil
+}
+
+// saveEdits copies the edited conffiles to paths that start with prefix, and returns the value for manifest.Spares.
+func (w Writer) saveEdits(ctx context.Context, conffiles map[string]conffileState, prefix string) (map[string]string, error) {
+	spares := map[string]string{}
+
+	for name, state := range conffiles {
+		if info, err := w.Files.Inspecting().Lstat(name); state != edited || err != nil || info.IsDir() {
+			continue
+		}
+
+		spares[name] = fmt.Sprintf("%s.conffile%d", prefix, len(spares))
+
+		if err := w.copyFile(ctx, name, spares[name]); err != nil {
+			return nil, err
+		}
+	}
+
+	return spares, nil
+}
+
+// copyFile copies a file or a symlink with its attributes, atomically and durably.
+func (w Writer) copyFile(ctx context.Context, from, to string) error {
+	const script = `cp -aT -- "$1" "$2.dpkg-tmp"; [ -L "$1" ] || sync -- "$2.dpkg-tmp"; mv -T -- "$2.dpkg-tmp" "$2"`
+
+	return w.run(ctx, nil, "sh", "-ec", script, "copy", from, to)
 }
 
 // makeRoom creates the directory for the copies. It fails unless the disk has room for all packages without
@@ -213,7 +246,7 @@ func (w Writer) archiveOf(ctx context.Context, e entry) (a archive, _ error) {
 		case f.isParent, host.IsMissing(err): // for example because of dpkg's --path-exclude
 		case isConffile && state != pristine:
 			// dpkg would take an edited file for the original, and the next upgrade would silently overwrite the edit.
-			// The file survives without being in the copy, because dpkg never deletes a conffile.
+			// The file is saved separately; see saveEdits.
 		default:
 			a.add(f.location, f.path)
 			a.Files = append(a.Files, f.path)

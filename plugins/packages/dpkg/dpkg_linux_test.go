@@ -125,6 +125,11 @@ func TestRestore(t *testing.T) {
 				dpkg-maintscript-helper rm_conffile /etc/app/$f 1.2~ -- "$@"; done'; done
 				conffile /etc/app/new 2; offer app 1.2`,
 		},
+		"an edited conffile moves": {
+			old: "conffile /etc/app/old 1; offer app 1.1; install_now app; echo edit >/etc/app/old; chmod 600 /etc/app/old",
+			next: `for s in preinst postinst; do script $s 'dpkg-maintscript-helper mv_conffile /etc/app/old /etc/app/new 1.2~ -- "$@"'; done
+				conffile /etc/app/new 2; offer app 1.2`,
+		},
 		"special files": {
 			old: `ship '/opt/app/a, [b]&.c' 1; ship /opt/app/suid 1; ship /opt/app/dir/file 1; ship /opt/app/excluded 1
 				(cd $next/opt/app; chown 5:6 suid; chmod 4750 suid; ln suid hard; ln -s /nowhere soft; mkdir -m 700 empty)
@@ -218,6 +223,17 @@ func TestRestore_reportsAScriptThatRefuses(t *testing.T) {
 
 	if got := d.sh("dpkg-query -W -f '${db:Status-Abbrev}${Version}' app"); got != "hi 1.1" {
 		t.Errorf("dpkg says %q", got)
+	}
+}
+
+func TestRestore_neverLeavesTheSeries(t *testing.T) {
+	d := newDebian(t, "offer db 7.0.1; install_now db; offer db 7.0.2")
+	transaction := d.stage()
+	d.sh("offer db 8.0.0; install_now db")
+
+	err := d.Restore(t.Context(), transaction)
+	if got := d.sh("cat /usr/share/db/version"); got != "8.0.0\n" || !strings.Contains(fmt.Sprint(err), "another series") {
+		t.Errorf("got %v, and db is at %s", err, got)
 	}
 }
 

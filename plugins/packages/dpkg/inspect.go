@@ -34,11 +34,13 @@ func (r Reader) Inspect(ctx context.Context, t host.Transaction) (state handler.
 		return handler.TransactionState{Impossible: "Keel keeps the earlier versions only for the latest change of packages"}, nil
 	}
 
+	if reason := db.checkSeries(t); reason != "" {
+		return handler.TransactionState{Impossible: reason}, nil
+	}
+
 	for _, c := range t {
 		switch now := db[c.Name]; {
 		case now.version == c.From:
-		case leavesSeries(host.PackageChange{From: c.From, To: now.version}):
-			state.Impossible = fmt.Sprintf("%s is at %s now, and %s of another series may not understand its data", c.Name, now.version, c.From)
 		case now.version == "" && !db.isSettled(): // apt was interrupted while it had removed the package for a moment
 		case now.version != c.To:
 			state.Modified = c.Name + " has changed since"
@@ -47,11 +49,22 @@ func (r Reader) Inspect(ctx context.Context, t host.Transaction) (state handler.
 		}
 	}
 
-	if state.Impossible == "" && db.isSettled() {
+	if db.isSettled() {
 		state.Needed = r.dependents(ctx, db, t)
 	}
 
 	return state, nil
+}
+
+// checkSeries returns why a transaction cannot be taken back if one of its packages is in another series now, or "".
+func (db database) checkSeries(t host.Transaction) string {
+	for _, c := range t {
+		if now := db[c.Name].version; leavesSeries(host.PackageChange{From: c.From, To: now}) {
+			return fmt.Sprintf("%s is at %s now, and %s of another series may not understand its data", c.Name, now, c.From)
+		}
+	}
+
+	return ""
 }
 
 // differences describes the packages that are not as they were before a transaction.

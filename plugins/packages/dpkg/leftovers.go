@@ -2,6 +2,7 @@ package dpkg
 
 import (
 	"context"
+	"errors"
 	"path"
 	"slices"
 	"strings"
@@ -44,9 +45,17 @@ func (r *restoration) deleteStrays(ctx context.Context) {
 func (r *restoration) deleteNewConffiles(ctx context.Context) error {
 	isKnown := map[string]bool{}
 
+	var lost []string // the spares of the edited conffiles that are gone
+
 	for _, m := range r.manifests {
 		for name := range m.Conffiles {
 			isKnown[name] = true
+		}
+
+		for name, spare := range m.Spares {
+			if !r.exists(name) {
+				lost = append(lost, spare)
+			}
 		}
 	}
 
@@ -63,7 +72,14 @@ func (r *restoration) deleteNewConffiles(ctx context.Context) error {
 		}
 
 		for _, f := range d.files {
-			if d.conffiles[f.path] == pristine && !isKnown[f.path] {
+			wasMovedHere := func(spare string) bool { return r.run(ctx, nil, "cmp", "-s", "--", spare, f.location) == nil }
+
+			state := d.conffiles[f.path]
+			if isKnown[f.path] || state == "" {
+				continue
+			}
+
+			if state == pristine || slices.ContainsFunc(lost, wasMovedHere) {
 				files = append(files, f.location)
 			}
 		}
@@ -72,21 +88,22 @@ func (r *restoration) deleteNewConffiles(ctx context.Context) error {
 	return r.deleteNewer(ctx, files, "-maxdepth", "0")
 }
 
-// recoverConffiles brings back the edited conffiles that a newer version has retired; see dpkg-maintscript-helper(1).
-func (r *restoration) recoverConffiles(ctx context.Context) error {
+// recoverConffiles brings back the edited conffiles that a newer version has retired or moved; see
+// dpkg-maintscript-helper(1).
+func (r *restoration) recoverConffiles(ctx context.Context) (err error) {
 	for _, m := range r.manifests {
 		for name, state := range m.Conffiles {
-			if state == deleted || r.exists(name) || !r.exists(name+".dpkg-bak") {
-				continue
-			}
-
-			if err := r.run(ctx, nil, "mv", "-T", "--", name+".dpkg-bak", name); err != nil {
-				return err
+			switch {
+			case state == deleted, r.exists(name):
+			case r.exists(name + ".dpkg-bak"):
+				err = errors.Join(err, r.run(ctx, nil, "mv", "-T", "--", name+".dpkg-bak", name))
+			case m.Spares[name] != "":
+				err = errors.Join(err, r.copyFile(ctx, m.Spares[name], name))
 			}
 		}
 	}
 
-	return nil
+	return err
 }
 
 // deleteNewer deletes the files that find(1) selects with the given paths and tests, if they have changed since the

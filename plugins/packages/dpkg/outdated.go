@@ -38,3 +38,13 @@ func (r Reader) OutdatedServices(ctx context.Context) (units []string, _ error) 
 
 	return slices.Compact(units), err
 }
+
+// findNewKernels is a script that prints the kernels that were installed after the boot.
+const findNewKernels = `export TZ=UTC
+find /boot -maxdepth 1 -name 'vmlinu[xz]-*' -newerct "$(systemctl show --value -p UserspaceTimestamp | grep . || echo now)"`
+
+// HasNewKernel reports whether a kernel is known to have been installed since the boot.
+func (r Reader) HasNewKernel(ctx context.Context) bool {
+	out, _ := r.query(ctx, "sh", "-c", findNewKernels)
+	return out != ""
+}

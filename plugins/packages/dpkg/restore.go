@@ -76,11 +76,16 @@ func (r *restoration) load(ctx context.Context) (err error) {
 		r.manifests[c.Name] = m
 	}
 
-	if _, err := r.Tree.Remove(restoredMarker(r.transaction)); err != nil {
+	r.found, err = r.database(ctx)
+	if err != nil {
 		return err
 	}
 
-	r.found, err = r.database(ctx)
+	if reason := r.found.checkSeries(r.transaction); reason != "" {
+		return errors.New(reason)
+	}
+
+	_, err = r.Tree.Remove(restoredMarker(r.transaction))
 
 	return err
 }

@@ -74,6 +74,7 @@ func TestManifest_storedFormat(t *testing.T) {
 		Files:     []string{"/usr/bin/vim"},
 		Conffiles: map[string]conffileState{"/etc/vimrc": edited},
 		Offered:   []string{"/etc/vimrc"},
+		Spares:    map[string]string{"/etc/vimrc": host.PackageCopies + "/A/vim.deb.conffile0"},
 		Auto:      true,
 	})
 }

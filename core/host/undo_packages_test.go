@@ -1,0 +1,29 @@
+package host
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+func TestTransaction_Then(t *testing.T) {
+	upgrade := func(name, from, to, dir string) PackageChange {
+		return PackageChange{Name: name, From: from, To: to, Copy: dir + "/" + name}
+	}
+
+	first := Transaction{upgrade("lib", "1", "2", "a"), upgrade("web", "1", "2", "a")}
+	repeat := Transaction{upgrade("lib", "1", "2", "b"), upgrade("web", "1", "3", "b")}
+
+	for name, tt := range map[string]struct{ next, want Transaction }{
+		"killed while copying":    {repeat, repeat},
+		"killed while installing": {Transaction{upgrade("web", "1", "2", "b")}, first},
+		"a later upgrade": {
+			Transaction{upgrade("lib", "2", "3", "b"), upgrade("web", "2", "3", "b")},
+			Transaction{upgrade("lib", "1", "3", "a"), upgrade("web", "1", "3", "a")},
+		},
+	} {
+		if diff := cmp.Diff(tt.want, first.Then(tt.next)); diff != "" {
+			t.Errorf("%s: %s", name, diff)
+		}
+	}
+}
