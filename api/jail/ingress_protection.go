@@ -95,7 +95,22 @@ func notIncluded(next, current []string) []string {
 
 // LostProtection lists the ways in which s protects a site less than current does. Each item is a phrase for the user,
 // such as "the login for /admin". An unattended release must not lose any of them.
-func (s *IngressSpec) LostProtection(current *IngressSpec) (lost []string) {
+func (s *IngressSpec) LostProtection(current *IngressSpec) []string {
+	lost := slices.Concat(s.lostRules(current), s.lostProxyChecks(current))
+
+	for _, route := range s.Routes() {
+		lost = append(lost, s.lostByMove(route, current)...)
+	}
+
+	if s.Protocol == HTTP && current.Protocol != HTTP {
+		lost = append(lost, "TLS")
+	}
+
+	return slices.Compact(slices.Sorted(slices.Values(lost)))
+}
+
+// lostRules lists the access rules of current that s does not enforce.
+func (s *IngressSpec) lostRules(current *IngressSpec) (lost []string) {
 	for _, old := range current.Access {
 		path := cmp.Or(old.Prefix, "/")
 
@@ -121,16 +136,55 @@ func (s *IngressSpec) LostProtection(current *IngressSpec) (lost []string) {
 		}
 	}
 
+	return lost
+}
+
+// lostProxyChecks lists how the trusted proxies of s would let more visitors in than those of current.
+func (s *IngressSpec) lostProxyChecks(current *IngressSpec) (lost []string) {
 	// A trusted proxy can claim any address, to the allow-lists and to the backend.
 	for _, proxy := range notIncluded(s.TrustedProxies, current.TrustedProxies) {
 		lost = append(lost, "the check of addresses that "+proxy+" forwards")
 	}
 
-	if s.Protocol == HTTP && current.Protocol != HTTP {
-		lost = append(lost, "TLS")
+	// The visitors of an untrusted proxy have its address, which an allow-list may admit.
+	for _, proxy := range notIncluded(current.TrustedProxies, s.TrustedProxies) {
+		overlaps := func(entry string) bool { return includes(entry, proxy) || includes(proxy, entry) }
+
+		if slices.ContainsFunc(s.Access, func(rule AccessRule) bool { return slices.ContainsFunc(rule.AllowedNetworks, overlaps) }) {
+			lost = append(lost, "the check of addresses that "+proxy+" forwards")
+		}
 	}
 
-	return slices.Compact(slices.Sorted(slices.Values(lost)))
+	return lost
+}
+
+// lostByMove lists the rules that guard a route's backend in current, and that do not cover the route's path in s. It
+// returns nil if current has any route to that backend which is guarded no better.
+func (s *IngressSpec) lostByMove(route Route, current *IngressSpec) (lost []string) {
+	for _, old := range current.Routes() {
+		if old.Backend != route.Backend {
+			continue
+		}
+
+		var moved IngressSpec
+
+		if login := current.loginAt(old.Prefix); login != (BasicAuth{}) {
+			moved.Access = []AccessRule{{Prefix: route.Prefix, BasicAuth: &login}}
+		}
+
+		for _, rule := range current.Access {
+			if rule.covers(old.Prefix) {
+				moved.Access = append(moved.Access, AccessRule{Prefix: route.Prefix, AllowedNetworks: rule.AllowedNetworks})
+			}
+		}
+
+		lost = s.lostRules(&moved)
+		if lost == nil || old == route { // lostRules judges a route that stays
+			return nil
+		}
+	}
+
+	return lost
 }
 
 // loginAt returns the login that a visitor of a path needs, or the zero value.

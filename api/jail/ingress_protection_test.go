@@ -40,7 +40,20 @@ func TestLostProtection(t *testing.T) {
 	team := &BasicAuth{Secret: "team"}
 	lan := []string{"192.0.2.0/24", "probe"}
 
-	current := IngressSpec{TrustedProxies: lan, Access: []AccessRule{{Prefix: "/admin", BasicAuth: team}, {Prefix: "/metrics", AllowedNetworks: lan}}}
+	web := Backend{Service: "web", Port: 80}
+	admin := Backend{Service: "web", Port: 81}
+	metrics := Backend{Service: "web", Port: 82}
+
+	current := IngressSpec{
+		Backend:        web,
+		Paths:          []Route{{Prefix: "/admin", Backend: admin}, {Prefix: "/metrics", Backend: metrics}},
+		TrustedProxies: []string{"192.0.2.1", "cdn"},
+		Access:         []AccessRule{{Prefix: "/admin", BasicAuth: team}, {Prefix: "/metrics", AllowedNetworks: lan}},
+	}
+
+	adding := func(prefix string, backend Backend) func(*IngressSpec) {
+		return func(s *IngressSpec) { s.Paths = append(slices.Clip(s.Paths), Route{Prefix: prefix, Backend: backend}) }
+	}
 
 	for name, tt := range map[string]struct {
 		edit func(*IngressSpec)
@@ -58,7 +71,12 @@ func TestLostProtection(t *testing.T) {
 		"a larger network":  {func(s *IngressSpec) { s.Access[1].AllowedNetworks = []string{"192.0.0.0/16"} }, "the limits of allowedNetworks for /metrics"},
 		"another jail":      {func(s *IngressSpec) { s.Access[1].AllowedNetworks = []string{"bank-web"} }, "the limits of allowedNetworks for /metrics"},
 		"a login in return": {func(s *IngressSpec) { s.Access[1] = AccessRule{Prefix: "/metrics", BasicAuth: team} }, "the limits of allowedNetworks for /metrics"},
-		"another proxy":     {func(s *IngressSpec) { s.TrustedProxies = []string{"tunnel"} }, "the check of addresses that tunnel forwards"},
+		"another proxy":     {func(s *IngressSpec) { s.TrustedProxies = []string{"192.0.2.1", "tunnel"} }, "the check of addresses that tunnel forwards"},
+		"an allowed proxy":  {func(s *IngressSpec) { s.TrustedProxies = nil }, "the check of addresses that 192.0.2.1 forwards"},
+		"an open route":     {adding("/api", web), ""},
+		"a guarded route":   {adding("/admin/api", admin), ""},
+		"around the login":  {adding("/x", admin), "the login for /x"},
+		"around the list":   {adding("/x", metrics), "the limits of allowedNetworks for /x"},
 		"plain HTTP":        {func(s *IngressSpec) { s.Protocol = HTTP }, "TLS"},
 	} {
 		next := current

@@ -162,8 +162,11 @@ func (c accessCheck) lostProtection(doc *apijail.Ingress) (items []string) {
 	var known []apijail.Route // the routes that already serve these host names
 
 	for _, old := range c.ingresses {
-		if sharesHost(old, doc) {
+		if sharesHost(old, doc) || c.inheritsHost(doc, old) {
 			items = append(items, doc.Spec.LostProtection(&old.Spec)...)
+		}
+
+		if sharesHost(old, doc) {
 			known = append(known, old.Spec.Routes()...)
 		}
 	}
@@ -179,6 +182,15 @@ func (c accessCheck) lostProtection(doc *apijail.Ingress) (items []string) {
 	}
 
 	return slices.Compact(slices.Sorted(slices.Values(items)))
+}
+
+// inheritsHost reports whether a wildcard of doc would receive the requests for a host name that the release drops.
+func (c accessCheck) inheritsHost(doc, old *apijail.Ingress) bool {
+	return slices.ContainsFunc(old.Spec.Hosts(), func(host string) bool {
+		declares := func(next *apijail.Ingress) bool { return slices.Contains(next.Spec.Hosts(), host) }
+
+		return apijail.HostsMatch(doc.Spec.Hosts(), host) && !slices.ContainsFunc(c.set.Ingresses, declares)
+	})
 }
 
 func sharesHost(a, b *apijail.Ingress) bool {

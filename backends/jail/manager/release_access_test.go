@@ -213,7 +213,7 @@ func TestUnattendedRelease_opensNoSite(t *testing.T) {
 	device := apijail.Route{Prefix: "/printer", Backend: apijail.Backend{Address: "192.0.2.9", Port: 80}}
 
 	sites := func(edit func(public, admin *apijail.IngressSpec)) []*apijail.Ingress {
-		public := apijail.IngressSpec{Host: "shop.test", Backend: apijail.Backend{Service: "web", Port: 80}}
+		public := apijail.IngressSpec{Host: "*.test", Backend: apijail.Backend{Service: "web", Port: 80}}
 		admin := apijail.IngressSpec{
 			Host:    "admin.test",
 			Aliases: []string{"ops.test"},
@@ -246,6 +246,7 @@ func TestUnattendedRelease_opensNoSite(t *testing.T) {
 			{"admin would lose the limits of allowedNetworks", func(_, admin *apijail.IngressSpec) { admin.Access = nil }},
 			{"public would lose the limits of allowedNetworks", func(public, admin *apijail.IngressSpec) { public.Backend = admin.Backend }},
 			{"public would lose the limits of allowedNetworks", func(public, admin *apijail.IngressSpec) { public.Aliases, admin.Aliases = admin.Aliases, nil }},
+			{"public would lose the limits of allowedNetworks", func(_, admin *apijail.IngressSpec) { admin.Aliases = nil }},
 			{"addresses that shop-tunnel forwards", func(public, _ *apijail.IngressSpec) { public.TrustedProxies = []string{"shop-tunnel"} }},
 			{"public would gain access to backend 192.0.2.9:80", func(public, admin *apijail.IngressSpec) { public.Paths = admin.Paths }},
 			{"admin would gain access to backend 192.0.2.9:22", func(_, admin *apijail.IngressSpec) { admin.Paths[0].Backend.Port = 22 }},

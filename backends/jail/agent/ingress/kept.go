@@ -39,19 +39,26 @@ func (c *Controller) withKept(cluster *desired) (*desired, error) {
 	}
 
 	own := kept.Ingresses
+
+	// An operator who took a spare name would displace root's site.
+	assigned := maps.Clone(cluster.Ingresses)
+	for name := range own {
+		delete(assigned, spareName(name))
+	}
+
 	kept.Ingresses = map[string]clusterapi.IngressAssignment{}
 	kept.refused = map[string]error{}
 
 	for _, name := range slices.Sorted(maps.Keys(own)) {
 		assignment := own[name]
 
-		for otherName, other := range cluster.Ingresses {
+		for otherName, other := range assigned {
 			if other.Ingress != nil && kept.refused[otherName] == nil {
 				kept.refused[otherName] = other.Ingress.Spec.CheckHostsOfNode(name, assignment.Ingress.Spec.Hosts())
 			}
 		}
 
-		if _, isTaken := cluster.Ingresses[name]; isTaken {
+		if _, isTaken := assigned[name]; isTaken {
 			name = spareName(name)
 		}
 
@@ -60,10 +67,10 @@ func (c *Controller) withKept(cluster *desired) (*desired, error) {
 		kept.Ingresses[name] = assignment
 	}
 
-	maps.Copy(kept.Ingresses, cluster.Ingresses)
+	maps.Copy(kept.Ingresses, assigned)
 	kept.Position = cluster.Position
 	kept.network = cluster.network
-	kept.ofCluster = cluster.Ingresses
+	kept.ofCluster = assigned
 
 	return kept, nil
 }

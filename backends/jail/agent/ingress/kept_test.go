@@ -39,6 +39,16 @@ func TestKept_keepsItsHostsFromTheCluster(t *testing.T) {
 			}
 		}
 	}
+
+	spare := spareName("site")
+	all := must.Get(node.withKept(&desired{Assignments: &clusterapi.Assignments{Ingresses: map[string]clusterapi.IngressAssignment{
+		"site": {Ingress: toWeb("site", "c.test")},
+		spare:  {Ingress: toWeb(spare, "d.test")},
+	}}}))
+
+	if host := all.Ingresses[spare].Ingress.Spec.Host; host != "a.test" || !all.isLocal(spare) {
+		t.Errorf("an Ingress of the cluster has displaced root's: got %s", host)
+	}
 }
 
 // nginx has one upstream for each name, so a Service would otherwise get the requests for root's jail.
