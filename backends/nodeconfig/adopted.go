@@ -14,24 +14,24 @@ import (
 // tells the user what stays, at the moment when the inventory forgets it, and so only once.
 
 // released returns the entries that are no longer in the next list, and that no NodeConfig declares.
-func (s *inventorySync) released(next *inventory.List) []inventory.Entry {
+func (s *inventorySync) released(next *inventory.List, getDecider func() (decider, error)) []inventory.Entry {
 	entries := slices.DeleteFunc(s.left(), func(e inventory.Entry) bool { return next.Find(e.ID) != nil || e.Absent })
 	if len(entries) == 0 {
 		return nil
 	}
 
-	d, _ := s.decider() // an unreadable list can only add an object to the notes
+	d, _ := getDecider() // an unreadable list can only add an object to the notes
 
 	return slices.DeleteFunc(entries, func(e inventory.Entry) bool { return d.successorOf(e).name != "" })
 }
 
 // noteAdopted names the adopted objects that stay on the host although they are no longer declared.
-func (s *inventorySync) noteAdopted(ctx context.Context, next *inventory.List) {
+func (s *inventorySync) noteAdopted(ctx context.Context, released []inventory.Entry) {
 	var labels []string
 
 	remedy := "declare it with ensure: absent, or remove it by hand"
 
-	for _, e := range s.released(next) {
+	for _, e := range released {
 		if !s.staysAsAdopted(ctx, e) {
 			continue
 		}
@@ -61,8 +61,8 @@ func (s *inventorySync) staysAsAdopted(ctx context.Context, e inventory.Entry) b
 }
 
 // noteRemainingAccess warns about each person who is no longer declared, but can still log in or become root.
-func (s *inventorySync) noteRemainingAccess(ctx context.Context, next *inventory.List) {
-	for _, e := range s.released(next) {
+func (s *inventorySync) noteRemainingAccess(ctx context.Context, released []inventory.Entry) {
+	for _, e := range released {
 		spec, _ := s.spec(e) // an unknown handler is no Revoker
 
 		if revoker, ok := spec.Handler.(handler.Revoker); ok && e.Claim.Kind == tools.User {

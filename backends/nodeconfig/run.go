@@ -70,7 +70,8 @@ func (r *Run) Reconcile(ctx context.Context, rec *drift.Reconciliation) error {
 	}
 
 	if rec.IsDryRun() && len(r.inventory.left()) > 0 {
-		r.inventory.noteAdopted(ctx, r.inventory.afterRun(ctx))
+		next := r.inventory.afterRun(ctx)
+		r.inventory.noteAdopted(ctx, r.inventory.released(next, r.inventory.decider))
 	}
 
 	if r.config.Suspend || found.InSync() {

@@ -196,10 +196,11 @@ func (s *inventorySync) afterRun(ctx context.Context) *inventory.List {
 // and stores the list.
 func (s *inventorySync) update(ctx context.Context) error {
 	next := s.afterRun(ctx)
-	s.noteAdopted(ctx, next)
-	s.noteRemainingAccess(ctx, next)
+	getDecider := sync.OnceValues(s.decider) // which reads the inventories of all NodeConfigs
 
-	getDecider := sync.OnceValues(s.decider)
+	released := s.released(next, getDecider)
+	s.noteAdopted(ctx, released)
+	s.noteRemainingAccess(ctx, released)
 
 	for _, e := range s.left() {
 		if e.Pruned || next.Find(e.ID) == nil {
