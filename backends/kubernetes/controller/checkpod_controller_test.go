@@ -89,7 +89,7 @@ func TestCheckPodReconciler(t *testing.T) {
 		"a lost connection": {nextRequest(errors.New("EOF")), "delete;create agent;"},
 		"exec":              {passWithExec(true), `.*"exec":"Failed".*`},
 		"exec is skipped":   {passWithExec(false), `.*"start":"Passed","ip":"10.1.0.1","policies":"[^"]*"}}]`},
-		"a webhook":         {nextRequest(apierrors.NewBadRequest("denied")), `.*"requestID":8,"message":"denied".*`},
+		"a webhook":         {nextRequest(apierrors.NewBadRequest("denied")), `.*"requestID":8,"refused":true,"message":"denied".*`},
 	} {
 		c := new(podServer)
 		c.state.Spec.Slot = &v1alpha1.SlotSpec{ID: 1, Revisions: []v1alpha1.SlotRevision{{NodeConfig: "motd"}}}

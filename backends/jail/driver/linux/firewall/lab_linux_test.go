@@ -173,7 +173,12 @@ func timeoutFor(expected bool) time.Duration {
 }
 
 func (p path) dial(network string) (conn net.Conn, err error) {
-	dialer := net.Dialer{Timeout: timeoutFor(p.open)}
+	var dialer net.Dialer
+
+	// UDP has no handshake, so a timeout could only expire because the machine is busy.
+	if network != "udp4" {
+		dialer.Timeout = timeoutFor(p.open)
+	}
 
 	if p.source != "" {
 		dialer.LocalAddr = &net.UDPAddr{IP: net.ParseIP(p.source)}
