@@ -3,6 +3,7 @@ package controller
 import (
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -35,7 +36,8 @@ func TestStartupTaintIsRemovedOnceConfigured(t *testing.T) {
 	}
 }
 
-// An autoscaler removes a dead node whose agent never accepted its slot, and then one that was updating.
+// An autoscaler removes a dead node whose agent never accepted its slot, and then two that were updating. Only
+// the first of those is excused.
 func TestDeletedNodeFailsOnlyIfItWasUpdating(t *testing.T) {
 	const statePath, policyPath = "/apis/keel.tlspu.io/v1alpha1/nodestates", "/apis/keel.tlspu.io/v1alpha1/rolloutpolicies/default"
 	e := newTestEnv(t)
@@ -48,7 +50,7 @@ func TestDeletedNodeFailsOnlyIfItWasUpdating(t *testing.T) {
 			nc.Name: {UID: nc.UID, ObservedGeneration: nc.Generation, UpdateRevision: "r", Phase: phase},
 		}}}, nil)
 	}
-	nodes := []string{"scaled-1", "scaled-2"}
+	nodes := []string{"scaled-1", "scaled-2", "scaled-3"}
 	for _, name := range nodes {
 		e.createNode(name, corev1.ConditionTrue, map[string]string{"scaled": "yes"})
 		owner := metav1.OwnerReference{APIVersion: "v1", Kind: "Node", Name: name, UID: e.getNode(name).uid}
@@ -63,17 +65,17 @@ func TestDeletedNodeFailsOnlyIfItWasUpdating(t *testing.T) {
 			e.do(http.MethodGet, statePath+"/"+name, nil, &state)
 			return state.Spec.Slot != nil
 		})
-		if i == 1 {
+		if i > 0 {
 			report(name, v1alpha1.PhaseUpdating, state.Spec.Slot.ID)
 		}
 		e.do(http.MethodDelete, statePath+"/"+name, nil, nil) // first, so that a slow machine cannot miss the deadline
 		e.do(http.MethodDelete, "/api/v1/nodes/"+name, nil, nil)
 	}
-	await.Until(t, "the second node halts the rollout and frees its slot", func() bool {
+	await.Until(t, "the third node halts the rollout and frees its slot", func() bool {
 		var policy v1alpha1.RolloutPolicy
 		e.do(http.MethodGet, policyPath, nil, &policy)
 		p := rollout.Progress(&policy, &nc)
-		return len(policy.Status.Slots) == 0 && p != nil && p.Message == "scaled-2: the Node was deleted during its update"
+		return len(policy.Status.Slots) == 0 && p != nil && strings.HasPrefix(p.Message, "scaled-3: the Node was deleted during its update")
 	})
 }
 
