@@ -307,6 +307,10 @@ func TestApply_noticesATimerThatIsNotScheduled(t *testing.T) {
 		declare := func(text string) string { return h.declare("x", "{resources: [{"+file(s.file, text)+"}"+rest+"}") }
 
 		for bad, want := range map[string]string{s.text(3): "bad setting", strings.Replace(s.text(1), "*:*:*", "*-02-30", 1): "not scheduled"} {
+			// systemd schedules a timer only while its job is not running.
+			h.expect("apply -f "+declare(strings.Replace(s.text(1), "*:*:*", "*-02-29", 1)), 0)
+			h.await("systemctl show job.timer | grep -x SubState=waiting")
+
 			t.Log(h.expect("apply -f "+declare(bad), 16, want))
 			h.expect("apply -f "+declare(bad), 16, want)
 			h.expect("diff -f "+documents, 14)
