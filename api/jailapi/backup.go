@@ -26,7 +26,7 @@ type Backup struct {
 	Volume  string    `json:"volume" yaml:"volume"`
 	Created time.Time `json:"created" yaml:"created"`
 	Host    string    `json:"host" yaml:"host"`
-	// Machine identifies the host permanently. The name in Host may change, for example when the host joins a cluster.
+	// Machine identifies the host until its machine-id is reset. The name in Host may change, for example when the host joins a cluster.
 	Machine string `json:"machine" yaml:"machine"`
 	// Series is the ID of the volume that was backed up. See VolumeIdentity.
 	Series string `json:"series" yaml:"series"`

@@ -55,19 +55,49 @@ func Lineage(v Volume, backups []jailapi.Backup) ([]jailapi.Backup, error) {
 	latest := line[len(line)-1]
 	isConfirmed := v.Identity.ID != "" && latest.Epoch == v.Identity.Epoch
 
+	firstOfEpoch := slices.IndexFunc(line, func(b jailapi.Backup) bool { return b.Epoch == latest.Epoch })
+
 	for _, b := range line {
-		isClone := b.Epoch == latest.Epoch && b.Machine != latest.Machine
 		hasRunOn := b.Created.After(latest.Created) && !isConfirmed
 
 		switch {
 		case b.Series != latest.Series:
 			return nil, ambiguous("several volumes named")
-		case isClone, hasRunOn:
+		case hasRunOn:
 			return nil, ambiguous("several copies of volume")
 		}
 	}
 
+	if !hasOneWriter(line[firstOfEpoch:]) {
+		return nil, ambiguous("several copies of volume")
+	}
+
 	return line, nil
+}
+
+// hasOneWriter reports whether one host has made all of the backups, which are sorted by time.
+//
+// A host gets a new ID if its machine-id is reset, but so does a clone. Two IDs belong to one host if the host name
+// stayed the same across the change, and the old ID has made no backup since.
+func hasOneWriter(backups []jailapi.Backup) bool {
+	isFormer := map[string]bool{}
+
+	for i := 1; i < len(backups); i++ {
+		before := backups[i-1]
+		after := backups[i]
+
+		if before.Machine == after.Machine {
+			continue
+		}
+
+		if before.Host != after.Host || isFormer[after.Machine] {
+			return false
+		}
+
+		isFormer[before.Machine] = true
+	}
+
+	return true
 }
 
 // outlivedCopies reports, by volume ID, which volumes were only test restores. A restored volume
@@ -228,7 +258,8 @@ func (c backupChoice) complete(source Volume) error {
 func (c backupChoice) checkRecent(volumes []string, instant jailapi.Backup) error {
 	for _, volume := range volumes {
 		later := slices.DeleteFunc(slices.Clone(c.available[volume]), func(backup jailapi.Backup) bool {
-			isSameWriter := backup.Machine == instant.Machine && (backup.Origin == "") == (instant.Origin == "")
+			isSameHost := backup.Machine == instant.Machine || backup.Host == instant.Host
+			isSameWriter := isSameHost && (backup.Origin == "") == (instant.Origin == "")
 
 			return !isSameWriter || !backup.Created.After(instant.Created)
 		})

@@ -128,22 +128,41 @@ func TestLineage_passesOverACopyOnlyIfTheOriginalWentOn(t *testing.T) {
 	}
 }
 
-// A host gets another name when it joins a cluster, whereas a clone may have the name of its original.
-func TestLineage_tellsCopiesApartByTheirMachine(t *testing.T) {
-	for _, tt := range []struct {
-		host        string
-		machine     string
-		isAmbiguous bool
-	}{
-		{host: "node-1", machine: "a"},
-		{host: "a", machine: "b", isAmbiguous: true},
+// A host gets another name when it joins a cluster, and another ID when its machine-id is reset. A clone has another ID,
+// and may have the name of its original.
+func TestLineage_tellsAClonesBackupsFromThoseOfItsHost(t *testing.T) {
+	for writers, isAmbiguous := range map[string]bool{ // HOST/MACHINE of each backup
+		"a/1 node/1":                  false,
+		"a/1 a/1 a/2":                 false,
+		"a/1 a/2 node/2 node/3":       false,
+		"a/1 b/2":                     true,
+		"a/1 a/2 a/1":                 true,
+		"a/1 a/2 a/1 a/2 a/2":         true,
+		"a/1 clone/2 clone/2 clone/3": true,
 	} {
-		backups := parseBackups("data", "a1 a2")
-		backups[1].Host = tt.host
-		backups[1].Machine = tt.machine
+		var backups []jailapi.Backup
 
-		if _, err := Lineage(Volume{Name: "data"}, backups); (err != nil) != tt.isAmbiguous {
-			t.Errorf("%+v: got %v", tt, err)
+		for hour, writer := range strings.Fields(writers) {
+			host, machine, _ := strings.Cut(writer, "/")
+			backups = append(backups, jailapi.Backup{Series: "id", Host: host, Machine: machine, Created: time.Unix(3600*int64(hour), 0)})
 		}
+
+		line, err := Lineage(Volume{Name: "data"}, backups)
+		if (err != nil) != isAmbiguous || (err == nil && len(line) != len(backups)) {
+			t.Errorf("%s: got %v, %v", writers, line, err)
+		}
+	}
+}
+
+func TestSelect_doesNotGoFarBackAcrossANewMachineID(t *testing.T) {
+	data := parseBackups("data", "a1 a2 a3")
+	data[1].Machine = "new"
+	data[2].Machine = "new"
+
+	volumes := []Volume{{Name: "data", Schedule: "hourly"}, {Name: "wal", Schedule: "hourly"}}
+
+	_, err := Select(volumes, map[string][]jailapi.Backup{"data": data, "wal": parseBackups("wal", "a1")}, nil)
+	if err == nil || !strings.Contains(err.Error(), "2 later backups") {
+		t.Errorf("got %v", err)
 	}
 }
