@@ -129,7 +129,7 @@ func (m *Member) sendHeartbeat(ctx context.Context, talk *heartbeatState) error 
 	return nil
 }
 
-// stopServing makes a node that was removed from its cluster delete the cluster's jails and
+// stopServing makes a node that was removed, or lost and revoked, delete the cluster's jails and
 // Ingresses. Their volumes are kept. If the jails kept running, clients could write data to them
 // that the rest of the cluster would never see.
 func (m *Member) stopServing(current state) {
@@ -137,7 +137,7 @@ func (m *Member) stopServing(current state) {
 		return
 	}
 
-	m.Log.Error("this node was removed from its cluster; deleting the cluster's jails and Ingresses, and keeping the volumes")
+	m.Log.Error("this node was removed from its cluster, or declared lost and revoked; deleting the cluster's jails and Ingresses, and keeping the volumes")
 	m.receive(clusterapi.Update{Store: current.Store, Servers: current.Servers, Assignments: new(clusterapi.Assignments)})
 }
 

@@ -46,6 +46,11 @@ func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role stri
 		c.monitor.Rejoin(node, request.Address, request.TunnelKey)
 	}
 
+	// The lost machine may still exist, and return with the old key.
+	if node != nil && node.Lost && previous != joining {
+		c.identities.Dismiss(node.Name)
+	}
+
 	c.identities.Redeem(request.Secret, joining)
 
 	if node != nil && previous != joining {
@@ -80,6 +85,10 @@ func (c *Cluster) Revoke(name string) (changed bool, err error) {
 	}
 
 	changed, err = c.identities.Revoke(name)
+	if node != nil && node.Lost {
+		c.identities.Dismiss(name)
+	}
+
 	if changed && node != nil {
 		c.monitor.SetRevoked(node, true)
 		c.state.Events.Record("node/"+name, clusterapi.NodeRevoked, "the node's route and service endpoints were removed")
@@ -200,6 +209,11 @@ func (n Nodes) DeclareLost(name string) (changed bool, err error) {
 
 	n.state.FencedSubnets.Add(node)
 	n.monitor.SetLost(node)
+
+	if node.Revoked {
+		n.identities.Dismiss(name)
+	}
+
 	n.state.Events.Record("node/"+name, clusterapi.NodeLost, "the node's route and service endpoints were removed")
 
 	// Review the volumes now, because a recovery may be requested before the next Tick.

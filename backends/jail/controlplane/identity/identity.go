@@ -25,7 +25,7 @@ type Registry struct {
 
 	mu         sync.RWMutex // held while changing identities, and while Authenticate reads it
 	identities map[string]clusterapi.Identity
-	removed    map[string]clusterapi.Identity // the removed nodes by key, because a new node may take the name
+	removed    map[string]clusterapi.Identity // the dismissed nodes by key, because a new node may take the name
 }
 
 // NewRegistry returns a Registry with the stored tokens and identities. It writes its changes to the journal.
@@ -86,21 +86,29 @@ func (r *Registry) Authenticate(peer pki.Peer) error {
 	case r.identities[peer.Name] == presented:
 		return nil
 	case wasRemoved:
-		return jailapi.Gone.Errorf("node %s was removed from the cluster, and its key is revoked: join with a new token", peer.Name)
+		return jailapi.Gone.Errorf("node %s was removed or declared lost, and its key is revoked: join with a new token", peer.Name)
 	default:
 		return jailapi.Unauthenticated.Errorf("the client certificate is missing, expired or revoked: join with a new token")
 	}
 }
 
-// Remove revokes the named node and remembers its key, so that the node is told to stop the
-// cluster's jails if it ever connects again.
+// Remove revokes and dismisses the named node.
 func (r *Registry) Remove(name string) error {
-	// A node only stops for this explicit answer, and not merely because it is refused. A control
-	// plane with an outdated store may refuse nodes that are still in production.
 	if _, err := r.Revoke(name); err != nil {
 		return err
 	}
 
+	r.Dismiss(name)
+
+	return nil
+}
+
+// Dismiss remembers the current key of the named node, which the caller revokes or replaces. If that key ever connects
+// again, the node is told to stop the cluster's jails.
+//
+// A node only stops for this explicit answer, and not merely because it is refused. A control plane with an outdated
+// store may refuse nodes that are still in production.
+func (r *Registry) Dismiss(name string) {
 	identity := r.identities[name]
 
 	r.mu.Lock()
@@ -108,8 +116,6 @@ func (r *Registry) Remove(name string) error {
 	r.mu.Unlock()
 
 	r.journal.Put(state.RemovedPrefix+identity.Key, identity)
-
-	return nil
 }
 
 // Revoke invalidates all certificates of an identity. It also deletes the tokens that the identity created, and those
