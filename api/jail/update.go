@@ -128,6 +128,6 @@ func (sv specValidator) update(at document.Path, s *Spec) {
 	sv.seconds(at.Key("progressDeadlineSeconds"), update.ProgressDeadlineSeconds)
 
 	if update.HTTPGet != nil {
-		sv.probe(at, &Probe{HTTPGet: update.HTTPGet})
+		sv.httpGet(at.Key("httpGet"), update.HTTPGet)
 	}
 }

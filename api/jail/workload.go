@@ -527,6 +527,9 @@ type parameter struct {
 	since       int // the CapabilityVersion that introduced it
 }
 
+// DefaultDevfsRuleset is the number of FreeBSD's standard devfs ruleset for jails.
+const DefaultDevfsRuleset = "4"
+
 // parameters returns the jail(8) parameters that a spec may set, by name. The patterns exclude unsafe values: a jail
 // cannot share the host's System V IPC, and cannot use devfs ruleset 0, which would expose all devices.
 func parameters() map[string]parameter {
@@ -722,16 +725,9 @@ func (sv specValidator) probe(at document.Path, p *Probe) {
 		sv.port(at.Key("tcpSocket").Key("port"), p.TCPSocket.Port)
 	}
 
-	if get := p.HTTPGet; get != nil {
+	if p.HTTPGet != nil {
 		actions++
-		sv.port(at.Key("httpGet").Key("port"), get.Port)
-
-		validPath := matches(`(/\S*)?`, get.Path)
-		sv.require(validPath, at.Key("httpGet").Key("path"), get.Path, "must start with a slash and contain no spaces")
-		sv.require(matches(hostHeaderPattern, get.Host), at.Key("httpGet").Key("host"), get.Host, "must be a host name")
-
-		status := cmp.Or(get.MaxStatus, DefaultMaxStatus)
-		sv.require(status >= 200 && status <= 599, at.Key("httpGet").Key("maxStatus"), strconv.Itoa(status), "must be from 200 to 599")
+		sv.httpGet(at.Key("httpGet"), p.HTTPGet)
 	}
 
 	if p.Exec != nil {
@@ -759,6 +755,15 @@ func (sv specValidator) probe(at document.Path, p *Probe) {
 	sv.probeValue(at.Key("periodSeconds"), p.PeriodSeconds)
 	sv.probeValue(at.Key("timeoutSeconds"), p.TimeoutSeconds)
 	sv.probeValue(at.Key("failureThreshold"), p.FailureThreshold)
+}
+
+func (sv specValidator) httpGet(at document.Path, get *HTTPGetAction) {
+	sv.port(at.Key("port"), get.Port)
+	sv.require(matches(`(/\S*)?`, get.Path), at.Key("path"), get.Path, "must start with a slash and contain no spaces")
+	sv.require(matches(hostHeaderPattern, get.Host), at.Key("host"), get.Host, "must be a host name")
+
+	status := cmp.Or(get.MaxStatus, DefaultMaxStatus)
+	sv.require(status >= 200 && status <= 599, at.Key("maxStatus"), strconv.Itoa(status), "must be from 200 to 599")
 }
 
 func (sv specValidator) probeValue(at document.Path, n int) {

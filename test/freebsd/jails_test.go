@@ -230,7 +230,10 @@ block in from 198.18.0.2
 	h.fails(recipe, "pf_rules is not /etc/pf.conf")
 	h.run("sysrc -x pf_rules")
 
-	h.run(recipe + "; keel jail-agent preflight")
+	// A disposable host need not have the latest kernel.
+	h.run(recipe + "; keel jail-agent preflight >checks || true")
+	h.prints("grep -v 'security patches' checks | grep -c -e ^missing -e ^unknown || true", `\A0\s*\z`)
+	h.run("grep '^ok  *firewall' checks")
 	h.prints(recipe, `\Aunchanged`)
 
 	h.jail("web", `image: base/system, command: [/bin/sh, -c, "while :; do echo hello | nc -N -l 80; done"],

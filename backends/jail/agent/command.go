@@ -70,6 +70,7 @@ type settings struct {
 	Devices      []string `flag:"allow-device" usage:"device or directory of devices that restricted jails may use, such as /dev/net/tun"`
 	Capabilities []string `flag:"allow-capability" usage:"capability that restricted jails may add, such as NET_ADMIN"`
 	Sysctls      []string `flag:"allow-sysctl" usage:"network sysctl that restricted jails may set, such as net.ipv4.ip_forward or net.*"`
+	Parameters   []string `flag:"allow-parameter" usage:"on FreeBSD: jail parameter that restricted jails may set: allow.mlock=true, or a ruleset such as devfs_ruleset=5"`
 	Backends     []string `flag:"allow-backend" usage:"IPv4 address or network, with an optional port, that restricted Ingresses may use as a backend, such as 192.168.1.20:8123"`
 	Metadata     []string `flag:"allow-metadata" usage:"name of an application that may reach the cloud's metadata service, or of a jail or Service that belongs to no application"`
 
@@ -213,6 +214,7 @@ func (s settings) permissions() permission.Policy {
 		Devices:      s.Devices,
 		Capabilities: s.Capabilities,
 		Sysctls:      s.Sysctls,
+		Parameters:   s.Parameters,
 		Metadata:     s.Metadata,
 		Backends:     s.Backends,
 		BackupPaths:  s.BackupPaths,

@@ -28,6 +28,9 @@ import (
 // A fakeHost simulates FreeBSD's responses to the driver's commands, including its known error
 // messages. The commands in its jails are real processes, in a real directory.
 type fakeHost struct {
+	shown       sync.Map              // by mount point: the fileIdentity of what is mounted there
+	duringMount func() (after func()) // runs around the moment at which the kernel looks the source up
+
 	root        string // its file system
 	own         string // files of the fake itself
 	noRACCT     bool

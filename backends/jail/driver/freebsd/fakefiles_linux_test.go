@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"syscall"
 )
 
 func (h *fakeHost) zfs(args ...string) response {
@@ -285,5 +286,25 @@ func (h *fakeHost) mount(argv ...string) response {
 		}
 	}
 	h.mounts = append(h.mounts, [3]string{argv[5], last, "nullfs\t" + argv[4]})
+	h.showAt(last, argv[5])
 	return response{}
+}
+
+// showAt records which file a new mount shows. Like the kernel, it follows the symlinks in the source.
+func (h *fakeHost) showAt(target, source string) {
+	if h.duringMount != nil {
+		defer h.duringMount()()
+	}
+
+	if info, err := os.Stat(h.root + source); err == nil {
+		h.shown.Store(target, fileIdentity{inode: info.Sys().(*syscall.Stat_t).Ino})
+	}
+}
+
+func (h *fakeHost) identify(root, path string) (fileIdentity, error) {
+	if shown, isTarget := h.shown.Load(path); isTarget {
+		return shown.(fileIdentity), nil
+	}
+
+	return identify(root, path)
 }

@@ -48,6 +48,7 @@ type Options struct {
 	// Tests replace these functions, which depend on the FreeBSD kernel.
 	mountedAt   func(dir string) (source string)
 	snapshotDir func(datasetDir, name string) string
+	identify    func(root, path string) (fileIdentity, error)
 }
 
 // A Runner runs commands on the host.
@@ -98,6 +99,10 @@ func newSystem(o Options) *system {
 		o.snapshotDir = func(datasetDir, name string) string { return datasetDir + "/.zfs/snapshot/" + name }
 	}
 
+	if o.identify == nil {
+		o.identify = identify
+	}
+
 	return &system{Options: o}
 }
 
@@ -137,9 +142,6 @@ const (
 	umountPath   = "/sbin/umount"
 	zfsPath      = "/sbin/zfs"
 )
-
-// devfsRuleset is the number of FreeBSD's standard devfs ruleset for jails.
-const devfsRuleset = "4"
 
 // timeout is the time limit for one command.
 const timeout = 30 * time.Second

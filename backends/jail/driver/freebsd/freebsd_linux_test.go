@@ -22,7 +22,7 @@ func (h *fakeHost) options() Options {
 	self, _ := os.Executable()
 	return Options{
 		Dir: h.own, Enter: []string{self, "enter", h.own}, Run: h, Root: h.root, Pool: "zroot", Runs: h.runs, waitTimeout: time.Second,
-		mountedAt: h.mountedAt, snapshotDir: func(dir, name string) string { return dir + "@" + name },
+		mountedAt: h.mountedAt, identify: h.identify, snapshotDir: func(dir, name string) string { return dir + "@" + name },
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/supervisor"
 	"github.com/tlspu/keel/core/host"
@@ -287,7 +288,7 @@ func (j jails) create(ctx context.Context, c driver.Config) error {
 		return err
 	}
 
-	parameters := map[string]string{"devfs_ruleset": devfsRuleset}
+	parameters := map[string]string{"devfs_ruleset": apijail.DefaultDevfsRuleset}
 	maps.Copy(parameters, c.Parameters)
 
 	if err := j.checkDevfs(ctx, parameters["devfs_ruleset"]); err != nil {
@@ -359,6 +360,10 @@ func (j jails) prepareRoot(ctx context.Context, c driver.Config) error {
 	}
 
 	if err := j.unmountRuntime(ctx, c.Root); err != nil {
+		return err
+	}
+
+	if err := mounts(j).verifyAll(ctx, c.Root); err != nil {
 		return err
 	}
 

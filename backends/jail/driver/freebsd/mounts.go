@@ -21,6 +21,7 @@ type mounts struct{ *system }
 type mountEntry struct {
 	storage.Mount
 
+	fsType  string
 	options string // separated by commas
 }
 
@@ -56,7 +57,7 @@ func (m mounts) table(ctx context.Context) ([]mountEntry, error) {
 
 // mountLine matches a line of fstab(5). mount -p does not escape spaces, so the target starts at
 // the first absolute path after the source and ends before the last four fields.
-var mountLine = regexp.MustCompile(`^(\S.*?)\s+(/.*?)\s+\S+\s+(\S+)\s+\d+\s+\d+\s*$`)
+var mountLine = regexp.MustCompile(`^(\S.*?)\s+(/.*?)\s+(\S+)\s+(\S+)\s+\d+\s+\d+\s*$`)
 
 func parseMounts(out string) ([]mountEntry, error) {
 	var list []mountEntry
@@ -71,7 +72,7 @@ func parseMounts(out string) ([]mountEntry, error) {
 		}
 
 		mounted := storage.Mount{Source: unescape(f[1]), Target: unescape(f[2])}
-		list = append(list, mountEntry{Mount: mounted, options: f[3]})
+		list = append(list, mountEntry{Mount: mounted, fsType: f[3], options: f[4]})
 	}
 
 	return list, nil
@@ -153,7 +154,16 @@ func (m mounts) mount(ctx context.Context, source, root, path string, readOnly b
 		return err
 	}
 
-	return m.nullfs(ctx, source, root, path, options, busy)
+	if err := m.nullfs(ctx, source, root, path, options, busy); err != nil || busy != nil {
+		return err // with a jail, the mount is an old one, and was verified when the jail was created
+	}
+
+	target, err := m.Place(root, path)
+	if err != nil {
+		return err
+	}
+
+	return m.verify(ctx, storage.Mount{Source: source, Target: target})
 }
 
 // checkSource returns the nullfs options for mounting a host path. It returns an error if a jail would not see the same

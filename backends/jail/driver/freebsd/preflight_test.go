@@ -45,6 +45,7 @@ func (t transcript) Attach(context.Context, command.Cmd, command.Streams) (int, 
 func ready() transcript {
 	return transcript{
 		"/sbin/sysctl -n kern.osreldate":                               "1501000\n",
+		"/sbin/sysctl -n kern.osrelease":                               "15.1-RELEASE-p4\n",
 		"/sbin/sysctl -n kern.features.vimage":                         "1\n",
 		"/sbin/sysctl -n kern.features.rctl":                           "1\n",
 		"/sbin/sysctl -n kern.racct.enable":                            "1\n",
@@ -184,7 +185,7 @@ func TestPreflight(t *testing.T) {
 				t.Errorf("got %v, want the exit code %d", err, tt.code)
 			}
 			var all struct{ Prerequisites []checkResult }
-			if err := json.Unmarshal(out.Bytes(), &all); err != nil || len(all.Prerequisites) != 13 {
+			if err := json.Unmarshal(out.Bytes(), &all); err != nil || len(all.Prerequisites) != 14 {
 				t.Fatalf("%v, %d prerequisites in\n%s", err, len(all.Prerequisites), &out)
 			}
 			got := slices.DeleteFunc(all.Prerequisites, func(c checkResult) bool { return c.Result == present && c.Do == "" })
@@ -255,5 +256,28 @@ func TestAnchor_isUnknownIfAQueryFails(t *testing.T) {
 
 	if (firewall{&system{Options: Options{Run: responses}}}).require(t.Context()) == nil {
 		t.Error("pf may skip the jails")
+	}
+}
+
+func TestPatchLevel(t *testing.T) {
+	for kernel, want := range map[string]string{
+		"15.1-RELEASE-p4":  driver.CheckOK,
+		"15.1-RELEASE-p10": driver.CheckOK,
+		"15.2-RELEASE":     driver.CheckOK,
+		"15.1-RELEASE-p3":  driver.CheckMissing,
+		"15.1-RELEASE":     driver.CheckMissing,
+		"15.0-RELEASE-p9":  driver.CheckMissing,
+		"15.1-STABLE":      driver.CheckUnknown,
+		"custom":           driver.CheckUnknown,
+	} {
+		responses := ready()
+		responses["/sbin/sysctl -n kern.osrelease"] = kernel + "\n"
+
+		var out strings.Builder
+
+		err := driver.Preflight(t.Context(), &out, false, Prerequisites(Options{Run: responses, Root: hostWith(t), Pool: "tank"}))
+		if !strings.Contains(out.String(), fmt.Sprintf("%-7s security patches", want)) || (err == nil) != (want == driver.CheckOK) {
+			t.Errorf("%s: got %v, want %s\n%s", kernel, err, want, &out)
+		}
 	}
 }

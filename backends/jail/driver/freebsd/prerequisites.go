@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/host"
 )
@@ -27,6 +28,7 @@ func Prerequisites(o Options) []driver.Prerequisite {
 	s := &system{Options: o}
 	return []driver.Prerequisite{
 		{Name: "FreeBSD release", Check: s.release},
+		{Name: "security patches", Check: s.patchLevel},
 		{Name: "programs", Check: s.programs},
 		{
 			Name:  "network stacks for jails",
@@ -87,6 +89,42 @@ func (s *system) release(ctx context.Context) (string, error) {
 	return "", nil
 }
 
+// patchLevel checks that the running kernel is at least 15.1-RELEASE-p4. On an older kernel, two jails that share a
+// volume can pass directories to each other, and so reach the host's files (FreeBSD-SA-26:04 and SA-26:66).
+func (s *system) patchLevel(ctx context.Context) (string, error) {
+	const (
+		fixedMinor = 1
+		fixedPatch = 4
+	)
+
+	kernel, err := s.sysctl(ctx, "kern.osrelease")
+	if err != nil {
+		return "", err
+	}
+
+	// Only a release has a patch level, which is left out if it is 0.
+	f := regexp.MustCompile(`^(\d+)\.(\d+)-(\w+)(?:-p(\d+))?`).FindStringSubmatch(kernel)
+	if f == nil {
+		return "", fmt.Errorf("kern.osrelease is %q", kernel)
+	}
+
+	major, _ := strconv.Atoi(f[1])
+	minor, _ := strconv.Atoi(f[2])
+	patch, _ := strconv.Atoi(f[4])
+
+	switch {
+	case major != supportedRelease: // the check "FreeBSD release" reports that
+		return "", nil
+	case minor > fixedMinor, minor == fixedMinor && patch >= fixedPatch:
+		return "", nil
+	case f[3] == "STABLE":
+		return "", fmt.Errorf("%s has no patch level: make sure that the kernel has the fix for FreeBSD-SA-26:66", kernel)
+	default:
+		return fmt.Sprintf("on %s, jails that share a volume can reach the host's files: update to %d.%d-RELEASE-p%d or later "+
+			"with freebsd-update or pkg upgrade, and reboot", kernel, supportedRelease, fixedMinor, fixedPatch), nil
+	}
+}
+
 // programs checks that the programs that the driver runs are installed. A host whose base system was installed from
 // packages may lack some.
 func (s *system) programs(context.Context) (string, error) {
@@ -132,7 +170,7 @@ func (s *system) module(name string) driver.Check {
 // deviceRules checks that the devfs ruleset for jails is loaded. With an empty ruleset, jails would see the disks of
 // the host.
 func (s *system) deviceRules(ctx context.Context) (string, error) {
-	out, err := s.query(ctx, devfsPath, "rule", "-s", devfsRuleset, "show")
+	out, err := s.query(ctx, devfsPath, "rule", "-s", apijail.DefaultDevfsRuleset, "show")
 	if err != nil || regexp.MustCompile(`(?m)^\d+ include 1$`).MatchString(out) {
 		return "", err
 	}

@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/tlspu/keel/api/clusterapi"
@@ -24,14 +25,15 @@ import (
 
 // A Policy is what the operator of a host allows its jails, beyond the default sandbox.
 type Policy struct {
-	// Restrict selects the jails to which HostPaths, Devices, Capabilities and Sysctls apply, and the Ingresses to
-	// which Backends applies. The zero value means RestrictAll.
+	// Restrict selects the jails to which HostPaths, Devices, Capabilities, Sysctls and Parameters apply, and the
+	// Ingresses to which Backends applies. The zero value means RestrictAll.
 	Restrict string
 
 	HostPaths    []string // files and directories that may be mounted, with everything below them
 	Devices      []string // devices, and directories with everything below them
 	Capabilities []string // such as NET_ADMIN
 	Sysctls      []string // names, or prefixes that end in *
+	Parameters   []string // FreeBSD's jail parameters with their values, such as devfs_ruleset=5
 	Metadata     []string // applications, and jails or Services outside any, that may reach a metadata service
 	Backends     []string // what an Ingress may use as backend.address: addresses or networks, each with an optional port
 	BackupPaths  []string // directories that may be restic repositories, with everything below them
@@ -126,6 +128,15 @@ func (p Policy) Validate() error {
 		}
 	}
 
+	for _, entry := range p.Parameters {
+		name, value, _ := strings.Cut(entry, "=")
+		ruleset, _ := strconv.ParseUint(value, 10, 16)
+
+		if entry != memoryLocking && (name != "devfs_ruleset" || ruleset == 0) {
+			return fmt.Errorf("allow-parameter %q: must be %s, or a ruleset such as devfs_ruleset=5", entry, memoryLocking)
+		}
+	}
+
 	return nil
 }
 
@@ -147,8 +158,8 @@ func (p Policy) CheckBackup(secret string, values apijail.SecretData) (restic.Co
 	return config, nil
 }
 
-// CheckSandbox returns an error if the allow-lists apply to a jail, and the jail asks for a capability, device or
-// sysctl that they do not list. It also rejects fields that give up the isolation, such as hostNetwork.
+// CheckSandbox returns an error if the allow-lists apply to a jail, and the jail asks for a capability, device,
+// sysctl or parameter that they do not list. It also rejects fields that give up the isolation, such as hostNetwork.
 func (p Policy) CheckSandbox(j *apijail.Jail) error {
 	if !p.Binds(j) || isNginx(j) {
 		return nil
@@ -179,7 +190,30 @@ func (p Policy) CheckSandbox(j *apijail.Jail) error {
 		}
 	}
 
+	for _, parameter := range privilegedParameters(spec) {
+		if !slices.Contains(p.Parameters, parameter) {
+			return jailapi.Invalid.Errorf("parameter %s is not allowed: add it to the agent's --allow-parameter", parameter)
+		}
+	}
+
 	return nil
+}
+
+// memoryLocking is the jail parameter that lets a jail's processes lock memory, which the host then cannot reclaim.
+const memoryLocking = "allow.mlock=true"
+
+// privilegedParameters returns the FreeBSD parameters that give a jail more of the host than the defaults, as
+// NAME=VALUE. Any ruleset but the default may show the host's disks.
+func privilegedParameters(spec *apijail.Spec) (parameters []string) {
+	if spec.Parameters["allow.mlock"] == "true" {
+		parameters = append(parameters, memoryLocking)
+	}
+
+	if ruleset := spec.Parameters["devfs_ruleset"]; ruleset != "" && ruleset != apijail.DefaultDevfsRuleset {
+		parameters = append(parameters, "devfs_ruleset="+ruleset)
+	}
+
+	return parameters
 }
 
 // AllowsMetadata reports whether a jail may reach the metadata service of a cloud.
