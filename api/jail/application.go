@@ -3,6 +3,9 @@ package jail
 import (
 	"maps"
 	"slices"
+	"strings"
+
+	"github.com/tlspu/keel/api/document"
 )
 
 // The labels that group Jails, Services, Secrets and Ingresses into an application. The replicas of a Service inherit
@@ -19,6 +22,32 @@ const (
 	// the file of a Compose secret. The paths are separated by colons.
 	HostFilesLabel = "keel.tlspu.io/host-files"
 )
+
+// labelPrefix begins the key of every label that has a meaning for Keel.
+const labelPrefix = "keel.tlspu.io/"
+
+// reservedLabels returns a problem for each label that only a control plane or an agent may set. That is every label
+// with labelPrefix, except the labels above. The check is not part of Validate, which Keel's own jails must pass too.
+func reservedLabels(doc *document.Value) (problems document.Problems) {
+	labels := doc.Get("metadata").Get("labels")
+	if labels == nil {
+		return nil
+	}
+
+	var v validator
+
+	for _, entry := range labels.Entries {
+		key := entry.Key.Text
+		isPublic := slices.Contains([]string{ApplicationLabel, ComponentLabel, OneOffLabel, HostFilesLabel}, key)
+
+		if strings.HasPrefix(key, labelPrefix) && !isPublic {
+			v.fail(document.Invalid, document.Path{"metadata", "labels", key}, "",
+				"is reserved for Keel: use a key that does not begin with "+labelPrefix)
+		}
+	}
+
+	return v.problems
+}
 
 // Application returns the name of the application that a document belongs to, or "".
 func (m Metadata) Application() string { return m.Labels[ApplicationLabel] }

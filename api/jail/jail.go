@@ -71,7 +71,7 @@ func (Metadata) fields() []field {
 		},
 		{
 			Key:         "labels",
-			Description: "Keys and values that are stored and returned.",
+			Description: "Keys and values that are stored and returned. Keys that begin with keel.tlspu.io/ are reserved.",
 		},
 	}
 }
@@ -107,7 +107,7 @@ func read[T any, P interface {
 }](v *document.Value) (P, error) {
 	into := P(new(T))
 	problems := document.Decoder{}.Decode(v, into)
-	if err := v.Locate(problems, into.Validate()).Err(); err != nil {
+	if err := v.Locate(problems, append(into.Validate(), reservedLabels(v)...)).Err(); err != nil {
 		return nil, err
 	}
 

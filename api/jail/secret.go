@@ -52,7 +52,7 @@ func ReadSecret(v *document.Value) (*Secret, error) {
 	secret := new(Secret)
 
 	problems := document.Decoder{Secret: true}.Decode(v, secret)
-	if err := v.Locate(problems, secret.Validate()).Err(); err != nil {
+	if err := v.Locate(problems, append(secret.Validate(), reservedLabels(v)...)).Err(); err != nil {
 		return nil, err
 	}
 

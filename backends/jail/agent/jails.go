@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/document"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
@@ -24,8 +23,7 @@ type jailHandlers struct {
 	now     func() time.Time
 }
 
-// readJail parses and validates the Jail in a request body. It refuses a document with another name, or with a label
-// that only Keel may set.
+// readJail parses and validates the Jail in a request body. It refuses a document with another name.
 func readJail(name string, body []byte) (*apijail.Jail, error) {
 	v, err := document.ReadOne(body)
 	if err == nil && v == nil {
@@ -35,12 +33,6 @@ func readJail(name string, body []byte) (*apijail.Jail, error) {
 	var j *apijail.Jail
 	if err == nil {
 		j, err = apijail.Read(v)
-	}
-	if err == nil && j.Metadata.Labels[clusterapi.ClusterLabel] != "" {
-		err = errors.New("metadata.labels: only a control plane may set " + clusterapi.ClusterLabel)
-	}
-	if err == nil && j.Metadata.Labels[apijail.SurgeLabel] != "" {
-		err = errors.New("metadata.labels: only the agent may set " + apijail.SurgeLabel)
 	}
 	if err == nil && j.Metadata.Name != name {
 		err = fmt.Errorf("metadata.name: is %s, but the request is for jail %s", j.Metadata.Name, document.Quote(name))

@@ -42,7 +42,7 @@ func TestAPI_refusesWithoutQuotingSecrets(t *testing.T) {
 		{jailapi.PutSecret, "db", "password: *hunter2", 400, "not a document"},
 		{jailapi.PutSecret, "db", doc("db", 6), 400, ""},
 		{jailapi.FindBackups, "data", `{"password": hunter2}`, 400, "not the content of a Secret"},
-		{jailapi.PutJail, "db", labelled, 400, "only a control plane"},
+		{jailapi.PutJail, "db", labelled, 400, "is reserved for Keel"},
 		{jailapi.DeleteVolume, "web-data", "", 409, "belongs to the jail web"},
 		{jailapi.ImportVolume, "web-data", "", 409, "--replace"},
 		{jailapi.TakeSnapshot + "?maxPause=1h", "web-data", "", 400, "maximum pause"},

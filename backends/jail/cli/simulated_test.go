@@ -25,6 +25,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/agent"
 	"github.com/tlspu/keel/backends/jail/cli"
+	"github.com/tlspu/keel/backends/jail/controlplane"
 	"github.com/tlspu/keel/core/dns01"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/test/support/await"
@@ -33,45 +34,56 @@ import (
 
 // A simulatedHost is a real jail agent with the memory driver. Its volumes are real directories.
 type simulatedHost struct {
-	t   *testing.T
+	t   testing.TB
 	dir string
 }
 
 // startSimulatedHost starts an agent that has the given images, and stops it with the test.
-func startSimulatedHost(t *testing.T, images ...string) *simulatedHost {
-	dir, err := os.MkdirTemp("", "keel") // t.TempDir may be too long for a socket
-	must.NoError(t, err)
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-
-	h := &simulatedHost{t: t, dir: dir}
-
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan struct{})
-
-	go func() {
-		defer close(ended)
-
-		const settings = "--driver=memory --state-dir=$DIR/state --node-id=test --metrics-addr=0 --health-addr=0 --min-ready=1ms"
-		if _, err := h.run(ctx, "jail-agent "+settings); err != nil {
-			t.Errorf("the agent has failed: %v", err)
-		}
-	}()
-
-	t.Cleanup(func() {
-		stop()
-		<-ended
-	})
-
-	await.Until(t, "the agent's socket", func() bool {
-		conn, err := net.Dial("unix", h.socket()) // the file exists before the agent listens
-		return err == nil && conn.Close() == nil
-	})
+func startSimulatedHost(t testing.TB, images ...string) *simulatedHost {
+	h := newSimulatedHost(t)
+	h.startAgent("")
 
 	for _, image := range images {
 		h.importImage(image)
 	}
 
 	return h
+}
+
+func newSimulatedHost(t testing.TB) *simulatedHost {
+	dir, err := os.MkdirTemp("", "keel") // t.TempDir may be too long for a socket
+	must.NoError(t, err)
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+
+	return &simulatedHost{t: t, dir: dir}
+}
+
+// startDaemon runs a command line in the background, until the test ends.
+func (h *simulatedHost) startDaemon(line string) {
+	ctx, stop := context.WithCancel(h.t.Context())
+	ended := make(chan struct{})
+
+	go func() {
+		defer close(ended)
+
+		if _, err := h.run(ctx, line+" --metrics-addr=0 --health-addr=0"); err != nil {
+			h.t.Errorf("keel %s: %v", line, err)
+		}
+	}()
+
+	h.t.Cleanup(func() {
+		stop()
+		<-ended
+	})
+}
+
+func (h *simulatedHost) startAgent(flags string) {
+	h.startDaemon("jail-agent --driver=memory --state-dir=$DIR/state --node-id=test --min-ready=1ms " + flags)
+
+	await.Until(h.t, "the agent's socket", func() bool {
+		conn, err := net.Dial("unix", h.socket()) // the file exists before the agent listens
+		return err == nil && conn.Close() == nil
+	})
 }
 
 // importImage gives the agent an image of its own with the name localhost/NAME:1, and the VOLUME /cache.
@@ -125,6 +137,7 @@ func (h *simulatedHost) get(path string, into any) {
 // runLine does the work of package cmd/cli, which a backend may not import. "delete KIND NAME" calls Kind.Delete.
 func runLine(ctx context.Context, line string) (string, error) {
 	commands := slices.Concat(cli.Commands(), cli.OverviewCommands(), agent.Commands(plugin.NewRegistry[dns01.Factory]("provider")))
+	commands = append(commands, controlplane.Commands()...)
 
 	for _, kind := range cli.Kinds() {
 		commands = append(commands, plugin.Command{

@@ -44,7 +44,8 @@ func (r Record) isSurge() bool { return r.standsInFor() != "" }
 // standsInFor returns the name of the jail whose requests this temporary jail serves during an update, or "" if this is
 // an ordinary jail.
 func (r Record) standsInFor() string {
-	if r.Spec == nil {
+	// The labels of a cluster's jail come from another machine, and only this agent creates surge replicas.
+	if r.Spec == nil || r.owner() == jailapi.ClusterOwner {
 		return ""
 	}
 

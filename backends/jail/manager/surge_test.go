@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
@@ -316,5 +317,17 @@ func TestSurge_triesANewNginxBesideTheOldOne(t *testing.T) {
 
 		s.ship(nginx("/2"), 31)
 		s.hasVersions("ingress=/2")
+	})
+}
+
+// The control plane refuses the label too, but a node must survive whatever it is sent.
+func TestSurgeLabel_meansNothingOnAJailOfACluster(t *testing.T) {
+	runSite(t, func(s *site) {
+		jail := release("/app", func(spec *apijail.Spec) { spec.Update = nil })
+		jail.Metadata.Labels = map[string]string{apijail.SurgeLabel: "other", clusterapi.ClusterLabel: "any"}
+
+		s.do(s.manager.Submit(s.Context(), jail, apijail.BoundSecrets{}, false))
+		s.elapse(time.Minute)
+		s.equal("running", s.statusOf("web").Running, true)
 	})
 }
