@@ -88,6 +88,21 @@ type desired struct {
 	ofCluster map[string]clusterapi.IngressAssignment // the cluster's Ingresses; only set together with jails
 }
 
+// services returns the names of the Services to which the cluster's Ingresses lead. A name may be repeated.
+func (d *desired) services() (names []string) {
+	for name, assignment := range d.Ingresses {
+		if assignment.Ingress == nil || d.isLocal(name) {
+			continue
+		}
+
+		for _, route := range assignment.Ingress.Spec.ServiceRoutes() {
+			names = append(names, route.Backend.Service)
+		}
+	}
+
+	return names
+}
+
 const (
 	syncInterval = 5 * time.Second
 	waitInterval = 250 * time.Millisecond // while nginx starts or stops
@@ -135,22 +150,18 @@ func (c *Controller) Update(a *clusterapi.Assignments, network clusterapi.Networ
 }
 
 // DirectBackends returns the names of the Services that nginx reaches at their [driver.DirectAddress], which bypasses
-// the service proxy.
+// the service proxy. That includes the former backends to which nginx may still be connected.
 func (c *Controller) DirectBackends() map[string]bool {
 	want := c.desired.Load()
 	if want == nil || c.options.ShortenKeepAlive == nil {
 		return nil
 	}
 
-	services := map[string]bool{}
-	for _, assignment := range want.Ingresses {
-		if assignment.Ingress == nil {
-			continue
-		}
+	_, recent := c.options.Traffic.recent()
 
-		for _, route := range assignment.Ingress.Spec.ServiceRoutes() {
-			services[route.Backend.Service] = true
-		}
+	services := map[string]bool{}
+	for _, name := range append(want.services(), recent...) {
+		services[name] = true
 	}
 
 	return services
@@ -213,7 +224,7 @@ func (c *Controller) sync(ctx context.Context, want *desired) (waiting bool) {
 		return false
 	}
 
-	c.options.Traffic.expect(want.jails)
+	c.options.Traffic.expect(want.jails, want.services()...)
 
 	// nginx may reject a site's certificate, then its rules, and then even the closed site.
 	const maxRejections = 3
@@ -241,9 +252,9 @@ func (c *Controller) confirmTraffic(want *desired, passErr error) {
 	// have its earlier configuration.
 	switch status := c.nginx.server.status(); {
 	case !status.Running && status.Phase != jailapi.Unknown:
-		c.options.Traffic.confirm(want.jails, 0)
+		c.options.Traffic.confirm(want.jails, 0, want.services()...)
 	case status.Running && passErr == nil:
-		c.options.Traffic.confirm(want.jails, status.PID)
+		c.options.Traffic.confirm(want.jails, status.PID, want.services()...)
 	}
 }
 
@@ -453,8 +464,9 @@ func (c *Controller) openBackends(ctx context.Context, documents []*apijail.Ingr
 	}
 
 	// For the same reason, a former backend remains reachable until nginx has switched away from it.
-	jails = append(jails, c.options.Traffic.recent()...)
-	jails = slices.Compact(slices.Sorted(slices.Values(jails)))
+	recentJails, recentServices := c.options.Traffic.recent()
+	jails = slices.Compact(slices.Sorted(slices.Values(append(jails, recentJails...))))
+	services = slices.Compact(slices.Sorted(slices.Values(append(services, recentServices...))))
 
 	return c.options.Isolate(ctx, func(p *isolation.Policy) {
 		p.BackendJails = jails

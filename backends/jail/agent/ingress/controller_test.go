@@ -149,6 +149,31 @@ func (f *fixture) expect(name, want, running string) {
 func TestController(t *testing.T) {
 	// Each case starts with the Ingresses a and b, and gets the certificate of a.
 	for name, run := range map[string]func(*fixture, string){
+		"a former Service stays reachable while nginx leaves it": func(f *fixture, _ string) {
+			var policy isolation.Policy
+
+			f.options.ShortenKeepAlive = func(int) error { return nil }
+			f.options.Isolate = func(_ context.Context, change func(*isolation.Policy)) error {
+				change(&policy)
+				return nil
+			}
+
+			f.Controller.desired.Store(&f.desired)
+			delete(f.Ingresses, "b")
+			f.declare("a", func(spec *apijail.IngressSpec) { spec.Backend.Service = "site" })
+
+			const both = "[site web] map[site:true web:true]"
+
+			for _, want := range []string{both, both, "[site] map[site:true]"} {
+				f.sync(f.Context(), &f.desired)
+
+				if got := fmt.Sprint(policy.BackendServices, f.DirectBackends()); got != want {
+					f.Errorf("got %s, want %s", got, want)
+				}
+
+				<-time.After(recentTime / 2) // on synctest's clock
+			}
+		},
 		"no replica listens on the port": func(f *fixture, old string) {
 			web := f.network.Services["web"]
 			web.Replicas = []netip.AddrPort{netip.MustParseAddrPort("10.9.0.2:80"), netip.MustParseAddrPort("10.9.0.3:80")}

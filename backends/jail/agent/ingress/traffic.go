@@ -4,6 +4,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -20,10 +21,15 @@ const (
 
 	// maxGrace is the longest grace period that a jail can have.
 	maxGrace = time.Hour
+
+	// servicePrefix begins the ID of a Service, which tells it from a jail with the same name.
+	servicePrefix = "service/"
 )
 
 // Traffic tracks which jails nginx sends requests to, so that the manager stops a backend only after its requests have
 // finished. It implements manager.Traffic, and is safe for concurrent use.
+//
+// In a cluster, Traffic tracks Services too, so that a former backend remains reachable until nginx has left it.
 type Traffic struct {
 	stored        *Standalone
 	isConnectedTo func(pid int, peer netip.Addr) (bool, error)
@@ -32,7 +38,7 @@ type Traffic struct {
 	mu       sync.Mutex
 	nginxPID int                  // 0 if nginx is not running
 	known    time.Time            // when this agent process first confirmed a configuration, or zero
-	active   map[string]bool      // the jails that may receive new requests
+	active   map[string]bool      // the backends that may receive new requests: jails by name, Services by ID
 	left     map[string]time.Time // when each former backend stopped receiving new requests
 }
 
@@ -77,20 +83,29 @@ func (t *Traffic) WasBackend(jail string) bool {
 	return wasUsed && !t.IsBackend(jail)
 }
 
-// recent returns the jails to which a current or an outgoing nginx worker may still connect, in no particular order.
-func (t *Traffic) recent() []string {
+// recent returns the jails and the Services to which a current or an outgoing nginx worker may still connect, in no
+// particular order.
+func (t *Traffic) recent() (jails, services []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	jails := slices.Collect(maps.Keys(t.active))
+	backends := slices.Collect(maps.Keys(t.active))
 
-	for jail, since := range t.left {
+	for backend, since := range t.left {
 		if t.now().Sub(since).Abs() < recentTime {
-			jails = append(jails, jail)
+			backends = append(backends, backend)
 		}
 	}
 
-	return jails
+	for _, backend := range backends {
+		if name, isService := strings.CutPrefix(backend, servicePrefix); isService {
+			services = append(services, name)
+		} else {
+			jails = append(jails, backend)
+		}
+	}
+
+	return jails, services
 }
 
 // IsDrained reports whether a jail can be stopped without interrupting requests. Two conditions must hold. First, nginx
@@ -123,22 +138,22 @@ func (t *Traffic) IsDrained(jail string, address netip.Addr, grace time.Duration
 
 // expect marks the given backends as receiving requests, just before nginx is reloaded to use them.
 // The previous backends also remain marked until [Traffic.confirm] is called.
-func (t *Traffic) expect(backends map[string]jailBackend) {
+func (t *Traffic) expect(jails map[string]jailBackend, services ...string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	maps.Copy(t.active, activeJails(backends))
+	maps.Copy(t.active, activeBackends(jails, services))
 }
 
 // confirm records that nginx now sends new requests only to the given backends. For each backend
 // that was dropped, it starts the grace period in which open requests may finish. nginxPID is 0 if
 // nginx is not running.
-func (t *Traffic) confirm(backends map[string]jailBackend, nginxPID int) {
+func (t *Traffic) confirm(jails map[string]jailBackend, nginxPID int, services ...string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	now := t.now()
-	active := activeJails(backends)
+	active := activeBackends(jails, services)
 
 	maps.DeleteFunc(t.left, func(_ string, since time.Time) bool { return now.Sub(since) > maxGrace })
 
@@ -156,10 +171,15 @@ func (t *Traffic) confirm(backends map[string]jailBackend, nginxPID int) {
 	}
 }
 
-func activeJails(backends map[string]jailBackend) map[string]bool {
+func activeBackends(jails map[string]jailBackend, services []string) map[string]bool {
 	active := map[string]bool{}
-	for _, backend := range backends {
-		active[backend.name] = true
+
+	for _, jail := range jails {
+		active[jail.name] = true
+	}
+
+	for _, service := range services {
+		active[servicePrefix+service] = true
 	}
 
 	return active

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/test/support/must"
 )
@@ -95,8 +96,8 @@ func TestConfirmTraffic_trustsNoFailedReload(t *testing.T) {
 	f := withFiles(t)
 	f.jail = jailapi.JailStatus{Phase: jailapi.Running, Running: true, PID: 1}
 
-	f.confirmTraffic(&desired{jails: backendsNamed("web")}, nil)
-	f.confirmTraffic(&desired{jails: backendsNamed("surge")}, errReloadIgnored)
+	f.confirmTraffic(&desired{Assignments: new(clusterapi.Assignments), jails: backendsNamed("web")}, nil)
+	f.confirmTraffic(&desired{Assignments: new(clusterapi.Assignments), jails: backendsNamed("surge")}, errReloadIgnored)
 
 	if !f.options.Traffic.active["web"] {
 		t.Error("web counts as unused, although nginx has ignored the reload")
