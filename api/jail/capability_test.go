@@ -32,7 +32,9 @@ func TestIngressFields_haveACapabilityVersion(t *testing.T) {
 
 // A control plane only checks the capability version of the template.
 func TestServiceFields_doNotReachAgentsUnchecked(t *testing.T) {
-	onlyForTheControlPlane := []string{"replicas", "updateStrategy", "updateOrder", "minReadySeconds", "progressDeadlineSeconds"}
+	onlyForTheControlPlane := []string{
+		"replicas", "updateStrategy", "updateOrder", "updateHTTPGet", "minReadySeconds", "progressDeadlineSeconds",
+	}
 	understoodByEveryAgent := []string{"port", "dataPath", "ports"}
 	known := slices.Concat(onlyForTheControlPlane, understoodByEveryAgent, []string{"template"})
 

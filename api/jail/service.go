@@ -40,6 +40,8 @@ type ServiceSpec struct {
 	MinReadySeconds         *int `json:"minReadySeconds,omitempty" yaml:"minReadySeconds,omitempty"`
 	ProgressDeadlineSeconds int  `json:"progressDeadlineSeconds,omitempty" yaml:"progressDeadlineSeconds,omitempty"`
 
+	UpdateHTTPGet *HTTPGetAction `json:"updateHTTPGet,omitempty" yaml:"updateHTTPGet,omitempty"`
+
 	// DataPath is Relay or Kernel. The default is Relay.
 	DataPath string `json:"dataPath,omitempty" yaml:"dataPath,omitempty"`
 }
@@ -121,6 +123,11 @@ func (ServiceSpec) fields() []field {
 				"to pull an image does not count.",
 			Default: DefaultProgressDeadlineSeconds,
 			Schema:  integer(0, maxSeconds),
+		},
+		{
+			Key: "updateHTTPGet",
+			Description: "An HTTP request that new replicas must answer, unless the template has a readiness probe. " +
+				"Default: a request for the page of the Service's Ingress, if it has one.",
 		},
 		{
 			Key: "dataPath",
@@ -222,6 +229,10 @@ func (s *Service) Validate() document.Problems {
 
 	knownOrder := slices.Contains([]string{"", StartFirst, StopFirst}, s.Spec.UpdateOrder)
 	sv.require(knownOrder, at.Key("updateOrder"), s.Spec.UpdateOrder, "must be StartFirst or StopFirst")
+
+	if request := s.Spec.UpdateHTTPGet; request != nil {
+		specValidator(sv).httpGet(at.Key("updateHTTPGet"), request)
+	}
 
 	knownPath := slices.Contains([]string{"", Relay, Kernel}, s.Spec.DataPath)
 	sv.require(knownPath, at.Key("dataPath"), s.Spec.DataPath, "must be Relay or Kernel")

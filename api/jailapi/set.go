@@ -57,7 +57,8 @@ type Set struct {
 	OnlyImages bool `json:"onlyImages,omitempty" yaml:"onlyImages,omitempty"`
 	// Compare asks CheckSet to include a Comparison in each Verdict.
 	Compare bool `json:"compare,omitempty" yaml:"compare,omitempty"`
-	// Retry allows the versions that an earlier release of the application has rolled back.
+	// Retry allows the versions that an earlier release of the application has rolled back. In a cluster, it also
+	// allows a halted update to resume.
 	Retry bool `json:"retry,omitempty" yaml:"retry,omitempty"`
 	// Unattended tells CheckSet that the client will call BeginUnattendedRelease.
 	Unattended bool `json:"unattended,omitempty" yaml:"unattended,omitempty"`

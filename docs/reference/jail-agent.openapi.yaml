@@ -1091,6 +1091,8 @@ components:
                     type: integer
                 template:
                     $ref: '#/components/schemas/Spec'
+                updateHTTPGet:
+                    $ref: '#/components/schemas/HTTPGetAction'
                 updateOrder:
                     type: string
                 updateStrategy:
@@ -1131,7 +1133,7 @@ components:
                         type: string
                     type: array
                 retry:
-                    description: Retry allows the versions that an earlier release of the application has rolled back.
+                    description: Retry allows the versions that an earlier release of the application has rolled back. In a cluster, it also allows a halted update to resume.
                     type: boolean
                 secrets:
                     items:

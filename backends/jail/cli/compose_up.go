@@ -41,7 +41,8 @@ that has exited is started again. To get a newer image for the same tag, use
 
 If the application has an Ingress, the services behind the Ingress are updated
 first, without downtime. On a single host, if any changed service then fails,
-the whole release is rolled back.
+the whole release is rolled back. A cluster rolls back the failed service, and
+does not start the rest of the release.
 
 Without --detach, this command prints the output of the services until they have
 exited. Interrupting the command then stops the services.`,
@@ -106,7 +107,7 @@ type upSettings struct {
 	ForceRecreate bool     `flag:"force-recreate" usage:"replace the root file systems of the services, even if the services are unchanged"`
 	NoRecreate    bool     `flag:"no-recreate" usage:"do not update the services that are already deployed; only start them"`
 	NoStart       bool     `flag:"no-start" for:"compose-up" usage:"create and update the services, but do not start the new or changed ones"`
-	Retry         bool     `flag:"retry" for:"compose-up" usage:"deploy a release again although it was rolled back before"`
+	Retry         bool     `flag:"retry" for:"compose-up" usage:"deploy a release again although it was rolled back or has halted"`
 	Remount       bool     `flag:"remount" for:"compose-up" usage:"allow a volume to get another mount path, or to be replaced by another volume"`
 	NoDeps        bool     `flag:"no-deps" usage:"do not update or start the dependencies of the named services"`
 	Pull          string   `flag:"pull" enum:"policy|missing|always" usage:"when to pull an image; policy follows each service's pull_policy"`
@@ -169,7 +170,6 @@ func (s *upSettings) deploy(ctx context.Context, p *project, request application
 
 	if !p.isCluster() {
 		d.application = p.name
-		d.retry = s.Retry
 	}
 
 	return d.run(ctx), nil
@@ -333,6 +333,7 @@ func (s *upSettings) prepare(ctx context.Context, p *project, request applicatio
 		results:   p.results,
 		isCompose: true,
 		noStart:   s.NoStart,
+		retry:     s.Retry,
 		quietPull: s.QuietPull,
 		start:     p.startAtScale,
 	}

@@ -26,7 +26,8 @@ import (
 // effect. If it is interrupted, running it again completes the change.
 //
 // On a single host, the agent can roll back a failed deployment of a Compose application. Where
-// that rollback is automatic, the documents are sent in groups, with a wait after each group.
+// that rollback is automatic, the documents are sent in stages, with a wait after each stage. A
+// cluster uses the same stages, but rolls back only the Services that have failed.
 type deployment struct {
 	server  *Client
 	env     plugin.Env
@@ -40,17 +41,21 @@ type deployment struct {
 	quietPull bool
 
 	application string // only set for a Compose application on a single host
-	retry       bool   // allow repeating a release that was rolled back
+	retry       bool   // allow repeating a release that was rolled back or has halted
 	unattended  bool   // see jailapi.BeginUnattendedRelease
 	release     openRelease
 
 	// start starts a workload that the plan keeps unchanged.
 	start func(context.Context, *Client, application.Object) drift.Result
 
+	// awaitsSwitch is set if Services are deleted at the end, so that the Ingresses must have left them by then.
+	awaitsSwitch bool
+
 	hasPulled bool // an image was downloaded
 	verdicts  verdicts
 	blocked   application.Objects // the objects that cannot start because a dependency has failed
 	failed    application.Objects
+	changed   application.Objects // the objects whose new documents the server has stored
 }
 
 // applyAll implements plugin.Kind.Apply for Jails, Services, Ingresses and Secrets. It deploys all documents together.
@@ -238,12 +243,15 @@ func (d *deployment) run(ctx context.Context) bool {
 	stages := []application.Stage{{Remove: d.plan.Remove, Store: d.plan.Store}}
 
 	var removeLast application.Objects
-	if d.release.Automatic {
+	if d.isStaged() {
 		stages, removeLast = d.plan.Stages()
 	}
 
 	d.noteStatefulServices()
 	d.noteNewAccess(verdicts)
+
+	d.awaitsSwitch = len(removeLast.OfKind(apijail.ServiceKind)) > 0
+	defer d.nameServicesToUndo()
 
 	if !d.storeAndWait(ctx, stages...) || !d.awaitSites(ctx) {
 		return false
@@ -256,6 +264,16 @@ func (d *deployment) run(ctx context.Context) bool {
 	}
 
 	return true
+}
+
+// isClusterRelease reports whether keel compose is deploying an application to a cluster.
+func (d *deployment) isClusterRelease() bool { return d.isCompose && d.server.Context != "" }
+
+// isStaged reports whether the deployment proceeds in the stages of [application.Plan.Stages].
+func (d *deployment) isStaged() bool {
+	// An application that is not running has nothing to protect. Its services start together, because a site may need
+	// a service that is missing from its depends_on.
+	return d.release.Automatic || (d.isClusterRelease() && d.plan.IsUp)
 }
 
 // refuse records the results of a deployment that has stored nothing. A document that the server has refused gets that
@@ -328,8 +346,9 @@ type storedObject struct {
 }
 
 // storeAndWait sends a deployment's documents to the server one stage at a time, and waits for each
-// stage to take effect. It stops and returns false if a document cannot be stored, or if a failed
-// jail triggers a rollback. At the end, it reports any backups that fail with the new settings.
+// stage to take effect. It stops and returns false if a document cannot be stored, if a stage before
+// the last has failed, or if a failed jail triggers a rollback. At the end, it reports any backups
+// that fail with the new settings.
 func (d *deployment) storeAndWait(ctx context.Context, stages ...application.Stage) bool {
 	backups := watchBackups(ctx, d)
 
@@ -337,9 +356,10 @@ func (d *deployment) storeAndWait(ctx context.Context, stages ...application.Sta
 		isLast := i == len(stages)-1
 
 		isStored := d.makeRoom(ctx, stage, i == 0) && d.carryOut(ctx, stage, isLast, backups)
-		isInterrupted := !isLast && ctx.Err() != nil
+		hasFailedInCluster := d.isClusterRelease() && len(d.failed) > 0
+		endsEarly := !isLast && (ctx.Err() != nil || hasFailedInCluster)
 
-		if !isStored || isInterrupted || d.release.failure != "" {
+		if !isStored || endsEarly || d.release.failure != "" {
 			for _, later := range stages[i+1:] {
 				d.reportNotStarted(later.Store)
 			}
@@ -394,6 +414,10 @@ func (d *deployment) carryOut(ctx context.Context, stage application.Stage, isLa
 
 			return false
 		}
+
+		if next.Changed && o.IsDeclared() {
+			d.changed = append(d.changed, o)
+		}
 	}
 
 	if isLast {
@@ -421,8 +445,6 @@ func (d *deployment) carryOut(ctx context.Context, stage application.Stage, isLa
 			d.failed = append(d.failed, o)
 		}
 	}
-
-	d.nameServicesToUndo(stored)
 
 	return true
 }
@@ -480,7 +502,7 @@ func (d *deployment) store(ctx context.Context, o application.Object) storedObje
 	case apijail.ServiceKind:
 		return d.storeService(ctx, o)
 	case apijail.IngressKind:
-		return ingresses().store(ctx, d.env, d.server, o)
+		return d.storeIngress(ctx, o)
 	default:
 		return d.storeJail(ctx, o)
 	}
@@ -528,6 +550,23 @@ func (d *deployment) storeService(ctx context.Context, o application.Object) sto
 	s.Wait = s.Wait || d.isCompose // Compose always waits, because an unfinished update may still be rolled back
 
 	return d.explainingFailure(ctx, o, services().store(ctx, d.env, s, o))
+}
+
+func (d *deployment) storeIngress(ctx context.Context, o application.Object) storedObject {
+	waiting := *d.server
+	waiting.Wait = true
+
+	stored := ingresses().store(ctx, d.env, &waiting, o)
+
+	// The nodes switch to a new backend some time after the Ingress is stored, and need the former backend until then.
+	_, existed := d.plan.Existing(o)
+	mustSwitch := d.awaitsSwitch && existed && stored.Changed
+
+	if !d.server.Wait && !mustSwitch {
+		stored.await = func(context.Context) error { return nil }
+	}
+
+	return stored
 }
 
 // putJail sends a Jail document to the server. To save time, it skips the request for a Compose

@@ -85,17 +85,16 @@ func (c *Client) awaitFailedOutput(ctx context.Context, name string) string {
 
 // nameServicesToUndo prints a keel rollout undo hint for each stateless Service that was updated
 // successfully in a deployment that failed elsewhere. A cluster only rolls back the Services that
-// have failed. stored holds the result for each document of d.plan.Store, in the same order.
-func (d *deployment) nameServicesToUndo(stored []storedObject) {
-	if !d.isCompose || d.application != "" || len(d.failed) == 0 {
+// have failed.
+func (d *deployment) nameServicesToUndo() {
+	if !d.isClusterRelease() || len(d.failed) == 0 {
 		return
 	}
 
-	for i, o := range d.plan.Store {
+	for _, o := range d.changed.OfKind(apijail.ServiceKind) {
 		_, existed := d.plan.Existing(o)
 
-		isUpdated := o.Kind == apijail.ServiceKind && o.IsDeclared() && existed && stored[i].Changed && !d.failed.Has(o)
-		if isUpdated && !o.Spec.IsStateful() {
+		if existed && !d.failed.Has(o) && !o.Spec.IsStateful() {
 			_, _ = fmt.Fprintf(d.env.Err, "Note: %s keeps its new version; to return to the previous one, run: keel rollout undo %[1]s\n", o.ID())
 		}
 	}

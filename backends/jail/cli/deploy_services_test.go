@@ -6,7 +6,6 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/internal/application"
-	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/test/support/must"
 )
@@ -23,18 +22,14 @@ func TestNameServicesToUndo(t *testing.T) {
 	existing := application.Objects{failed, service("worker"), service("same"), service("db", apijail.Volume{Name: "data"})}
 	plan := must.Get(application.NewPlan(application.Request{Objects: append(application.Objects{service("new")}, existing...)}, existing))
 
-	var stored []storedObject
-	for _, o := range plan.Store {
-		stored = append(stored, storedObject{Result: drift.Result{Changed: o.Name != "same"}})
-	}
-
 	var notes strings.Builder
 
-	d := &deployment{env: plugin.Env{Err: &notes}, plan: plan, isCompose: true}
-	d.nameServicesToUndo(stored)
+	d := &deployment{server: &Client{Context: "context.json"}, env: plugin.Env{Err: &notes}, plan: plan, isCompose: true}
+	d.changed = plan.Store.Where(func(o application.Object) bool { return o.Name != "same" })
+	d.nameServicesToUndo()
 
 	d.failed = application.Objects{failed}
-	d.nameServicesToUndo(stored)
+	d.nameServicesToUndo()
 
 	if got := notes.String(); strings.Count(got, "\n") != 1 || !strings.HasSuffix(got, "keel rollout undo service/worker\n") {
 		t.Errorf("got %q", got)

@@ -59,7 +59,9 @@ func (s *rollbackSettings) run(ctx context.Context, env plugin.Env) error {
 	case len(env.Args) > 0:
 		return usage("a release is rolled back as a whole: run the command without service names")
 	case s.Context != "":
-		return usage("a cluster rolls back one service at a time: run keel rollout undo service/NAME")
+		return usage("a cluster keeps the revisions of each Service, and no whole releases: to go back, run " +
+			"keel compose up --remove-orphans with the previous Compose file and .env, " +
+			"or keel rollout undo service/NAME for each changed Service in keel get services")
 	}
 
 	p, err := s.find(ctx, env, nil)

@@ -86,6 +86,10 @@ func (s *setCheck) service(doc *apijail.Service) {
 	})
 }
 
+// refusesRepeats reports whether a version that has failed needs --retry. That applies to keel compose up, which a CI
+// job runs for every commit. It applies neither to a preview, nor to keel apply.
+func (s *setCheck) refusesRepeats() bool { return s.set.Start && !s.set.Retry && !s.set.Compare }
+
 // A documentCheck runs the checks that are specific to a Jail or a Service. It returns how the document differs from
 // the stored one, and why the document would be refused.
 type documentCheck func(*cluster.Cluster) (comparison jailapi.Comparison, refusal error)
@@ -117,6 +121,10 @@ func (s *setCheck) add(object application.Object, check documentCheck) {
 			s.request.peek(func(c *cluster.Cluster) {
 				verdict.Warning = c.Services().Warning(service, image.Image)
 				err = c.Services().CheckAdoption(service, image.Volumes)
+
+				if err == nil && s.refusesRepeats() {
+					err = c.Services().CheckRepeat(service, image.Image, s.set.Secrets)
+				}
 			})
 		}
 

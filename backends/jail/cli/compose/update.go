@@ -89,6 +89,10 @@ func (s *service) setRollingUpdate(spec *apijail.ServiceSpec) {
 	spec.UpdateOrder = s.updateOrder()
 	spec.ProgressDeadlineSeconds = s.deadlineSeconds()
 
+	if s.spec.ReadinessProbe == nil {
+		spec.UpdateHTTPGet = s.visitorsRequest(s.config.Name)
+	}
+
 	// A Service without ports has no virtual IP, and clients such as nginx resolve its name only once. So stop the old
 	// replica first: a replica keeps its address only if it is replaced in place, as on a single host.
 	if config.Order == "" && len(spec.Ports) == 0 {

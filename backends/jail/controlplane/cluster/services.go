@@ -167,21 +167,58 @@ func (s Services) Apply(document *apijail.Service, image clusterapi.Image) (chan
 		return err == nil, err
 	}
 
+	next := nextRecord(old, document, image, secrets)
+	if next.Template == old.Template {
+		return s.tryAgain(old, next), nil
+	}
+
+	beginUpdate(s.state, old, next, "a new template or image was applied")
+
+	return true, nil
+}
+
+// nextRecord returns the record that a service gets if a document is applied. The field Template only changes if the
+// replicas have to be replaced.
+func nextRecord(old *state.Service, document *apijail.Service, image clusterapi.Image, secrets secret.Sealed) state.ServiceRecord {
 	next := old.ServiceRecord
 	next.Document = *document
 	next.Port = document.Spec.MainPort()
 
 	sameInputs := old.Image == image && old.Secrets.Digest == secrets.Digest && !movesPort(old.Port, next.Port)
 	if sameInputs && sameTemplate(old.Document.Spec.Template, document.Spec.Template) {
-		return s.tryAgain(old, next), nil
+		return next
 	}
 
 	next.Image = image
 	next.Secrets = secrets
 	next.Template = templateID(&next)
-	beginUpdate(s.state, old, next, "a new template or image was applied")
 
-	return true, nil
+	return next
+}
+
+// CheckRepeat returns a Conflict error if a document would resume a halted update, or repeat an update that has failed.
+// It assumes that the planned Secrets are stored first. A service that has never worked may always try again.
+func (s Services) CheckRepeat(document *apijail.Service, image clusterapi.Image, planned []*apijail.Secret) error {
+	old := s.state.Services[document.Metadata.Name]
+	if old == nil || old.LastGood() == 0 {
+		return nil
+	}
+
+	secrets, err := s.state.Secrets.Bind(&document.Spec.Template, secret.Lookup(s.state.Secrets.Lookup).WithAll(planned))
+	if err != nil {
+		return jailapi.Invalid.Errorf("%v", err)
+	}
+
+	const remedy = "deploy another version, or try this version again with keel compose up --retry"
+
+	switch last := old.LastRolloutOf(nextRecord(old, document, image, secrets).Template); last.State {
+	case clusterapi.Halted:
+		return jailapi.Conflict.Errorf("this would repeat revision %d, which has halted (%s): %s", last.Revision, last.Failure, remedy)
+	case clusterapi.RolledBack:
+		return jailapi.Conflict.Errorf("this would repeat revision %d, which was rolled back (%s): %s", last.Revision, last.Failure, remedy)
+	default:
+		return nil
+	}
 }
 
 func (s Services) create(document *apijail.Service, image clusterapi.Image, secrets secret.Sealed) error {
@@ -206,11 +243,16 @@ func (s Services) create(document *apijail.Service, image clusterapi.Image, secr
 }
 
 // Scale changes the number of replicas. The service keeps its template, image and Secrets. Like applying the service
-// again, scaling resumes a halted update and clears a recorded failure.
+// again, scaling clears a recorded failure. A halted update only resumes if the number changes.
 func (s Services) Scale(name string, replicas int) (changed bool, err error) {
 	service := s.state.Services[name]
 	if service == nil {
 		return false, clusterapi.Missing("service", name)
+	}
+
+	// keel compose up --no-recreate scales each Service to the number that it already has.
+	if service.Rollout.State == clusterapi.Halted && replicas == service.Document.Spec.Replicas {
+		return false, nil
 	}
 
 	next := service.ServiceRecord

@@ -57,6 +57,11 @@ func (s *Service) NewPassedProbe() *PassedProbe {
 // visitorsRequest returns an HTTP request like those that an Ingress sends to the service, or nil if no Ingress leads
 // to the service.
 func (s *State) visitorsRequest(service *apijail.Service) *apijail.HTTPGetAction {
+	// A renamed service has to pass before its Ingress is changed, so the stored Ingresses do not know it yet.
+	if service.Spec.UpdateHTTPGet != nil {
+		return service.Spec.UpdateHTTPGet
+	}
+
 	for _, name := range SortedKeys(s.Ingresses) {
 		spec := &s.Ingresses[name].Document.Spec
 

@@ -28,3 +28,13 @@ func TestGoodReplica_isAskedWhatItHasPassed(t *testing.T) {
 		}
 	}
 }
+
+func TestDefaultProbe_asksForThePageBeforeTheIngressExists(t *testing.T) {
+	var record ServiceRecord
+	record.Document.Spec.Port = 80
+	record.Document.Spec.UpdateHTTPGet = &apijail.HTTPGetAction{Port: 80, Host: "shop.test"}
+
+	if got := new(State).defaultProbe(&record); got.HTTPGet != record.Document.Spec.UpdateHTTPGet {
+		t.Errorf("got %+v", got)
+	}
+}

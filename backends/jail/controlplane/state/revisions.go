@@ -63,6 +63,22 @@ func (s *Service) Current() RevisionRecord {
 	}
 }
 
+// LastRolloutOf returns the latest rollout of the template with the given ID, or the zero value if the service
+// remembers none.
+func (s *Service) LastRolloutOf(template uint64) Rollout {
+	if template == s.Template {
+		return s.Rollout
+	}
+
+	for _, record := range slices.Backward(s.Revisions) {
+		if record.ID == template {
+			return record.Rollout
+		}
+	}
+
+	return Rollout{}
+}
+
 // NextRevision returns a number that the service has not used.
 func (s *Service) NextRevision() int {
 	latest := s.Rollout.Revision

@@ -51,6 +51,9 @@ type Plan struct {
 	// Prune holds the Secrets to delete once nothing uses them.
 	Prune Objects
 
+	// IsUp is true if a service of the application is ready before the deployment.
+	IsUp bool
+
 	existing Objects
 }
 
@@ -70,6 +73,8 @@ func NewPlan(request Request, existing Objects) (*Plan, error) {
 		} else if len(request.Keep) > 0 {
 			p.keepDeployed(members.OfComponents(request.Keep...))
 		}
+
+		p.IsUp = slices.ContainsFunc(members.Jails(), func(jail jailapi.JailStatus) bool { return jail.Ready })
 
 		p.placeUndeclared(request, members)
 
@@ -123,15 +128,24 @@ func (p *Plan) keepDeployed(members Objects) {
 // otherwise wait for each other. For ports of plain jails, see [Plan.PortHolders].
 func (p *Plan) passesPortOn(old Object) bool {
 	next, _ := p.Store.Find(old)
-	if !next.IsDeclared() || old.Kind != apijail.ServiceKind || len(old.Jails) == 0 {
+	if !next.IsDeclared() || old.Kind != apijail.ServiceKind {
 		return false
 	}
 
-	return slices.ContainsFunc(old.Jails[0].Record.Spec.Spec.Ports, func(port apijail.Port) bool {
+	return slices.ContainsFunc(publishedPorts(old), func(port apijail.Port) bool {
 		needsIt := func(o Object) bool { return o.IsWorkload() && slices.ContainsFunc(o.Spec.Ports, port.Conflicts) }
 
 		return !needsIt(next) && slices.ContainsFunc(p.Store, needsIt)
 	})
+}
+
+// publishedPorts returns the host ports of a deployed workload. For a Service, only its replicas report them.
+func publishedPorts(deployed Object) []apijail.Port {
+	if deployed.Kind == apijail.ServiceKind && len(deployed.Jails) > 0 {
+		return deployed.Jails[0].Record.Spec.Spec.Ports
+	}
+
+	return deployed.Spec.Ports
 }
 
 // placeUndeclared decides what happens to the parts of a deployed application (members) for which

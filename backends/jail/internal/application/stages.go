@@ -14,7 +14,7 @@ type Stage struct {
 	Store Objects
 }
 
-// Stages divides the plan of a deployment that may be rolled back into two stages, so that a bad version of a site
+// Stages divides the plan of a running application into two stages, so that a bad version of a site
 // changes as little as possible. The first stage has the backends of the Ingresses and everything that they depend on.
 // The second stage has the rest. The second result holds the objects to remove after both stages have succeeded.
 func (p *Plan) Stages() (stages []Stage, last Objects) {
@@ -46,8 +46,8 @@ func (p *Plan) Stages() (stages []Stage, last Objects) {
 	return []Stage{first, second}, last
 }
 
-// isInTheWay reports whether a workload that is to be removed has a port or a volume that one of the new documents
-// needs.
+// isInTheWay reports whether a workload that is to be removed has a name, a port or a volume that one of the new
+// documents needs. The name is the same if a Jail becomes a Service, or the other way round.
 func (p *Plan) isInTheWay(leaving Object) bool {
 	if !leaving.IsWorkload() {
 		return false
@@ -55,16 +55,20 @@ func (p *Plan) isInTheWay(leaving Object) bool {
 
 	return slices.ContainsFunc(p.Store, func(o Object) bool {
 		if o.Kind == apijail.IngressKind {
-			return slices.ContainsFunc(leaving.Spec.Ports, apijail.Port.ConflictsWithIngress)
+			return slices.ContainsFunc(publishedPorts(leaving), apijail.Port.ConflictsWithIngress)
 		}
 
 		if !o.IsWorkload() {
 			return false
 		}
 
+		if o.Name == leaving.Name {
+			return true
+		}
+
 		needsPort := func(port apijail.Port) bool { return slices.ContainsFunc(o.Spec.Ports, port.Conflicts) }
 		needsVolume := func(v apijail.Volume) bool { return writes(o, v) }
 
-		return slices.ContainsFunc(leaving.Spec.Ports, needsPort) || slices.ContainsFunc(volumesOf(leaving), needsVolume)
+		return slices.ContainsFunc(publishedPorts(leaving), needsPort) || slices.ContainsFunc(volumesOf(leaving), needsVolume)
 	})
 }

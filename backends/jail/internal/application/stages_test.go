@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/tlspu/keel/api/clusterapi"
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 )
 
 func TestPlan_Stages(t *testing.T) {
@@ -48,5 +50,27 @@ func TestPlan_Stages(t *testing.T) {
 
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestPlan_Stages_removesAServiceFirstOnlyIfItIsInTheWay(t *testing.T) {
+	port := []apijail.Port{{HostPort: 8080}}
+
+	deployed := func(name string, ports []apijail.Port) Object {
+		replica := jailapi.JailStatus{Name: name + "-0"}
+		replica.Record.Spec = &apijail.Jail{Spec: apijail.Spec{Ports: ports}}
+
+		return Reported([]jailapi.JailStatus{replica}, []clusterapi.Service{{Name: name}})[0]
+	}
+
+	plan := &Plan{
+		Store:  Objects{Of(&apijail.Jail{Metadata: apijail.Metadata{Name: "job"}, Spec: apijail.Spec{Ports: port}})},
+		Remove: Objects{deployed("publisher", port), deployed("job", nil), deployed("other", nil)},
+	}
+
+	stages, last := plan.Stages()
+
+	if got := fmt.Sprint(stages[0].Remove.IDs(), last.IDs()); got != "[service/publisher service/job] [service/other]" {
+		t.Errorf("got %s", got)
 	}
 }
