@@ -125,7 +125,9 @@ func TestSoakClusterReleases(t *testing.T) {
 			good = version
 		} else {
 			s.refuses("up --remove-orphans "+kind.flag, kind.want)
-			s.compose("exec worker cat /tmp/version", fmt.Sprintf("^version-%d$", good))
+
+			// up returns when a rollback begins, so a bad worker may not have been replaced yet.
+			s.eventually(s.prelude + fmt.Sprintf("keel compose exec worker cat /tmp/version | grep -x version-%d", good))
 
 			s.declare(site, good)
 			s.compose("up --remove-orphans --wait", "")
