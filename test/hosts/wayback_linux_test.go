@@ -118,7 +118,7 @@ func (c cell) goBack(version int, script string) (succeeded bool) {
 
 		return strings.Contains(out, "rolled back")
 	default:
-		out, _ := c.keel("apply --confirm-within 2s -f " + c.declare("x", "{"+spec+"}") +
+		out, _ := c.keel("apply --confirm-within 8s -f " + c.declare("x", "{"+spec+"}") +
 			" && systemctl kill -s STOP keel-confirm-rollback || systemctl kill -s STOP keel-confirm-rollback")
 		c.t.Log(out)
 		c.must(script + "; systemctl kill -s CONT keel-confirm-rollback")
