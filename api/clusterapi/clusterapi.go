@@ -82,6 +82,43 @@ type Identity struct {
 	Revoked bool   `json:"revoked"`
 }
 
+// An IdentityRecord is an [Identity] with its origin, and with what the control plane knows about its certificate.
+type IdentityRecord struct {
+	Identity
+
+	// Creators are the user whose token this identity has redeemed, that user's creator, and so on. The list is copied
+	// when the identity joins, so that reusing a name cannot hide who created whom. It is empty for the operator that a
+	// control plane creates for itself.
+	Creators []string  `json:"creators,omitempty"`
+	Joined   time.Time `json:"joined,omitzero"`
+
+	// Expires is when a user's certificate expires. It is zero for a node and for the operator of a control
+	// plane, whose certificates the daemons renew.
+	Expires time.Time `json:"expires,omitzero"`
+	// Replaced is the expiry of the last certificate that the user has exchanged for a new one.
+	Replaced time.Time `json:"replaced,omitzero"`
+}
+
+// Creator returns the user whose token this identity has redeemed, or "".
+func (r IdentityRecord) Creator() string {
+	if len(r.Creators) == 0 {
+		return ""
+	}
+
+	return r.Creators[0]
+}
+
+// Cascade is a query parameter of Revoke. If it is "true", the control plane also revokes all users and nodes that the
+// identity has created, directly or through other users.
+const Cascade = "cascade"
+
+// A Revocation is the response to Revoke.
+type Revocation struct {
+	Changed bool `json:"changed"`
+	// Created lists the users and nodes that the identity has created, and that were not revoked before the request.
+	Created []IdentityRecord `json:"created"`
+}
+
 // A Position identifies a point in the history of the control plane's store, like a term and an index in Raft. A term
 // lasts from a control plane's start or election until it stops leading.
 type Position struct {

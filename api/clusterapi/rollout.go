@@ -71,20 +71,22 @@ const (
 	UpdateHalted         = "UpdateHalted"
 	UpdateRolledBack     = "UpdateRolledBack"
 
-	StoreBackupFailed  = "StoreBackupFailed"
-	StoreBackupResumed = "StoreBackupResumed"
+	StoreBackupFailed   = "StoreBackupFailed"
+	StoreBackupWorks    = "StoreBackupWorks"
+	StoreBackupDisabled = "StoreBackupDisabled"
 )
 
-// StoreBackupFailure reports whether the backups of the control plane's own store are currently failing. If they are,
-// it also returns the event that recorded the failure. The events must be sorted oldest first.
-func StoreBackupFailure(events []Event) (_ Event, isFailing bool) {
+// StoreBackupState returns the last event about the backups of the control plane's own store, or the zero value if the
+// cluster has never had such backups. The events must be sorted oldest first.
+func StoreBackupState(events []Event) Event {
 	for _, e := range slices.Backward(events) {
-		if e.Reason == StoreBackupFailed || e.Reason == StoreBackupResumed {
-			return e, e.Reason == StoreBackupFailed
+		switch e.Reason {
+		case StoreBackupFailed, StoreBackupWorks, StoreBackupDisabled:
+			return e
 		}
 	}
 
-	return Event{}, false
+	return Event{}
 }
 
 // The labels with which a control plane tells an agent to monitor a new replica. See jailapi.JailStatus.Monitoring.

@@ -26,7 +26,8 @@ const (
 	GetIdentities = "GET /identities"
 	GetIdentity   = "GET /identities/{name}"
 	Revoke        = "POST /identities/{name}/revoke"
-	BackUpStore   = "GET /snapshot"
+	// GetClusterHealth returns a clusterapi.Health. The control plane probes its members for each request.
+	GetClusterHealth = "GET /health"
 	// ResolveImage asks a node to resolve an image reference to a digest. Nodes serve this endpoint because they have
 	// the registry credentials. The body is empty, or contains the jail.Logins of a spec.
 	ResolveImage = "POST /images/{name}/resolve"

@@ -122,7 +122,7 @@ func Endpoints() []Endpoint {
 		{Pattern: DeleteToken, Callers: Operator},
 
 		{Pattern: GetEvents, Callers: readers},
-		{Pattern: BackUpStore, Callers: Operator},
+		{Pattern: GetClusterHealth, Callers: readers},
 	}
 }
 

@@ -23,10 +23,10 @@ func TestEndpoints_allowEachRoleOnlyItsOwn(t *testing.T) {
 		MoveTarget:   `GET /volumes/{name}/transfer`,
 		ControlPlane: onNodes + `|POST /images/{name}/resolve|POST /jails/{name}/prepare`,
 		Local:        onNodes + `|` + documents + `|\w+ /applications/{name}/release.*|\w+ /updates|GET /host|PUT /volumes/{name}/owner|POST .*/(shutdown|pull|prune)|\w+ /images/{name}`,
-		Viewer: `POST /renew|GET .*/(revisions|snapshots|moves?|events|usage)` +
+		Viewer: `POST /renew|GET .*/(revisions|snapshots|moves?|events|usage|health)` +
 			`|GET /(nodes|services|ingresses|jails|secrets|volumes|images)(/{name})?`,
 		Operator: onNodes + `|` + documents + `|.*/moves?` +
-			`|\w+ /(renew|services|ingresses|tokens|identities|events|snapshot).*` +
+			`|\w+ /(renew|services|ingresses|tokens|identities|events|health).*` +
 			`|\w+ /nodes(/{name}(/(cordon|uncordon|drain|approve|labels|lost))?)?`,
 	}
 

@@ -44,7 +44,7 @@ func TestTree_visibleCommands(t *testing.T) {
 	root := Describe(all.Set())
 
 	for path, want := range map[string]string{
-		"cluster":    "approve backups cordon declare-lost drain export import init join label login remove-node restore revoke token uncordon",
+		"cluster":    "approve backups cordon declare-lost drain export import init join label login remove-node restore revoke token uncordon use-etcd",
 		"node":       "facts prune restarts",
 		"volume":     "backup backups copies export import list move promote restore rm set-owner snapshot snapshots verify",
 		"jail-agent": "memory preflight shutdown",

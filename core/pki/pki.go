@@ -19,10 +19,12 @@ import (
 	"time"
 )
 
-// Credentials hold an Ed25519 key, its certificate and the issuer's certificate. The certificates are in DER. For a
-// certificate authority the two certificates are the same.
+// Credentials hold an Ed25519 key, its certificate, and the certificates of the authorities that its owner trusts. The
+// certificates are in DER.
 type Credentials struct {
-	CA          []byte             `json:"ca"`
+	// CAs begins with the issuer of Certificate. Keel creates only one CA. The field is a list so that a later release
+	// can rotate the CA without a new format.
+	CAs         [][]byte           `json:"cas"`
 	Certificate []byte             `json:"certificate"`
 	Key         ed25519.PrivateKey `json:"key"`
 }
@@ -53,12 +55,12 @@ func NewCA(now time.Time) (Credentials, error) {
 	}
 
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	return Credentials{CA: der, Certificate: der, Key: key}, err
+	return Credentials{CAs: [][]byte{der}, Certificate: der, Key: key}, err
 }
 
 // Sign issues a certificate for a public key. c must be a certificate authority.
 func (c Credentials) Sign(key ed25519.PublicKey, role, name string, now time.Time) ([]byte, error) {
-	ca, err := x509.ParseCertificate(c.CA)
+	ca, err := x509.ParseCertificate(c.Certificate)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +79,7 @@ func (c Credentials) Sign(key ed25519.PublicKey, role, name string, now time.Tim
 
 // Issue generates a new key, signs a certificate for it as Sign does, and returns both.
 func (c Credentials) Issue(role, name string, now time.Time) (issued Credentials, err error) {
-	issued = Credentials{CA: c.CA, Key: NewKey()}
+	issued = Credentials{CAs: c.CAs, Key: NewKey()}
 	issued.Certificate, err = c.Sign(issued.PublicKey(), role, name, now)
 	return issued, err
 }
@@ -91,6 +93,15 @@ func (c Credentials) PublicKey() ed25519.PublicKey {
 	return c.Key.Public().(ed25519.PublicKey)
 }
 
+// Issuer returns the certificate of the CA that has signed c's certificate, or nil if c has no CA yet.
+func (c Credentials) Issuer() []byte {
+	if len(c.CAs) == 0 {
+		return nil
+	}
+
+	return c.CAs[0]
+}
+
 // Due reports whether the certificate is old enough to be renewed.
 func (c Credentials) Due(now time.Time) bool {
 	cert, err := x509.ParseCertificate(c.Certificate)
@@ -100,10 +111,13 @@ func (c Credentials) Due(now time.Time) bool {
 // Fingerprint returns the SHA-256 of a key, certificate or secret.
 func Fingerprint(data []byte) string { return fmt.Sprintf("%x", sha256.Sum256(data)) }
 
-func pool(der []byte) *x509.CertPool {
+func pool(authorities [][]byte) *x509.CertPool {
 	roots := x509.NewCertPool()
-	if ca, err := x509.ParseCertificate(der); err == nil { // an empty pool rejects every certificate
-		roots.AddCert(ca)
+
+	for _, der := range authorities {
+		if ca, err := x509.ParseCertificate(der); err == nil { // an empty pool rejects every certificate
+			roots.AddCert(ca)
+		}
 	}
 
 	return roots
@@ -112,7 +126,7 @@ func pool(der []byte) *x509.CertPool {
 // ClientTLS returns a client configuration that accepts only a server with the given role and name. The client presents
 // the certificate of c, if c has one.
 func (c Credentials) ClientTLS(role, name string) *tls.Config {
-	config := &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: pool(c.CA), ServerName: hostname(role, name)}
+	config := &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: pool(c.CAs), ServerName: hostname(role, name)}
 	if c.Certificate != nil {
 		config.Certificates = []tls.Certificate{{Certificate: [][]byte{c.Certificate}, PrivateKey: c.Key}}
 	}
@@ -123,7 +137,7 @@ func (c Credentials) ClientTLS(role, name string) *tls.Config {
 // chain returns the certificate chain for a server. It includes the CA's certificate, so that [FetchCA] can download
 // it.
 func (c Credentials) chain() []tls.Certificate {
-	return []tls.Certificate{{Certificate: [][]byte{c.Certificate, c.CA}, PrivateKey: c.Key}}
+	return []tls.Certificate{{Certificate: [][]byte{c.Certificate, c.Issuer()}, PrivateKey: c.Key}}
 }
 
 // ServerTLS returns a server configuration that gets its credentials from the callback for each connection, so that a
@@ -137,7 +151,7 @@ func ServerTLS(current func() Credentials) *tls.Config {
 			config = &tls.Config{
 				MinVersion:                  tls.VersionTLS13,
 				Certificates:                c.chain(),
-				ClientCAs:                   pool(c.CA),
+				ClientCAs:                   pool(c.CAs),
 				ClientAuth:                  tls.VerifyClientCertIfGiven,
 				SessionTicketsDisabled:      true,
 				DynamicRecordSizingDisabled: true,
@@ -175,9 +189,10 @@ func FetchCA(ctx context.Context, address, fingerprint string) ([]byte, error) {
 
 // A Peer is an authenticated client.
 type Peer struct {
-	Role string
-	Name string
-	Key  ed25519.PublicKey
+	Role    string
+	Name    string
+	Key     ed25519.PublicKey
+	Expires time.Time // of the certificate that the client has presented
 }
 
 // PeerOf returns the authenticated client of a connection. It returns the zero Peer if the client has no verified
@@ -193,5 +208,5 @@ func PeerOf(state *tls.ConnectionState, now time.Time) Peer {
 		return Peer{}
 	}
 
-	return Peer{Role: cert.Subject.Organization[0], Name: cert.Subject.CommonName, Key: key}
+	return Peer{Role: cert.Subject.Organization[0], Name: cert.Subject.CommonName, Key: key, Expires: cert.NotAfter}
 }

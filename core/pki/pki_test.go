@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/tlspu/keel/core/pki"
 )
@@ -89,7 +90,12 @@ func TestTLS_identifiesBothSides(t *testing.T) {
 	client := issue(t, ca, "operator", "ann", 0)
 
 	foreign := issue(t, newCA(t), "operator", "ann", 0)
-	foreign.CA = ca.CA
+	foreign.CAs = ca.CAs
+
+	ann := pki.Peer{Role: "operator", Name: "ann", Key: client.PublicKey()}
+
+	trustsTwo := client
+	trustsTwo.CAs = [][]byte{newCA(t).Issuer(), ca.Issuer()}
 
 	tests := []struct {
 		name    string
@@ -98,12 +104,13 @@ func TestTLS_identifiesBothSides(t *testing.T) {
 		want    pki.Peer
 		wantErr bool
 	}{
-		{name: "members", server: server, client: client, want: pki.Peer{Role: "operator", Name: "ann", Key: client.PublicKey()}},
-		{name: "a client without a certificate", server: server, client: pki.Credentials{CA: ca.CA}},
+		{name: "members", server: server, client: client, want: ann},
+		{name: "a client with two CAs", server: server, client: trustsTwo, want: ann},
+		{name: "a client without a certificate", server: server, client: pki.Credentials{CAs: ca.CAs}},
 		{name: "a client of another CA", server: server, client: foreign, wantErr: true},
 		{name: "an expired client", server: server, client: issue(t, ca, "operator", "ann", expired), wantErr: true},
-		{name: "a client with a damaged CA", server: server, client: pki.Credentials{CA: []byte("x")}, wantErr: true},
-		{name: "a server of another CA", server: issue(t, newCA(t), "node", "a", 0), client: pki.Credentials{CA: ca.CA}, wantErr: true},
+		{name: "a client with a damaged CA", server: server, client: pki.Credentials{CAs: [][]byte{[]byte("x")}}, wantErr: true},
+		{name: "a server of another CA", server: issue(t, newCA(t), "node", "a", 0), client: pki.Credentials{CAs: ca.CAs}, wantErr: true},
 		{name: "a server with another name", server: issue(t, ca, "node", "b", 0), client: client, wantErr: true},
 		{name: "a server with another role", server: issue(t, ca, "operator", "a", 0), client: client, wantErr: true},
 		{name: "an expired server", server: issue(t, ca, "node", "a", expired), client: client, wantErr: true},
@@ -115,7 +122,7 @@ func TestTLS_identifiesBothSides(t *testing.T) {
 				t.Errorf("got error %v, want one: %t", err, tt.wantErr)
 			}
 
-			if diff := cmp.Diff(tt.want, pki.PeerOf(state, time.Now())); diff != "" {
+			if diff := cmp.Diff(tt.want, pki.PeerOf(state, time.Now()), cmpopts.IgnoreFields(pki.Peer{}, "Expires")); diff != "" {
 				t.Errorf("peer (-want +got):\n%s", diff)
 			}
 
@@ -128,7 +135,7 @@ func TestTLS_identifiesBothSides(t *testing.T) {
 
 func TestServerTLS_followsARenewal(t *testing.T) {
 	ca := newCA(t)
-	client := pki.Credentials{CA: ca.CA}.ClientTLS("node", "a")
+	client := pki.Credentials{CAs: ca.CAs}.ClientTLS("node", "a")
 
 	current := issue(t, ca, "node", "a", 2*pki.Lifetime)
 	server := pki.ServerTLS(func() pki.Credentials { return current })
@@ -180,10 +187,10 @@ func TestFetchCA_checksTheFingerprint(t *testing.T) {
 	server := serverOf(issue(t, ca, "node", "a", 0))
 
 	for fingerprint, want := range map[string][]byte{
-		pki.Fingerprint(ca.CA):       ca.CA,
-		pki.Fingerprint(ca.CA)[:8]:   nil,
-		pki.Fingerprint(newCA(t).CA): nil,
-		"":                           nil,
+		pki.Fingerprint(ca.Issuer()):       ca.Issuer(),
+		pki.Fingerprint(ca.Issuer())[:8]:   nil,
+		pki.Fingerprint(newCA(t).Issuer()): nil,
+		"":                                 nil,
 	} {
 		var got []byte
 
@@ -240,7 +247,7 @@ func TestTLS_refusesOldVersionsAndResumesNoSession(t *testing.T) {
 func TestCA_sharesNoPower(t *testing.T) {
 	ca := newCA(t)
 
-	if cert, err := x509.ParseCertificate(ca.CA); err != nil || !cert.MaxPathLenZero {
+	if cert, err := x509.ParseCertificate(ca.Issuer()); err != nil || !cert.MaxPathLenZero {
 		t.Errorf("it allows intermediate authorities (%v)", err)
 	}
 
@@ -250,7 +257,7 @@ func TestCA_sharesNoPower(t *testing.T) {
 }
 
 func TestClientTLS_neverTrustsTheSystemsRoots(t *testing.T) {
-	if !(pki.Credentials{CA: []byte("damaged")}).ClientTLS("node", "a").RootCAs.Equal(x509.NewCertPool()) {
+	if !(pki.Credentials{CAs: [][]byte{[]byte("damaged")}}).ClientTLS("node", "a").RootCAs.Equal(x509.NewCertPool()) {
 		t.Error("the pool is not empty")
 	}
 }

@@ -108,6 +108,20 @@ groups:
         annotations:
           summary: The control plane of the jail cluster is not being backed up
           runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
+      - alert: KeelClusterMemberDown
+        expr: keel_cluster_member_up == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.kind }} at {{ $labels.address }} is down, so the next failure may stop the jail cluster"
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
+      - alert: KeelClusterCredentialExpiring
+        expr: keel_cluster_credentials_expiring > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} certificates of the jail cluster expire within 30 days; keel status names them"
+          runbook_url: https://github.com/tlspu/keel/blob/main/docs/reference/jail-cluster.md#alerts
       - alert: KeelClusterMovesSuspended
         expr: keel_cluster_moves_suspended == 1
         for: 1m

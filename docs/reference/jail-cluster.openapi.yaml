@@ -158,6 +158,16 @@ components:
                 changed:
                     type: boolean
             type: object
+        Credential:
+            properties:
+                expires:
+                    format: date-time
+                    type: string
+                kind:
+                    type: string
+                name:
+                    type: string
+            type: object
         Delta:
             properties:
                 addresses:
@@ -291,6 +301,21 @@ components:
                         - array
                         - "null"
             type: object
+        Health:
+            properties:
+                expiring:
+                    items:
+                        $ref: '#/components/schemas/Credential'
+                    type:
+                        - array
+                        - "null"
+                members:
+                    items:
+                        $ref: '#/components/schemas/Member'
+                    type:
+                        - array
+                        - "null"
+            type: object
         Heartbeat:
             properties:
                 address:
@@ -314,11 +339,26 @@ components:
                 subnets:
                     type: integer
             type: object
-        Identity:
+        IdentityRecord:
             properties:
+                creators:
+                    items:
+                        type: string
+                    type:
+                        - array
+                        - "null"
+                expires:
+                    format: date-time
+                    type: string
+                joined:
+                    format: date-time
+                    type: string
                 key:
                     type: string
                 name:
+                    type: string
+                replaced:
+                    format: date-time
                     type: string
                 revoked:
                     type: boolean
@@ -464,8 +504,6 @@ components:
             type: object
         JoinRequest:
             properties:
-                "":
-                    $ref: '#/components/schemas/NodeInfo'
                 address:
                     type: string
                 name:
@@ -511,6 +549,20 @@ components:
         LeaseRequest:
             properties:
                 repository:
+                    type: string
+            type: object
+        Member:
+            properties:
+                address:
+                    type: string
+                expires:
+                    format: date-time
+                    type: string
+                kind:
+                    type: string
+                message:
+                    type: string
+                status:
                     type: string
             type: object
         Move:
@@ -652,19 +704,6 @@ components:
                     type:
                         - array
                         - "null"
-            type: object
-        NodeInfo:
-            properties:
-                address:
-                    type: string
-                networks:
-                    items:
-                        type: string
-                    type:
-                        - array
-                        - "null"
-                noTunnel:
-                    type: string
             type: object
         NodeRoute:
             properties:
@@ -820,6 +859,17 @@ components:
                     type: integer
                 state:
                     type: string
+            type: object
+        Revocation:
+            properties:
+                changed:
+                    type: boolean
+                created:
+                    items:
+                        $ref: '#/components/schemas/IdentityRecord'
+                    type:
+                        - array
+                        - "null"
             type: object
         Route:
             properties:
@@ -1067,6 +1117,27 @@ paths:
                 - certificate:
                     - viewer
         parameters: []
+    /health:
+        get:
+            responses:
+                2XX:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: '#/components/schemas/Health'
+                    description: Success
+                default:
+                    content:
+                        application/json:
+                            schema:
+                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
+                    description: An error
+            security:
+                - certificate:
+                    - operator
+                - certificate:
+                    - viewer
+        parameters: []
     /identities:
         get:
             responses:
@@ -1075,7 +1146,7 @@ paths:
                         application/json:
                             schema:
                                 items:
-                                    $ref: '#/components/schemas/Identity'
+                                    $ref: '#/components/schemas/IdentityRecord'
                                 type:
                                     - array
                                     - "null"
@@ -1097,7 +1168,7 @@ paths:
                     content:
                         application/json:
                             schema:
-                                $ref: '#/components/schemas/Identity'
+                                $ref: '#/components/schemas/IdentityRecord'
                     description: Success
                 default:
                     content:
@@ -1127,7 +1198,7 @@ paths:
                     content:
                         application/json:
                             schema:
-                                $ref: '#/components/schemas/Change'
+                                $ref: '#/components/schemas/Revocation'
                     description: Success
                 default:
                     content:
@@ -3140,26 +3211,6 @@ paths:
             security:
                 - certificate:
                     - operator
-    /snapshot:
-        get:
-            responses:
-                2XX:
-                    content:
-                        application/json:
-                            schema:
-                                contentEncoding: base64
-                                type: string
-                    description: Success
-                default:
-                    content:
-                        application/json:
-                            schema:
-                                $ref: jail-agent.openapi.yaml#/components/schemas/Error
-                    description: An error
-            security:
-                - certificate:
-                    - operator
-        parameters: []
     /tokens:
         get:
             responses:

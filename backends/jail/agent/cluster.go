@@ -177,7 +177,7 @@ func (a *agent) describeHost(ctx context.Context) (clusterapi.NodeInfo, error) {
 // address with which the node joined.
 func lastAddress(saved clusterclient.Context, stateFile string) netip.AddrPort {
 	// If the file is unreadable, the member reports that later.
-	network, _ := member.SavedNetwork(stateFile, pki.Fingerprint(saved.CA))
+	network, _ := member.SavedNetwork(stateFile, pki.Fingerprint(saved.Issuer()))
 
 	return netip.AddrPortFrom(cmp.Or(network.Routes[saved.Subnet].Address, saved.Address.Addr()), saved.Address.Port())
 }

@@ -36,7 +36,7 @@ func newNode(t *testing.T) node {
 	ca, err := pki.NewCA(time.Now())
 	n.must(err)
 
-	n.cluster = pki.Fingerprint(ca.CA)
+	n.cluster = pki.Fingerprint(ca.Issuer())
 
 	n.api.member, err = member.New(member.Options{
 		Client:    clusterclient.New(clusterclient.Context{Credentials: ca}, "", 0),

@@ -3,6 +3,8 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,7 +13,6 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
 	"github.com/tlspu/keel/core/drift"
-	"github.com/tlspu/keel/core/localfile"
 	"github.com/tlspu/keel/core/plugin"
 )
 
@@ -26,6 +27,7 @@ type adminSettings struct {
 	ForNode          string `flag:"node" for:"cluster-token" usage:"one node of the cluster; only this node can use the token, to get a new key while keeping its volumes"`
 	DiscardVolumes   bool   `flag:"discard-volumes" for:"cluster-remove-node" usage:"discard the node's volumes; its stateful replicas start on other nodes with empty volumes"`
 	AllowImageChange bool   `flag:"allow-image-change" for:"cluster-approve" usage:"approve even if a jail with volumes would switch to a different image than it runs now"`
+	Cascade          bool   `flag:"cascade" for:"cluster-revoke" usage:"also revoke the users and nodes that a user has admitted, directly or through other users"`
 	MoveVolumes      bool   `flag:"move-volumes" for:"cluster-drain" usage:"also move the jails that have volumes, with their data; each jail is stopped briefly"`
 	DiscardSnapshots bool   `flag:"discard-snapshots" for:"cluster-drain" usage:"allow a move to delete manual snapshots, and the snapshots taken before restores"`
 }
@@ -98,9 +100,17 @@ LEAVING of keel get nodes -o wide lists the jails that would be deleted.`,
 		Name:    "cluster revoke",
 		Args:    "NAME...",
 		Summary: "revoke the certificates of users or nodes",
+		Long: `Revoke the certificates of users or nodes, and the tokens that they have created.
+
+A user can admit other users and nodes, which keep their access. The command
+lists them, so that you can revoke those that you do not recognize. With
+--cascade, it revokes all of them, which also takes those nodes out of service.`,
 		Example: `  # With KEEL_CONTEXT set to a context file, revoke access for the user alice
-  keel cluster revoke alice`,
-		Run: changeEach("identity", jailapi.Revoke).run,
+  keel cluster revoke alice
+
+  # In the same cluster, also revoke every user and node that alice has admitted
+  keel cluster revoke alice --cascade`,
+		Run: adminFunc(revoke).run,
 	}, {
 		Name:    "cluster declare-lost",
 		Args:    "NODE...",
@@ -139,19 +149,6 @@ keeps their volumes. The other nodes then restore their routes to it.`,
   # with the token from keel cluster token --role viewer
   keel cluster login alice --join cp:7620 --token TOKEN --context-file alice.json`,
 		Run: adminFunc(login).run,
-	}, {
-		Name:    "cluster export",
-		Args:    "FILE",
-		Summary: "save the control plane's state to a file, including its secrets",
-		Long: `Save the control plane's state to a file that only you can read. Keep the file
-safe: it contains the key of the certificate authority and all sensitive values.
-
-Secrets are saved encrypted. To restore them, you also need the control plane's
---secret-key-file, which is not part of the export. The file systems of jails
-and the data in volumes are not part of the export either.`,
-		Example: `  # With KEEL_CONTEXT set to a context file, save the state to cluster.backup
-  keel cluster export cluster.backup`,
-		Run: adminFunc(exportStore).run,
 	}}
 
 	for i := range commands {
@@ -284,6 +281,53 @@ func approveNodes(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	return changeEach("node", jailapi.ApproveNode)(ctx, env, s)
 }
 
+func revoke(ctx context.Context, env plugin.Env, s *adminSettings) error {
+	if s.Cascade {
+		s.query = "?" + clusterapi.Cascade + "=true"
+	}
+
+	created := map[string]clusterapi.IdentityRecord{}
+
+	revokeOne := func(ctx context.Context, _ plugin.Env, client *Client, name string) drift.Result {
+		revocation, err := fetch[clusterapi.Revocation](ctx, client, jailapi.Revoke, name, nil)
+		if err == nil {
+			delete(created, name)
+		}
+
+		for _, identity := range revocation.Created {
+			created[identity.Name] = identity
+		}
+
+		return drift.Result{Target: "identity/" + name, Changed: revocation.Changed, Err: err}
+	}
+
+	err := forEach("identity", false, revokeOne)(ctx, env, &s.Client)
+	printCreated(env.Out, created, s.Cascade)
+
+	return err
+}
+
+// printCreated lists the users and nodes that revoked users have admitted.
+func printCreated(out io.Writer, created map[string]clusterapi.IdentityRecord, areRevoked bool) {
+	if len(created) == 0 {
+		return
+	}
+
+	heading := "These users and nodes were admitted by a revoked user, and still have access.\n" +
+		"Revoke those that you do not recognize by name, or all of them with --cascade:"
+	if areRevoked {
+		heading = "These users and nodes were admitted by a revoked user, and are now revoked too:"
+	}
+
+	_, _ = fmt.Fprintln(out, heading)
+
+	for _, name := range slices.Sorted(maps.Keys(created)) {
+		identity := created[name]
+		_, _ = fmt.Fprintf(out, "  %s %s, joined at %s with a token from %s\n",
+			identity.Role, name, identity.Joined.UTC().Format(time.RFC3339), identity.Creator())
+	}
+}
+
 func createToken(ctx context.Context, env plugin.Env, s *adminSettings) error {
 	token, err := fetch[string](ctx, &s.Client, jailapi.CreateToken, "", clusterapi.TokenRequest{
 		Role: s.Role,
@@ -325,22 +369,4 @@ func login(ctx context.Context, env plugin.Env, s *adminSettings) error {
 
 	_, err := clusterclient.Join(ctx, s.Context, s.Join, s.Token, env.Args[0], clusterapi.NodeInfo{})
 	return err
-}
-
-func exportStore(ctx context.Context, env plugin.Env, s *adminSettings) error {
-	if len(env.Args) != 1 {
-		return usage("specify one file to write: keel cluster export FILE")
-	}
-
-	client, err := s.connect(ctx)
-	if err != nil {
-		return err
-	}
-
-	var snapshot []byte
-	if err := client.Call(ctx, jailapi.BackUpStore, "", nil, &snapshot); err != nil {
-		return err
-	}
-
-	return localfile.WriteFile(ctx, env.Args[0], snapshot)
 }

@@ -256,16 +256,47 @@ func getNodes(ctx context.Context, env plugin.Env, name string) (plugin.Listing,
 }
 
 func getIdentities(ctx context.Context, env plugin.Env, name string) (plugin.Listing, error) {
-	all, listing, err := list[clusterapi.Identity](
+	all, listing, err := list[clusterapi.IdentityRecord](
 		ctx, clientOf(env), jailapi.GetIdentities, jailapi.GetIdentity, name,
 	)
 
-	listing.Rows = [][]string{{"NAME", "ROLE", "REVOKED"}}
+	listing.Rows = [][]string{{"NAME", "ROLE", "REVOKED", "CREATED-BY", "JOINED", "EXPIRES"}}
 	for _, id := range all {
-		listing.Rows = append(listing.Rows, []string{id.Name, id.Role, strconv.FormatBool(id.Revoked)})
+		listing.Rows = append(listing.Rows, []string{
+			id.Name, id.Role, strconv.FormatBool(id.Revoked), id.Creator(), dateOf(id.Joined), dateOf(id.Expires),
+		})
 	}
 
 	return listing, err
+}
+
+func getMembers(ctx context.Context, env plugin.Env, address string) (plugin.Listing, error) {
+	health, err := fetch[clusterapi.Health](ctx, clientOf(env), jailapi.GetClusterHealth, "", nil)
+
+	members := slices.DeleteFunc(health.Members, func(member clusterapi.Member) bool {
+		return address != "" && member.Address != address
+	})
+	if err == nil && len(members) == 0 {
+		err = exitErrorOf(jailapi.NotFound, "no member has the address "+address+": keel get members lists them")
+	}
+
+	listing := plugin.Listing{Object: members, Rows: [][]string{{"ADDRESS", "KIND", "STATUS", "EXPIRES", "MESSAGE"}}}
+	for _, member := range members {
+		listing.Rows = append(listing.Rows, []string{
+			member.Address, member.Kind, member.Status, dateOf(member.Expires), member.Message,
+		})
+	}
+
+	return listing, err
+}
+
+// dateOf returns the day of t in UTC, or "" for the zero time.
+func dateOf(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+
+	return t.UTC().Format(time.DateOnly)
 }
 
 // addNodeColumn inserts a NODE column if the listing covers a whole cluster. The callback returns the name of the node

@@ -56,6 +56,12 @@ func Kinds() []plugin.Kind {
 			DeletedBy: "cluster remove-node",
 		},
 		{
+			Name:     "Member",
+			Plural:   "members",
+			Settings: kindSettings,
+			Get:      getMembers,
+		},
+		{
 			Name:      "Identity",
 			Plural:    "identities",
 			Settings:  kindSettings,

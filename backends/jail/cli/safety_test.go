@@ -117,7 +117,7 @@ func TestDownloads_arePrivateAndComplete(t *testing.T) {
 		"/":              http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "100") }),
 	})
 
-	for _, command := range []string{"volume export data ", "cluster export "} {
+	for _, command := range []string{"volume export data "} {
 		file := t.TempDir() + "/file"
 		if err := os.WriteFile(file, nil, 0o644); err != nil {
 			t.Fatal(err)

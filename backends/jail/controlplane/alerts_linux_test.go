@@ -80,6 +80,10 @@ func TestAlerts(t *testing.T) {
 	failed.addNode()
 	failed.applyServiceThatFitsNoNode()
 
+	idle := start(t)
+	idle.enrol("viewer", "bob")
+	idle.skew.Store(int64(70 * 24 * time.Hour))
+
 	standby := newFixture(t)
 	standby.metrics = daemon.MetricsHandler(standby.registry(), standby.env.Log)
 
@@ -98,6 +102,8 @@ func TestAlerts(t *testing.T) {
 			start(t, func(s *settings) { s.BackupCredentials = "missing" }).scrapeWith("keel_cluster_backup_failing 1"),
 			[]string{"KeelClusterBackupFailing"},
 		},
+		{"a missing control plane", startWithMissingPeer(t).scrape(), []string{"KeelClusterMemberDown"}},
+		{"an idle user", idle.scrape(), []string{"KeelClusterCredentialExpiring"}},
 		{"only a standby", standby.scrape(), []string{"KeelClusterHasNoLeader"}},
 		{"no control plane", scrape{`up{job="` + clusterJob + `",instance="a"}`: "0"}, []string{"KeelClusterHasNoLeader"}},
 		{"unreachable nodes", troubledScrape, []string{"KeelClusterMovesSuspended", "KeelClusterNodeDown"}},

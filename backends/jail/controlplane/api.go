@@ -58,6 +58,8 @@ func (s *server) handler() http.Handler {
 		})
 	}
 
+	mux.HandleFunc("GET "+probePath, s.answerProbe)
+
 	return mux
 }
 
@@ -171,6 +173,15 @@ func (s *server) join(r *request) (any, error) {
 }
 
 func (s *server) renew(r *request) (any, error) {
+	err := r.do(func(c *cluster.Cluster) error {
+		c.Identities().NoteRenewal(r.peer, s.env.Now())
+
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
 	certificate, err := s.ca.Sign(r.peer.Key, r.peer.Role, r.peer.Name, s.env.Now())
 
 	return clusterapi.IssuedCertificate{Certificate: certificate}, err
@@ -198,7 +209,8 @@ func (s *server) heartbeat(r *request) (any, error) {
 	}
 
 	// List the control planes only along with assignments. That is enough, because every new leader sends those.
-	if response.Assignments != nil && s.settings.Store == "etcd" {
+	// A single control plane sends the list too: after a restore, a node may know its address only from an earlier list.
+	if response.Assignments != nil {
 		response.Servers = s.settings.Advertise
 	}
 

@@ -1,14 +1,7 @@
 package controlplane
 
 import (
-	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"os"
-	"slices"
-	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -17,7 +10,6 @@ import (
 	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/backends/jail/controlplane/state"
 	"github.com/tlspu/keel/core/pki"
-	"github.com/tlspu/keel/core/plugin"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -33,22 +25,7 @@ func (t *term) archive() (backup.Archive, uint64, error) {
 	t.commitMu.Lock()
 	defer t.commitMu.Unlock()
 
-	archive := backup.Archive{Records: map[string]json.RawMessage{}}
-	for key, data := range t.records {
-		archive.Records[key] = data
-	}
-
-	return archive, t.durable.Load(), nil
-}
-
-// backup returns the content of the file that keel cluster export writes.
-func (t *term) backup() ([]byte, error) {
-	archive, _, err := t.archive()
-	if err != nil {
-		return nil, err
-	}
-
-	return archive.Encode()
+	return archiveOf(t.records), t.durable.Load(), nil
 }
 
 // A backupSource implements [backup.Source].
@@ -58,7 +35,7 @@ type backupSource struct {
 }
 
 func (b backupSource) Version() (version backup.Version, support backup.Support) {
-	version.Cluster = pki.Fingerprint(b.server.ca.CA)
+	version.Cluster = pki.Fingerprint(b.server.ca.Issuer())
 	version.Revision = b.term.peek(func(c *cluster.Cluster) {
 		version.Era = state.EraOf(c.Journal().Position())
 		support = supportOf(c.Nodes().Count(), version.Era)
@@ -107,7 +84,7 @@ func (b backupSource) Archive() (archive backup.Archive, version backup.Version,
 
 // newSchedule returns the backup schedule for one period of leadership, or nil if no repository is configured.
 func (s *server) newSchedule(t *term) *backup.Schedule {
-	if s.settings.BackupCredentials == "" {
+	if s.settings.BackupCredentials == "" || s.settings.BackupCredentials == NoBackups {
 		return nil
 	}
 
@@ -119,11 +96,11 @@ func (s *server) newSchedule(t *term) *backup.Schedule {
 	}
 }
 
-// backUpRegularly checks at the given interval whether a backup is due, for as long as this control plane is the
+// backUpRegularly checks at each backup-interval whether a backup is due, for as long as this control plane is the
 // leader. If it finds that the cluster has been restored elsewhere, it gives up the leadership.
-func (t *term) backUpRegularly(interval time.Duration) {
+func (t *term) backUpRegularly(set settings) {
 	if t.backups == nil {
-		t.recordBackupState(clusterapi.StoreBackupResumed, "no repository is configured any more")
+		t.reportMissingRepository(set)
 		return
 	}
 
@@ -135,32 +112,66 @@ func (t *term) backUpRegularly(interval time.Duration) {
 		case err != nil:
 			t.recordBackupState(clusterapi.StoreBackupFailed, report.OneLine(err))
 		case !t.backups.Status().Saved.IsZero(): // a new leader tries nothing until its nodes report
-			t.recordBackupState(clusterapi.StoreBackupResumed, "the repository works again")
+			t.recordBackupState(clusterapi.StoreBackupWorks, "the control plane is being backed up")
 		}
 
-		_ = wait.Sleep(t.ctx, interval) // the loop checks ctx
+		_ = wait.Sleep(t.ctx, set.BackupInterval) // the loop checks ctx
 	}
 }
 
-// recordBackupState adds an event to the cluster's log when the control plane's backups start to
-// fail, or work again. keel status reads the state of the backups from these events.
-func (t *term) recordBackupState(reason, message string) {
-	// Compare with the log itself, to notice a failure that an earlier leader recorded, and to
-	// record a failure again once newer events have pushed it out of the log.
-	isFailing := reason == clusterapi.StoreBackupFailed
+// reportMissingRepository handles a leader without a repository. If an earlier leader had one, the setting was probably
+// lost, or never copied to this host.
+func (t *term) reportMissingRepository(set settings) {
+	if last := t.backupState(); last == "" || last == clusterapi.StoreBackupDisabled {
+		return
+	}
 
-	t.peek(func(c *cluster.Cluster) {
-		if _, wasFailing := clusterapi.StoreBackupFailure(c.Events().List()); wasFailing != isFailing {
-			c.Events().Record("cluster", reason, "%s", message)
-		}
-	})
+	if set.BackupCredentials == NoBackups {
+		t.recordBackupState(clusterapi.StoreBackupDisabled, "backup-credentials is "+NoBackups)
+		return
+	}
+
+	for t.ctx.Err() == nil {
+		t.recordBackupState(clusterapi.StoreBackupFailed, "the backups have stopped, because the leading control plane "+
+			"has no backup-credentials: set it on every control plane, or set it to "+NoBackups+" to go without backups")
+
+		_ = wait.Sleep(t.ctx, set.BackupInterval) // the loop checks ctx
+	}
 }
 
-// collectBackupMetrics emits the metrics about backups. There are none unless this control plane is the leader and has
-// a repository.
+// backupState returns the reason of the last event about the control plane's backups, or "".
+func (t *term) backupState() (reason string) {
+	t.peek(func(c *cluster.Cluster) { reason = clusterapi.StoreBackupState(c.Events().List()).Reason })
+
+	return reason
+}
+
+// recordBackupState adds an event to the cluster's log when the state of the control plane's backups changes. keel
+// status and later leaders read the state from these events.
+func (t *term) recordBackupState(reason, message string) {
+	// Compare with the log itself, to notice what an earlier leader recorded, and to record the state again once newer
+	// events have pushed it out of the log.
+	if t.backupState() != reason {
+		t.peek(func(c *cluster.Cluster) { c.Events().Record("cluster", reason, "%s", message) })
+	}
+}
+
+// collectBackupMetrics emits the metrics about backups. There are none unless this control plane is the leader, and the
+// cluster has or had a repository.
 func (s *server) collectBackupMetrics(out chan<- prometheus.Metric) {
 	t := s.term.Load()
-	if t == nil || t.backups == nil {
+	if t == nil {
+		return
+	}
+
+	var status backup.Status
+
+	switch {
+	case t.backups != nil:
+		status = t.backups.Status()
+	case t.backupState() == clusterapi.StoreBackupFailed:
+		status.Err = errors.New("no repository")
+	default:
 		return
 	}
 
@@ -168,57 +179,10 @@ func (s *server) collectBackupMetrics(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, nil), prometheus.GaugeValue, float64(value))
 	}
 
-	status := t.backups.Status()
 	number := map[bool]int64{true: 1}
 
 	gauge("keel_cluster_backup_failing", "Whether the last backup attempt failed.", number[status.Err != nil])
 	gauge("keel_cluster_backup_pending", "Whether the cluster has changed since the last backup.",
 		number[status.Version.Revision < t.durable.Load()])
 	gauge("keel_cluster_backup_timestamp_seconds", "When this leader made its last backup.", max(0, status.Saved.Unix()))
-}
-
-func readArchive(path string) (backup.Archive, error) {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return backup.Archive{}, err
-	}
-
-	return backup.Decode(data)
-}
-
-func importStore(ctx context.Context, env plugin.Env, set storeSettings) error {
-	if len(env.Args) != 1 {
-		return &report.ExitError{Code: report.ExitUsage, Err: errors.New("specify one file from keel cluster export")}
-	}
-
-	archive, err := readArchive(env.Args[0])
-	if err != nil {
-		return report.Invalid(fmt.Errorf("read %s: %w", env.Args[0], err))
-	}
-
-	db, err := set.open()
-	if err != nil {
-		return err
-	}
-	defer db.Close() //nolint:errcheck // commits are durable
-
-	err = archive.Restore(ctx, db, env.Now().Unix(), nil)
-	if errors.Is(err, backup.ErrNotEmpty) {
-		return fmt.Errorf("%w: import into another --state-dir or --etcd-prefix", err)
-	}
-	if err != nil {
-		return err
-	}
-
-	_, _ = fmt.Fprintf(env.Out,
-		"Imported %d records into %s. Start the control plane, and check keel get nodes for nodes that await approval.\n",
-		len(archive.Records), set.location())
-
-	isSecret := func(key string) bool { return strings.HasPrefix(key, state.SecretPrefix) }
-	if slices.ContainsFunc(state.SortedKeys(archive.Records), isSecret) {
-		_, _ = fmt.Fprintln(env.Out, "The imported Secrets are encrypted. Before you start the control plane, "+
-			"restore their key file: see --secret-key-file.")
-	}
-
-	return nil
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/tlspu/keel/api/clusterapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/backup"
-	"github.com/tlspu/keel/backends/jail/controlplane/cluster"
 	"github.com/tlspu/keel/test/support/must"
 )
 
@@ -23,7 +22,7 @@ func TestBackup_hasTheKeyOfSecretsOnlyInARepository(t *testing.T) {
 		t.Errorf("got %v after saving %v", current, saved)
 	}
 
-	if must.Get(backup.Decode(must.Get(source.term.backup()))).SecretKey != "" {
+	if must.Get(backup.Decode(must.Get(f.settings.fetchExport(t.Context())))).SecretKey != "" {
 		t.Error("a plain file has the key")
 	}
 }
@@ -41,17 +40,28 @@ func TestSupportOf_aRestoredControlPlane(t *testing.T) {
 	}
 }
 
-func TestBackup_aFailureEndsWithItsRepository(t *testing.T) {
-	leader := start(t).term.Load()
+func TestBackup_isMissedByALeaderWithoutARepository(t *testing.T) {
+	for _, tt := range []struct{ earlier, credentials, want string }{
+		{"", "", ""},
+		{clusterapi.StoreBackupWorks, "", clusterapi.StoreBackupFailed},
+		{clusterapi.StoreBackupWorks, NoBackups, clusterapi.StoreBackupDisabled},
+		{clusterapi.StoreBackupFailed, NoBackups, clusterapi.StoreBackupDisabled},
+		{clusterapi.StoreBackupDisabled, "", clusterapi.StoreBackupDisabled},
+	} {
+		f := start(t, func(s *settings) { s.BackupCredentials = tt.credentials })
+		leader := f.term.Load()
+		leader.recordBackupState(tt.earlier, "under an earlier leader")
 
-	leader.recordBackupState(clusterapi.StoreBackupFailed, "under an earlier leader")
-	leader.backUpRegularly(0)
-	leader.backUpRegularly(0)
+		if tt.want == clusterapi.StoreBackupFailed {
+			go leader.backUpRegularly(f.settings)
 
-	var events []clusterapi.Event
-	leader.peek(func(c *cluster.Cluster) { events = c.Events().List() })
+			f.eventually(func() error { return f.metric("keel_cluster_backup_failing 1") })
+		} else {
+			leader.backUpRegularly(f.settings)
+		}
 
-	if len(events) != 2 || events[1].Reason != clusterapi.StoreBackupResumed {
-		t.Errorf("got %+v, want the failure and its end", events)
+		if got := leader.backupState(); got != tt.want {
+			t.Errorf("%+v: got %q", tt, got)
+		}
 	}
 }

@@ -44,6 +44,9 @@ const (
 	OperatorFile  = "operator.json"
 )
 
+// NoBackups is the value of backup-credentials that turns the backups of the control plane off on purpose.
+const NoBackups = "none"
+
 type storeSettings struct {
 	StateDir      string   `flag:"state-dir" usage:"directory for the state of the daemon; holds the embedded store and the operator context"`
 	Store         string   `flag:"store" enum:"bolt|etcd" usage:"where to keep the cluster's state"`
@@ -54,7 +57,7 @@ type storeSettings struct {
 	EtcdKey       string   `flag:"etcd-key" usage:"PEM file with the client key for etcd"`
 }
 
-type importSettings struct {
+type transferSettings struct {
 	storeSettings `inherit:"controlplane"`
 }
 
@@ -92,7 +95,11 @@ func defaultSettings() settings {
 	}
 }
 
-// Commands returns keel controlplane and keel cluster import, which both open the store directly.
+// hasPeers reports whether other control planes share the store.
+func (s *settings) hasPeers() bool { return s.Store == "etcd" && len(s.Advertise) > 1 }
+
+// Commands returns keel controlplane, keel cluster export and keel cluster import, which all run on the host of a
+// control plane.
 func Commands() []plugin.Command {
 	return []plugin.Command{{
 		Name:    "controlplane",
@@ -115,6 +122,26 @@ keel controlplane --backend kubernetes --help.`,
 			return run(ctx, env, *s.(*settings))
 		},
 	}, {
+		Name:    "cluster export",
+		Args:    "FILE",
+		Summary: "save the control plane's state to a file, including its secrets",
+		Long: `Save the control plane's state to a file that only you can read. Keep the file
+safe: it contains the key of the certificate authority and all sensitive values.
+
+Run this command as root on the host of a control plane, which may be running or
+stopped. A context file is not enough, because no key of the cluster leaves
+through the API.
+
+Secrets are saved encrypted. To restore them, you also need the control plane's
+--secret-key-file, which is not part of the export. The file systems of jails
+and the data in volumes are not part of the export either.`,
+		Example: `  # As root on the host of a control plane, save the state to cluster.backup
+  keel cluster export cluster.backup`,
+		Settings: func() any { return &transferSettings{defaultSettings().storeSettings} },
+		Run: func(ctx context.Context, env plugin.Env, s any) error {
+			return exportStore(ctx, env, s.(*transferSettings).storeSettings)
+		},
+	}, {
 		Name:    "cluster import",
 		Args:    "FILE",
 		Summary: "load a file from keel cluster export into an empty store",
@@ -126,9 +153,9 @@ store, use --state-dir, or --store etcd with the --etcd flags.`,
 		Example: `  # As root, load cluster.backup, a file from keel cluster export, into a new
   # state directory
   keel cluster import cluster.backup --state-dir /var/db/keel-restored`,
-		Settings: func() any { return &importSettings{defaultSettings().storeSettings} },
+		Settings: func() any { return &transferSettings{defaultSettings().storeSettings} },
 		Run: func(ctx context.Context, env plugin.Env, s any) error {
-			return importStore(ctx, env, s.(*importSettings).storeSettings)
+			return importStore(ctx, env, s.(*transferSettings).storeSettings)
 		},
 	}}
 }

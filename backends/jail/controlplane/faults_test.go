@@ -164,24 +164,22 @@ func TestBackup_movesBetweenStores(t *testing.T) {
 		must.Do(f.put(fmt.Sprint("app", i)))
 	}
 	for _, to := range []storeSettings{etcd, {StateDir: t.TempDir(), Store: "bolt"}} {
-		must.Do(os.WriteFile(path, must.Get(f.term.Load().backup()), 0o600))
+		must.Do(os.WriteFile(path, must.Get(f.settings.fetchExport(t.Context())), 0o600))
 		env := plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}
 		must.Do(importStore(t.Context(), env, to))
 		if err := importStore(t.Context(), env, to); !strings.Contains(fmt.Sprint(err), "not empty") {
 			t.Errorf("restoring twice into %s: %v", to.Store, err)
 		}
 		f = start(t, func(s *settings) { s.storeSettings = to })
-		if to.Store == "etcd" {
-			node := f.client(f.enrol("node", "x"))
-			f.eventually(func() error {
-				var u clusterapi.Update
-				err := node.Call(t.Context(), jailapi.PostHeartbeat, "x", clusterapi.Heartbeat{Address: nodeAddress, Report: new(clusterapi.Report)}, &u)
-				if err == nil && !slices.Equal(u.Servers, f.settings.Advertise) {
-					err = fmt.Errorf("the node learns the control planes %v", u.Servers)
-				}
-				return err
-			})
-		}
+		node := f.client(f.enrol("node", to.Store))
+		f.eventually(func() error {
+			var u clusterapi.Update
+			err := node.Call(t.Context(), jailapi.PostHeartbeat, to.Store, clusterapi.Heartbeat{Address: nodeAddress, Report: new(clusterapi.Report)}, &u)
+			if err == nil && !slices.Equal(u.Servers, f.settings.Advertise) {
+				err = fmt.Errorf("the node learns the control planes %v", u.Servers)
+			}
+			return err
+		})
 		if f.operator = f.client(user); len(f.jails()) != 130 {
 			t.Errorf("%s has %d jails", to.Store, len(f.jails()))
 		}
@@ -200,7 +198,7 @@ func TestLostStore_doesNotBecomeANewCluster(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	path := t.TempDir() + "/snapshot"
-	must.Do(os.WriteFile(path, must.Get(f.term.Load().backup()), 0o600))
+	must.Do(os.WriteFile(path, must.Get(f.settings.fetchExport(t.Context())), 0o600))
 	must.Do(importStore(t.Context(), plugin.Env{Now: time.Now, Args: []string{path}, Out: io.Discard}, set.storeSettings))
 	start(t, func(s *settings) { s.StateDir = set.StateDir }).jails()
 }

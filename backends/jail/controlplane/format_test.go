@@ -105,7 +105,7 @@ func TestCheckedInStores_loseNothing(t *testing.T) {
 	statetest.CheckFiles[state.TagsRecord](t, format, files+"/tags-*")
 	statetest.CheckFiles[state.MoveRecord](t, format, files+"/move-*")
 	statetest.CheckFiles[state.SecretRecord](t, format, files+"/secret-*")
-	statetest.CheckFiles[clusterapi.Identity](t, format, files+"/identity-*")
+	statetest.CheckFiles[clusterapi.IdentityRecord](t, format, files+"/identity-*")
 	statetest.CheckFiles[state.TokenRecord](t, format, files+"/token-*")
 	statetest.CheckFiles[state.ServingRecord](t, format, files+"/serving-*")
 	statetest.CheckFiles[state.RevisionRecord](t, format, files+"/revision-*", documents...)
@@ -360,8 +360,11 @@ func TestWriteState(t *testing.T) {
 		shared.Others, shared.Waiting, shared.Certificate = []string{"lost"}, true, must.Get(config.SecretKey.Seal([]byte("example")))
 		second.cluster.Journal().Put(state.IngressPrefix+"acme", shared)
 
-		must.Do(os.WriteFile(set.StateDir+"/cluster.backup", must.Get(second.backup()), 0o600))
+		must.Do(second.flush(second.cluster.Journal().Revision()))
 	})
+
+	must.Do(exportStore(t.Context(), plugin.Env{Args: []string{dir + "/cluster.backup"}}, set))
+	must.Do(os.Remove(filepath.Dir(set.exportSocket())))
 
 	restored := storeSettings{StateDir: t.TempDir(), Store: "bolt"}
 	if err := restoreFile(t, dir+"/cluster.backup", restored); err != nil {
@@ -377,9 +380,11 @@ func TestWriteState(t *testing.T) {
 
 // populate makes a cluster use every stored field.
 func populate(c *cluster.Cluster, operator string) {
+	keys := map[string][]byte{}
 	join := func(role string, request clusterapi.JoinRequest) {
 		request.Secret = request.Name
 		request.PublicKey = pki.Credentials{Key: pki.NewKey()}.PublicKey()
+		keys[request.Name] = request.PublicKey
 		token := clusterapi.TokenRequest{Role: role, TTL: time.Hour}
 		if role == clusterapi.RoleNode {
 			token.Node = request.Name
@@ -391,6 +396,7 @@ func populate(c *cluster.Cluster, operator string) {
 	}
 	join("node", clusterapi.JoinRequest{Name: "a", NodeInfo: clusterapi.NodeInfo{Address: nodeAddress}, Subnet: netip.MustParsePrefix("10.1.2.0/24")})
 	join("viewer", clusterapi.JoinRequest{Name: "mallory"})
+	c.Identities().NoteRenewal(pki.Peer{Role: "viewer", Name: "mallory", Key: keys["mallory"], Expires: time.Now()}, time.Now())
 	must.Get(c.Identities().Revoke("mallory"))
 
 	image := clusterapi.Image{Ref: "registry.test/app:1@sha256:00", Platform: "freebsd/amd64", Local: "sha256:00"}

@@ -144,6 +144,12 @@ func relayResponse(r *request, res *http.Response) {
 	buffer := make([]byte, 32<<10)
 	for control.Flush() == nil {
 		n, err := res.Body.Read(buffer)
+
+		// A stream can stay open for days, and must end when its reader is revoked.
+		if r.cluster.Identities().Authenticate(r.peer) != nil {
+			panic(http.ErrAbortHandler)
+		}
+
 		_, _ = r.w.Write(buffer[:n]) // if this fails, the next Flush fails too
 
 		if errors.Is(err, io.EOF) {

@@ -134,11 +134,15 @@ func TestReadImage_acceptsOnlyADigestOfTheSameImage(t *testing.T) {
 }
 
 func TestRelayResponse_passesNoPartOffAsTheWhole(t *testing.T) {
+	f := start(t)
+	peer := pki.Peer{Role: "operator", Name: "alice", Key: f.enrol("operator", "alice").PublicKey()}
+	r := &request{term: f.term.Load(), w: httptest.NewRecorder(), peer: peer}
+
 	defer func() {
 		if err, _ := recover().(error); !errors.Is(err, http.ErrAbortHandler) {
 			t.Errorf("got %v, want the response aborted", err)
 		}
 	}()
 
-	relayResponse(&request{w: httptest.NewRecorder()}, &http.Response{Body: io.NopCloser(iotest.ErrReader(io.ErrUnexpectedEOF))})
+	relayResponse(r, &http.Response{Body: io.NopCloser(iotest.ErrReader(io.ErrUnexpectedEOF))})
 }

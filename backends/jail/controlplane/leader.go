@@ -93,8 +93,7 @@ func (s *server) lead(ctx context.Context, stored map[string][]byte, commit stor
 	defer chores.Wait()
 	defer t.cancel(nil)
 
-	chores.Go(func() { s.keepOperatorValid(t) })
-	chores.Go(func() { t.backUpRegularly(s.settings.BackupInterval) })
+	chores.Go(func() { t.backUpRegularly(s.settings) })
 
 	return s.schedule(t)
 }
@@ -113,7 +112,7 @@ func (s *server) load(stored map[string][]byte) (*cluster.Cluster, error) {
 	}
 
 	// etcd can lose its data, or be given the data of another cluster, while this process runs.
-	if !bytes.Equal(records.CA.CA, s.ca.CA) {
+	if !bytes.Equal(records.CA.Issuer(), s.ca.Issuer()) {
 		return nil, errors.New("the store no longer holds this cluster: check the store, or run keel cluster restore or import")
 	}
 
@@ -170,9 +169,7 @@ func (s *server) schedule(t *term) error {
 // the nodes are really down, a new leader cannot reach them either. Each control plane therefore resigns at most once
 // per outage-timeout.
 func (s *server) resignIfIsolated(t *term) error {
-	hasOthers := s.settings.Store == "etcd" && len(s.settings.Advertise) > 1
-
-	if !hasOthers || s.env.Now().Sub(s.resigned).Abs() < s.config.Timing.OutageTimeout {
+	if !s.settings.hasPeers() || s.env.Now().Sub(s.resigned).Abs() < s.config.Timing.OutageTimeout {
 		return nil
 	}
 
@@ -257,5 +254,5 @@ func (s *server) newToken(t *term, creator string, request clusterapi.TokenReque
 		return c.Identities().AddToken(secret, creator, request, s.env.Now())
 	})
 
-	return pki.Fingerprint(s.ca.CA) + "." + secret, err
+	return pki.Fingerprint(s.ca.Issuer()) + "." + secret, err
 }

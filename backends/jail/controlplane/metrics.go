@@ -61,5 +61,10 @@ func (s *server) registry() *prometheus.Registry {
 		}
 	}
 
-	return daemon.NewRegistry(s.requests, prometheus.CollectorFunc(collect), prometheus.CollectorFunc(s.collectBackupMetrics))
+	return daemon.NewRegistry(
+		s.requests,
+		prometheus.CollectorFunc(collect),
+		prometheus.CollectorFunc(s.collectBackupMetrics),
+		prometheus.CollectorFunc(s.collectHealthMetrics),
+	)
 }

@@ -21,12 +21,12 @@ var bodies = map[string][2]any{
 	jailapi.PostHeartbeat: {clusterapi.Heartbeat{}, clusterapi.Update{}},
 	jailapi.GetNodes:      {nil, []clusterapi.Node{}}, jailapi.GetNode: {nil, clusterapi.Node{}},
 	jailapi.CordonNode: {nil, clusterapi.Change{}}, jailapi.UncordonNode: {nil, clusterapi.Change{}}, jailapi.DrainNode: {nil, clusterapi.Change{}},
-	jailapi.ApproveNode: {nil, clusterapi.Change{}}, jailapi.DeleteNode: {nil, clusterapi.Change{}}, jailapi.Revoke: {nil, clusterapi.Change{}},
+	jailapi.ApproveNode: {nil, clusterapi.Change{}}, jailapi.DeleteNode: {nil, clusterapi.Change{}}, jailapi.Revoke: {nil, clusterapi.Revocation{}},
 	jailapi.GetServices: {nil, []clusterapi.Service{}}, jailapi.GetService: {nil, clusterapi.Service{}}, jailapi.DeleteService: {nil, clusterapi.Change{}},
 	jailapi.GetIngresses: {nil, []clusterapi.Ingress{}}, jailapi.GetIngress: {nil, clusterapi.Ingress{}}, jailapi.DeleteIngress: {nil, clusterapi.Change{}},
 	jailapi.PutIngress: {apijail.Ingress{}, clusterapi.Change{}}, jailapi.DiffIngress: {apijail.Ingress{}, jailapi.Comparison{}},
 	jailapi.PutService: {apijail.Service{}, clusterapi.Change{}}, jailapi.DiffService: {apijail.Service{}, jailapi.Comparison{}},
-	jailapi.GetIdentities: {nil, []clusterapi.Identity{}}, jailapi.GetIdentity: {nil, clusterapi.Identity{}},
+	jailapi.GetIdentities: {nil, []clusterapi.IdentityRecord{}}, jailapi.GetIdentity: {nil, clusterapi.IdentityRecord{}},
 	jailapi.GetTokens: {nil, []clusterapi.Token{}}, jailapi.GetToken: {nil, clusterapi.Token{}}, jailapi.DeleteToken: {nil, clusterapi.Change{}},
 	jailapi.LabelNode:       {clusterapi.LabelRequest{}, clusterapi.Change{}},
 	jailapi.PutSecret:       {apijail.Secret{}, jailapi.SecretChange{}},
@@ -46,7 +46,7 @@ var bodies = map[string][2]any{
 	jailapi.GetEvents:       {nil, []clusterapi.Event{}},
 	jailapi.RestartJail:     {nil, jailapi.Applied{}},
 	jailapi.ExecJail:        {jailapi.Exec{}, nil},
-	jailapi.CreateToken:     {clusterapi.TokenRequest{}, ""}, jailapi.BackUpStore: {nil, []byte{}},
+	jailapi.CreateToken:     {clusterapi.TokenRequest{}, ""}, jailapi.GetClusterHealth: {nil, clusterapi.Health{}},
 	jailapi.GetJails: {nil, []jailapi.JailStatus{}}, jailapi.GetJail: {nil, jailapi.JailStatus{}}, jailapi.DeleteJail: {}, jailapi.GetLogs: {},
 	jailapi.PutJail: {apijail.Jail{}, jailapi.Applied{}}, jailapi.DiffJail: {apijail.Jail{}, jailapi.Comparison{}},
 	jailapi.GetUsage:   {nil, []jailapi.Usage{}},
@@ -112,8 +112,9 @@ func schema(t reflect.Type, components object) object {
 	}
 	properties := object{}
 	for _, f := range reflect.VisibleFields(t) {
-		key, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		properties[key] = schema(f.Type, components)
+		if key, _, _ := strings.Cut(f.Tag.Get("json"), ","); !f.Anonymous || key != "" {
+			properties[key] = schema(f.Type, components)
+		}
 	}
 	components[t.Name()] = object{"type": "object", "properties": properties}
 	return object{"$ref": "#/components/schemas/" + t.Name()}

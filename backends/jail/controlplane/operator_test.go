@@ -3,11 +3,13 @@ package controlplane
 import (
 	"fmt"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/controlplane/clusterclient"
+	"github.com/tlspu/keel/core/pki"
 	"github.com/tlspu/keel/test/support/must"
 )
 
@@ -39,13 +41,21 @@ func TestExpiredOperator_getsBackIn(t *testing.T) {
 	must.Do(use(alice))
 
 	expire(f.contextFile())
-	must.Do(f.renewOperator(f.term.Load()))
+	must.Do(f.renewOperator(t.Context()))
 	must.Do(use(f.contextFile()))
 
 	must.Do(f.operator.Call(t.Context(), jailapi.Revoke, expire(f.contextFile()), nil, new(any)))
-	must.Do(f.renewOperator(f.term.Load()))
+	must.Do(f.renewOperator(t.Context()))
 
-	if !must.Get(clusterclient.Load(f.contextFile())).Due(time.Now()) {
-		t.Error("a revoked operator got a certificate")
+	if use(f.contextFile()) == nil {
+		t.Error("a revoked operator got back in")
+	}
+
+	foreign := must.Get(clusterclient.Load(f.contextFile()))
+	foreign.Credentials = must.Get(must.Get(pki.NewCA(time.Now())).Issue("operator", "admin", time.Now().AddDate(-1, 0, 0)))
+	must.Do(foreign.Save(t.Context(), f.contextFile()))
+
+	if err := f.renewOperator(t.Context()); !strings.Contains(fmt.Sprint(err), "another cluster") {
+		t.Errorf("got %v", err)
 	}
 }

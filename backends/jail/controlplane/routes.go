@@ -142,7 +142,7 @@ func (s *server) handlers() map[string]handler {
 		jailapi.GetToken:      get(identities, (*identity.Registry).Token),
 		jailapi.DeleteToken:   change(identities, (*identity.Registry).DeleteToken),
 
-		jailapi.BackUpStore: func(r *request) (any, error) { return r.backup() },
+		jailapi.GetClusterHealth: s.clusterHealth,
 	}
 }
 
@@ -181,7 +181,13 @@ func labelNode(r *request) (any, error) {
 }
 
 func revoke(r *request) (any, error) {
-	return modify(r, func(c *cluster.Cluster) (bool, error) { return c.Revoke(r.name) })
+	cascade := r.URL.Query().Get(clusterapi.Cascade) == "true"
+
+	return query(r, func(c *cluster.Cluster) (any, error) {
+		c.Journal().Fence() // see modify
+
+		return c.RevokeAndList(r.name, r.peer.Name, cascade)
+	})
 }
 
 func noSuchEndpoint(*request) (any, error) {

@@ -53,7 +53,7 @@ func TestSafety_suppliedKeyIsNeverShown(t *testing.T) {
 		{Certificate: pair.Key, Key: pair.Certificate}, {Certificate: pair.Certificate, Key: strings.ReplaceAll(pair.Key, "\n", " ")},
 	} {
 		for pattern := range f.routes(jailapi.Endpoints()) {
-			if strings.HasPrefix(pattern, "GET") && pattern != jailapi.BackUpStore || pattern == jailapi.DiffIngress || pattern == jailapi.PutIngress {
+			if strings.HasPrefix(pattern, "GET") || pattern == jailapi.DiffIngress || pattern == jailapi.PutIngress {
 				var body json.RawMessage
 				err := f.operator.Call(t.Context(), strings.ReplaceAll(pattern, "{node}", "x"), "x", doc, &body)
 				check(pattern, fmt.Sprint(string(body), err))
@@ -64,7 +64,7 @@ func TestSafety_suppliedKeyIsNeverShown(t *testing.T) {
 }
 
 func TestSafety_deposedLeaderReportsNoSuccess(t *testing.T) {
-	for _, pattern := range []string{jailapi.PutJail, jailapi.UncordonNode, jailapi.DeleteVolume, jailapi.BackUpStore} {
+	for _, pattern := range []string{jailapi.PutJail, jailapi.UncordonNode, jailapi.DeleteVolume, jailapi.Revoke} {
 		f := start(t)
 		f.addNode()
 		must.Do(f.put("x"))

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,6 +29,7 @@ type server struct {
 	env      plugin.Env
 	settings settings
 	config   cluster.Config
+	db       store.Store
 	ca       pki.Credentials
 	serving  atomic.Pointer[pki.Credentials]
 	term     atomic.Pointer[term] // nil unless leading
@@ -70,6 +72,7 @@ func (s *server) serve(ctx context.Context, db store.Store) error {
 	}
 
 	s.config.SecretKey = key
+	s.db = db
 
 	set := &s.settings
 	s.metrics = daemon.MetricsHandler(s.registry(), s.env.Log)
@@ -95,9 +98,20 @@ func (s *server) serve(ctx context.Context, db store.Store) error {
 	}
 
 	web.AddTLS("addr", listener, pki.ServerTLS(s.credentials), s.handler())
+	s.serveExports(web)
 	s.health.SetReady(false, errors.New("this control plane is not the leader"))
 
-	return web.Run(ctx, func(ctx context.Context) error { return s.campaign(ctx, db) })
+	return web.Run(ctx, func(ctx context.Context) error {
+		var chores sync.WaitGroup
+		defer chores.Wait()
+
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+
+		chores.Go(func() { s.keepOperatorValid(ctx) })
+
+		return s.campaign(ctx, db)
+	})
 }
 
 // reachableAddress returns the address at which other hosts can reach a listener. If the listener is bound to all

@@ -116,14 +116,14 @@ func TestRoutes_enforceRoles(t *testing.T) {
 		credentials pki.Credentials
 		allowed     string
 	}{
-		{"missing", pki.Credentials{CA: operator.CA}, `POST /join`},
+		{"missing", pki.Credentials{CAs: operator.CAs}, `POST /join`},
 		{"revoked", revoked, `POST /join`},
 		{"another key", must.Get(f.ca.Issue("operator", "alice", time.Now())), `POST /join`},
 		{"expired", expired, ``},
 		{"foreign", foreign, ``},
 		{"the node", f.enrol("node", "x"), common + `|.*/(heartbeat|lease)`},
 		{"another node", f.enrol("node", "y"), common},
-		{"viewer", f.enrol("viewer", "bob"), common + `|GET /(events|moves)|GET .*/(revisions|snapshots|move)|GET (/nodes/{node})?/(nodes|services|ingresses|jails|secrets|volumes|images|usage)(/{name})?`},
+		{"viewer", f.enrol("viewer", "bob"), common + `|GET /(events|moves|health)|GET .*/(revisions|snapshots|move)|GET (/nodes/{node})?/(nodes|services|ingresses|jails|secrets|volumes|images|usage)(/{name})?`},
 		{"operator", operator, common + `|GET .*|(PUT|DELETE) .*/({name}|archive|snapshots|move)|POST .*(diff|cordon|drain|approve|labels|revoke|tokens|undo|restart|stop|start|scale|check|pull|lock|signal|exec|snapshots|backups|restore|verify|find|recover|promote|lost|move)`},
 	} {
 		client := f.client(tt.credentials)

@@ -113,10 +113,13 @@ fails 'may not' keel delete jail/db --context-file bob.json
 fails 'may not' keel exec db --context-file bob.json -- /connect web:80
 fails 'may not' keel cluster label a disk=hdd --context-file bob.json
 fails 'may not' keel restart db --context-file bob.json
+keel get identities bob -o yaml | grep -A 1 ^creators: | grep admin-
 keel cluster revoke bob
 fails revoked keel get nodes --context-file bob.json
 
-keel cluster export snapshot
+fails 'as root on the host' keel cluster export snapshot --state-dir laptop
+keel cluster export snapshot --state-dir cp
+keel get members | grep Leader
 keel apply -f late.yaml --node a --wait
 kill $controlplane
 wait $controlplane

@@ -104,7 +104,7 @@ type Member struct {
 // New returns a Member that resumes from the state file. It fails if the file is unreadable, or was written by a newer
 // Keel.
 func New(options Options) (*Member, error) {
-	cluster := pki.Fingerprint(options.Client.Credentials().CA)
+	cluster := pki.Fingerprint(options.Client.Credentials().Issuer())
 
 	saved, err := loadState(options.StateFile, cluster)
 	if err != nil {

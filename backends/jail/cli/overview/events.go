@@ -53,8 +53,8 @@ func (pg *pages) withEvents(tables []ui.Table, objects ...ui.Ref) []ui.Table {
 }
 
 func (d diagnosis) addStoreBackupProblem(ps *ui.Problems) {
-	failure, isFailing := clusterapi.StoreBackupFailure(d.fleet.events)
-	if !isFailing {
+	failure := clusterapi.StoreBackupState(d.fleet.events)
+	if failure.Reason != clusterapi.StoreBackupFailed {
 		return
 	}
 
@@ -62,7 +62,7 @@ func (d diagnosis) addStoreBackupProblem(ps *ui.Problems) {
 		State: ui.Failed,
 		Title: "Cluster backup failing",
 		Cause: "At " + ui.Time(failure.Time) + ": " + failure.Message,
-		Remedies: []ui.Remedy{d.fleet.keel("Fix the cause, then check for the event "+clusterapi.StoreBackupResumed,
+		Remedies: []ui.Remedy{d.fleet.keel("Fix the cause, then check for the event "+clusterapi.StoreBackupWorks,
 			"get", "events")},
 	})
 }

@@ -58,6 +58,7 @@ type fleet struct {
 	volumes   []jailapi.Volume
 	moves     []clusterapi.Move
 	events    []clusterapi.Event
+	health    clusterapi.Health
 	disk      jailapi.Disk      // only on a single host
 	updates   []jailapi.Updates // only on a single host
 
@@ -81,6 +82,7 @@ func Read(ctx context.Context, server Server, now time.Time) (ui.Fleet, error) {
 		lists[jailapi.GetServices] = &f.services
 		lists[jailapi.GetMoves] = &f.moves
 		lists[jailapi.GetEvents] = &f.events
+		lists[jailapi.GetClusterHealth] = &f.health
 	} else {
 		lists[jailapi.GetHost] = &f.disk
 		lists[jailapi.GetUpdates] = &f.updates

@@ -106,12 +106,23 @@ func TestProblems(t *testing.T) {
 		{"healthy", nil, nil},
 		{
 			"the control plane cannot back itself up",
-			responses{jailapi.GetEvents: `[{"reason": "StoreBackupResumed"}, {"reason": "StoreBackupFailed"}, {}]`},
+			responses{jailapi.GetEvents: `[{"reason": "StoreBackupWorks"}, {"reason": "StoreBackupFailed"}, {}]`},
 			[]string{"Cluster backup failing: keel get events"},
 		},
 		{
+			"one of three servers is lost",
+			responses{jailapi.GetClusterHealth: `{"members": [{"kind": "controlplane", "status": "Follower"},
+				{"kind": "controlplane", "status": "Down"}, {"kind": "etcd", "status": "Down"}]}`},
+			[]string{"Control plane down: systemctl status keel-controlplane", "etcd member down: systemctl status etcd"},
+		},
+		{
+			"certificates expire",
+			responses{jailapi.GetClusterHealth: `{"expiring": [{"kind": "user", "name": "ci"}, {"kind": "etcd"}]}`},
+			[]string{"Certificate expires soon: keel cluster revoke ci", "Certificate expires soon: keel get members"},
+		},
+		{
 			"it can again",
-			responses{jailapi.GetEvents: `[{"reason": "StoreBackupFailed"}, {"reason": "StoreBackupResumed"}]`},
+			responses{jailapi.GetEvents: `[{"reason": "StoreBackupFailed"}, {"reason": "StoreBackupWorks"}]`},
 			nil,
 		},
 		{

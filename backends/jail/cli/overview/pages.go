@@ -34,6 +34,9 @@ func (pg *pages) newOverview() ui.Page {
 	pg.diagnosis.addOutage(&ps)
 	pg.diagnosis.addDiskProblem(&ps, "", pg.fleet.disk)
 	pg.diagnosis.addStoreBackupProblem(&ps)
+	addEach(&ps, pg.fleet.health.Members, pg.diagnosis.addMemberProblem)
+	addEach(&ps, pg.fleet.health.Expiring, pg.diagnosis.addExpiryProblem)
+
 	addEach(&ps, pg.fleet.nodes, pg.diagnosis.addNodeProblems)
 	addEach(&ps, slices.Sorted(maps.Keys(pg.fleet.releases)), pg.diagnosis.addReleaseProblem)
 	addEach(&ps, pg.fleet.updates, pg.diagnosis.addUpdateProblems)
@@ -47,6 +50,11 @@ func (pg *pages) newOverview() ui.Page {
 		page.Tables = []ui.Table{pg.nodeTable(), pg.serviceTable(), pg.ingressTable()}
 	} else if len(pg.fleet.ingresses) > 0 {
 		page.Tables = []ui.Table{pg.ingressTable()}
+	}
+
+	// A single control plane that answers is no news.
+	if len(pg.fleet.health.Members) > 1 {
+		page.Tables = append(page.Tables, pg.memberTable())
 	}
 
 	if !pg.fleet.IsCluster {

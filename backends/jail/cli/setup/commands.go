@@ -1,5 +1,5 @@
-// Package setup implements keel cluster init, join and restore, which make a Linux server with systemd part of a
-// cluster, and keel cluster backups. Package plugins/all registers them through [Commands].
+// Package setup implements keel cluster init, join, use-etcd and restore, which make a Linux server with systemd part
+// of a cluster, and keel cluster backups. Package plugins/all registers them through [Commands].
 //
 // The setup commands check the host, edit the settings file and start the services, as an operator would otherwise do
 // by hand. Each command can be repeated. A server represents the host, and a settingsFile its /etc/keel/keel.yaml.
@@ -88,6 +88,21 @@ token is not stored. This command needs systemd, and edits /etc/keel/keel.yaml.`
 		Settings: func() any { return new(joinSettings) },
 		Run:      onServer(joinCluster),
 	}, {
+		Name:    "cluster use-etcd",
+		Args:    "HOST...",
+		Summary: "configure this server as one of several control planes that share etcd",
+		Long: `Configure this server as one of several control planes that store their state in
+etcd. Each HOST runs a control plane and an etcd member. The certificates for
+etcd are etcd-ca.crt, etcd.crt and etcd.key in /etc/keel.
+
+The command keeps all other settings. It neither starts a service nor moves the
+state of an existing cluster. It needs systemd, and edits /etc/keel/keel.yaml.`,
+		Example: `  # As root on the second of three servers, with a copy of the first server's
+  # /etc/keel/keel.yaml in first.yaml
+  keel cluster use-etcd 192.0.2.11 192.0.2.22 192.0.2.23 --settings-from first.yaml`,
+		Settings: func() any { return new(etcdSettings) },
+		Run:      onServer(useEtcd),
+	}, {
 		Name:    "cluster restore",
 		Args:    "[ID]",
 		Summary: "restore a lost control plane on this server, from its scheduled backups",
@@ -96,7 +111,8 @@ settings, and start it on this server. Without ID, the latest backup is
 restored. keel cluster backups lists the IDs.
 
 The nodes reconnect once the control plane's DNS name points to this server.
-This command needs systemd, and edits /etc/keel/keel.yaml.
+The restored control plane uses the embedded store, even if the lost one used
+etcd. This command needs systemd, and edits /etc/keel/keel.yaml.
 
 To restore a file from keel cluster export, use keel cluster import instead.`,
 		Example: `  # As root, with the settings of a restic repository in /etc/keel/backup.env

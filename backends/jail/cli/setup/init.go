@@ -120,7 +120,7 @@ func (s *server) checkRepeatable(address string, set clusterSettings) error {
 		}
 	}
 
-	if node.Certificate != nil && !bytes.Equal(node.CA, operator.CA) {
+	if node.Certificate != nil && !bytes.Equal(node.Issuer(), operator.Issuer()) {
 		return errors.New("this server is a node of a cluster already: to replace its control plane, run keel cluster restore")
 	}
 

@@ -110,7 +110,7 @@ func (s *server) join(ctx context.Context, node candidate, token string) error {
 	var network clusterapi.Network
 
 	err = start(ctx, agentSection, func() (err error) {
-		network, err = member.SavedNetwork(s.agentDir()+agent.ClusterStateFile, pki.Fingerprint(joined.CA))
+		network, err = member.SavedNetwork(s.agentDir()+agent.ClusterStateFile, pki.Fingerprint(joined.Issuer()))
 		if err == nil && !network.Routes[joined.Subnet].IsValid() {
 			return errors.New("the agent has not heard from the control plane")
 		}

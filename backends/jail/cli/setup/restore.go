@@ -22,7 +22,7 @@ import (
 )
 
 func (b backupSettings) repository() (backup.Repository, error) {
-	if b.Credentials == "" {
+	if b.Credentials == "" || b.Credentials == controlplane.NoBackups {
 		return backup.Repository{}, usage("specify the repository with --backup-credentials")
 	}
 
@@ -92,7 +92,7 @@ If you revoked any certificates after the backup, revoke them again.
 Then look for nodes that await approval:
   export KEEL_CONTEXT=%s
   keel get nodes
-`, r.entry.ID, timeOf(r.entry), address, s.operatorFile())
+`, r.entry.ID, timeOf(r.entry), strings.Join(r.Settings.Advertise, " or "), s.operatorFile())
 
 	return nil
 }
@@ -127,11 +127,6 @@ func (s *server) fetchBackup(ctx context.Context, set backupSettings) (r restora
 }
 
 func (s *server) restore(ctx context.Context, r restoration) error {
-	if s.settings.text(controlPlaneSection, "store") == "etcd" {
-		return fmt.Errorf("this command can only restore into the embedded store: "+
-			"remove the setting store and the settings for etcd from %s", s.settings.path)
-	}
-
 	for _, address := range r.Settings.Advertise {
 		if _, err := pki.FetchCA(ctx, address, r.entry.Cluster); err == nil {
 			return fmt.Errorf("the cluster's control plane still runs at %s: stop it first", address)
@@ -173,6 +168,10 @@ func (s *server) restoreFiles(ctx context.Context, r restoration) error {
 		"outage-timeout":     r.Settings.OutageTimeout,
 		"backup-interval":    r.Settings.BackupInterval,
 		"backup-credentials": r.repository.Credentials,
+
+		// A survivor of a lost quorum still has the settings for etcd.
+		"store":          nil,
+		"etcd-endpoints": nil,
 	})
 }
 

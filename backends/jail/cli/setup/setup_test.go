@@ -3,6 +3,7 @@ package setup
 import (
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http/httptest"
 	"os"
 	"strings"
@@ -89,14 +90,15 @@ func TestRestore_replacesNothing(t *testing.T) {
 	r.entry.Cluster = pki.Fingerprint(old.Certificate().Raw)
 	r.Settings.Advertise = []string{old.Listener.Addr().String()}
 	r.SecretKey = "restored"
+	s.env.Args = []string{"192.0.2.1"}
+	s.env.Out = io.Discard
 	r.Records = map[string]json.RawMessage{state.MetaKey: state.Encode(state.Meta{Ranges: state.Ranges{Encrypted: true}})}
 
 	for _, step := range []struct {
 		change func()
 		want   string
 	}{
-		{func() { s.settings.sections[controlPlaneSection]["store"] = "etcd" }, "embedded store"},
-		{func() { delete(s.settings.sections[controlPlaneSection], "store") }, "still runs"},
+		{func() { must.Do(useEtcd(t.Context(), s, new(etcdSettings))) }, "still runs"},
 		{func() { old.Close(); write(key, "another") }, "holds a different key"},
 		{func() { must.Do(os.Remove(key)) }, "<nil>"},
 		{func() {}, "not empty"},
@@ -114,6 +116,41 @@ func TestRestore_replacesNothing(t *testing.T) {
 
 	if must.Get(readSettings(s.settings.path)).text(controlPlaneSection, "network") != "wireguard" {
 		t.Error("an old setting of this host would turn the encryption off")
+	}
+
+	if restored := must.Get(readSettings(s.settings.path)).sections[controlPlaneSection]; restored["store"] != nil || restored["etcd-endpoints"] != nil {
+		t.Errorf("the settings still name etcd: %v", restored)
+	}
+}
+
+func TestUseEtcd_keepsTheSettings(t *testing.T) {
+	s, dir := newServer(t)
+	s.env.Args = []string{"192.0.2.1", "2001:db8::2"}
+	s.env.Out = io.Discard
+
+	first := dir + "/first.yaml"
+	if useEtcd(t.Context(), s, &etcdSettings{From: first}) == nil {
+		t.Error("a missing file is accepted")
+	}
+
+	write(first, `{controlplane: {addr: ":8000", metrics-addr: "192.0.2.1:9", backup-credentials: /b}, jail-agent: {node-id: first}}`)
+	must.Do(useEtcd(t.Context(), s, &etcdSettings{From: first}))
+
+	saved := must.Get(readSettings(s.settings.path))
+
+	for key, want := range map[string]string{
+		"state-dir":          dir,
+		"backup-credentials": "/b",
+		"advertise-addr":     "[192.0.2.1:8000 [2001:db8::2]:8000]",
+		"metrics-addr":       "<nil>",
+	} {
+		if got := fmt.Sprint(saved.sections[controlPlaneSection][key]); got != want {
+			t.Errorf("%s is %s, want %s", key, got, want)
+		}
+	}
+
+	if saved.text(agentSection, "node-id") == "first" {
+		t.Error("this host has taken the name of the other")
 	}
 }
 
@@ -139,7 +176,7 @@ func TestNetworkOf_keepsTheEncryptionOfThisHost(t *testing.T) {
 func TestJoin_asksAgainBeforeItChangesSettings(t *testing.T) {
 	s, dir := newServer(t)
 	ca := must.Get(pki.NewCA(time.Now()))
-	token := pki.Fingerprint(ca.CA) + ".secret"
+	token := pki.Fingerprint(ca.Issuer()) + ".secret"
 
 	joined := clusterclient.Context{Name: "a", Servers: []string{"127.0.0.1:1"}, Credentials: ca, Token: pki.Fingerprint([]byte(token))}
 	must.Do(joined.Save(t.Context(), dir+agent.CredentialsFile))

@@ -47,13 +47,13 @@ func (c *Cluster) Join(request clusterapi.JoinRequest, now time.Time) (role stri
 	}
 
 	// The lost machine may still exist, and return with the old key.
-	if node != nil && node.Lost && previous != joining {
+	if node != nil && node.Lost && previous.Identity != joining {
 		c.identities.Dismiss(node.Name)
 	}
 
-	c.identities.Redeem(request.Secret, joining)
+	c.identities.Redeem(request.Secret, joining, now)
 
-	if node != nil && previous != joining {
+	if node != nil && previous.Identity != joining {
 		c.monitor.SetRevoked(node, false)
 
 		c.state.Events.Record(
@@ -95,6 +95,35 @@ func (c *Cluster) Revoke(name string) (changed bool, err error) {
 	}
 
 	return changed, err
+}
+
+// RevokeAndList revokes a user or node, and lists the users and nodes that it has created. With cascade, it revokes
+// those too, unless that would revoke the caller.
+func (c *Cluster) RevokeAndList(name, caller string, cascade bool) (clusterapi.Revocation, error) {
+	result := clusterapi.Revocation{Created: c.identities.CreatedBy(name)}
+	names := []string{name}
+
+	for _, created := range result.Created {
+		switch {
+		case !cascade:
+		case created.Name == caller:
+			return clusterapi.Revocation{}, jailapi.Conflict.Errorf("nothing was revoked, because --cascade would revoke "+
+				"your own user %s: leave out --cascade, and revoke the listed users and nodes by name", caller)
+		default:
+			names = append(names, created.Name)
+		}
+	}
+
+	for _, name := range names {
+		changed, err := c.Revoke(name)
+		if err != nil {
+			return clusterapi.Revocation{}, err
+		}
+
+		result.Changed = result.Changed || changed
+	}
+
+	return result, nil
 }
 
 func (n Nodes) subnetFor(request clusterapi.JoinRequest) (netip.Prefix, error) {

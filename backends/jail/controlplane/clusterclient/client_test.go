@@ -107,7 +107,7 @@ func TestJoin_protectsTheTokenAndTheKey(t *testing.T) {
 
 	join := func(server, issuer pki.Credentials, name, secret string, handler http.HandlerFunc) error {
 		servers := []string{serve(t, server, "controlplane", handler)}
-		_, err := Join(t.Context(), path, servers, pki.Fingerprint(issuer.CA)+"."+secret, name, clusterapi.NodeInfo{})
+		_, err := Join(t.Context(), path, servers, pki.Fingerprint(issuer.Issuer())+"."+secret, name, clusterapi.NodeInfo{})
 
 		return err
 	}

@@ -85,7 +85,7 @@ func Join(
 	tokenFingerprint := pki.Fingerprint([]byte(token))
 
 	joining, err := Load(path)
-	sameMember := pki.Fingerprint(joining.CA) == caFingerprint && joining.Name == name
+	sameMember := pki.Fingerprint(joining.Issuer()) == caFingerprint && joining.Name == name
 
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -106,10 +106,12 @@ func Join(
 		joining.TunnelKey = newTunnelKey()
 	}
 
-	joining.CA, err = fetchCA(ctx, joining.Servers, caFingerprint)
+	ca, err := fetchCA(ctx, joining.Servers, caFingerprint)
 	if err != nil {
 		return Context{}, err
 	}
+
+	joining.CAs = [][]byte{ca}
 
 	// Save the key before redeeming the token. If the response is lost, only the same key may repeat the request.
 	if err := joining.Save(ctx, path); err != nil {

@@ -6,6 +6,7 @@ package identity
 import (
 	"crypto/ed25519"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,7 +25,7 @@ type Registry struct {
 	prunedAt time.Time
 
 	mu         sync.RWMutex // held while changing identities, and while Authenticate reads it
-	identities map[string]clusterapi.Identity
+	identities map[string]clusterapi.IdentityRecord
 	removed    map[string]clusterapi.Identity // the dismissed nodes by key, because a new node may take the name
 }
 
@@ -33,7 +34,7 @@ func NewRegistry(journal *state.Journal, records *state.Records) *Registry {
 	registry := &Registry{
 		journal:    journal,
 		tokens:     map[string]state.TokenRecord{},
-		identities: map[string]clusterapi.Identity{},
+		identities: map[string]clusterapi.IdentityRecord{},
 		removed:    map[string]clusterapi.Identity{},
 	}
 
@@ -45,8 +46,8 @@ func NewRegistry(journal *state.Journal, records *state.Records) *Registry {
 }
 
 // List returns all nodes and users, sorted by name.
-func (r *Registry) List() []clusterapi.Identity {
-	all := make([]clusterapi.Identity, 0, len(r.identities))
+func (r *Registry) List() []clusterapi.IdentityRecord {
+	all := make([]clusterapi.IdentityRecord, 0, len(r.identities))
 	for _, name := range state.SortedKeys(r.identities) {
 		all = append(all, r.identities[name])
 	}
@@ -55,7 +56,7 @@ func (r *Registry) List() []clusterapi.Identity {
 }
 
 // Get returns a node or user.
-func (r *Registry) Get(name string) (clusterapi.Identity, error) {
+func (r *Registry) Get(name string) (clusterapi.IdentityRecord, error) {
 	identity, exists := r.identities[name]
 	if !exists {
 		return identity, clusterapi.Missing("identity", name)
@@ -64,8 +65,12 @@ func (r *Registry) Get(name string) (clusterapi.Identity, error) {
 	return identity, nil
 }
 
-// Set stores an identity.
+// Set stores an identity that has no creator.
 func (r *Registry) Set(identity clusterapi.Identity) {
+	r.put(clusterapi.IdentityRecord{Identity: identity})
+}
+
+func (r *Registry) put(identity clusterapi.IdentityRecord) {
 	r.mu.Lock()
 	r.identities[identity.Name] = identity
 	r.mu.Unlock()
@@ -83,7 +88,7 @@ func (r *Registry) Authenticate(peer pki.Peer) error {
 	_, wasRemoved := r.removed[presented.Key]
 
 	switch {
-	case r.identities[peer.Name] == presented:
+	case r.identities[peer.Name].Identity == presented:
 		return nil
 	case wasRemoved:
 		return jailapi.Gone.Errorf("node %s was removed or declared lost, and its key is revoked: join with a new token", peer.Name)
@@ -109,7 +114,7 @@ func (r *Registry) Remove(name string) error {
 // A node only stops for this explicit answer, and not merely because it is refused. A control plane with an outdated
 // store may refuse nodes that are still in production.
 func (r *Registry) Dismiss(name string) {
-	identity := r.identities[name]
+	identity := r.identities[name].Identity
 
 	r.mu.Lock()
 	r.removed[identity.Key] = identity
@@ -131,9 +136,17 @@ func (r *Registry) Revoke(name string) (changed bool, err error) {
 	})
 
 	identity.Revoked = true
-	r.Set(identity)
+	r.put(identity)
 
 	return true, nil
+}
+
+// CreatedBy returns the users and nodes that have joined with a token from the named user, or from a user that the
+// named user has created in turn. It omits those that are revoked, and sorts the others by name.
+func (r *Registry) CreatedBy(name string) []clusterapi.IdentityRecord {
+	return slices.DeleteFunc(r.List(), func(identity clusterapi.IdentityRecord) bool {
+		return identity.Revoked || !slices.Contains(identity.Creators, name)
+	})
 }
 
 // CheckJoin validates a join request, and returns the identity that the request is entitled to. It changes nothing. The
@@ -153,7 +166,7 @@ func (r *Registry) CheckJoin(
 	// operator has created the token for that node.
 	newKeyForNode := token.Node == request.Name && previous.Role == clusterapi.RoleNode
 	nameFreed := newKeyForNode || (previous.Revoked && !nodeExists)
-	nameTaken := exists && previous != joining && !nameFreed
+	nameTaken := exists && previous.Identity != joining && !nameFreed
 	nameErr := apijail.CheckName(request.Name)
 
 	var err error
@@ -195,11 +208,30 @@ func (r *Registry) CheckJoin(
 }
 
 // Redeem marks a token as used, and stores the identity that [Registry.CheckJoin] has returned for it.
-func (r *Registry) Redeem(secret string, identity clusterapi.Identity) {
+func (r *Registry) Redeem(secret string, identity clusterapi.Identity, now time.Time) {
 	hash := fingerprint(secret)
 	token := r.tokens[hash]
 	token.UsedBy = identity
 	r.putToken(hash, token)
 
-	r.Set(identity)
+	record := clusterapi.IdentityRecord{Identity: identity, Joined: now}
+	if identity.Role != clusterapi.RoleNode {
+		record.Expires = now.Add(pki.Lifetime)
+	}
+
+	creators := slices.Concat([]string{token.CreatedBy}, r.identities[token.CreatedBy].Creators)
+
+	// A key that joins again remains the creation of those who first admitted it.
+	if previous := r.identities[identity.Name]; previous.Identity == identity {
+		record.Joined = previous.Joined
+		creators = slices.Concat(previous.Creators, creators)
+	}
+
+	for _, creator := range creators {
+		if creator != identity.Name && !slices.Contains(record.Creators, creator) {
+			record.Creators = append(record.Creators, creator)
+		}
+	}
+
+	r.put(record)
 }

@@ -123,7 +123,7 @@ func TestCheckJoin(t *testing.T) {
 
 	for _, name := range []string{"bob", "carol"} {
 		addToken(r, "used-by-"+name, "alice", "viewer", "")
-		r.Redeem("used-by-"+name, identityOf("viewer", name))
+		r.Redeem("used-by-"+name, identityOf("viewer", name), now)
 	}
 
 	r.Set(clusterapi.Identity{Name: "carol", Role: "viewer", Key: "another", Revoked: true})
@@ -235,7 +235,7 @@ func TestAddToken_prunesExpiredTokensAndStoresNoSecret(t *testing.T) {
 func TestCheckJoin_bindsAUsedTokenToItsKey(t *testing.T) {
 	r := populated()
 	addToken(r, "used", "alice", "node", "a")
-	r.Redeem("used", identityOf("node", "a"))
+	r.Redeem("used", identityOf("node", "a"), now)
 	r.Set(clusterapi.Identity{Name: "a", Role: "node", Key: pki.Fingerprint(keyOf("later"))})
 
 	for _, key := range []string{"a", "later", "thief"} {
@@ -269,5 +269,74 @@ func TestAddToken_lastsAWeekAtMost(t *testing.T) {
 	for hours, want := range map[time.Duration]jailapi.Reason{-1: jailapi.Invalid, 168: 0, 169: jailapi.Invalid} {
 		request := clusterapi.TokenRequest{Role: "node", TTL: hours * time.Hour}
 		expect(t, request.TTL.String(), jailapi.ReasonOf(populated().AddToken("x", "alice", request, now)), want)
+	}
+}
+
+// admit lets a user join with a token from creator. The user's key is named after both.
+func admit(r *Registry, creator, name string) {
+	identity := identityOf("operator", name)
+	identity.Key = pki.Fingerprint(keyOf(creator + name))
+
+	addToken(r, creator+name, creator, "operator", "")
+	r.Redeem(creator+name, identity, now)
+}
+
+func TestCreatedBy_survivesTricksWithNames(t *testing.T) {
+	r := populated()
+	admit(r, "alice", "b")
+	admit(r, "b", "c")
+
+	// b and c now name each other as their creators.
+	must.Get(r.Revoke("b"))
+	admit(r, "c", "b")
+
+	// c joins again with its key, and with the token of an operator who has no creator.
+	r.Set(identityOf("operator", "admin"))
+	addToken(r, "found", "admin", "operator", "")
+	r.Redeem("found", must.Get(r.Get("c")).Identity, now)
+
+	admit(r, "alice", "revoked")
+	must.Get(r.Revoke("revoked"))
+
+	var names []string
+	for _, identity := range nextTerm(r).CreatedBy("alice") {
+		names = append(names, identity.Name)
+	}
+
+	expect(t, "created by alice", names, []string{"b", "c"})
+}
+
+func TestExpiring(t *testing.T) {
+	const day = 24 * time.Hour
+
+	// A renewal is the time at which a user presents a certificate, and that certificate's expiry.
+	type renewal struct{ at, expires time.Duration }
+
+	tests := map[string]struct {
+		renewals []renewal
+		at       time.Duration
+		want     int
+	}{
+		"a new user":               {nil, 59 * day, 0},
+		"an idle user":             {nil, 61 * day, 1},
+		"a user who has left":      {nil, 91 * day, 0},
+		"a laptop":                 {[]renewal{{31 * day, 90 * day}, {62 * day, 121 * day}}, 100 * day, 0},
+		"two commands at once":     {[]renewal{{70 * day, 90 * day}, {70*day + time.Second, 90 * day}}, 71 * day, 0},
+		"a secret in CI":           {[]renewal{{31 * day, 90 * day}, {38 * day, 90 * day}}, 61 * day, 1},
+		"a laptop and an old copy": {[]renewal{{31 * day, 90 * day}, {62 * day, 121 * day}, {63 * day, 90 * day}}, 64 * day, 1},
+	}
+
+	for what, tt := range tests {
+		r := populated()
+		admit(r, "alice", "bob")
+		admit(r, "alice", "revoked")
+		must.Get(r.Revoke("revoked"))
+
+		for _, renewed := range tt.renewals {
+			peer := pki.Peer{Role: "operator", Name: "bob", Key: keyOf("alicebob"), Expires: now.Add(renewed.expires)}
+			r.NoteRenewal(peer, now.Add(renewed.at))
+		}
+
+		expect(t, what, len(nextTerm(r).Expiring(now.Add(tt.at))), tt.want)
 	}
 }

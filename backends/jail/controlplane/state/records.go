@@ -58,7 +58,7 @@ type Records struct {
 	Volumes       map[string]VolumeRecord
 	Moves         map[string]MoveRecord
 	Secrets       map[string]SecretRecord
-	Identities    map[string]clusterapi.Identity
+	Identities    map[string]clusterapi.IdentityRecord
 	Removed       map[string]clusterapi.Identity
 	Tokens        map[string]TokenRecord
 	Serving       map[string]ServingRecord

@@ -11,6 +11,8 @@ import (
 
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/tlspu/keel/api/clusterapi"
 )
 
 // boltStore is a Store in a local bbolt file. It needs no election, because bbolt's file lock admits only one process.
@@ -97,7 +99,9 @@ func (s boltStore) Init(_ context.Context, key string, value []byte) ([]byte, er
 	return value, s.commit([]Write{{Key: key, Value: value}})
 }
 
-func (s boltStore) Lead(ctx context.Context, lead func(context.Context, map[string][]byte, Commit) error) error {
+func (boltStore) Members(context.Context) ([]clusterapi.Member, error) { return nil, nil }
+
+func (s boltStore) Read(context.Context) (map[string][]byte, error) {
 	all := map[string][]byte{}
 	err := s.view(func(records *bbolt.Bucket) error {
 		return records.ForEach(func(key, stored []byte) (err error) {
@@ -106,6 +110,12 @@ func (s boltStore) Lead(ctx context.Context, lead func(context.Context, map[stri
 			return err
 		})
 	})
+
+	return all, err
+}
+
+func (s boltStore) Lead(ctx context.Context, lead func(context.Context, map[string][]byte, Commit) error) error {
+	all, err := s.Read(ctx)
 	if err != nil {
 		return err
 	}

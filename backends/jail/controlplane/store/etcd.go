@@ -15,8 +15,9 @@ import (
 
 type etcdStore struct {
 	client   *clientv3.Client
-	data     string // the key prefix of the records
-	election string // the key prefix of the leader election
+	tls      *tls.Config // nil for plain HTTP
+	data     string      // the key prefix of the records
+	election string      // the key prefix of the leader election
 }
 
 const (
@@ -38,7 +39,7 @@ func OpenEtcd(endpoints []string, prefix string, config *tls.Config) (Store, err
 		DialKeepAliveTimeout: etcdTimeout,
 	})
 
-	return etcdStore{client: client, data: prefix + "/data/", election: prefix + "/leader"}, err
+	return etcdStore{client: client, tls: config, data: prefix + "/data/", election: prefix + "/leader"}, err
 }
 
 func (s etcdStore) Close() error { return s.client.Close() }
@@ -96,7 +97,7 @@ func (s etcdStore) Lead(ctx context.Context, f func(context.Context, map[string]
 		return err
 	}
 
-	records, err := s.readAll(ctx)
+	records, err := s.Read(ctx)
 	if err != nil {
 		return err
 	}
@@ -128,7 +129,7 @@ func campaign(ctx context.Context, election *concurrency.Election) error {
 	}
 }
 
-func (s etcdStore) readAll(ctx context.Context) (map[string][]byte, error) {
+func (s etcdStore) Read(ctx context.Context) (map[string][]byte, error) {
 	res, err := s.client.Get(ctx, s.data, clientv3.WithPrefix())
 	if err != nil {
 		return nil, unavailable(err)

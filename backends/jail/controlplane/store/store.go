@@ -12,6 +12,8 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+
+	"github.com/tlspu/keel/api/clusterapi"
 )
 
 // A Write sets a key, or deletes it if Value is nil.
@@ -28,6 +30,10 @@ type Store interface {
 	// Lead waits for leadership, and then calls f with all records and the function that writes to the store. The
 	// context of f is cancelled when leadership is lost.
 	Lead(ctx context.Context, f func(ctx context.Context, records map[string][]byte, commit Commit) error) error
+	// Read returns all records as they are at one moment. It does not need leadership.
+	Read(ctx context.Context) (map[string][]byte, error)
+	// Members probes the servers that hold the store, until ctx ends. An embedded store has none.
+	Members(ctx context.Context) ([]clusterapi.Member, error)
 	Close() error
 }
 

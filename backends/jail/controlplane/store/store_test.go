@@ -119,13 +119,13 @@ func TestEtcd_readsOnlyItsOwnIntactRecords(t *testing.T) {
 
 	must.Get(s.client.Put(t.Context(), "/keel/database/ca", "foreign"))
 
-	if got := must.Get(s.readAll(t.Context())); len(got) > 0 {
+	if got := must.Get(s.Read(t.Context())); len(got) > 0 {
 		t.Errorf("got %q", got)
 	}
 
 	must.Get(s.client.Put(t.Context(), "/keel/data/ca", "damaged"))
 
-	_, readErr := s.readAll(t.Context())
+	_, readErr := s.Read(t.Context())
 	_, initErr := s.Init(t.Context(), "ca", []byte("new"))
 
 	if !errors.Is(readErr, ErrCorrupt) || !errors.Is(initErr, ErrCorrupt) {
