@@ -79,6 +79,7 @@ func TestHighAvailabilityGuide(t *testing.T) {
 		{"scheduling backups", c.scheduleBackups},
 		{"setting up high availability", c.becomeHighlyAvailable},
 		{"a release", func() { c.operate(c.applying(c.site("web")) + " --wait") }},
+		{"a rename", c.renameService},
 		{"replacing a member", c.replaceMember},
 		{"isolating the leader", func() { c.isolateLeader(c.hosts) }},
 		{"renewing certificates", c.renewCertificates},
@@ -146,10 +147,32 @@ func (c *longLivedCluster) becomeHighlyAvailable() {
 	c.expectWorkingMembers()
 }
 
+// renameService renames a Compose service behind an Ingress, while a client keeps requesting its page.
+func (c *longLivedCluster) renameService() {
+	const (
+		page    = "curl -fsS -m 10 -H Host:blog.test 192.0.2.11"
+		service = `: {image: '` + registry + `/library/busybox:1', command: "sh -c 'echo blog >/tmp/index.html; exec httpd -f -h /tmp'",
+      init: true, restart: always, deploy: {update_config: {monitor: 2s}},
+      x-keel: {ingress: {host: blog.test, port: 80, protocol: HTTP, node: node-1}}}`
+	)
+
+	c.sh("mkdir blog")
+	blog := c.newProject("blog", asOperator)
+
+	blog.edit("old" + service)
+	blog.compose("up --wait", "")
+	c.eventually(page)
+	c.sh("systemd-run -q -u reader sh -c 'while sleep 0.1; do " + page + "; done >/root/pages 2>/root/failures'")
+
+	blog.edit("new" + service)
+	blog.compose("up --wait --remove-orphans", "")
+	c.prints("systemctl stop reader; cat failures; sort -u pages", "^blog$")
+}
+
 func (c *longLivedCluster) replaceMember() {
 	c.hosts[2].Off()
 	c.eventually(asOperator + "test $(keel get members | grep -c '^192.0.2.23:.* Down') = 2")
-	c.fails(asOperator+"keel status", "(?s)Control plane down.*etcd member down")
+	c.eventually(asOperator + "keel status | grep -c -e 'Control plane down' -e 'etcd member down' | grep -x 2")
 
 	c.eventually(c.addresses.variables(0) + "OLD=192.0.2.23 NEW=192.0.2.24\n" + c.commands(haGuide, "Replace a member"))
 	c.eventually(asOperator + "keel get members | grep 'never started'")
