@@ -15,6 +15,13 @@ func (s IngressSpec) WithProtectionOf(other IngressSpec) (protected IngressSpec,
 	protected = s
 	protected.Access = slices.Clone(s.Access)
 
+	// The login of a longer prefix replaces that of a shorter one, and so could admit users whom other has locked out.
+	for i, own := range protected.Access {
+		if login := other.loginAt(own.Prefix); own.BasicAuth != nil && login != (BasicAuth{}) {
+			protected.Access[i].BasicAuth = &login
+		}
+	}
+
 	for _, rule := range other.Access {
 		i := slices.IndexFunc(protected.Access, func(own AccessRule) bool { return strings.EqualFold(own.Prefix, rule.Prefix) })
 		if i < 0 {

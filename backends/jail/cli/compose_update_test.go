@@ -182,6 +182,42 @@ func TestComposeUpdate_checksTheRepositoryBeforeItPulls(t *testing.T) {
 	h.refusesUpdate(" --git-pull", "git fetch has exited")
 }
 
+func TestComposeUpdate_aCommitCannotReachWhatGitDoesNotTrack(t *testing.T) {
+	t.Parallel()
+	parts.Need(t, "git")
+
+	const (
+		commit = "cd ../upstream; git add -Af; git -c user.name=a -c user.email=a@b.c commit -qm next"
+		revert = "git -C ../upstream reset -q --hard HEAD~"
+	)
+
+	h := startNightlyHost(t)
+	h.declare("")
+	h.sh("git init -q ../upstream; mv compose.yaml ../upstream; rmdir data; printf 'state\n.env\n' >../upstream/.gitignore; " +
+		commit + "; git clone -q . ../shop; cd ../shop; mkdir -p data state/db; echo A=mine >.env; git init -q plugins/private")
+	h.compose("up --detach")
+
+	h.sh("touch ../upstream/state; " + commit)
+	h.refusesUpdate(" --git-pull", "replace the directory state")
+	h.sh("test -d state/db; " + revert)
+
+	h.sh("echo A=theirs >../upstream/.env; " + commit)
+	h.refusesUpdate(" --git-pull", "git merge has exited")
+	h.sh("grep mine .env; " + revert)
+
+	h.sh("git config include.path ../not-yet-committed")
+	h.refusesUpdate(" --git-pull", "remove the setting include.path")
+
+	h.sh("mkdir -m 777 ../open; git config include.path ../../open/config")
+	h.refusesUpdate(" --git-pull", "another user can write to")
+
+	h.sh("git config include.path more")
+	h.compose("update --git-pull")
+
+	h.sh("sed 's|restart|volumes: [./plugins:/plugins:ro], restart|' compose.yaml >../upstream/compose.yaml; " + commit)
+	h.refusesUpdate(" --git-pull", h.project+"/plugins")
+}
+
 func TestComposeUpdate_aCommitCannotLeaveAProjectBelowTheTopOfItsRepository(t *testing.T) {
 	t.Parallel()
 	parts.Need(t, "git")

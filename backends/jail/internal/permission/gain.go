@@ -1,8 +1,11 @@
 package permission
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -124,7 +127,20 @@ func readsProject(v apijail.Volume, project string) bool {
 	source := rootfs.Follow(v.HostPath).Target
 	isBelow := project != "" && source != project && rootfs.Within(source, project)
 
-	return v.ReadOnly && isBelow && !IsInRepository(source)
+	return v.ReadOnly && isBelow && !IsInRepository(source) && !mayContainRepository(source)
+}
+
+// mayContainRepository reports whether a directory has an entry named .git below it, or cannot be read.
+func mayContainRepository(dir string) bool {
+	err := filepath.WalkDir(dir, func(entry string, _ fs.DirEntry, err error) error {
+		if filepath.Base(entry) == ".git" {
+			return fs.ErrExist
+		}
+
+		return err
+	})
+
+	return err != nil && !errors.Is(err, fs.ErrNotExist)
 }
 
 // IsInRepository reports whether a path is at or below a directory named .git.
