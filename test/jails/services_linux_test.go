@@ -67,7 +67,7 @@ func (o *observed) secretOfAService() {
 	o.prints(asOperator+"keel get secrets", "earlier values are in use by service/web")
 
 	// aHVudGVyMg is the unused value in base64.
-	const find = "grep -a -l -e hunter2 -e aHVudGVyMg "
+	const find = "grep -s -a -l -e hunter2 -e aHVudGVyMg "
 
 	o.operate("keel cluster export backup; zcat <backup >records; grep -q secret/config records")
 	o.fails(find+"records /var/db/keel-controlplane/cluster.db", "^$")
