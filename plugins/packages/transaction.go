@@ -174,7 +174,7 @@ func withdraw(ctx context.Context, c handler.Call) error {
 }
 
 // doTransaction makes a change of which t is the simulation. It first copies the packages that t changes or removes. If
-// apt fails halfway, doTransaction restores them at once, so that no package remains half configured.
+// apt fails halfway, or an upgrade breaks a package's own service, doTransaction restores them at once.
 func (j *job) doTransaction(ctx context.Context, change Change, t host.Transaction) error {
 	w := j.writerOf(j.call)
 
@@ -194,6 +194,11 @@ func (j *job) doTransaction(ctx context.Context, change Change, t host.Transacti
 		return retryingRunner{client: j.client}.wait(who, lockPause)
 	}
 
+	services, err := j.findRunningServices(ctx, t)
+	if err != nil {
+		return err
+	}
+
 	t, err = j.stage(ctx, j.call, t)
 	if err != nil {
 		return err
@@ -201,7 +206,11 @@ func (j *job) doTransaction(ctx context.Context, change Change, t host.Transacti
 
 	before := j.found[0].All
 	wasInterrupted := j.found[0].Interrupted != ""
+
 	failure := j.do(ctx, change)
+	if failure == nil {
+		failure = services.verify(ctx)
+	}
 
 	switch {
 	case j.isAt(before), mustWait(failure): // in the latter case, the changes are those of the lock's holder

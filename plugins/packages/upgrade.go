@@ -14,7 +14,6 @@ import (
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
-	"github.com/tlspu/keel/core/service/systemd"
 	"github.com/tlspu/keel/core/statefile"
 	"github.com/tlspu/keel/plugins/packages/dpkg"
 )
@@ -37,7 +36,12 @@ type upgrade struct {
 type upgradeRecord struct {
 	Text string    `json:"text"`
 	Time time.Time `json:"time"`
+	// Excluded lists the patterns that every run with this text has excluded. Those packages are still owed to a resource
+	// that has the same text, and does not exclude them.
+	Excluded []string `json:"excluded,omitempty"`
 }
+
+func (u *upgrade) includes(pattern string) bool { return !slices.Contains(u.Exclude, pattern) }
 
 // scope returns the start of the names of the records. It keeps a resource for security updates, for example, apart from
 // one for all updates that happens to have the same text.
@@ -71,7 +75,7 @@ func (u *upgrade) recorded(files *host.View) (isDone bool, latestText string, _ 
 			return false, "", err
 		}
 
-		isDone = isDone || r.Text == u.text
+		isDone = isDone || (r.Text == u.text && !slices.ContainsFunc(r.Excluded, u.includes))
 
 		if r.Time.After(latest.Time) {
 			latest = r
@@ -105,7 +109,7 @@ func (c client) observeUpgrade(ctx context.Context, req handler.Request) (declar
 	}
 
 	found := drift.Field{Path: field}
-	if latest != "" {
+	if latest != "" && latest != u.text { // the latter after an exclusion was removed
 		found.Value = latest
 	}
 
@@ -161,7 +165,13 @@ func (j *job) ensureUpgrade(ctx context.Context) (changed bool, _ error) {
 		return true, err
 	}
 
-	record := upgradeRecord{Text: u.text, Time: j.now().UTC()}
+	record := upgradeRecord{Text: u.text, Time: j.now().UTC(), Excluded: u.Exclude}
+
+	var earlier upgradeRecord
+	if recordFormat().Load(j.call.Files, u.file(), &earlier) == nil {
+		record.Excluded = slices.DeleteFunc(earlier.Excluded, u.includes)
+	}
+
 	if err := recordFormat().Save(ctx, j.call.Tree.Own(), u.file(), record, host.Attr{Parents: 0o755}); err != nil {
 		return true, err
 	}
@@ -231,10 +241,7 @@ func (j *job) noteRestarts(ctx context.Context, t host.Transaction) error {
 		j.call.Note("cannot tell which services still use old files: " + err.Error())
 	}
 
-	units = slices.DeleteFunc(units, func(unit string) bool {
-		return slices.ContainsFunc(j.call.Restarts, func(listed string) bool { return systemd.FullName(listed) == unit })
-	})
-
+	units = slices.DeleteFunc(units, j.isListed)
 	if len(units) > 0 {
 		j.call.Note("these services use old files until they restart: " + strings.Join(units, ", "))
 	}

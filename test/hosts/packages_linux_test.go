@@ -146,6 +146,41 @@ func TestPackages_aNewSeriesIsNeverDowngraded(t *testing.T) {
 	h.expectWeb("2.0")
 }
 
+func TestPackages_anUpgradeChecksThePackagesOwnServices(t *testing.T) {
+	h := bootWeb(t)
+	h.write("/etc/keel/keel.yaml", "apply: {stability-window: 3s}")
+
+	h.packaging("web 1.5; touch /broken-1.5")
+
+	for _, rest := range []string{"", ", rollout: {minReadySeconds: 1, healthChecks: [':']}"} {
+		h.expect("apply"+h.packages("upgrade: a", rest), 16, "web.service", "at their earlier versions again")
+		h.expectWeb("1.4")
+	}
+
+	// A service that was already down does not prevent the update that may repair it.
+	h.must("touch /broken-1.4; systemctl restart web")
+	h.await("systemctl is-failed web")
+	h.expect("apply"+h.packages("upgrade: a", ""), 0, "web 1.4 -> 1.5")
+}
+
+func TestPackages_anExcludedUpdateIsStillOwed(t *testing.T) {
+	h := bootWeb(t)
+
+	h.packaging("offer other 1.0.1; install_now other; offer other 1.0.2; web 1.5")
+	h.expect("apply"+h.packages("upgrade: a, exclude: '*web'", ""), 0, "other 1.0.1 -> 1.0.2")
+	h.expectWeb("1.4")
+
+	h.expect("diff"+h.packages("upgrade: a, exclude: other", ""), 14, "1.5")
+	h.expect("apply"+h.packages("upgrade: a, exclude: other", ""), 0)
+	h.expectWeb("1.5")
+
+	h.packaging("offer other 1.0.3; web 1.6; refresh")
+
+	for _, exclusion := range []string{", exclude: '*web'", ", exclude: other", ""} {
+		h.expect("diff"+h.packages("upgrade: a"+exclusion, ""), 0)
+	}
+}
+
 func TestPackages_pendingUpdates(t *testing.T) {
 	h := bootWeb(t)
 

@@ -9,7 +9,8 @@ import (
 
 // trimCopies deletes the copies of packages (host.PackageCopies) that no undo or rollback is meant to use any longer.
 // They are large, so it keeps only those of the latest change that has any, and those of undecided changes. A failed
-// change has usually restored its packages, so it does not displace the successful change before it.
+// change has usually restored its packages, so it does not displace the successful change before it. The latest
+// incomplete rollback keeps its copies too, because they are the only way to complete it.
 func (s *Store) trimCopies() {
 	dirs, _ := s.tree.List(host.PackageCopies) // most hosts have none
 	if len(dirs) == 0 {
@@ -30,6 +31,7 @@ func (s *Store) trimCopies() {
 func (s *Store) neededCopies() (needed []string, isKnown bool) {
 	hasLatest := false
 	hasFailure := false
+	hasIncomplete := false
 	related := map[int]bool{} // the first attempt of the latest change, and the change that it undoes
 
 	for e, err := range s.All() {
@@ -43,7 +45,8 @@ func (s *Store) neededCopies() (needed []string, isKnown bool) {
 			return nil, false
 		}
 
-		if !isUndecided && !isCandidate {
+		isIncomplete := !hasIncomplete && slices.ContainsFunc(e.Documents, func(d *Document) bool { return d.Result == PartlyUndone })
+		if !isUndecided && !isCandidate && !isIncomplete {
 			continue
 		}
 
@@ -55,7 +58,9 @@ func (s *Store) neededCopies() (needed []string, isKnown bool) {
 		own := copiesIn(records)
 		needed = append(needed, own...)
 
-		if len(own) > 0 && !hasLatest && !isUndecided {
+		hasIncomplete = hasIncomplete || (isIncomplete && len(own) > 0)
+
+		if len(own) > 0 && isCandidate && !hasLatest && !isUndecided {
 			hasLatest = !isFailure
 			hasFailure = true
 			related[e.Undoes] = true

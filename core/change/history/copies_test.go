@@ -59,3 +59,13 @@ func TestClose_keepsTheCopiesOfOneFailure(t *testing.T) {
 	f.upgrade(Document{Name: "other", Result: Failed}, "c")
 	f.expectPackageCopies("[c]")
 }
+
+func TestClose_keepsTheCopiesOfOneIncompleteRollback(t *testing.T) {
+	f := newFixture(t)
+
+	f.upgrade(Document{Name: "a", Result: PartlyUndone}, "a")
+	f.upgrade(Document{Name: "other", Result: PartlyUndone}, "b")
+	f.upgrade(change, "c")
+	f.upgrade(change, "d")
+	f.expectPackageCopies("[b d]")
+}
