@@ -153,7 +153,7 @@ func TestPackages_anUpgradeChecksThePackagesOwnServices(t *testing.T) {
 	h.packaging("web 1.5; touch /broken-1.5")
 
 	for _, rest := range []string{"", ", rollout: {minReadySeconds: 1, healthChecks: [':']}"} {
-		h.expect("apply"+h.packages("upgrade: a", rest), 16, "web.service", "at their earlier versions again")
+		h.expect("apply"+h.packages("upgrade: a", rest), 16, "web.service: unit failed")
 		h.expectWeb("1.4")
 	}
 
