@@ -214,6 +214,7 @@ func TestGuide_serversFromGit(t *testing.T) {
 		"git rm -q nodeconfigs/web/files/nginx.conf":                    "is missing",
 		"echo 'typo;' >>nodeconfigs/web/files/nginx.conf":               "unknown directive",
 		"sed -i s/web}/wbe}/ nodeconfigs/web/nginx.yaml":                "--allow-unused:\nnginx\n",
+		"ln -s /tmp/victim nodeconfigs/secrets.yaml; git add .":         "Replace them with files:\nnodeconfigs/secrets.yaml\n",
 		"git mv nodeconfigs/people/bob.yaml nodeconfigs/people/bob.yam": "or use --prune",
 	} {
 		f.must(script + "; git rm -q nodeconfigs/people/ann.yaml; git commit -q -a -m bad")

@@ -31,6 +31,14 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 trap 'exit 1' HUP INT TERM
 
+# On this machine, the script would read and write through a symlink, which can lead to any of your files.
+links=$(git ls-tree -r "$commit" | sed -n 's/^120000 blob [0-9a-f]*.//p')
+if [ -n "$links" ]; then
+	echo "Stopped: the commit contains these symlinks. Replace them with files:" >&2
+	echo "$links" >&2
+	exit 1
+fi
+
 git archive -o "$work/commit.tar" "$commit"
 tar -xf "$work/commit.tar" -C "$work"
 
