@@ -161,7 +161,7 @@ func (r *reader) texts(v *Value, to reflect.Value, path Path) {
 
 		text := reflect.New(to.Type().Elem()).Elem()
 		before := len(r.problems)
-		at := append(path, k.Text) //nolint:gocritic // see reader
+		at := append(path, k.Text)
 
 		if lenient {
 			value = r.asText(value, at)

@@ -106,7 +106,7 @@ func infoOf(name string, st *unix.Stat_t) Info {
 	return Info{
 		UID:     int(st.Uid),
 		GID:     int(st.Gid),
-		Links:   int(st.Nlink), //nolint:unconvert // the widths differ between systems
+		Links:   int(st.Nlink), // the widths differ between systems
 		name:    name,
 		size:    st.Size,
 		mode:    mode,
@@ -117,7 +117,7 @@ func infoOf(name string, st *unix.Stat_t) Info {
 }
 
 func idOf(st *unix.Stat_t) fileID {
-	return fileID{dev: uint64(st.Dev), ino: uint64(st.Ino)} //nolint:unconvert // the widths differ between systems
+	return fileID{dev: uint64(st.Dev), ino: uint64(st.Ino)} // the widths differ between systems
 }
 
 // A Version is a comparable value that changes whenever a file is written, replaced or given other attributes. Adding

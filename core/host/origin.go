@@ -232,7 +232,7 @@ func (d *Draft) checkOrigin(name string, last Link, o *Origin, checkFile func(*d
 
 	p, err := d.view.walk(name, walkOptions{follow: last == Follow})
 	if err != nil {
-		return nil //nolint:nilerr // the directory may be restored first
+		return nil // the directory may be restored first
 	}
 	defer p.close()
 

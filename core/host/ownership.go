@@ -169,7 +169,7 @@ func (d *Draft) checkLink(link string) error {
 
 	info, err := d.Stat(destination)
 	if err != nil {
-		return nil //nolint:nilerr // the access itself reports the error
+		return nil // the access itself reports the error
 	}
 
 	from, _ := d.walkTo(path.Dir(link)) // only the writers on the way matter

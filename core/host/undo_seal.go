@@ -136,7 +136,7 @@ func (l *UndoLog) Seal(ctx context.Context) error {
 func (l *UndoLog) seal(ctx context.Context, r *UndoRecord) error {
 	now, err := l.tree.Fingerprint(r.Path())
 	if err != nil {
-		return nil //nolint:nilerr // without After, the path counts as changed by someone else
+		return nil // without After, the path counts as changed by someone else
 	}
 
 	r.After = &now

@@ -98,7 +98,7 @@ func readOnly(d directory) (bool, error) {
 func fsType(fd int) (int64, error) {
 	var st unix.Statfs_t
 	err := retryEINTR(func() error { return unix.Fstatfs(fd, &st) })
-	return int64(st.Type), err //nolint:unconvert // narrower on other architectures
+	return int64(st.Type), err // narrower on other architectures
 }
 
 // renameNew renames a file, or returns EEXIST if the new name is taken. On a file system that cannot do this

@@ -19,7 +19,7 @@ func CheckMerge(file string, earlier, current, merged []byte) error {
 
 	now, err := format.Parse(current)
 	if err != nil {
-		return nil //nolint:nilerr // such as a list or a template, about which this package knows nothing
+		return nil // such as a list or a template, about which this package knows nothing
 	}
 
 	result, err := format.Parse(merged)

@@ -24,7 +24,7 @@ func readRoot(text []byte) (*yaml.Node, error) {
 	err := decoder.Decode(&document)
 	switch {
 	case errors.Is(err, io.EOF):
-		return nil, nil //nolint:nilnil // see above
+		return nil, nil
 	case err != nil:
 		return nil, redactYAMLError(err)
 	case !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF):
@@ -33,7 +33,7 @@ func readRoot(text []byte) (*yaml.Node, error) {
 
 	root := document.Content[0]
 	if root.Tag == "!!null" && root.Value == "" {
-		return nil, nil //nolint:nilnil // see above
+		return nil, nil
 	}
 	if root.Kind != yaml.MappingNode {
 		return nil, errors.New("the top level is not a mapping")

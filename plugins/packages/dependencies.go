@@ -111,7 +111,7 @@ func serviceDependencies(ctx context.Context, req handler.Request, names []strin
 
 	// If dpkg refuses the removal, apt would list the packages that need the named ones too.
 	if baselines == nil || (apt{}).checkRemoval(ctx, req, names) != nil {
-		return nil, nil //nolint:nilerr // the removal itself reports the refusal
+		return nil, nil // the removal itself reports the refusal
 	}
 
 	unneededNow, nowErr := autoremovable(ctx, req, nil)

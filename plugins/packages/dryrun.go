@@ -19,7 +19,7 @@ type conflictChecker interface {
 func (h Handler) DryRun(ctx context.Context, req handler.Request) error {
 	c, err := h.client(ctx, req)
 	if err != nil {
-		return nil //nolint:nilerr // Observe reports it
+		return nil // Observe reports it
 	}
 
 	if c.want.upgrade != nil {

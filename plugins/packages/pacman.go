@@ -86,12 +86,12 @@ var pacmanDone = regexp.MustCompile(`\[ALPM\] (?:installed|upgraded|downgraded|r
 // file exists although no process holds it.
 func (pacman) killed(files *host.View) (name string, stale bool, err error) {
 	if _, err := files.Lstat(pacmanLock); err != nil {
-		return "", false, nil //nolint:nilerr // pacman itself reports it if it cannot take its lock
+		return "", false, nil // pacman itself reports it if it cannot take its lock
 	}
 
 	processes, err := files.List("/proc")
 	if err != nil || len(processes) == 0 || holder(files, Pacman()) != "" {
-		return "", false, nil //nolint:nilerr // pacman may still be running
+		return "", false, nil // pacman may still be running
 	}
 
 	log, err := files.Read(pacmanLog, maxConfig)

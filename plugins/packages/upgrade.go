@@ -233,7 +233,7 @@ func (j *job) noteUpdates(updates dpkg.Updates) {
 // noteRestarts tells the user what must restart before the new versions take effect.
 func (j *job) noteRestarts(ctx context.Context, t host.Transaction) error {
 	if _, err := j.call.Files.Lstat("/run/systemd/system"); err != nil {
-		return nil //nolint:nilerr // nothing runs in an image
+		return nil // nothing runs in an image
 	}
 
 	units, err := readerOf(j.call.Request).OutdatedServices(ctx)

@@ -114,7 +114,7 @@ func (o *observed) openStream(through *http.Transport, url string) *bufio.Reader
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	o.must(err)
 
-	res, err := through.RoundTrip(req) //nolint:bodyclose // the context closes it
+	res, err := through.RoundTrip(req) // the context closes it
 	o.must(err)
 
 	lines := bufio.NewReader(res.Body)

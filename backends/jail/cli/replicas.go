@@ -187,7 +187,7 @@ func (p *linePrinter) print(prefix string, in io.Reader) error {
 		p.mu.Unlock()
 
 		if err != nil {
-			return nil //nolint:nilerr // the main program reports a failed write
+			return nil // the main program reports a failed write
 		}
 	}
 }

@@ -68,7 +68,7 @@ func PublishedAddresses(port apijail.Port) ([]netip.Addr, error) {
 func virtualIPs() (map[netip.Prefix]bool, error) {
 	bridge, err := net.InterfaceByName(apijail.DefaultBridge)
 	if err != nil {
-		return nil, nil //nolint:nilerr // there is no bridge before the first jail
+		return nil, nil // there is no bridge before the first jail
 	}
 
 	addresses, err := bridge.Addrs()

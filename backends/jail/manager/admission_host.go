@@ -127,7 +127,7 @@ func (a *admission) checkBackups(l *listing, old, wanted Record) error {
 func (a *admission) checkUsers(old, wanted Record) error {
 	root := a.options.Driver.Datasets.Path(rootDataset(a.options.Pool, old.rootName()))
 	if _, err := rootfs.LookupUser(root, "root"); err != nil {
-		return nil //nolint:nilerr // no accounts to check yet; the start reports an unknown account
+		return nil // no accounts to check yet; the start reports an unknown account
 	}
 
 	if err := wanted.workload().CheckAccounts(root); err != nil {

@@ -70,7 +70,7 @@ func (w *worker) refreshVersion(ctx context.Context, version Record, requested b
 
 	bound, err := secret.Bind(&version.Spec.Spec, w.pool.secrets.Lookup)
 	if err != nil || version.isSettledOn(bound) {
-		return nil //nolint:nilerr // while a Secret is missing or unreadable, the jail keeps its current values
+		return nil // while a Secret is missing or unreadable, the jail keeps its current values
 	}
 
 	hasFailed := sameJSON(version.FailedSecrets, bound)

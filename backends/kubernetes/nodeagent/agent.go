@@ -244,7 +244,7 @@ func (a *agent) refresh(ctx context.Context) error {
 // has been edited. The interrupted run completes its service restarts later.
 func (a *agent) yieldToCorrection(ctx context.Context) error {
 	if a.sync(ctx) != nil {
-		return nil //nolint:nilerr // a shutdown lets the step finish
+		return nil // a shutdown lets the step finish
 	}
 	if !a.scheduler.corrected {
 		return nil

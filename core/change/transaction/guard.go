@@ -83,7 +83,7 @@ func (g *guard) try(files *host.Draft, stage func() error) error {
 	defer g.forget()
 
 	if err := stage(); err != nil {
-		return nil //nolint:nilerr // the files are unreadable, so there is no known administrator to protect
+		return nil // the files are unreadable, so there is no known administrator to protect
 	}
 
 	return before.CheckFiles(files)

@@ -179,7 +179,7 @@ func watch(url string) {
 }
 
 func get(url string) error {
-	selfSigned := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // the tests have no CA
+	selfSigned := &tls.Config{InsecureSkipVerify: true} // the tests have no CA
 	transport := &http.Transport{TLSClientConfig: selfSigned, DisableKeepAlives: true}
 	client := http.Client{Timeout: 20 * time.Second, Transport: transport}
 

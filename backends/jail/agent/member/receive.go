@@ -100,7 +100,7 @@ func (t *transfers) connect(
 	err = poll.Until(ctx, func() (bool, error) {
 		res, refusal = transport.RoundTrip(req)
 		if refusal != nil {
-			return false, nil //nolint:nilerr // the source's agent may still be starting
+			return false, nil // the source's agent may still be starting
 		}
 
 		if res.StatusCode == http.StatusOK {

@@ -172,7 +172,7 @@ func (s schema) migrate(key string, data []byte) ([]byte, error) {
 	var members map[string]json.RawMessage
 	older := statefile.Format{Version: s.version() - 1}
 	if older.Decode(key, data, &members) != nil {
-		return data, nil //nolint:nilerr // the record is current, or decode will report the problem
+		return data, nil // the record is current, or decode will report the problem
 	}
 
 	var version int

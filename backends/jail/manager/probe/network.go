@@ -92,7 +92,7 @@ func exchange(conn net.Conn, req *http.Request) (status int, err error) {
 	responses := bufio.NewReader(io.LimitReader(conn, maxHeaderBytes))
 
 	for {
-		res, err := http.ReadResponse(responses, req) //nolint:bodyclose // closing would read the whole body
+		res, err := http.ReadResponse(responses, req) // closing would read the whole body
 		if err != nil {
 			return 0, err
 		}

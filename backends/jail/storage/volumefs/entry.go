@@ -41,7 +41,7 @@ func (e dirEntry) wrap(op string, err error) error {
 
 func (e dirEntry) isTop() bool { return e.parent == unix.AT_FDCWD }
 
-func (e dirEntry) mode() uint32 { return uint32(e.st.Mode) } //nolint:unconvert // FreeBSD has 16 bits
+func (e dirEntry) mode() uint32 { return uint32(e.st.Mode) } // FreeBSD has 16 bits
 
 // kind returns one of the S_IF constants, or 0 if the file does not exist.
 func (e dirEntry) kind() uint32 { return e.mode() & unix.S_IFMT }

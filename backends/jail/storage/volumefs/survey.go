@@ -162,7 +162,7 @@ func Available(dir string) (int64, error) {
 	var st unix.Statfs_t
 	err := unix.Statfs(dir, &st)
 
-	return int64(st.Bavail) * int64(st.Bsize), err //nolint:unconvert // the types differ between systems
+	return int64(st.Bavail) * int64(st.Bsize), err // the types differ between systems
 }
 
 // Budget returns a function that reports how much of a disk space budget is left. The size argument is the whole budget

@@ -150,7 +150,7 @@ func (f *Firewall) probeAll(ctx context.Context, now time.Time) (Findings, error
 func (f *Firewall) probeSubnet(ctx context.Context, table *nft.Table, gateway netip.Prefix, found *Findings) error {
 	link, err := netlink.LinkByIndex(routeTo(gateway.Addr().Next()).LinkIndex)
 	if err != nil || !strings.HasPrefix(link.Attrs().Name, BridgePrefix) || !hasCarrier(link) {
-		return nil //nolint:nilerr // there is no route
+		return nil // there is no route
 	}
 
 	config := f.saved.Config

@@ -190,7 +190,7 @@ func (w *Writer) rotate(id string) error {
 	path := w.file.path
 
 	if info, err := os.Stat(path); err != nil || FileID(info) != id {
-		return nil //nolint:nilerr // another Writer has just rotated the file
+		return nil // another Writer has just rotated the file
 	}
 
 	//nolint:forbidigo // core/host would be initialized too late; see program.go
