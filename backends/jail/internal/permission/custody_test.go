@@ -18,6 +18,7 @@ func newCheckout(t *testing.T) string {
 	dir := t.TempDir()
 
 	must.NoError(t, os.MkdirAll(dir+"/shop/.git/hooks", 0o755))
+	must.NoError(t, os.MkdirAll(dir+"/shop/plugins/private/.git", 0o755))
 	must.NoError(t, os.MkdirAll(dir+"/shop/data", 0o755))
 	must.NoError(t, os.WriteFile(dir+"/shop/.env", nil, 0o600))
 	must.NoError(t, os.Symlink("shop", dir+"/link"))
@@ -144,6 +145,7 @@ func TestGainedAccess(t *testing.T) {
 		"a file of the project":   {mount(dir+"/shop/nginx.conf", true), 0},
 		"a symlink in a mount":    {mount(dir+"/shop/data/out", true), 1},
 		"the repository":          {mount(dir+"/shop/.git", true), 1},
+		"a nested repository":     {mount(dir+"/shop/plugins", true), 1},
 		"the whole project":       {mount(dir+"/shop", true), 1},
 		"scripts of the project":  {mount(dir+"/shop/scripts", false), 1},
 		"writing to a mount":      {mount("/mnt/media", false), 1},
