@@ -2,6 +2,8 @@ package packages
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -80,6 +82,15 @@ func (j *job) isListed(unit string) bool {
 // verify returns an error unless each service that the upgrade has restarted stays up. A service that has stopped
 // cleanly is no failure, because it may run only on demand, or the new version may no longer have it.
 func (r runningServices) verify(ctx context.Context) error {
+	err := r.await(ctx)
+	if failure, ok := errors.AsType[*systemd.UnitError](err); ok {
+		return fmt.Errorf("%s: %w", failure.Unit, err)
+	}
+
+	return err
+}
+
+func (r runningServices) await(ctx context.Context) error {
 	var restarted []*systemd.Invocation
 
 	for unit, before := range r.before {
