@@ -222,9 +222,11 @@ func (d *database) Backups() []string {
 	return strings.Fields(d.keel("volume backups db-0-data | awk 'NR > 1 && !/copy/ { print $1 }'"))
 }
 
-// RestoreBackup accepts that a retention has removed it since the listing.
+// RestoreBackup accepts that a retention has removed the backup since the listing. It also accepts that the database does
+// not start, because a scheduled backup may have caught the test's damage. The caller checks the rows of the others.
 func (d *database) RestoreBackup(id string) {
-	d.retry("volume restore db-0-data --yes " + id + " || { keel volume backups db-0-data >list && ! grep " + id + " list; }")
+	d.retry("volume restore db-0-data --yes --timeout 1m " + id + " >restore 2>&1 || ! cat restore ||\n" +
+		"grep 'is restored, but' restore || { keel volume backups db-0-data >list && ! grep " + id + " list; }")
 }
 
 // removeOldCopies does so on one node, or on all.
