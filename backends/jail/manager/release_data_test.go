@@ -40,13 +40,10 @@ func (l *live) holds(volume, want string) {
 func (l *live) updateAndDamage(volumes []string, jails ...*apijail.Jail) {
 	l.Helper()
 
-	_, err := l.manager.Releases.BeginUnattended(l.Context(), "shop", &jailapi.Set{Jails: jails})
+	begun, err := l.manager.Releases.BeginUnattended(l.Context(), "shop", &jailapi.Set{Jails: jails})
 	l.do(err)
 
-	for _, j := range jails {
-		_, err := l.manager.ApplyWith(l.Context(), j, manager.ApplyOptions{Start: true})
-		l.do(err)
-	}
+	l.store(begun, jails)
 
 	_, err = l.manager.Releases.Complete(l.Context(), "shop")
 	l.do(err)

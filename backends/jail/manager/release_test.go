@@ -40,7 +40,16 @@ func (l *live) storePart(count int, jails ...*apijail.Jail) jailapi.Release {
 	begun, err := l.manager.Releases.Begin(l.Context(), "shop", &jailapi.Set{Jails: jails})
 	l.do(err)
 
-	// Like the agent's handlers, keep a rollback from overtaking a document when an earlier jail fails at once.
+	l.store(begun, jails[:count])
+
+	return begun
+}
+
+// store stores jails as a part of a release. Like the agent's handlers, it keeps a rollback from overtaking a document
+// when an earlier jail fails at once.
+func (l *live) store(begun jailapi.Release, jails []*apijail.Jail) {
+	l.Helper()
+
 	if begun.Number > 0 {
 		leave, err := l.manager.Releases.Enter("shop", begun.Number)
 		l.do(err)
@@ -48,12 +57,10 @@ func (l *live) storePart(count int, jails ...*apijail.Jail) jailapi.Release {
 		defer leave()
 	}
 
-	for _, j := range jails[:count] {
+	for _, j := range jails {
 		_, err := l.manager.ApplyWith(l.Context(), j, manager.ApplyOptions{Start: true})
 		l.do(err)
 	}
-
-	return begun
 }
 
 // deploy stores a whole release, and lets some seconds pass.

@@ -8,7 +8,6 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/memory"
-	"github.com/tlspu/keel/backends/jail/manager"
 )
 
 func database() *apijail.Jail { return service("db", "/1", withVolumes("data")) }
@@ -22,10 +21,7 @@ func (l *live) updateUnattended(jails ...*apijail.Jail) error {
 		return err
 	}
 
-	for _, j := range jails {
-		_, err := l.manager.ApplyWith(l.Context(), j, manager.ApplyOptions{Start: true})
-		l.do(err)
-	}
+	l.store(begun, jails)
 
 	_, err = l.manager.Releases.Complete(l.Context(), "shop")
 	l.elapse(time.Minute)
