@@ -22,6 +22,9 @@ type Updates struct {
 	// Refusal says why the last keel compose update could not begin. It is empty if that update has begun, or had
 	// nothing to do.
 	Refusal string `json:"refusal,omitempty" yaml:"refusal,omitempty"`
+	// Unreviewed is true if an unattended update has pulled commits into Directory, and neither an update nor an
+	// operator has deployed them since.
+	Unreviewed bool `json:"unreviewed,omitempty" yaml:"unreviewed,omitempty"`
 }
 
 // An UpdateNote is the body of a NoteUpdate request.
@@ -32,6 +35,9 @@ type UpdateNote struct {
 	Directory   string `json:"directory" yaml:"directory"`
 	// Manual is true if an operator has deployed the application from Directory.
 	Manual bool `json:"manual,omitempty" yaml:"manual,omitempty"`
+	// Pulling is true if an unattended update is about to merge new commits into the Git checkout at Directory. The note
+	// then applies to all applications in that checkout.
+	Pulling bool `json:"pulling,omitempty" yaml:"pulling,omitempty"`
 	// Refusal says why an unattended update could not begin.
 	Refusal string `json:"refusal,omitempty" yaml:"refusal,omitempty"`
 }

@@ -1408,6 +1408,9 @@ components:
                 manual:
                     description: Manual is true if an operator has deployed the application from Directory.
                     type: boolean
+                pulling:
+                    description: Pulling is true if an unattended update is about to merge new commits into the Git checkout at Directory. The note then applies to all applications in that checkout.
+                    type: boolean
                 refusal:
                     description: Refusal says why an unattended update could not begin.
                     type: string
@@ -1437,6 +1440,9 @@ components:
                 refusal:
                     description: Refusal says why the last keel compose update could not begin. It is empty if that update has begun, or had nothing to do.
                     type: string
+                unreviewed:
+                    description: Unreviewed is true if an unattended update has pulled commits into Directory, and neither an update nor an operator has deployed them since.
+                    type: boolean
             required:
                 - application
                 - directory

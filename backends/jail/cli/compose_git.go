@@ -31,6 +31,8 @@ type checkout struct {
 	top     string // the directory that contains .git
 	custody permission.Custody
 	stderr  io.Writer
+
+	beforeMerge func() error // called if new commits change files
 }
 
 // topOfCheckout returns the nearest directory at or above dir that contains .git. It does not ask Git, because Git
@@ -72,8 +74,19 @@ func (c checkout) pull(ctx context.Context) error {
 		return err
 	}
 
-	if err := c.checkNewCommits(ctx); err != nil {
+	changes, err := c.git(ctx, "diff-tree", "-r", "-z", "--raw", "--no-renames", "HEAD", "@{upstream}")
+	if err != nil {
 		return err
+	}
+
+	if err := c.checkChanges(changes); err != nil {
+		return err
+	}
+
+	if changes != "" {
+		if err := c.beforeMerge(); err != nil {
+			return err
+		}
 	}
 
 	// By default, Git deletes ignored files that are in a commit's way, such as .env or a directory with data.
@@ -130,15 +143,10 @@ func splitAtNUL(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == 0 })
 }
 
-// checkNewCommits returns an error if the fetched commits must not reach the working tree without an operator.
-func (c checkout) checkNewCommits(ctx context.Context) error {
-	out, err := c.git(ctx, "diff-tree", "-r", "-z", "--raw", "--no-renames", "HEAD", "@{upstream}")
-	if err != nil {
-		return err
-	}
-
-	// Each change is ":OLDMODE NEWMODE OLDHASH NEWHASH STATUS" and a path. See git-diff-tree(1).
-	for change := range slices.Chunk(splitAtNUL(out), 2) {
+// checkChanges returns an error if the fetched commits must not reach the working tree without an operator. Each change
+// is ":OLDMODE NEWMODE OLDHASH NEWHASH STATUS" and a path. See git-diff-tree(1).
+func (c checkout) checkChanges(changes string) error {
+	for change := range slices.Chunk(splitAtNUL(changes), 2) {
 		name := change[len(change)-1]
 
 		// Refusing the release would be too late, because a jail that restarts would also follow the symlink.

@@ -22,7 +22,7 @@ type cannedAgent struct {
 }
 
 func agentWith(jails ...jailapi.JailStatus) *cannedAgent {
-	return &cannedAgent{answers: map[string]any{jailapi.GetJails: jails}}
+	return &cannedAgent{answers: map[string]any{jailapi.GetJails: jails, jailapi.GetUpdates: []jailapi.Updates{}}}
 }
 
 func (a *cannedAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {

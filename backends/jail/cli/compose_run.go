@@ -163,6 +163,10 @@ func (s *runSettings) run(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
+	if err := p.checkReviewed(ctx, s.startDirectory()); err != nil {
+		return err
+	}
+
 	p.results.Out = env.Err
 
 	own, err := s.oneOff(ctx, p, service)

@@ -62,16 +62,11 @@ func (s *updateSettings) run(ctx context.Context, env plugin.Env) error {
 		return usage("only a single host has unattended updates: in a cluster, run keel compose up --wait --pull always")
 	}
 
-	dir := s.Directory
-	if dir == "" && len(s.Files) > 0 {
-		dir = filepath.Dir(s.Files[0])
-	}
-
 	u := unattendedUpdate{
 		up:      upSettings{ProjectSettings: s.ProjectSettings, Pull: "policy", QuietPull: true},
 		env:     env,
 		gitPull: s.GitPull,
-		note:    jailapi.UpdateNote{Application: s.Name, Directory: realDirectory(dir)},
+		note:    jailapi.UpdateNote{Application: s.Name, Directory: s.startDirectory()},
 	}
 
 	u.up.Wait = true
@@ -92,6 +87,16 @@ func (s *updateSettings) run(ctx context.Context, env plugin.Env) error {
 	return p.outcome(ctx)
 }
 
+// startDirectory returns the directory in which the search for the project begins. Unlike the project's working
+// directory, no file can change it.
+func (s *ProjectSettings) startDirectory() string {
+	if s.Directory == "" && len(s.Files) > 0 {
+		return realDirectory(filepath.Dir(s.Files[0]))
+	}
+
+	return realDirectory(s.Directory)
+}
+
 // realDirectory returns the absolute path of a directory, with symlinks resolved.
 func realDirectory(dir string) string {
 	absolute, _ := filepath.Abs(dir) // if the working directory is gone, reading the Compose file fails too
@@ -106,6 +111,28 @@ func (p *project) noteDirectory(ctx context.Context) {
 	if _, err := p.call(ctx, jailapi.NoteUpdate, "", note); err != nil {
 		warn(p.env, "the agent has not recorded the project's directory, which keel compose update needs: "+report.OneLine(err))
 	}
+}
+
+// checkReviewed returns an error if the project's files come from commits that an unattended update has pulled but not
+// accepted. They may ask for the very access that the update has refused.
+func (p *project) checkReviewed(ctx context.Context, startDirectory string) error {
+	if p.isCluster() {
+		return nil
+	}
+
+	all, err := fetch[[]jailapi.Updates](ctx, &p.Client, jailapi.GetUpdates, "", nil)
+	if err != nil {
+		return err
+	}
+
+	for _, known := range all {
+		if known.Unreviewed && rootfs.Within(startDirectory, known.Directory) {
+			return conflict("%s has new commits that keel compose update has not accepted: "+
+				"review them, and run keel compose up there first", known.Directory)
+		}
+	}
+
+	return nil
 }
 
 // An unattendedUpdate is one run of keel compose update.
@@ -276,7 +303,14 @@ func (u *unattendedUpdate) secureFiles(ctx context.Context) error {
 		return err
 	}
 
-	return checkout{top: top, custody: custody, stderr: u.env.Err}.pull(ctx)
+	// The note comes first, so that it exists even if this process is killed after the merge.
+	notePull := func() error {
+		_, err := u.up.call(ctx, jailapi.NoteUpdate, "", jailapi.UpdateNote{Directory: top, Pulling: true})
+
+		return err
+	}
+
+	return checkout{top: top, custody: custody, stderr: u.env.Err, beforeMerge: notePull}.pull(ctx)
 }
 
 // identify returns an error unless an operator has deployed the application from the project's directory. A commit

@@ -182,6 +182,38 @@ func TestComposeUpdate_checksTheRepositoryBeforeItPulls(t *testing.T) {
 	h.refusesUpdate(" --git-pull", "git fetch has exited")
 }
 
+func TestComposeRun_obeysNoCommitThatAnUpdateHasRefused(t *testing.T) {
+	t.Parallel()
+	parts.Need(t, "git")
+
+	const commit = "cd ../upstream; git add -A; git -c user.name=a -c user.email=a@b.c commit -qm next"
+
+	h := startNightlyHost(t)
+	h.declare("")
+	h.sh("git init -q ../upstream; mv compose.yaml ../upstream; rmdir data; " + commit + "; git clone -q . ../shop")
+	h.compose("up --detach")
+
+	run := "compose run --detach --project-directory=" + h.project + " web"
+
+	h.sh("touch ../upstream/harmless; " + commit)
+	h.compose("update --git-pull")
+	h.succeed(run)
+
+	h.sh("sed 's|restart|volumes: [/usr:/host:ro], restart|' compose.yaml >../upstream/compose.yaml; " + commit)
+
+	for range 2 {
+		h.refusesUpdate(" --git-pull", "would gain access to /usr")
+		h.compose("acknowledge")
+
+		if _, err := h.run(t.Context(), run); err == nil || !strings.Contains(err.Error(), "review them, and run keel compose up") {
+			t.Fatalf("got %v", err)
+		}
+	}
+
+	h.compose("up --detach")
+	h.succeed(run)
+}
+
 func TestComposeUpdate_aCommitCannotReachWhatGitDoesNotTrack(t *testing.T) {
 	t.Parallel()
 	parts.Need(t, "git")

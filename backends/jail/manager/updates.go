@@ -10,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/api/jailapi"
+	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/statefile"
 )
@@ -35,9 +36,10 @@ type updatesRecord struct {
 
 // A lastCheck is the stored part of a jailapi.Updates.
 type lastCheck struct {
-	Directory string    `json:"directory"`
-	Checked   time.Time `json:"checked,omitzero"`
-	Refusal   string    `json:"refusal,omitempty"`
+	Directory  string    `json:"directory"`
+	Checked    time.Time `json:"checked,omitzero"`
+	Refusal    string    `json:"refusal,omitempty"`
+	Unreviewed bool      `json:"unreviewed,omitempty"`
 }
 
 // load returns the entries of the applications that are deployed. A damaged file is treated as empty, so that the next
@@ -104,6 +106,7 @@ func (u *Updates) List() ([]jailapi.Updates, error) {
 			Directory:   check.Directory,
 			Checked:     check.Checked,
 			Refusal:     check.Refusal,
+			Unreviewed:  check.Unreviewed,
 		})
 	}
 
@@ -124,11 +127,16 @@ func (u *Updates) Note(ctx context.Context, note jailapi.UpdateNote) error {
 		for application, check := range checks {
 			isMeant := note.Application == "" || note.Application == application
 
-			if isMeant && check.Directory == note.Directory {
+			switch {
+			case note.Pulling:
+				check.Unreviewed = check.Unreviewed || rootfs.Within(check.Directory, note.Directory)
+			case isMeant && check.Directory == note.Directory:
 				check.Checked = u.options.Now().UTC()
 				check.Refusal = document.Printable(document.Cut(note.Refusal, maxLength))
-				checks[application] = check
+				check.Unreviewed = check.Unreviewed && note.Refusal != ""
 			}
+
+			checks[application] = check
 		}
 	})
 }
