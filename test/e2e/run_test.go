@@ -87,20 +87,21 @@ func timeless(text string) string {
 	return strings.TrimSpace(text)
 }
 
-// The NodeConfig in the README is valid.
+// The NodeConfigs in the README are valid.
 func TestReadme_nodeConfigIsValid(t *testing.T) {
 	page, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, block, ok := strings.Cut(string(page), "```yaml\n")
-	if !ok {
-		t.Fatal("README.md has no block of YAML")
-	}
-	block, _, _ = strings.Cut(block, "```\n")
-	cmd := exec.Command(filepath.Join(keel(t), "keel"), "validate", "-f", "-")
-	cmd.Stdin = strings.NewReader(block)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("keel validate: %v\n%s", err, out)
+
+	for _, block := range strings.Split(string(page), "```yaml\n")[1:] {
+		block, _, _ = strings.Cut(block, "```\n")
+
+		cmd := exec.Command(filepath.Join(keel(t), "keel"), "validate", "-f", "-")
+		cmd.Stdin = strings.NewReader(block)
+
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("keel validate: %v\n%s", err, out)
+		}
 	}
 }

@@ -393,3 +393,14 @@ func TestPackages_guide(t *testing.T) {
 	save(section("Choose the updates"))
 	h.expect("apply -f /root/updates.yaml", 0, "upgraded libexample 3.5.1-1 -> 3.5.1-2\n", "postgresql-example (excluded)")
 }
+
+func TestPackages_readme(t *testing.T) {
+	h := bootWeb(t)
+	section := doctest.Section(t, "README.md", "An update that breaks a service")
+
+	h.packaging("web 1.5; touch /broken-1.5")
+	h.write("/root/updates.yaml", section.Code(t, "yaml"))
+
+	t.Log(section.Check(t, h.must("cd /root\n"+section.Script())))
+	h.expectWeb("1.4")
+}
