@@ -194,6 +194,7 @@ func TestGuide_serversFromGit(t *testing.T) {
 	f := bootFleet(t)
 
 	f.follow("Create the repository")
+	f.follow("Share variables, and name other hosts")
 	f.follow("Validate each commit in CI")
 	f.follow("Preview a commit")
 	f.hosts["web-1"].must("test ! -e /etc/keel/site && ! id ann")
@@ -208,6 +209,7 @@ func TestGuide_serversFromGit(t *testing.T) {
 	f.expect(map[string]string{"web-2": "serves ann bob healthy", "db-1": "ann bob healthy"})
 	f.hosts["web-1"].must("grep 'worker_processes auto;' /etc/nginx/nginx.conf")
 	f.hosts["web-2"].must("grep 'worker_processes 2;' /etc/nginx/nginx.conf")
+	f.hosts["web-2"].must("getent hosts db-1 | grep " + f.addresses["db-1"])
 
 	// One bad document keeps the whole commit from every host, whether it is invalid or only a dry run refuses it.
 	for script, message := range map[string]string{
