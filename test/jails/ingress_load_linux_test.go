@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -64,6 +65,11 @@ func TestIngress_underAttack(t *testing.T) {
 		{"slow downloads", p.downloadSlowly},
 		{"the header bomb", func() []net.Conn { return p.stallStreams("/", "", 32_000) }},
 		{"large headers", func() []net.Conn { return p.stallStreams("/download?size=9000000", strings.Repeat("b", 3000), 18) }},
+		{"large headers that ask for an upgrade", func() []net.Conn {
+			upgrade := [][2]string{{"connection", "upgrade"}, {"upgrade", "websocket"}}
+
+			return p.stallStreams("/download?size=9000000", strings.Repeat("b", 3000), 18, upgrade...)
+		}},
 	} {
 		conns := attack.open()
 		survives(attack.name)
@@ -142,18 +148,19 @@ func (p proxyPair) downloadSlowly() (conns []net.Conn) {
 
 // stallStreams sends the requests of CVE-2026-49975. Each repeats a header at the cost of one byte, and a window of
 // zero keeps the server from finishing the response.
-func (p proxyPair) stallStreams(path, value string, repeats int) (conns []net.Conn) {
+func (p proxyPair) stallStreams(path, value string, repeats int, others ...[2]string) (conns []net.Conn) {
 	const connections, streams, frameSize = 30, 128, 16 << 10
 
 	var frames, block bytes.Buffer
 
 	framer := http2.NewFramer(&frames, nil)
 	encoder := hpack.NewEncoder(&block)
+	request := [][2]string{{":method", "GET"}, {":scheme", "https"}, {":authority", "shop.test"}, {":path", path}}
 
 	p.must(framer.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize}))
 
 	for stream := uint32(1); stream < 2*streams; stream += 2 {
-		for _, field := range [][2]string{{":method", "GET"}, {":scheme", "https"}, {":authority", "shop.test"}, {":path", path}, {"a", value}, {"a", value}} {
+		for _, field := range slices.Concat(request, others, [][2]string{{"a", value}, {"a", value}}) {
 			p.must(encoder.WriteField(hpack.HeaderField{Name: field[0], Value: field[1]}))
 		}
 
