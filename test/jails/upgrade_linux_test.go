@@ -14,10 +14,18 @@ import (
 
 const upgradeGuide = "docs/guides/upgrade.md"
 
-// upgrade does what the package does: it replaces the binary, and restarts the services that are running.
-func (h host) upgrade(binary []byte) {
-	h.must(os.WriteFile(h.Root()+installed+".new", binary, 0o755))
-	h.sh("mv " + installed + ".new " + installed + "; systemctl try-restart keel-controlplane keel-jail-agent")
+// upgrade installs a later package, whose binary has one more byte, and waits until the running services use it.
+func (h host) upgrade() {
+	parts.WriteDeb(h, h.Root()+"/tmp")
+
+	h.sh(`cd /tmp; dpkg-deb -R ` + parts.DebName + ` later; rm later/DEBIAN/md5sums
+		sed -i 's/^Version: .*/&+later/' later/DEBIAN/control
+		printf '\0' >>later` + installed + `
+		dpkg-deb -Z none -b later later.deb
+		apt-get install -y -o Dpkg::Options::=--force-unsafe-io ./later.deb; rm -r later *.deb`)
+
+	h.eventually(`pids=$(systemctl show -P MainPID keel-controlplane keel-jail-agent | grep '^[1-9]')
+		for pid in $pids; do test /proc/$pid/exe -ef ` + installed + `; done`)
 }
 
 // workloads returns the main processes of all jails.
@@ -48,17 +56,10 @@ func (o *observed) lastingResolver(node int) (resolve func()) {
 	}
 }
 
-// TestUpgrade follows the guide, with the default timings. It starts from the binary in KEEL_TEST_PREVIOUS, or
-// else from one that only lacks a byte at the end of the new one.
+// TestUpgrade follows the guide, with the default timings. It starts from the binary in KEEL_TEST_PREVIOUS, or else from
+// the current one.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-
-	current, err := os.ReadFile(parts.Keel(t) + "/keel")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	next := append(current, 0)
 
 	c := bootCluster(t)
 
@@ -67,7 +68,7 @@ func TestUpgrade(t *testing.T) {
 		c.must(err)
 
 		for _, h := range append(c.nodes, c.host) {
-			h.upgrade(previous) // nothing runs yet
+			c.must(os.WriteFile(h.Root()+installed, previous, 0o755)) // nothing runs yet
 		}
 	}
 
@@ -75,7 +76,7 @@ func TestUpgrade(t *testing.T) {
 	before := o.workloads()
 
 	o.operate(o.commands(upgradeGuide, "A jail cluster"))
-	o.upgrade(next)
+	o.upgrade()
 	o.settle()
 	o.expectNoFailure("the upgrade of the control plane")
 
@@ -83,7 +84,7 @@ func TestUpgrade(t *testing.T) {
 		resolve := o.lastingResolver(i)
 		resolve()
 
-		node.upgrade(next)
+		node.upgrade()
 
 		o.settle()
 		o.operate(o.commands(upgradeGuide, "Check a node"))
@@ -100,4 +101,34 @@ func TestUpgrade(t *testing.T) {
 	}
 
 	t.Logf("%d requests, %d rows", o.requests(), o.checkRows())
+}
+
+func TestUpgrade_ofOneHost(t *testing.T) {
+	t.Parallel()
+
+	const workloads = "pgrep -of '^nginx: master'; pgrep -of '^[a-z/]*httpd '"
+
+	s := bootShop(t)
+	s.declare(defaultCheck + shortMonitor)
+
+	for range 2 {
+		s.publish("")
+		s.compose("up --wait", "")
+	}
+
+	before := s.sh(workloads)
+
+	s.underLoad(func() {
+		s.upgrade()
+		s.eventually("keel status | grep 'no problems'")
+
+		if after := s.sh(workloads); after != before {
+			t.Errorf("the jails' processes were %q, and are now %q", before, after)
+		}
+
+		// The new agent knows the release that the old one has made.
+		s.compose("rollback", "")
+	})
+
+	s.serves(1)
 }
