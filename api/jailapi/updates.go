@@ -27,6 +27,15 @@ type Updates struct {
 	Unreviewed bool `json:"unreviewed,omitempty" yaml:"unreviewed,omitempty"`
 }
 
+// Directories returns the project directories of the applications.
+func Directories(applications []Updates) (dirs []string) {
+	for _, application := range applications {
+		dirs = append(dirs, application.Directory)
+	}
+
+	return dirs
+}
+
 // An UpdateNote is the body of a NoteUpdate request.
 type UpdateNote struct {
 	// Application is empty if an unattended update has failed before it knew the name. The note then applies to the

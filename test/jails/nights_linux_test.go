@@ -194,6 +194,10 @@ func startWithLibrary(t *testing.T, mount string) *notebook {
 	n.fails("keel status", "(?s)Unattended update could not begin.*set library: true")
 
 	n.declare(keys, "binds: [{source: ./photos, library: true}], ", postgresService)
+	n.fails(nightly, "would lose the snapshots of /srv/shop/photos.*keel compose up")
+	n.compose("up --wait", "")
+
+	n.moveTag("")
 	n.compose("update", "neither copies nor restores a library: /srv/shop/photos")
 	n.good = n.versions
 

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -52,21 +53,11 @@ func topOfCheckout(dir string) (string, error) {
 // pull does what git pull --ff-only does. It refuses if a jail or another user can write to the repository, or to a
 // place where Git would write. They could otherwise make Git run a command, or write through a symlink.
 func (c checkout) pull(ctx context.Context) error {
-	// This command reads the repository's configuration, but runs nothing that the configuration names.
-	out, err := c.git(ctx, "rev-parse", "--path-format=absolute", "--git-dir", "--git-common-dir")
-	if err != nil {
+	if err := c.checkRepository(ctx); err != nil {
 		return err
 	}
 
-	dirs := strings.Split(strings.TrimSuffix(out, "\n"), "\n")
-
-	for _, dir := range slices.Compact(append([]string{c.top + "/.git"}, dirs...)) {
-		if err := c.custody.CheckRepository(dir); err != nil {
-			return err
-		}
-	}
-
-	if err := c.checkIncludes(ctx); err != nil {
+	if err := c.checkConfig(ctx); err != nil {
 		return err
 	}
 
@@ -74,7 +65,7 @@ func (c checkout) pull(ctx context.Context) error {
 		return err
 	}
 
-	changes, err := c.git(ctx, "diff-tree", "-r", "-z", "--raw", "--no-renames", "HEAD", "@{upstream}")
+	changes, err := c.git(ctx, "diff-tree", "-r", "-z", "--raw", "--no-renames", "HEAD", "@{upstream}", "--")
 	if err != nil {
 		return err
 	}
@@ -95,35 +86,103 @@ func (c checkout) pull(ctx context.Context) error {
 	return err
 }
 
-// checkIncludes returns an error if Git's configuration includes a file that a commit, a jail or another user can
-// change. The configuration names commands, which Git would run as root.
-func (c checkout) checkIncludes(ctx context.Context) error {
-	out, err := c.git(ctx, "config", "--list", "--show-origin", "-z")
+// checkRepository returns an error if a jail or another user can write to the repository, or to one from which it
+// borrows objects. Git trusts the name of an object that it finds there.
+func (c checkout) checkRepository(ctx context.Context) error {
+	// These commands read the repository's configuration, but run nothing that the configuration names.
+	own, err := c.git(ctx, "rev-parse", "--path-format=absolute", "--git-dir", "--git-common-dir")
 	if err != nil {
 		return err
 	}
 
-	// Each setting is "file:PATH" and "KEY\nVALUE". See git-config(1).
-	for setting := range slices.Chunk(splitAtNUL(out), 2) {
-		key, value, _ := strings.Cut(setting[len(setting)-1], "\n")
-		if !strings.HasPrefix(key, "include") || !strings.HasSuffix(key, ".path") {
-			continue
+	counts, err := c.git(ctx, "count-objects", "-v")
+	if err != nil {
+		return err
+	}
+
+	dirs := append([]string{c.top + "/.git"}, strings.Split(strings.TrimSuffix(own, "\n"), "\n")...)
+
+	for line := range strings.SplitSeq(counts, "\n") {
+		if dir, isAlternate := strings.CutPrefix(line, "alternate: "); isAlternate {
+			dirs = append(dirs, resolveGitPath(c.top, dir))
 		}
+	}
 
-		origin := resolveGitPath(c.top, strings.TrimPrefix(setting[0], "file:"))
-		included := resolveGitPath(path.Dir(origin), value)
-
-		if target := rootfs.Follow(included).Target; rootfs.Within(target, c.top) && !permission.IsInRepository(target) {
-			return fmt.Errorf("%s includes %s, through which a commit could make Git run any command as root: "+
-				"remove the setting %s from that file", origin, included, key)
-		}
-
-		if err := c.custody.Check(included); err != nil {
+	for _, dir := range slices.Compact(dirs) {
+		if err := c.custody.CheckRepository(dir); err != nil {
 			return err
 		}
 	}
 
 	return nil
+}
+
+// commandKeys matches the keys of Git's configuration whose value a fetch or a merge may run.
+const commandKeys = `^(filter\..*\.(smudge|clean|process)|credential\.(.*\.)?helper|remote\..*\.uploadpack|` +
+	`gpg\.(.*\.)?program|core\.(sshcommand|askpass|gitproxy|alternaterefscommand))$`
+
+// checkConfig returns an error if Git's configuration includes or runs a file that a commit, a jail or another user can
+// change.
+func (c checkout) checkConfig(ctx context.Context) error {
+	out, err := c.git(ctx, "config", "--list", "--show-origin", "-z")
+	if err != nil {
+		return err
+	}
+
+	tracked, err := c.git(ctx, "ls-tree", "-r", "-z", "--name-only", "HEAD")
+	if err != nil {
+		return err
+	}
+
+	commandKey := regexp.MustCompile(commandKeys)
+
+	// Each setting is "file:PATH" and "KEY\nVALUE". See git-config(1).
+	for setting := range slices.Chunk(splitAtNUL(out), 2) {
+		key, value, _ := strings.Cut(setting[len(setting)-1], "\n")
+		origin := resolveGitPath(c.top, strings.TrimPrefix(setting[0], "file:"))
+
+		var files []string
+
+		switch {
+		case strings.HasPrefix(key, "include") && strings.HasSuffix(key, ".path"):
+			files = []string{resolveGitPath(path.Dir(origin), value)}
+		case commandKey.MatchString(key):
+			files = c.scriptsIn(value, splitAtNUL(tracked))
+		}
+
+		for _, file := range files {
+			if target := rootfs.Follow(file).Target; rootfs.Within(target, c.top) && !permission.IsInRepository(target) {
+				return fmt.Errorf("%s names %s, through which a commit could make Git run any command as root: "+
+					"remove the setting %s from that file, or name a copy outside the checkout", origin, file, key)
+			}
+
+			if err := c.custody.Check(file); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
+}
+
+// scriptsIn returns the absolute paths of the files that a shell command may run: its program, if that is given as a
+// path, and any of the tracked files that it mentions.
+func (c checkout) scriptsIn(command string, tracked []string) (files []string) {
+	words := strings.FieldsFunc(command, func(r rune) bool { return strings.ContainsRune(" \t\n\"'`!;&|<>()=", r) })
+
+	for i, word := range words {
+		// The word may follow a substitution, as in $(git rev-parse --show-toplevel)/decrypt.sh.
+		name := strings.TrimPrefix(path.Clean(strings.TrimPrefix(word, c.top)), "/")
+
+		switch {
+		case slices.Contains(tracked, name):
+			files = append(files, path.Join(c.top, name))
+		case i == 0 && strings.Contains(word, "/") && !strings.Contains(word, "$"):
+			files = append(files, resolveGitPath(c.top, word))
+		}
+	}
+
+	return files
 }
 
 // resolveGitPath returns the absolute path for a path in Git's configuration that is relative to dir.
@@ -173,7 +232,14 @@ func (c checkout) checkChanges(changes string) error {
 // git runs a Git command, and returns its standard output. Hooks are turned off, because core.hooksPath often names a
 // directory of the working tree, which every committer can change.
 func (c checkout) git(ctx context.Context, args ...string) (string, error) {
-	argv := []string{"git", "-C", c.top, "-c", "core.hooksPath=" + os.DevNull, "-c", "submodule.recurse=false", "-c", "gc.autoDetach=false"}
+	argv := []string{
+		"git", "-C", c.top,
+		"-c", "core.hooksPath=" + os.DevNull,
+		"-c", "core.fsmonitor=",
+		"-c", "core.quotePath=false",
+		"-c", "submodule.recurse=false",
+		"-c", "gc.autoDetach=false",
+	}
 	cmd := command.Cmd{Argv: append(argv, args...), Env: append(os.Environ(), "GIT_TERMINAL_PROMPT=0")}
 
 	ctx, cancel := context.WithTimeout(ctx, gitTimeout)
@@ -184,8 +250,8 @@ func (c checkout) git(ctx context.Context, args ...string) (string, error) {
 	// Git's messages stay out of the error, which keel status shows, because they may quote a URL with a token.
 	status, err := command.Exec{}.Attach(ctx, cmd, command.Streams{Out: &out, Err: c.stderr})
 	if err == nil && status != 0 {
-		err = fmt.Errorf("git %s has exited with status %d: to see why, run this in %s: "+
-			"git fetch && git merge --ff-only --no-overwrite-ignore", args[0], status, c.top)
+		err = fmt.Errorf("git %s has exited with status %d in %s: see its message in the output of the update, "+
+			"which a timer writes to the journal", args[0], status, c.top)
 	}
 
 	return out.String(), err

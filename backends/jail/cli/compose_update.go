@@ -7,6 +7,7 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
 
@@ -176,7 +177,14 @@ func (u *unattendedUpdate) run(ctx context.Context) (*project, error) {
 	}
 	defer unlock()
 
-	if err := p.checkRunning(ctx); err != nil {
+	members, err := p.deployed(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	jails := p.selected(members, nil).Jails()
+
+	if err := cmp.Or(checkRunning(jails), checkHostFiles(jails, p.file)); err != nil {
 		return nil, err
 	}
 
@@ -273,7 +281,13 @@ func (u *unattendedUpdate) secureFiles(ctx context.Context) error {
 		jails = append(jails, status.Record.Spec)
 	}
 
+	applications, err := fetch[[]jailapi.Updates](ctx, &u.up.Client, jailapi.GetUpdates, "", nil)
+	if err != nil {
+		return err
+	}
+
 	custody := permission.NewCustody(jails, host.Private)
+	nested := permission.NestedProjects(u.note.Directory, jailapi.Directories(applications))
 
 	u.up.checkFile = func(file string) error {
 		lookup := rootfs.Follow(file)
@@ -285,6 +299,10 @@ func (u *unattendedUpdate) secureFiles(ctx context.Context) error {
 
 		if permission.IsInRepository(lookup.Target) {
 			return fmt.Errorf("%s belongs to the Git repository, which may contain credentials: name another file", file)
+		}
+
+		if rootfs.CoveredBy(lookup.Target, nested) {
+			return fmt.Errorf("%s belongs to the project of another application: name another file", file)
 		}
 
 		return custody.Check(file)
@@ -352,15 +370,30 @@ func (u *unattendedUpdate) checkComposeFiles(files []string, dir string) error {
 }
 
 // checkRunning returns an error if an update would start a jail that an operator has stopped.
-func (p *project) checkRunning(ctx context.Context) error {
-	members, err := p.deployed(ctx, nil)
-	if err != nil {
-		return err
-	}
-
-	for _, jail := range p.selected(members, nil).Jails() {
+func checkRunning(jails []jailapi.JailStatus) error {
+	for _, jail := range jails {
 		if jail.Record.Stopped {
 			return conflict("jail %s was stopped, and an update would start it: run keel compose start first", jail.Name)
+		}
+	}
+
+	return nil
+}
+
+// checkHostFiles returns an error if a Compose file has read a file of the host that no deployed jail has. The agent
+// refuses that too, but only after the pull, and the name of an image could carry the file's content to any registry.
+func checkHostFiles(jails []jailapi.JailStatus, file *types.Project) error {
+	known := []string{""}
+	for _, jail := range jails {
+		known = append(known, strings.Split(jail.Record.Spec.Metadata.Labels[apijail.HostFilesLabel], ":")...)
+	}
+
+	for _, name := range file.ServiceNames() {
+		for hostFile := range strings.SplitSeq(file.Services[name].CustomLabels[apijail.HostFilesLabel], ":") {
+			if !slices.Contains(known, hostFile) {
+				return conflict("service %s would gain access to the content of %s, which an unattended update may not grant: "+
+					"review the change with keel compose diff, and deploy it with keel compose up", name, hostFile)
+			}
 		}
 	}
 

@@ -52,7 +52,7 @@ func (h nightlyHost) refusal() string {
 	var all []jailapi.Updates
 	h.get("/updates", &all)
 
-	return all[0].Refusal
+	return all[len(all)-1].Refusal
 }
 
 // refusesUpdate requires that the update fails, and that the agent knows why.
@@ -243,8 +243,24 @@ func TestComposeUpdate_aCommitCannotReachWhatGitDoesNotTrack(t *testing.T) {
 	h.sh("mkdir -m 777 ../open; git config include.path ../../open/config")
 	h.refusesUpdate(" --git-pull", "another user can write to")
 
-	h.sh("git config include.path more")
+	h.sh("git config include.path more; touch ../upstream/HEAD ../upstream/decrypt; " + commit)
 	h.compose("update --git-pull")
+
+	for _, command := range []string{"./not-yet-committed", "sh decrypt", `"$(git rev-parse --show-toplevel)/decrypt" %f`} {
+		h.sh("git config filter.secret.smudge '" + command + "'")
+		h.refusesUpdate(" --git-pull", "remove the setting filter.secret.smudge")
+	}
+
+	h.sh("git config filter.secret.smudge ../open/decrypt")
+	h.refusesUpdate(" --git-pull", "another user can write to")
+
+	h.sh("git config filter.secret.smudge 'sops -d --age-key key /dev/stdin'; git config core.fsmonitor 'touch ../hacked'")
+	h.sh("touch key ../upstream/more; echo $PWD/../open >.git/objects/info/alternates; " + commit)
+	h.refusesUpdate(" --git-pull", "another user can write to")
+
+	h.sh("chmod go-w ../open")
+	h.compose("update --git-pull")
+	h.sh("test -e more; test ! -e ../hacked")
 
 	h.sh("sed 's|restart|volumes: [./plugins:/plugins:ro], restart|' compose.yaml >../upstream/compose.yaml; " + commit)
 	h.refusesUpdate(" --git-pull", h.project+"/plugins")
@@ -277,6 +293,34 @@ func TestComposeUpdate_aCommitCannotLeaveAProjectBelowTheTopOfItsRepository(t *t
 	h.refusesUpdate(" --git-pull", "make shared a symlink")
 	h.sh("test ! -L ../shared; git -C .. pull -q --ff-only")
 	h.compose("update --git-pull")
+}
+
+func TestComposeUpdate_readsNothingOfAnotherApplication(t *testing.T) {
+	t.Parallel()
+
+	h := startNightlyHost(t)
+	h.declare("")
+	h.compose("up --detach")
+
+	h.sh("mkdir -p apps/bank/data; cp compose.yaml apps/bank; echo PIN=1234 | tee apps/bank/.env >../bank.env")
+	h.succeed("compose up --detach --project-directory=" + h.project + "/apps/bank")
+
+	for keys, want := range map[string]string{
+		"volumes: ['./apps:/a:ro']":           "would gain access to " + h.project + "/apps ",
+		"volumes: ['./apps/bank/data:/a:ro']": "would gain access to " + h.project + "/apps/bank/data",
+		"env_file: apps/bank/.env":            "belongs to the project of another application",
+	} {
+		h.declare(keys)
+		h.refusesUpdate("", want)
+	}
+
+	h.declare("volumes: ['./data:/a:ro']")
+	h.compose("update")
+
+	// The pull would fail, with another message.
+	h.write("leak.yaml", "services: {leak: {image: 'localhost:1/a:$PIN', restart: always}}")
+	h.sh("echo 'include: [{path: leak.yaml, env_file: " + h.dir + "/bank.env}]' >>compose.yaml")
+	h.refusesUpdate("", "would gain access to the content of "+h.dir+"/bank.env")
 }
 
 func TestComposeUpdate_withoutAReleaseStoresOnlyTheSecretsOfTheFile(t *testing.T) {

@@ -8,12 +8,13 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/internal/permission"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
 // An accessCheck keeps an unattended release from gaining access to the host, or to what other applications own. Whoever
 // can commit to the Compose file would otherwise be root on the host. It also keeps the release from dropping a
-// protection, such as a login or an internal network.
+// protection, such as a login, an internal network or a backup.
 type accessCheck struct {
 	set       *jailapi.Set
 	members   []Record // the jails of the application
@@ -21,6 +22,8 @@ type accessCheck struct {
 	ingresses []*apijail.Ingress
 	datasets  map[string]driver.Dataset
 	pool      string
+	projects  []string      // the directories of all applications
+	secrets   secret.Lookup // the stored Secrets
 }
 
 // check returns an error that lists all the access that the release would gain.
@@ -34,11 +37,12 @@ func (c accessCheck) check() error {
 	}
 
 	for _, j := range c.set.Jails {
-		gained := permission.GainedAccess(c.currentVersionOf(j), j)
+		gained := permission.GainedAccess(c.currentVersionOf(j), j, c.projects)
 		secrets := c.foreignSecrets(secretNames(&j.Spec))
 
 		note(j.Metadata.Name, "gain access to", slices.Concat(gained, c.foreignVolumes(j), c.foreignNetworks(j), c.newAliases(j), secrets))
-		note(j.Metadata.Name, "lose", c.lostConfinement(j))
+		note(j.Metadata.Name, "send backups to", c.newRepositories(j))
+		note(j.Metadata.Name, "lose", slices.Concat(c.lostConfinement(j), c.lostSnapshots(j), c.lostBackups(j)))
 	}
 
 	for _, doc := range c.set.Ingresses {

@@ -12,10 +12,12 @@ func TestUnattendedRelease_gainsNoAccess(t *testing.T) {
 	theirSecret := apijail.SecretKeyRef{Name: "db", Key: "password"}
 
 	gains := map[string]func(*apijail.Spec){
-		"/usr":                 func(s *apijail.Spec) { s.Volumes = []apijail.Volume{{Name: "usr", MountPath: "/a", HostPath: "/usr"}} },
-		"port 22":              func(s *apijail.Spec) { s.Ports = []apijail.Port{{HostPort: 22, ContainerPort: 22}} },
-		"volume old":           withVolumes("old"),
-		"network bank_default": func(s *apijail.Spec) { s.Network.Networks = []string{"bank_default"} },
+		"/usr":                  func(s *apijail.Spec) { s.Volumes = []apijail.Volume{{Name: "usr", MountPath: "/a", HostPath: "/usr"}} },
+		"port 22":               func(s *apijail.Spec) { s.Ports = []apijail.Port{{HostPort: 22, ContainerPort: 22}} },
+		"the files of group 42": func(s *apijail.Spec) { s.SecurityContext.SupplementalGroups = []string{"42"} },
+		"the files of group 43": func(s *apijail.Spec) { s.User = "0:43" },
+		"volume old":            withVolumes("old"),
+		"network bank_default":  func(s *apijail.Spec) { s.Network.Networks = []string{"bank_default"} },
 		"secret db": func(s *apijail.Spec) {
 			s.Env = []apijail.EnvVar{{Name: "STOLEN", ValueFrom: &apijail.ValueSource{SecretKeyRef: theirSecret}}}
 		},
@@ -125,6 +127,65 @@ func TestRollBack_keepsTheLoginOfTheRelease(t *testing.T) {
 			l.equal("Ingresses on request", docs, ingress("old"))
 		})
 	}
+}
+
+func TestRollBack_givesNoSiteTheRulesOfAnother(t *testing.T) {
+	site := func(network string, hosts ...string) *apijail.Ingress {
+		return &apijail.Ingress{Metadata: apijail.Metadata{Name: hosts[0]}, Spec: apijail.IngressSpec{
+			Host:    hosts[0],
+			Aliases: hosts[1:],
+			Backend: apijail.Backend{Service: "web", Port: 80},
+			Access:  []apijail.AccessRule{{AllowedNetworks: []string{network}}},
+		}}
+	}
+
+	admin := site("10.0.0.1", "admin")
+	ingresses := &ingressList{docs: []*apijail.Ingress{admin, site("0.0.0.0/0", "shop", "www")}}
+
+	runLiveAfter(t, func(f *fixture) { f.ingresses = ingresses }, func(l *live) {
+		l.deploy(31, service("web", "/1"))
+		l.deploy(0, service("web", "/exit 3 after 30s"))
+		l.do(ingresses.Restore(l.Context(), "shop", []*apijail.Ingress{site("192.0.2.66", "www", "shop")}))
+		l.elapse(2 * time.Minute)
+
+		docs, _ := ingresses.OfApplication("shop")
+		l.equal("Ingresses", docs, []*apijail.Ingress{admin, site("192.0.2.66", "shop", "www")})
+	})
+}
+
+func TestUnattendedRelease_keepsTheSafeguardsOfData(t *testing.T) {
+	repository := func(name, url string) *apijail.Secret {
+		data := map[string]string{apijail.RepositoryKey: url, apijail.PasswordKey: "x"}
+
+		return &apijail.Secret{Metadata: apijail.Metadata{Name: name}, StringData: data}
+	}
+
+	backedUp := func(s *apijail.Spec) { s.Volumes[0].Backup = apijail.Backup{Secret: "backups", Every: "24h"} }
+
+	runLive(t, func(l *live) {
+		update := func(edit func(*apijail.Volume), secrets ...*apijail.Secret) error {
+			j := service("db", "/2", withVolumes("data"), backedUp)
+			edit(&j.Spec.Volumes[0])
+
+			_, err := l.manager.Releases.BeginUnattended(l.Context(), "shop", &jailapi.Set{Jails: []*apijail.Jail{j}, Secrets: secrets})
+
+			return err
+		}
+
+		ours := repository("backups", "rest:http://192.0.2.1/")
+		same := func(*apijail.Volume) {}
+
+		l.do(l.manager.RecordSecret(l.Context(), ours))
+		l.do(l.manager.RecordSecret(l.Context(), repository("other", "rest:http://127.0.0.1/")))
+		l.deploy(31, service("db", "/1", withVolumes("data"), backedUp))
+
+		l.says(update(func(v *apijail.Volume) { v.Library = true }), "lose the snapshots of volume data")
+		l.says(update(func(v *apijail.Volume) { v.Backup = apijail.Backup{} }), "lose the current backups of volume data")
+		l.says(update(func(v *apijail.Volume) { v.Backup.Keep.Last = 1 }), "lose the current backups of volume data")
+		l.says(update(func(v *apijail.Volume) { v.Backup.Secret = "other" }), "settings in secret other")
+		l.says(update(same, repository("backups", "rest:http://127.0.0.1/")), "settings in secret backups")
+		l.do(update(same, ours))
+	})
 }
 
 func TestRollBack_keepsAPortClosedThatAnIngressHasReplaced(t *testing.T) {

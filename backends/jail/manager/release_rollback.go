@@ -422,15 +422,17 @@ func (r rollback) restoreIngresses(ctx context.Context) (keptAccess []string, er
 }
 
 // successorsOf returns those of the current Ingresses that have taken the place of a previous one. If the release has
-// changed the host name, and so the name of the Ingress, these are the Ingresses that the release has added.
+// changed the host name, and so the name of the Ingress, these are the Ingresses with only new host names. The rules
+// of any other Ingress belong to another site, and could admit that site's visitors.
 func (r rollback) successorsOf(previous *apijail.Ingress, current []*apijail.Ingress) (successors []*apijail.Ingress) {
 	for _, doc := range current {
 		hasSameName := func(other *apijail.Ingress) bool { return other.Metadata.Name == doc.Metadata.Name }
+		isSameSite := func(other *apijail.Ingress) bool { return hasSameName(other) || sharesHost(doc, other) }
 
 		switch {
 		case hasSameName(previous):
 			return []*apijail.Ingress{doc}
-		case !slices.ContainsFunc(r.release.Ingresses, hasSameName), doc.CheckHostsAgainst(previous) != nil:
+		case isSameSite(previous), !slices.ContainsFunc(r.release.Ingresses, isSameSite):
 			successors = append(successors, doc)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/secret"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
@@ -29,7 +30,17 @@ func (r *Releases) BeginUnattended(ctx context.Context, application string, set 
 		return none, err
 	}
 
-	u := unattendedPlanner{releasePlanner: planner, options: options}
+	applications, err := r.manager.Updates.List()
+	if err != nil {
+		return none, err
+	}
+
+	u := unattendedPlanner{
+		releasePlanner: planner,
+		options:        options,
+		secrets:        r.manager.Secrets.Lookup,
+		projects:       jailapi.Directories(applications),
+	}
 
 	for _, record := range r.manager.registry.records() {
 		if planner.members[record.name()] == nil {
@@ -81,8 +92,10 @@ func (r *Releases) BeginUnattended(ctx context.Context, application string, set 
 type unattendedPlanner struct {
 	releasePlanner
 
-	options *Options
-	others  []Record // the jails of the host that are not services of the application
+	options  *Options
+	secrets  secret.Lookup
+	projects []string
+	others   []Record // the jails of the host that are not services of the application
 }
 
 // check returns an error if the release next must not follow last without an operator.
@@ -108,6 +121,8 @@ func (u unattendedPlanner) check(last, next release, datasets map[string]driver.
 		ingresses: next.Ingresses,
 		datasets:  datasets,
 		pool:      u.options.Pool,
+		projects:  u.projects,
+		secrets:   u.secrets,
 	}
 
 	if err := access.check(); err != nil {

@@ -360,7 +360,7 @@ func (r release) checkRequest(wanted jailapi.Rollback) error {
 	case r.State == jailapi.ReleaseRollingBack:
 		return r.busy()
 	case wanted.RestoreData && r.Snapshot == "":
-		return jailapi.Conflict.Errorf("release %d of %s has no snapshot, because only keel compose update takes one: "+
+		return jailapi.Conflict.Errorf("release %d of %s has no snapshot, because only keel compose update takes one, and not of libraries: "+
 			"leave out --restore-data, and restore a snapshot or a backup with keel volume restore", r.Number, r.Application)
 	case r.State == jailapi.ReleaseRolledBack && isComplete && !restoresData && !restoresAccess:
 		return jailapi.Conflict.Errorf("release %d of %s has been rolled back already, "+

@@ -156,7 +156,7 @@ func TestGainedAccess(t *testing.T) {
 		"no project":              {func(s *apijail.Spec) { s.ProjectDir = "" }, 1},
 		"no user namespace":       {func(s *apijail.Spec) { s.HostUsers = nil }, 1},
 	} {
-		got := GainedAccess(current, jail(tt.edit))
+		got := GainedAccess(current, jail(tt.edit), nil)
 		if diff := cmp.Diff(tt.want, len(got)); diff != "" {
 			t.Errorf("%s: got %q", name, got)
 		}
@@ -164,15 +164,15 @@ func TestGainedAccess(t *testing.T) {
 
 	// A commit has replaced a mounted path with a symlink.
 	redirected := jail(mount(dir+"/shop/data/out", true))
-	if got := GainedAccess(redirected, redirected); len(got) != 1 {
+	if got := GainedAccess(redirected, redirected, nil); len(got) != 1 {
 		t.Errorf("the same path behind a new symlink: got %q", got)
 	}
 
-	if got := GainedAccess(nil, &apijail.Jail{Spec: apijail.Spec{HostUsers: new(true)}}); len(got) != 1 {
+	if got := GainedAccess(nil, &apijail.Jail{Spec: apijail.Spec{HostUsers: new(true)}}, nil); len(got) != 1 {
 		t.Errorf("a new jail with the host's users: got %q", got)
 	}
 
-	if got := GainedAccess(nil, new(apijail.Jail)); got != nil {
+	if got := GainedAccess(nil, new(apijail.Jail), nil); got != nil {
 		t.Errorf("a new jail without access: got %q", got)
 	}
 }

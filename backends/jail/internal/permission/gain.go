@@ -14,11 +14,12 @@ import (
 )
 
 // GainedAccess lists the parts of the host that the jail next can access, and that its current version cannot. Each
-// item is a phrase for the user, such as "capability NET_ADMIN". The current version is nil for a new jail.
+// item is a phrase for the user, such as "capability NET_ADMIN". The current version is nil for a new jail. The
+// caller passes the project directories of all applications.
 //
 // It is stricter than [HostAccess], which informs an operator who is present. For example, it lists a new writable
 // directory in the project, because root may run the scripts in that directory.
-func GainedAccess(current, next *apijail.Jail) (gained []string) {
+func GainedAccess(current, next *apijail.Jail, projects []string) (gained []string) {
 	if current == nil {
 		current = new(apijail.Jail)
 	}
@@ -30,7 +31,7 @@ func GainedAccess(current, next *apijail.Jail) (gained []string) {
 
 		// The agent keeps symlinks from leading out of a project only while the spec names that project.
 		leavesProject := project != "" && next.Spec.ProjectDir != project && rootfs.Within(v.HostPath, project)
-		isCovered := slices.ContainsFunc(current.Spec.Volumes, covers) || readsProject(v, next.Spec.ProjectDir)
+		isCovered := slices.ContainsFunc(current.Spec.Volumes, covers) || readsProject(v, next.Spec.ProjectDir, projects)
 
 		if v.HostPath != "" && (leavesProject || !isCovered) {
 			gained = append(gained, describeMount(v))
@@ -122,12 +123,20 @@ func coversMount(old, next apijail.Volume, project string) bool {
 }
 
 // readsProject reports whether a mount only lets a jail read a part of its project, such as ./nginx.conf. The
-// repository is not such a part, because its configuration may contain credentials.
-func readsProject(v apijail.Volume, project string) bool {
+// repository is not such a part, because its configuration may contain credentials, and nor is another project.
+func readsProject(v apijail.Volume, project string, projects []string) bool {
 	source := rootfs.Follow(v.HostPath).Target
 	isBelow := project != "" && source != project && rootfs.Within(source, project)
 
-	return v.ReadOnly && isBelow && !IsInRepository(source) && !mayContainRepository(source)
+	overlaps := func(nested string) bool { return rootfs.Within(source, nested) || rootfs.Within(nested, source) }
+	isOwn := isBelow && !slices.ContainsFunc(NestedProjects(project, projects), overlaps)
+
+	return v.ReadOnly && isOwn && !IsInRepository(source) && !mayContainRepository(source)
+}
+
+// NestedProjects returns those of the project directories that lie below project.
+func NestedProjects(project string, projects []string) []string {
+	return slices.DeleteFunc(slices.Clone(projects), func(dir string) bool { return dir == project || !rootfs.Within(dir, project) })
 }
 
 // mayContainRepository reports whether a directory has an entry named .git below it, or cannot be read.
@@ -162,6 +171,15 @@ func privileges(j *apijail.Jail) []string {
 	// A published port takes the connections that were meant for a program of the host, such as sshd.
 	for _, port := range spec.Ports {
 		all = append(all, strings.TrimSuffix(fmt.Sprintf("port %d/%s on %s", port.HostPort, port.Network(), port.HostIP), " on "))
+	}
+
+	// A group opens files in the mounts that the jail already has, such as /etc/shadow.
+	for _, group := range spec.SecurityContext.SupplementalGroups {
+		all = append(all, "the files of group "+group)
+	}
+
+	if user, group, hasGroup := strings.Cut(spec.User, ":"); hasGroup && mayBeRoot(user) && !mayBeRoot(group) {
+		all = append(all, "the files of group "+group)
 	}
 
 	for _, sysctl := range spec.SecurityContext.Sysctls {
