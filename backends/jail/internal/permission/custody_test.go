@@ -140,23 +140,28 @@ func TestGainedAccess(t *testing.T) {
 		edit func(*apijail.Spec)
 		want int
 	}{
-		"a new image":             {func(s *apijail.Spec) { s.Image = "next" }, 0},
-		"a part of a mount":       {mount(dir+"/shop/data/db", false), 0},
-		"a file of the project":   {mount(dir+"/shop/nginx.conf", true), 0},
-		"a symlink in a mount":    {mount(dir+"/shop/data/out", true), 1},
-		"the repository":          {mount(dir+"/shop/.git", true), 1},
-		"a nested repository":     {mount(dir+"/shop/plugins", true), 1},
-		"the whole project":       {mount(dir+"/shop", true), 1},
-		"scripts of the project":  {mount(dir+"/shop/scripts", false), 1},
-		"writing to a mount":      {mount("/mnt/media", false), 1},
-		"writing to a device":     {func(s *apijail.Spec) { s.Devices[0].ReadOnly = false }, 1},
-		"privileged":              {func(s *apijail.Spec) { s.SecurityContext.Privileged = true }, 1},
-		"a capability":            {func(s *apijail.Spec) { s.SecurityContext.Capabilities.Add = []string{"SYS_ADMIN"} }, 1},
-		"a port on all addresses": {func(s *apijail.Spec) { s.Ports[0].HostIP = "" }, 1},
-		"no project":              {func(s *apijail.Spec) { s.ProjectDir = "" }, 1},
-		"no user namespace":       {func(s *apijail.Spec) { s.HostUsers = nil }, 1},
+		"a new image":               {func(s *apijail.Spec) { s.Image = "next" }, 0},
+		"a part of a mount":         {mount(dir+"/shop/data/db", false), 0},
+		"a file of the project":     {mount(dir+"/shop/nginx.conf", true), 0},
+		"a symlink in a mount":      {mount(dir+"/shop/data/out", true), 1},
+		"the repository":            {mount(dir+"/shop/.git", true), 1},
+		"a nested repository":       {mount(dir+"/shop/plugins", true), 1},
+		"a nested project":          {mount(dir+"/shop/apps/bank/data", true), 1},
+		"above a nested project":    {mount(dir+"/shop/apps", true), 1},
+		"a group":                   {func(s *apijail.Spec) { s.SecurityContext.SupplementalGroups = []string{"42"} }, 1},
+		"a group for root":          {func(s *apijail.Spec) { s.User = "root:42" }, 1},
+		"a user without privileges": {func(s *apijail.Spec) { s.User = "1000:1000" }, 0},
+		"the whole project":         {mount(dir+"/shop", true), 1},
+		"scripts of the project":    {mount(dir+"/shop/scripts", false), 1},
+		"writing to a mount":        {mount("/mnt/media", false), 1},
+		"writing to a device":       {func(s *apijail.Spec) { s.Devices[0].ReadOnly = false }, 1},
+		"privileged":                {func(s *apijail.Spec) { s.SecurityContext.Privileged = true }, 1},
+		"a capability":              {func(s *apijail.Spec) { s.SecurityContext.Capabilities.Add = []string{"SYS_ADMIN"} }, 1},
+		"a port on all addresses":   {func(s *apijail.Spec) { s.Ports[0].HostIP = "" }, 1},
+		"no project":                {func(s *apijail.Spec) { s.ProjectDir = "" }, 1},
+		"no user namespace":         {func(s *apijail.Spec) { s.HostUsers = nil }, 1},
 	} {
-		got := GainedAccess(current, jail(tt.edit), nil)
+		got := GainedAccess(current, jail(tt.edit), []string{dir, dir + "/shop", dir + "/shop/apps/bank"})
 		if diff := cmp.Diff(tt.want, len(got)); diff != "" {
 			t.Errorf("%s: got %q", name, got)
 		}
