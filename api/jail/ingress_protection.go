@@ -208,7 +208,12 @@ func (s *IngressSpec) loginAt(path string) (login BasicAuth) {
 	return login
 }
 
-// covers reports whether a rule applies to a path and to everything below that path.
+// covers reports whether a rule applies to a path and to everything below that path. As in nginx's configuration, a rule
+// for /admin also covers /ADMIN and /admin.php, but not /administrator.
 func (r AccessRule) covers(path string) bool {
-	return strings.HasPrefix(strings.ToLower(path)+"/", strings.ToLower(r.Prefix)+"/")
+	const continuesName = "abcdefghijklmnopqrstuvwxyz0123456789_-"
+
+	rest, hasPrefix := strings.CutPrefix(strings.ToLower(path), strings.ToLower(r.Prefix))
+
+	return hasPrefix && strings.IndexAny(rest, continuesName) != 0
 }

@@ -69,6 +69,9 @@ func TestLostProtection(t *testing.T) {
 		"a nested login": {func(s *IngressSpec) {
 			s.Access = append(s.Access, AccessRule{Prefix: "/admin/a", BasicAuth: &BasicAuth{Secret: "all"}})
 		}, "the login for /admin/a"},
+		"a login for a suffix": {func(s *IngressSpec) {
+			s.Access = append(s.Access, AccessRule{Prefix: "/admin.php", BasicAuth: &BasicAuth{Secret: "all"}})
+		}, "the login for /admin.php"},
 		"a larger network":  {func(s *IngressSpec) { s.Access[1].AllowedNetworks = []string{"192.0.0.0/16"} }, "the limits of allowedNetworks for /metrics"},
 		"another jail":      {func(s *IngressSpec) { s.Access[1].AllowedNetworks = []string{"bank-web"} }, "the limits of allowedNetworks for /metrics"},
 		"a login in return": {func(s *IngressSpec) { s.Access[1] = AccessRule{Prefix: "/metrics", BasicAuth: team} }, "the limits of allowedNetworks for /metrics"},

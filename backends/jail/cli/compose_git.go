@@ -29,9 +29,10 @@ const (
 
 // A checkout is the Git working tree that contains a project. keel compose update --git-pull updates it as root.
 type checkout struct {
-	top     string // the directory that contains .git
-	custody permission.Custody
-	stderr  io.Writer
+	top      string   // the directory that contains .git
+	projects []string // the directories of the applications below top
+	custody  permission.Custody
+	stderr   io.Writer
 
 	beforeMerge func() error // called if new commits change files
 }
@@ -57,7 +58,14 @@ func (c checkout) pull(ctx context.Context) error {
 		return err
 	}
 
-	if err := c.checkConfig(ctx); err != nil {
+	out, err := c.git(ctx, "ls-tree", "-r", "-z", "--name-only", "HEAD")
+	if err != nil {
+		return err
+	}
+
+	tracked := splitAtNUL(out)
+
+	if err := c.checkConfig(ctx, tracked); err != nil {
 		return err
 	}
 
@@ -70,7 +78,7 @@ func (c checkout) pull(ctx context.Context) error {
 		return err
 	}
 
-	if err := c.checkChanges(changes); err != nil {
+	if err := c.checkChanges(changes, tracked); err != nil {
 		return err
 	}
 
@@ -123,13 +131,8 @@ const commandKeys = `^(filter\..*\.(smudge|clean|process)|credential\.(.*\.)?hel
 
 // checkConfig returns an error if Git's configuration includes or runs a file that a commit, a jail or another user can
 // change.
-func (c checkout) checkConfig(ctx context.Context) error {
+func (c checkout) checkConfig(ctx context.Context, tracked []string) error {
 	out, err := c.git(ctx, "config", "--list", "--show-origin", "-z")
-	if err != nil {
-		return err
-	}
-
-	tracked, err := c.git(ctx, "ls-tree", "-r", "-z", "--name-only", "HEAD")
 	if err != nil {
 		return err
 	}
@@ -147,7 +150,7 @@ func (c checkout) checkConfig(ctx context.Context) error {
 		case strings.HasPrefix(key, "include") && strings.HasSuffix(key, ".path"):
 			files = []string{resolveGitPath(path.Dir(origin), value)}
 		case commandKey.MatchString(key):
-			files = c.scriptsIn(value, splitAtNUL(tracked))
+			files = c.scriptsIn(value, tracked)
 		}
 
 		for _, file := range files {
@@ -204,9 +207,19 @@ func splitAtNUL(text string) []string {
 
 // checkChanges returns an error if the fetched commits must not reach the working tree without an operator. Each change
 // is ":OLDMODE NEWMODE OLDHASH NEWHASH STATUS" and a path. See git-diff-tree(1).
-func (c checkout) checkChanges(changes string) error {
+func (c checkout) checkChanges(changes string, tracked []string) error {
+	// The repository has no say in an application of which it has no file.
+	foreign := slices.DeleteFunc(slices.Clone(c.projects), func(dir string) bool {
+		return slices.ContainsFunc(tracked, func(name string) bool { return rootfs.Within(path.Join(c.top, name), dir) })
+	})
+
 	for change := range slices.Chunk(splitAtNUL(changes), 2) {
 		name := change[len(change)-1]
+
+		if rootfs.CoveredBy(path.Join(c.top, name), foreign) {
+			return fmt.Errorf("the new commits add %s to the project of another application: "+
+				"review them, and run git pull --ff-only in %s", name, c.top)
+		}
 
 		// Refusing the release would be too late, because a jail that restarts would also follow the symlink.
 		if strings.Contains(change[0], " "+symlinkMode+" ") {

@@ -142,7 +142,8 @@ type unattendedUpdate struct {
 	env     plugin.Env
 	gitPull bool
 
-	note jailapi.UpdateNote // what the agent is told at the end
+	applications []jailapi.Updates  // all of the host
+	note         jailapi.UpdateNote // what the agent is told at the end
 }
 
 // run performs the update. It returns an error if the update is refused before the images are pulled. Later failures
@@ -167,7 +168,7 @@ func (u *unattendedUpdate) run(ctx context.Context) (*project, error) {
 		}
 	}
 
-	if err := u.identify(ctx, p); err != nil {
+	if err := u.identify(p); err != nil {
 		return nil, err
 	}
 
@@ -281,13 +282,19 @@ func (u *unattendedUpdate) secureFiles(ctx context.Context) error {
 		jails = append(jails, status.Record.Spec)
 	}
 
-	applications, err := fetch[[]jailapi.Updates](ctx, &u.up.Client, jailapi.GetUpdates, "", nil)
+	u.applications, err = fetch[[]jailapi.Updates](ctx, &u.up.Client, jailapi.GetUpdates, "", nil)
 	if err != nil {
 		return err
 	}
 
 	custody := permission.NewCustody(jails, host.Private)
-	nested := permission.NestedProjects(u.note.Directory, jailapi.Directories(applications))
+	projects := jailapi.Directories(u.applications)
+
+	// If no application is deployed from this directory, COMPOSE_FILE leads to the update's own project below it.
+	var nested []string
+	if slices.Contains(projects, u.note.Directory) {
+		nested = permission.NestedProjects(u.note.Directory, projects)
+	}
 
 	u.up.checkFile = func(file string) error {
 		lookup := rootfs.Follow(file)
@@ -328,21 +335,27 @@ func (u *unattendedUpdate) secureFiles(ctx context.Context) error {
 		return err
 	}
 
-	return checkout{top: top, custody: custody, stderr: u.env.Err, beforeMerge: notePull}.pull(ctx)
+	return checkout{
+		top:         top,
+		projects:    permission.NestedProjects(top, projects),
+		custody:     custody,
+		stderr:      u.env.Err,
+		beforeMerge: notePull,
+	}.pull(ctx)
 }
 
 // identify returns an error unless an operator has deployed the application from the project's directory. A commit
 // could otherwise take over another application, and its access to the host, by changing the name in the Compose file.
-func (u *unattendedUpdate) identify(ctx context.Context, p *project) error {
-	all, err := fetch[[]jailapi.Updates](ctx, &p.Client, jailapi.GetUpdates, "", nil)
-	if err != nil {
-		return err
-	}
-
+func (u *unattendedUpdate) identify(p *project) error {
 	dir := realDirectory(p.file.WorkingDir)
 
+	// Without a Compose file, the search continues in the parent directories, but keeps this directory's .env.
+	if !rootfs.Within(dir, u.note.Directory) {
+		return conflict("the project in %s is outside of %s: restore the Compose file, or run the update in its directory", dir, u.note.Directory)
+	}
+
 	isIt := func(known jailapi.Updates) bool { return known.Application == p.name && known.Directory == dir }
-	if !slices.ContainsFunc(all, isIt) {
+	if !slices.ContainsFunc(u.applications, isIt) {
 		return conflict("application %s is not deployed from %s: run keel compose up there first", p.name, dir)
 	}
 

@@ -52,7 +52,7 @@ func (h nightlyHost) refusal() string {
 	var all []jailapi.Updates
 	h.get("/updates", &all)
 
-	return all[len(all)-1].Refusal
+	return all[0].Refusal
 }
 
 // refusesUpdate requires that the update fails, and that the agent knows why.
@@ -302,13 +302,13 @@ func TestComposeUpdate_readsNothingOfAnotherApplication(t *testing.T) {
 	h.declare("")
 	h.compose("up --detach")
 
-	h.sh("mkdir -p apps/bank/data; cp compose.yaml apps/bank; echo PIN=1234 | tee apps/bank/.env >../bank.env")
-	h.succeed("compose up --detach --project-directory=" + h.project + "/apps/bank")
+	h.sh("mkdir -p apps/wiki/data; cp compose.yaml apps/wiki; echo PIN=1234 | tee apps/wiki/.env >../wiki.env")
+	h.succeed("compose up --detach --project-directory=" + h.project + "/apps/wiki")
 
 	for keys, want := range map[string]string{
 		"volumes: ['./apps:/a:ro']":           "would gain access to " + h.project + "/apps ",
-		"volumes: ['./apps/bank/data:/a:ro']": "would gain access to " + h.project + "/apps/bank/data",
-		"env_file: apps/bank/.env":            "belongs to the project of another application",
+		"volumes: ['./apps/wiki/data:/a:ro']": "would gain access to " + h.project + "/apps/wiki/data",
+		"env_file: apps/wiki/.env":            "belongs to the project of another application",
 	} {
 		h.declare(keys)
 		h.refusesUpdate("", want)
@@ -319,8 +319,32 @@ func TestComposeUpdate_readsNothingOfAnotherApplication(t *testing.T) {
 
 	// The pull would fail, with another message.
 	h.write("leak.yaml", "services: {leak: {image: 'localhost:1/a:$PIN', restart: always}}")
-	h.sh("echo 'include: [{path: leak.yaml, env_file: " + h.dir + "/bank.env}]' >>compose.yaml")
-	h.refusesUpdate("", "would gain access to the content of "+h.dir+"/bank.env")
+	h.sh("echo 'include: [{path: leak.yaml, env_file: " + h.dir + "/wiki.env}]' >>compose.yaml")
+	h.refusesUpdate("", "would gain access to the content of "+h.dir+"/wiki.env")
+}
+
+func TestComposeUpdate_keepsNestedProjectsApart(t *testing.T) {
+	t.Parallel()
+	parts.Need(t, "git")
+
+	const commit = "cd ../upstream; git add -A; git -c user.name=a -c user.email=a@b.c commit -qm next"
+
+	h := startNightlyHost(t)
+	h.declare("")
+	h.sh("git init -q ../upstream; mv compose.yaml ../upstream; rmdir data; " + commit +
+		"; git clone -q . ../shop; cd ../shop; mkdir wiki; cp compose.yaml wiki")
+	h.compose("up --detach")
+	h.succeed("compose up --detach --project-directory=" + h.project + "/wiki")
+
+	h.sh("mkdir ../upstream/wiki; echo {} >../upstream/wiki/compose.override.yaml; " + commit)
+	h.refusesUpdate(" --git-pull", "add wiki/compose.override.yaml to the project of another application")
+
+	h.sh("mv wiki/compose.yaml ../wiki.yaml; echo COMPOSE_FILE=" + h.project + "/compose.yaml >wiki/.env")
+
+	out, err := h.run(t.Context(), "compose update --project-directory="+h.project+"/wiki")
+	if err == nil || !strings.Contains(err.Error(), "is outside") {
+		t.Errorf("got %v\n%s", err, out)
+	}
 }
 
 func TestComposeUpdate_withoutAReleaseStoresOnlyTheSecretsOfTheFile(t *testing.T) {

@@ -10,13 +10,14 @@ import (
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 )
 
-// deployedMounts returns the mounts through which the application reaches the data of v today.
+// deployedMounts returns the mounts through which the application reaches any data of v today.
 func (c accessCheck) deployedMounts(v apijail.Volume) (mounts []apijail.Volume) {
 	for _, member := range c.members {
 		for _, old := range member.Spec.Spec.Volumes {
-			isInside := old.HostPath != "" && v.HostPath != "" && rootfs.Within(v.HostPath, old.HostPath)
+			areDirectories := old.HostPath != "" && v.HostPath != ""
+			overlap := areDirectories && (rootfs.Within(v.HostPath, old.HostPath) || rootfs.Within(old.HostPath, v.HostPath))
 
-			if isInside || cmp.Or(old.HostPath, old.Name) == cmp.Or(v.HostPath, v.Name) {
+			if overlap || haveSameSource(old, v) {
 				mounts = append(mounts, old)
 			}
 		}
@@ -25,13 +26,18 @@ func (c accessCheck) deployedMounts(v apijail.Volume) (mounts []apijail.Volume) 
 	return mounts
 }
 
+func haveSameSource(a, b apijail.Volume) bool {
+	return cmp.Or(a.HostPath, a.Name) == cmp.Or(b.HostPath, b.Name)
+}
+
 // lostSnapshots lists the data that j would turn into a library. The release would then run without a snapshot of it.
 func (c accessCheck) lostSnapshots(j *apijail.Jail) (items []string) {
 	for _, v := range j.Spec.Volumes {
 		mounts := c.deployedMounts(v)
-		wasLibrary := slices.ContainsFunc(mounts, func(old apijail.Volume) bool { return old.Library })
+		wasLibrary := slices.ContainsFunc(mounts, func(old apijail.Volume) bool { return old.Library && haveSameSource(old, v) })
+		hadSnapshots := slices.ContainsFunc(mounts, func(old apijail.Volume) bool { return !old.Library })
 
-		if v.Library && len(mounts) > 0 && !wasLibrary {
+		if v.Library && hadSnapshots && !wasLibrary {
 			items = append(items, "the snapshots of "+cmp.Or(v.HostPath, "volume "+v.Name))
 		}
 	}

@@ -1,6 +1,7 @@
 package manager_test
 
 import (
+	"os"
 	"testing"
 	"time"
 
@@ -185,6 +186,25 @@ func TestUnattendedRelease_keepsTheSafeguardsOfData(t *testing.T) {
 		l.says(update(func(v *apijail.Volume) { v.Backup.Secret = "other" }), "settings in secret other")
 		l.says(update(same, repository("backups", "rest:http://127.0.0.1/")), "settings in secret backups")
 		l.do(update(same, ours))
+	})
+}
+
+func TestUnattendedRelease_makesNoLibraryAroundOrInsideOfData(t *testing.T) {
+	runLive(t, func(l *live) {
+		state := l.dir + "/allowed"
+		l.do(os.MkdirAll(state+"/db/tables", 0o700))
+
+		mounting := func(dir string, isLibrary bool) *apijail.Jail {
+			return service("db", "/1", func(s *apijail.Spec) {
+				s.Volumes = []apijail.Volume{{Name: "bind", MountPath: "/bind", HostPath: dir, Library: isLibrary}}
+			})
+		}
+
+		l.deploy(31, mounting(state+"/db", false))
+
+		for _, dir := range []string{state, state + "/db", state + "/db/tables"} {
+			l.says(l.updateUnattended(mounting(dir, true)), "lose the snapshots of "+dir)
+		}
 	})
 }
 

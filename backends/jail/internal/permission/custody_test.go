@@ -149,7 +149,7 @@ func TestGainedAccess(t *testing.T) {
 		"a nested project":          {mount(dir+"/shop/apps/bank/data", true), 1},
 		"above a nested project":    {mount(dir+"/shop/apps", true), 1},
 		"a group":                   {func(s *apijail.Spec) { s.SecurityContext.SupplementalGroups = []string{"42"} }, 1},
-		"a group for root":          {func(s *apijail.Spec) { s.User = "root:42" }, 1},
+		"a group for root":          {func(s *apijail.Spec) { s.User = "00:42" }, 1},
 		"a user without privileges": {func(s *apijail.Spec) { s.User = "1000:1000" }, 0},
 		"the whole project":         {mount(dir+"/shop", true), 1},
 		"scripts of the project":    {mount(dir+"/shop/scripts", false), 1},

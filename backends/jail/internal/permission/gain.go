@@ -90,7 +90,7 @@ func LostConfinement(current, next *apijail.Jail) (lost []string) {
 func mayBeRoot(user string) bool {
 	name, _, _ := strings.Cut(user, ":")
 
-	return name == "" || name == "0" || name == "root"
+	return strings.TrimLeft(name, "0") == "" || name == "root"
 }
 
 func forbidsEscalation(spec *apijail.Spec) bool {
