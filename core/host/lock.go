@@ -75,11 +75,11 @@ func (t *Tree) lock(ctx context.Context, who string) (func(), error) {
 	truncateErr := unix.Ftruncate(fd, 0)
 	writeErr := writeFD(fd, []byte(text))
 	if err := errors.Join(truncateErr, writeErr); err != nil {
-		closeFD(fd) // releases the lock
+		closeLocked(fd)
 		return nil, err
 	}
 
-	return sync.OnceFunc(func() { closeFD(fd) }), nil
+	return sync.OnceFunc(func() { closeLocked(fd) }), nil
 }
 
 // LockDirectory locks the directory at which t was opened, without creating a file there. Use it for a directory that
@@ -104,7 +104,7 @@ func (t *Tree) LockDirectory(ctx context.Context) (unlock func(), err error) {
 	}
 
 	t.Forget() // the last holder may have been killed, and left temporary files
-	return sync.OnceFunc(func() { closeFD(fd) }), nil
+	return sync.OnceFunc(func() { closeLocked(fd) }), nil
 }
 
 // LockPath takes a lock on a directory of the host, and waits for it like LockDirectory.
@@ -114,14 +114,14 @@ func (t *Tree) LockPath(ctx context.Context, dir string) (unlock func(), err err
 		return nil, pathError("lock", dir, err)
 	}
 
-	return sync.OnceFunc(func() { closeFD(fd) }), nil
+	return sync.OnceFunc(func() { closeLocked(fd) }), nil
 }
 
 // IsLocked reports whether any process, including this one, has locked dir with LockPath.
 func (t *Tree) IsLocked(dir string) bool {
 	fd, _, err := t.tryLockPath(dir)
 	if fd >= 0 {
-		closeFD(fd)
+		closeLocked(fd)
 	}
 
 	return err == nil && fd < 0

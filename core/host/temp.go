@@ -45,7 +45,7 @@ func (tmp *temp) discard() {
 		_ = unix.Unlinkat(tmp.dir.fd, tmp.name, tmp.flag) // after an error, a later sweep removes it
 	}
 	if tmp.fd >= 0 {
-		closeFD(tmp.fd)
+		closeLocked(tmp.fd)
 	}
 }
 
@@ -138,6 +138,13 @@ func (tmp *temp) claim() bool {
 // locked.
 func lockFD(fd int) error {
 	return retryEINTR(func() error { return unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) })
+}
+
+// closeLocked releases the flock of an open file, and closes the file. Closing alone is not enough, because a process
+// that has just been forked shares the lock until it executes its program.
+func closeLocked(fd int) {
+	_ = unix.Flock(fd, unix.LOCK_UN) // after an error, closing still releases the lock
+	closeFD(fd)
 }
 
 // tempFile creates an empty file that only its owner may read.

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sys/unix"
 
 	"github.com/tlspu/keel/test/support/must"
 )
@@ -187,4 +188,26 @@ func TestTemp_isNewAndPrivate(t *testing.T) {
 	if err := copyTo(t.Context(), tree.top().fd, ".keel-3030303030303030.tmp", all(file.fd)); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("a copy into the planted file: got %v", err)
 	}
+}
+
+// A process that is forked while a directory is being created has a copy of the descriptor until it executes its program.
+func TestTemp_leavesNoLockWithAChild(t *testing.T) {
+	tree, err := OpenTree(scratch(t))
+	must.NoError(t, err)
+
+	tmp, err := tree.tempDir(tree.top())
+	must.NoError(t, err)
+
+	inherited, err := unix.Dup(tmp.fd)
+	must.NoError(t, err)
+	defer closeFD(inherited)
+
+	must.NoError(t, tmp.renameNew(tree.top(), "state"))
+	tmp.discard()
+
+	if tree.IsLocked("/state") {
+		t.Error("the new directory is still locked")
+	}
+
+	must.NoError(t, tree.Close())
 }
