@@ -18,7 +18,7 @@ const upgradeGuide = "docs/guides/upgrade.md"
 func (h host) upgrade() {
 	parts.WriteDeb(h, h.Root()+"/tmp")
 
-	h.sh(`cd /tmp; dpkg-deb -R ` + parts.DebName + ` later; rm later/DEBIAN/md5sums
+	h.sh(`cd /tmp; dpkg-deb -R ` + parts.DebName + ` later; rm later/DEBIAN/md5sums; sed -i /^$/d later/DEBIAN/conffiles
 		sed -i 's/^Version: .*/&+later/' later/DEBIAN/control
 		printf '\0' >>later` + installed + `
 		dpkg-deb -Z none -b later later.deb
