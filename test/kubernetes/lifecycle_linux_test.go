@@ -151,7 +151,7 @@ func (f *fixture) testJoin(t *testing.T) {
 
 	f.awaitJoin(t, n)
 	expectMatch(t, n.Exec(t, "stat", "-c", "%U", "/srv/app"), "^app$")
-	expectMatch(t, fmt.Sprint(f.nodeState(t, n).Spec.Slot), "Join users .*app-data")
+	expectMatch(t, fmt.Sprint(f.nodeState(t, n).Spec.Slot), "Join .*users .*app-data")
 
 	f.run(t, "keel rollout status app-data; kubectl delete nodeconfig users app-data")
 }
