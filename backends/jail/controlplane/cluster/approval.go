@@ -51,21 +51,30 @@ func (n Nodes) checkApproval(node *state.Node) error {
 	}
 }
 
-// afterApproval returns the definition of jail that its node will get once an operator approves the
-// node after a restore of the control plane. That is normally jail itself. But if a replica with
-// data already runs its Service's current image, the result uses that image too, so that the
-// approval does not downgrade it from, say, postgres:17 to postgres:16.
+// afterApproval returns the definition that jail gets when an operator approves its node after a restore of the control
+// plane. That is normally jail itself. But a replica may have been updated since the backup, and must not return to a
+// version that its Service has left, such as from postgres:17 to postgres:16.
 func (n Nodes) afterApproval(jail *state.Jail) *state.Jail {
 	service := n.state.Services[jail.Service]
-	if service == nil || !jail.HasData() || jail.Deleting || jail.Image == service.Image {
+	if service == nil || jail.Deleting {
 		return jail
 	}
 
-	if n.state.Nodes[jail.Node].Report.Jails[jail.Name()].Image != service.Image.Ref {
+	reported := n.state.Nodes[jail.Node].Report.Jails[jail.Name()]
+
+	// A replica without data that no longer runs as stored must start again anyway, so it need not wait for its turn.
+	isSuperseded := jail.Template != service.Template && service.Rollout.State != clusterapi.Halted
+	mustRestart := reported.Generation != jail.Generation
+
+	next := n.state.MonitoredReplica(service, jail.Index)
+
+	switch {
+	case jail.HasData() && jail.Image != service.Image && reported.Image == service.Image.Ref:
+		next = service.Replica(jail.Index)
+	case jail.HasData() || next.HasData() || !isSuperseded || !mustRestart:
 		return jail
 	}
 
-	next := service.Replica(jail.Index)
 	next.Node = jail.Node
 
 	return next

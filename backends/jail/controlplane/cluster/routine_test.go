@@ -56,6 +56,34 @@ func TestApprove_startsNoOldImageOnNewData(t *testing.T) {
 	contains(t, d.state.Jails["db-0"].Image.Ref, "v2")
 }
 
+func TestApprove_bringsNoSupersededReleaseBack(t *testing.T) {
+	for isReleasedAfterBackup, want := range map[bool]string{true: "v2", false: "v1"} {
+		d := withOneReplica(t)
+
+		must.Do(d.applyService("web", 3, "v1"))
+		d.run(20)
+		d.BackUpStore()
+
+		if isReleasedAfterBackup {
+			must.Do(d.applyService("web", 3, "v2"))
+		} else {
+			must.Do(d.applyService("other", 3, "v1"))
+		}
+
+		d.run(60)
+		d.restore(d.store)
+		d.run(6)
+
+		// If the replicas still run the restored version, this is an ordinary rolling update.
+		must.Do(d.applyService("web", 3, "v2"))
+
+		for _, name := range []string{"web-0", "web-1", "web-2"} {
+			must.Get(d.Nodes().Approve(d.state.Jails[name].Node))
+			contains(t, d.state.Jails[name].Image.Ref, want)
+		}
+	}
+}
+
 func TestRecoveries_onlyALostVolumeContinues(t *testing.T) {
 	d := withOneReplica(t)
 	node := d.home().name
