@@ -185,7 +185,11 @@ func (u *unattendedUpdate) run(ctx context.Context) (*project, error) {
 
 	jails := p.selected(members, nil).Jails()
 
-	if err := cmp.Or(checkRunning(jails), checkHostFiles(jails, p.file)); err != nil {
+	if err := checkRunning(jails); err != nil {
+		return nil, err
+	}
+
+	if err := checkHostFiles(jails, p.file); err != nil {
 		return nil, err
 	}
 
