@@ -57,7 +57,8 @@ func openDirectly(parent *os.Root, name string) (*os.Root, error) {
 		return nil, err
 	}
 
-	dir, err := parent.OpenRoot(name)
+	// Without the dot, OpenRoot opens any type of file, and would wait forever for the writer of a named pipe.
+	dir, err := parent.OpenRoot(name + "/.")
 	if err != nil {
 		return nil, err
 	}

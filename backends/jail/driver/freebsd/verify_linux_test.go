@@ -3,7 +3,10 @@ package freebsd
 import (
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
+
+	"github.com/tlspu/keel/test/support/await"
 )
 
 // withSharedTree returns a host with the directory /srv/shared/data, which another jail can rename, and two others.
@@ -56,6 +59,25 @@ func TestMount_removesAMountWhoseSourceWasSwapped(t *testing.T) {
 				t.Errorf("got %v and the mounts %q", err, f.host.mounts)
 			}
 		})
+	}
+}
+
+// Opening a named pipe waits for a writer, which the jail that has made the pipe never provides.
+func TestMount_doesNotWaitForAPipeInPlaceOfAParent(t *testing.T) {
+	f := withSharedTree(t)
+	parent := f.host.root + "/srv/shared"
+
+	f.host.duringMount = func() func() {
+		return func() { f.must(os.Rename(parent, parent+".away"), syscall.Mkfifo(parent, 0o600)) }
+	}
+
+	result := make(chan error, 1)
+	go func() { result <- f.Mounts.Mount(t.Context(), "/srv/shared/data", f.config.Root, "/data", false) }()
+
+	await.Until(t, "the mount has ended", func() bool { return len(result) > 0 })
+
+	if err := <-result; err == nil || len(f.host.mounts) > 0 {
+		t.Errorf("got %v and the mounts %q", err, f.host.mounts)
 	}
 }
 
