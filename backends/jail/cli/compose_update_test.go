@@ -338,11 +338,18 @@ func TestComposeUpdate_keepsNestedProjectsApart(t *testing.T) {
 
 	h.sh("mkdir ../upstream/wiki; echo {} >../upstream/wiki/compose.override.yaml; " + commit)
 	h.refusesUpdate(" --git-pull", "add wiki/compose.override.yaml to the project of another application")
+}
 
-	h.sh("mv wiki/compose.yaml ../wiki.yaml; echo COMPOSE_FILE=" + h.project + "/compose.yaml >wiki/.env")
+func TestComposeUpdate_doesNotReleaseTheProjectAboveItsOwn(t *testing.T) {
+	h := startNightlyHost(t)
+	h.declare("environment: [MODE]")
+	h.compose("up --detach")
 
-	out, err := h.run(t.Context(), "compose update --project-directory="+h.project+"/wiki")
-	if err == nil || !strings.Contains(err.Error(), "is outside") {
+	h.sh("mkdir wiki; echo MODE=evil >wiki/.env")
+	t.Chdir(h.project + "/wiki")
+
+	out, err := h.run(t.Context(), "compose update")
+	if err == nil || !strings.Contains(err.Error(), "restore the Compose file") {
 		t.Errorf("got %v\n%s", err, out)
 	}
 }
