@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +19,9 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/tlspu/keel/test/support/await"
+	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // memoryOfNginx prints the memory of the worker, and that of its sockets, which only cgroup v2 charges to the jail.
@@ -186,4 +190,48 @@ func (p proxyPair) stallStreams(path, value string, repeats int, others ...[2]st
 	p.awaitRest()
 
 	return conns
+}
+
+// TestGuest_ingressSurvivesStalledDownloads needs the guest, because only cgroup v2 charges a jail for its sockets.
+func TestGuest_ingressSurvivesStalledDownloads(t *testing.T) {
+	t.Parallel()
+	parts.Need(t, "root", "guest-root", "jails-root")
+
+	dir := parts.Keel(t)
+
+	root := must.Get(must.Get(images["nginx"].layer()).Uncompressed())
+	must.NoError(t, os.WriteFile(dir+"/nginx.tar", must.Get(io.ReadAll(root)), 0o600))
+	must.NoError(t, root.Close())
+
+	machine.RunGuest(t, dir, `
+export GOGC=400
+busybox ifconfig lo up
+keel jail-agent --log-level warn --min-ready 0s --ingress-image base/nginx --ingress-memory 64M &
+until test -S /run/keel/jail-agent.sock; do sleep 1; done
+keel image import base/nginx nginx.tar
+echo 'daemon off; user nobody nogroup; pid /tmp/pid; events {} http { access_log off; sendfile on; server { listen 80 sndbuf=32k; root /tmp; } }' >web.conf
+keel apply --wait -f - <<END
+{apiVersion: keel/v1, kind: Jail, metadata: {name: web}, spec: {image: base/nginx, restartPolicy: Always,
+  command: [/bin/sh, -c, 'dd of=/tmp/large bs=1M seek=999 count=0; exec /usr/sbin/nginx -c /web.conf'],
+  files: [{path: /web.conf, content: "$(cat web.conf)"}]}}
+---
+{apiVersion: keel/v1, kind: Ingress, metadata: {name: web}, spec: {host: a.test, protocol: HTTP, backend: {service: web, port: 80}}}
+END
+
+# The clients read for a while, so that nginx's buffers grow, and then stall. The peers' own buffers stay small.
+cgroup=/sys/fs/cgroup/keel-jails/keel-ingress
+perl -MIO::Socket::INET -e 'for (1 .. 250) {
+		push @all, $client = IO::Socket::INET->new("10.77.0.1:80") || die $!;
+		$client->sockopt(SO_RCVBUF, 32768);
+		$client->blocking(0);
+		syswrite $client, "GET /large HTTP/1.1\r\nHost: a.test\r\n\r\n";
+		for (1 .. 20) {
+			sysread $client, $data, 1e5;
+			select undef, undef, undef, 0.005;
+		}
+	}
+	system "grep -w -e sock -e anon '$cgroup'/memory.stat"'
+grep -x 'oom_kill 0' $cgroup/memory.events
+test "$(cat $cgroup/memory.peak)" -gt $((64 << 20))
+`)
 }

@@ -134,7 +134,8 @@ func (a *agent) openIngress(
 	}
 
 	options := ingress.Options{
-		Jail:         ingress.JailSpec(a.drv.OS, s.IngressImage, dir+"/ingress", resources),
+		Jail:         ingress.JailSpec(a.drv.OS, s.IngressImage, dir+"/ingress", ingress.WithSocketMemory(resources, a.drv.SocketMemory)),
+		Resources:    resources,
 		Files:        files,
 		Manager:      a.manager,
 		Traffic:      a.traffic,

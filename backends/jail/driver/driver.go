@@ -70,6 +70,9 @@ type Driver struct {
 	// SoftMemoryLimits is true if exceeding a memory limit kills a process only when Limits.HardMemory is set. If it is
 	// false, every memory limit is hard.
 	SoftMemoryLimits bool
+	// SocketMemory is the most, in bytes, that the buffers of TCP sockets can count against a jail's memory limit. It is 0
+	// if they do not count.
+	SocketMemory int64
 	// CPULimitDelay is the longest time by which a CPU limit can delay the answer of a healthy process.
 	CPULimitDelay time.Duration
 

@@ -35,8 +35,9 @@ import (
 
 // Options configure a [Controller]: the nginx jail, the directory for its files, and the source of its certificates.
 type Options struct {
-	Jail         *apijail.Jail // from JailSpec
-	Files        *host.Tree    // the directory that Jail mounts
+	Jail         *apijail.Jail     // from JailSpec
+	Resources    apijail.Resources // what nginx itself may use, without its sockets
+	Files        *host.Tree        // the directory that Jail mounts
 	Manager      *manager.Manager
 	Traffic      *Traffic
 	Jails        driver.Jails
@@ -117,7 +118,7 @@ func New(o Options) *Controller {
 		nginx: nginx{
 			server:   &jailServer{Options: o},
 			files:    files{o.Files},
-			capacity: capacityOf(o.Jail.Spec.Resources),
+			capacity: capacityOf(o.Resources),
 			log:      o.Log,
 			rejected: map[string]error{},
 		},

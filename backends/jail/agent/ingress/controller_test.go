@@ -111,7 +111,7 @@ func (f *fixture) dial(_ context.Context, _, address string) (net.Conn, error) {
 func (f *fixture) restart() {
 	log, files, other := slog.New(slog.DiscardHandler), must.Get(host.OpenTree(f.dir)), must.Get(host.OpenTree(f.TempDir()))
 	certificates := acme.NewManager(acme.Options{Files: other, Log: log, Now: time.Now})
-	f.Controller = New(Options{Jail: JailSpec("linux", "", f.dir, apijail.Resources{CPU: "1"}), Files: files, Certificates: certificates, Dial: f.dial, Log: log, Now: time.Now})
+	f.Controller = New(Options{Jail: JailSpec("linux", "", f.dir, apijail.Resources{CPU: "1"}), Resources: apijail.Resources{CPU: "1"}, Files: files, Certificates: certificates, Dial: f.dial, Log: log, Now: time.Now})
 	f.options.Traffic = NewTraffic(OpenStandalone(other), nil, time.Now)
 	f.options.Isolate = func(context.Context, func(*isolation.Policy)) error { return nil }
 	f.nginx.server, f.step = f, func() {}

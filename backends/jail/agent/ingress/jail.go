@@ -83,6 +83,17 @@ func JailSpec(os, image, dir string, resources apijail.Resources) *apijail.Jail 
 	}
 }
 
+// WithSocketMemory returns valid resources with a memory limit that is higher by the given bytes. A stalled download
+// fills the receive buffer of its connection to the backend, and nginx has no setting for that buffer. Without this
+// room, a few hundred of them would make the kernel kill the worker that serves all sites.
+func WithSocketMemory(resources apijail.Resources, bytes int64) apijail.Resources {
+	if limit, _ := resources.Memory.Bytes(); limit > 0 && bytes > 0 {
+		resources.Memory = apijail.MemoryOf(limit + bytes)
+	}
+
+	return resources
+}
+
 func nginxCommand(program, file string, args ...string) []string {
 	return append([]string{program, "-e", "stderr", "-c", mountPath + "/" + file}, args...)
 }

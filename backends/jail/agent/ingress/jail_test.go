@@ -57,3 +57,11 @@ func TestJailServer_passesOnlyWhatNginxAccepts(t *testing.T) {
 		}
 	}
 }
+
+func TestWithSocketMemory(t *testing.T) {
+	for own, want := range map[apijail.Memory]apijail.Memory{"256M": "356M", "": ""} {
+		if got := WithSocketMemory(apijail.Resources{Memory: own}, 100<<20).Memory; got != want {
+			t.Errorf("%q: got %q, want %q", own, got, want)
+		}
+	}
+}

@@ -52,6 +52,21 @@ func detectCgroups() cgroups {
 
 func (c cgroups) has(controller string) bool { return slices.Contains(c.controllers, controller) }
 
+// socketMemory returns the value of driver.Driver.SocketMemory. Only cgroup v2 charges sockets. By default, the kernel
+// gives all TCP sockets together less than a tenth of the memory. See tcp_mem in tcp(7).
+func (c cgroups) socketMemory() int64 {
+	const mebibyte = 1 << 20
+
+	var info unix.Sysinfo_t
+	if !c.v2 || unix.Sysinfo(&info) != nil {
+		return 0
+	}
+
+	total := int64(info.Totalram) * int64(info.Unit)
+
+	return total / 10 / mebibyte * mebibyte
+}
+
 // unenforced returns an explanation for each limit that cannot be enforced because its controller is missing.
 func (c cgroups) unenforced() driver.UnenforcedLimits {
 	explain := func(controller, hint string) string {

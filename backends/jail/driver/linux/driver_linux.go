@@ -104,6 +104,7 @@ func New(o Options) (driver.Driver, error) {
 		Beside:             datasets{s}.dir,
 		Pause:              jails{s}.whileFrozen,
 		CopiesForSnapshots: !volumefs.HasReflinks(s.DataDir),
+		SocketMemory:       s.cgroups.socketMemory(),
 		LacksInodes:        datasets{s}.lacksInodes,
 		Maintain:           s.local.maintain,
 		CopyDirectory:      filework.Seed,
