@@ -14,7 +14,8 @@ import (
 
 // A fileIdentity tells a file from the others of its file system, as an NFS file handle does. It has no device number,
 // because nullfs(4) reports its own. The generation keeps files with the same inode number on different file systems
-// apart, such as the top directories of ZFS datasets.
+// apart, such as the top directories of ZFS datasets. That fails for two files that makefs(8) has written to different
+// ZFS datasets, because it gives all of them generation 1.
 type fileIdentity struct {
 	inode      uint64
 	generation uint64
