@@ -37,7 +37,7 @@ func (c accessCheck) check() error {
 	}
 
 	for _, j := range c.set.Jails {
-		gained := permission.GainedAccess(c.currentVersionOf(j), j, c.projects)
+		gained := slices.Concat(permission.GainedAccess(c.currentVersionOf(j), j, c.projects), c.newWayOut(j))
 		secrets := c.foreignSecrets(secretNames(&j.Spec))
 
 		note(j.Metadata.Name, "gain access to", slices.Concat(gained, c.foreignVolumes(j), c.foreignNetworks(j), c.newAliases(j), secrets))
@@ -48,7 +48,7 @@ func (c accessCheck) check() error {
 	for _, doc := range c.set.Ingresses {
 		name := "ingress " + doc.Metadata.Name
 
-		note(name, "gain access to", slices.Concat(c.newHosts(doc), c.newAddresses(doc), c.foreignSecrets(doc.Spec.SecretNames())))
+		note(name, "gain access to", slices.Concat(c.newHosts(doc), c.newBackends(doc), c.foreignSecrets(doc.Spec.SecretNames())))
 		note(name, "lose", c.lostProtection(doc))
 	}
 
@@ -111,6 +111,17 @@ func (c accessCheck) foreignNetworks(j *apijail.Jail) (items []string) {
 	return items
 }
 
+// newWayOut lists the host's networks if j is a new jail that could reach them, and no jail of the application can.
+func (c accessCheck) newWayOut(j *apijail.Jail) []string {
+	hasWayOut := func(r Record) bool { return !r.Spec.Spec.Network.IsInternal() }
+
+	if c.currentVersionOf(j) != nil || j.Spec.Network.IsInternal() || slices.ContainsFunc(c.members, hasWayOut) {
+		return nil
+	}
+
+	return []string{"the host's networks"}
+}
+
 // newAliases lists the aliases of j that the application does not have yet, if j shares a network with another
 // application. The jails of that application would resolve such a name to j, even if it is a public one.
 func (c accessCheck) newAliases(j *apijail.Jail) (items []string) {
@@ -144,20 +155,34 @@ func (c accessCheck) newHosts(doc *apijail.Ingress) (items []string) {
 	return items
 }
 
-// newAddresses lists the backends by address to which an Ingress does not route yet.
-func (c accessCheck) newAddresses(doc *apijail.Ingress) (items []string) {
+// newBackends lists the backends of an Ingress that visitors cannot reach yet.
+func (c accessCheck) newBackends(doc *apijail.Ingress) (items []string) {
 	for _, route := range doc.Spec.Routes() {
 		isKnown := func(old *apijail.Ingress) bool {
 			return sharesHost(old, doc) && slices.Contains(old.Spec.Routes(), route)
 		}
 
 		// The same address under another path could escape the rule that protects it.
-		if route.Backend.Address != "" && !slices.ContainsFunc(c.ingresses, isKnown) {
+		isNewAddress := route.Backend.Address != "" && !slices.ContainsFunc(c.ingresses, isKnown)
+
+		if isNewAddress || c.isUnpublished(route.Backend.Service) {
 			items = append(items, "backend "+route.Backend.String())
 		}
 	}
 
 	return items
+}
+
+// isUnpublished reports whether a jail is deployed, and no Ingress routes to it. An earlier commit may have deleted the
+// Ingress that protected the jail.
+func (c accessCheck) isUnpublished(jail string) bool {
+	for _, old := range c.ingresses {
+		if slices.ContainsFunc(old.Spec.ServiceRoutes(), func(r apijail.Route) bool { return r.Backend.Service == jail }) {
+			return false
+		}
+	}
+
+	return slices.ContainsFunc(c.members, func(r Record) bool { return r.name() == jail })
 }
 
 // lostProtection lists what would no longer protect the host names and the backends of an Ingress. The names of the

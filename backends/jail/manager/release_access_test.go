@@ -341,3 +341,56 @@ func TestUnattendedRelease_opensNoSite(t *testing.T) {
 		}))
 	})
 }
+
+func TestUnattendedRelease_addsNoWayOutOfAnInternalApplication(t *testing.T) {
+	internal := func(s *apijail.Spec) {
+		s.Network.Networks = []string{"back"}
+		s.Network.InternalNetworks = []string{"back"}
+	}
+
+	runLive(t, func(l *live) {
+		web := service("web", "/1", internal)
+
+		l.deploy(31, web)
+		l.says(l.updateUnattended(web, service("added", "/1")), "added would gain access to the host's networks")
+		l.do(l.updateUnattended(web, service("added", "/1", internal)))
+
+		// One service with a way out can forward the connections of all others.
+		l.deploy(31, web, service("mail", "/1"))
+		l.do(l.updateUnattended(web, service("other", "/1")))
+	})
+}
+
+// Otherwise one commit could delete the Ingress that protects a service, and the next could route an open site to it.
+func TestUnattendedRelease_publishesNoServiceThatIsUnpublished(t *testing.T) {
+	site := func(backend string, port int) []*apijail.Ingress {
+		spec := apijail.IngressSpec{Host: "shop.test", Backend: apijail.Backend{Service: backend, Port: port}}
+
+		return []*apijail.Ingress{{Metadata: apijail.Metadata{Name: "shop"}, Spec: spec}}
+	}
+
+	for _, tt := range []struct {
+		name, backend string
+		port          int
+		wantErr       string
+	}{
+		{"a service without a route", "admin", 80, "ingress shop would gain access to backend admin:80"},
+		{"another port", "web", 8080, ""},
+		{"a new service", "www", 80, ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			runLiveAfter(t, func(f *fixture) { f.ingresses = &ingressList{docs: site("web", 80)} }, func(l *live) {
+				l.deploy(31, service("web", "/1"), service("admin", "/1"))
+
+				set := &jailapi.Set{Jails: []*apijail.Jail{service(tt.backend, "/2")}, Ingresses: site(tt.backend, tt.port)}
+				_, err := l.manager.Releases.BeginUnattended(l.Context(), "shop", set)
+
+				if tt.wantErr == "" {
+					l.do(err)
+				} else {
+					l.says(err, tt.wantErr)
+				}
+			})
+		})
+	}
+}
