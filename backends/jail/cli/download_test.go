@@ -10,9 +10,11 @@ import (
 	"os/exec"
 	"path"
 	"strings"
+	"syscall"
 	"testing"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/test/support/must"
 )
 
 // packEntries returns an archive. An entry is NAME, NAME/ for a directory, NAME>TARGET for a symlink, or NAME=TARGET
@@ -136,6 +138,17 @@ func TestDownload_toADirectoryThatIsReplacedLater(t *testing.T) {
 
 	if err := (download{source: "dump", to: to}).extract(packEntries(t, "dump")); err == nil {
 		t.Error("the download has followed the symlink")
+	}
+}
+
+func TestDownload_doesNotWaitForANamedPipe(t *testing.T) {
+	dir := t.TempDir()
+	must.NoError(t, syscall.Mkfifo(dir+"/out", 0o600))
+
+	d := download{source: "dump", to: localPath{base: dir, rest: "out/dump"}}
+
+	if err := d.extract(packEntries(t, "dump")); !errors.Is(err, syscall.ENOTDIR) {
+		t.Errorf("the download has returned %v, want %v", err, syscall.ENOTDIR)
 	}
 }
 

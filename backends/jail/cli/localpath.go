@@ -170,7 +170,8 @@ func (p localPath) inParent(name string, use func(dir *os.Root, base string) err
 // openDirectory opens a subdirectory of parent, and fails if name is a symlink. [os.Root] alone would follow a symlink
 // to any other place below parent.
 func openDirectory(parent *os.Root, name string) (*os.Root, error) {
-	dir, err := parent.OpenRoot(name)
+	// Without the dot, OpenRoot opens any type of file, and would wait forever for the writer of a named pipe.
+	dir, err := parent.OpenRoot(name + "/.")
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +182,7 @@ func openDirectory(parent *os.Root, name string) (*os.Root, error) {
 	if openedErr != nil || entryErr != nil || !os.SameFile(opened, entry) {
 		_ = dir.Close() // only a handle
 
-		return nil, fmt.Errorf("%s is a symlink: remove it, or choose another path", document.Quote(dir.Name()))
+		return nil, fmt.Errorf("%s is a symlink: remove it, or choose another path", document.Quote(path.Join(parent.Name(), name)))
 	}
 
 	return dir, nil
