@@ -79,9 +79,16 @@ const (
 // StoreBackupState returns the last event about the backups of the control plane's own store, or the zero value if the
 // cluster has never had such backups. The events must be sorted oldest first.
 func StoreBackupState(events []Event) Event {
+	return lastEvent(events, StoreBackupFailed, StoreBackupWorks, StoreBackupDisabled)
+}
+
+// FailoverState returns the last MovesSuspended or MovesResumed event, or the zero value if there is none. The events
+// must be sorted oldest first.
+func FailoverState(events []Event) Event { return lastEvent(events, MovesSuspended, MovesResumed) }
+
+func lastEvent(events []Event, reasons ...string) Event {
 	for _, e := range slices.Backward(events) {
-		switch e.Reason {
-		case StoreBackupFailed, StoreBackupWorks, StoreBackupDisabled:
+		if slices.Contains(reasons, e.Reason) {
 			return e
 		}
 	}

@@ -114,16 +114,10 @@ func (pg *pages) nodePage(n clusterapi.Node) ui.Page {
 // addOutage adds a problem if the control plane has suspended moving jails, to explain why the jails of dead nodes are
 // not started elsewhere.
 func (d diagnosis) addOutage(ps *ui.Problems) {
-	changes := filter(d.fleet.events, func(e clusterapi.Event) bool {
-		return e.Reason == clusterapi.MovesSuspended || e.Reason == clusterapi.MovesResumed
-	})
-
+	last := clusterapi.FailoverState(d.fleet.events)
 	hasUnreachableNode := slices.ContainsFunc(d.fleet.nodes, func(n clusterapi.Node) bool { return d.fleet.isUnreachable(n.Name) })
-	if len(changes) == 0 || !hasUnreachableNode {
-		return
-	}
 
-	if last := changes[len(changes)-1]; last.Reason == clusterapi.MovesSuspended {
+	if last.Reason == clusterapi.MovesSuspended && hasUnreachableNode {
 		ps.Add(ui.Problem{
 			State: ui.Failed,
 			Title: "Failover suspended",

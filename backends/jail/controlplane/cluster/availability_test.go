@@ -337,6 +337,10 @@ func TestManyUnreachableNodes(t *testing.T) {
 		s.restart()
 	}
 
+	if events := s.events("cluster"); strings.Contains(events, clusterapi.MovesResumed) {
+		t.Errorf("a new leader has announced the end of the outage:\n%s", events)
+	}
+
 	s.run(20)
 	contains(t, fmt.Sprint(s.nodesOf("web"), s.Isolated()), "[node-1 node-1 node-1] false")
 	contains(t, s.events("cluster"), "MovesSuspended: 2 of 3 nodes are unreachable")
@@ -348,6 +352,22 @@ func TestManyUnreachableNodes(t *testing.T) {
 	must.Get(s.Services().Restart("web", "v1", clusterapi.Image{Ref: "v1"}))
 	contains(t, s.converge("web"), "true")
 	contains(t, s.nodesOf("web"), "[node-1 node-2 node-3]")
+}
+
+// keel status reads from the events whether failover is suspended.
+func TestManyUnreachableNodes_endsUnderAnotherLeader(t *testing.T) {
+	s := deployed(t)
+	s.hosts[1].cut = true
+	s.hosts[2].cut = true
+	s.run(4)
+	contains(t, s.events("cluster"), "MovesSuspended")
+
+	s.hosts[1].cut = false
+	s.hosts[2].cut = false
+	s.restart()
+	s.run(20)
+
+	contains(t, s.events("cluster"), "MovesResumed")
 }
 
 func TestNodeWithoutRegistry_neitherAttractsNorKeepsJails(t *testing.T) {

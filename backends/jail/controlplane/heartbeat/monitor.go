@@ -50,6 +50,7 @@ func NewMonitor(timing Timing, cluster *state.State, history state.History) *Mon
 		hub:        hub,
 		network:    newPublisher(cluster.Encrypted),
 		graceUntil: timing.NodeTimeout,
+		outage:     outage{announced: clusterapi.FailoverState(cluster.Events.List()).Reason == clusterapi.MovesSuspended},
 	}
 	for _, name := range state.SortedKeys(cluster.Nodes) {
 		monitor.Add(cluster.Nodes[name])

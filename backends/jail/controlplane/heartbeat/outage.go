@@ -14,7 +14,9 @@ type outage struct {
 	began   time.Duration
 
 	// until is when jails may move again. It is later than the end of the outage, because the nodes return one by one.
-	until     time.Duration
+	until time.Duration
+
+	// announced is true if the events, which outlive a leader, say that moves are suspended.
 	announced bool
 }
 
@@ -62,7 +64,8 @@ func (m *Monitor) watchForOutage() {
 
 	m.outage.ongoing = ongoing
 
-	if frozen := m.Frozen(); frozen != m.outage.announced {
+	// A new leader cannot tell that its predecessor's outage is over until the nodes have had time to report.
+	if frozen := m.Frozen(); frozen != m.outage.announced && (frozen || !m.Waiting()) {
 		m.outage.announced = frozen
 		m.announceOutage(unreachable, total)
 	}
