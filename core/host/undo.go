@@ -24,7 +24,7 @@ type UndoRecord struct {
 	Redo []string `json:"redo,omitempty"`
 	// Paths are the host paths that Command and Redo resolve. The commands run only if CheckPaths passes.
 	Paths []string `json:"paths,omitempty"`
-	// Deferred makes Command run after all other records are reverted, on a booted system.
+	// Deferred makes Command run after the files are restored, on a booted system.
 	Deferred bool `json:"deferred,omitempty"`
 	// Repeat marks a Deferred command that runs once more, so that it reads the restored files.
 	// Such commands run last, in their original order.

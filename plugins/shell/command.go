@@ -77,7 +77,7 @@ func (Handler) Params() []handler.Param {
 		{
 			Name: "undo",
 			Kind: "string",
-			Help: `A script that reverts the command. A resource with undo needs a name. A rollback and pruning run the script after all files are restored. Without undo, pruning runs nothing, and a rollback only repeats a command that has onChange and no creates.`,
+			Help: `A script that reverts the command. A resource with undo needs a name. A rollback and pruning run the script after the files are restored, and before new packages and accounts are removed. Without undo, pruning runs nothing, and a rollback only repeats a command that has onChange and no creates.`,
 		},
 	}
 }

@@ -74,6 +74,24 @@ func TestConfirm_restoresTheRunningFirewallAndNetwork(t *testing.T) {
 		"reverted in 5m0s")
 }
 
+// If ufw were removed before its undo script ran, a later installation would start the firewall at the next boot.
+func TestUndo_ofAFirewallThatCameWithItsPackage(t *testing.T) {
+	t.Parallel()
+
+	const enable = "name: fw, type: command, params: {command: ufw logging off; ufw allow 22; ufw --force enable, " +
+		"unless: ufw status | grep -w active, undo: ufw disable}"
+
+	h := bootRoot(t, "server-root")
+	document := h.declare("x", "{"+resources("type: package, params: {name: ufw}", enable)+"}")
+
+	for _, flags := range []string{"", "--confirm-within 1h "} {
+		h.expect("apply "+flags+"-f "+document, 0)
+		h.expect("undo", 0)
+		h.expect("status", 0, "no problems")
+		h.must("grep ENABLED=no /etc/ufw/ufw.conf; test ! -e /usr/sbin/ufw")
+	}
+}
+
 func TestUndo_ofAResolverKeepsTheNameServers(t *testing.T) {
 	t.Parallel()
 

@@ -322,16 +322,16 @@ func (u *undo) recordOutcome(ctx context.Context, res drift.Result, number int) 
 			left[part] = report.OneLine(problem)
 		}
 
-		if canContinue := stays[v.Name] || res.Err != nil; canContinue {
-			continue
-		}
+		canContinue := stays[v.Name] || res.Err != nil
 
-		if v.Result != history.Applied {
+		if !canContinue && v.Result != history.Applied {
 			err = errors.Join(err, transaction.RemoveJournals(u.tree, v.Journals))
 		}
 
-		// No later undo could do more, so --force ends the report in keel status.
-		if u.Force {
+		// --force ends the report in keel status if no later undo could do more, or if the user has already seen what
+		// remains. A service that is down is never accepted.
+		isRepeated := v.Result == history.PartlyUndone && res.Err == nil
+		if u.Force && (!canContinue || isRepeated) {
 			accepted = append(accepted, v.Name)
 		}
 	}

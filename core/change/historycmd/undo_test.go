@@ -325,3 +325,18 @@ func TestUndo_startsWhatItsFirstAttemptHasLeftDown(t *testing.T) {
 		t.Errorf("ran %q", log)
 	}
 }
+
+func TestUndo_forceAcceptsACommandThatKeepsFailing(t *testing.T) {
+	f := newFixture(t)
+	f.addRecord(host.UndoRecord{Command: []string{"broken"}}, new(applied))
+	f.OnCommand = func(command.Cmd) ([]byte, error) { return nil, io.EOF }
+
+	// The first attempt accepts nothing, because the user has not seen the failure yet.
+	for _, wantReported := range []bool{true, false} {
+		f.undo(undoSettings{Force: true, RunRootTools: true}, "not undone completely", "1")
+
+		if unresolved, err := history.Open(f.Tree).Unresolved(); err != nil || (len(unresolved) > 0) != wantReported {
+			t.Errorf("keel status would report %v, %v; want a report: %t", unresolved, err, wantReported)
+		}
+	}
+}

@@ -111,7 +111,7 @@ type decider struct {
 // file, and stores the answer in a. It reads the host's state from files, and changes nothing on
 // the host.
 func (p *Plan) decide(ctx context.Context, a *Action, files *host.Draft) {
-	*a = Action{Record: a.Record, later: a.later, older: a.older, blocked: a.blocked}
+	*a = Action{Record: a.Record, later: a.later, older: a.older, blocked: a.blocked, position: a.position, postponed: a.postponed}
 
 	switch r := a.Record; {
 	case r.File != nil:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/plugin"
@@ -150,5 +151,37 @@ func TestPlan_aRollbackKeepsTrackOfAPackageThatStays(t *testing.T) {
 
 		_ = f.revert(pkg.in(Options{Mode: Rollback}))
 		f.Expect(own, want)
+	}
+}
+
+// Without its package, an undo script such as ufw disable would fail, and leave the firewall enabled for the next boot.
+func TestPlan_runsAnUndoScriptBeforeItRemovesAPackage(t *testing.T) {
+	for _, mode := range []Mode{KeepLater, Rollback} {
+		f := newFixture(t)
+		pkg := new(onePackage)
+
+		f.Must(handler.NewExecutor(f.Root, f.Tree, f).WithUndo(f).PreserveTracking(t.Context(), own))
+		f.Write(own, "listed")
+		f.Must(f.Put(f, "/a", "new"))
+		f.add(host.UndoRecord{Reversal: &host.Reversal{Handler: "package", Objects: []map[string]string{{"ensure": "absent"}}}})
+		f.add(host.UndoRecord{Command: []string{"script"}, Deferred: true, Subject: "command fw"})
+		f.add(host.UndoRecord{Command: []string{"repeated"}, Deferred: true, Repeat: true})
+
+		f.OnCommand = func(c command.Cmd) ([]byte, error) {
+			f.Expect("/a", "old\n")
+
+			if isScript := c.Argv[0] == "script"; pkg.state.Absent() == isScript {
+				t.Errorf("%s has run while the package was %v", c, pkg.state)
+			}
+
+			return nil, nil
+		}
+
+		f.Must(f.revert(pkg.in(Options{Mode: mode})))
+		f.Expect(own, "missing")
+
+		if f.Ran() != "script; repeated" {
+			t.Errorf("ran %q", f.Ran())
+		}
 	}
 }

@@ -108,6 +108,10 @@ type Action struct {
 	// blocked is the reason why the action must not be performed because of another action, or "".
 	blocked  string
 	finished bool
+
+	// position is the index of Record among the plan's records. postponed is set if the action waits for an undo script.
+	position  int
+	postponed bool
 }
 
 // Stays reports whether the action leaves its change at least partly unreverted, because it was
@@ -135,6 +139,8 @@ func New(ctx context.Context, o Options, records []*host.UndoRecord) *Plan {
 		p.simulate(ctx)
 	}
 
+	p.postponeRemovals()
+
 	return p
 }
 
@@ -147,8 +153,8 @@ func actionsFor(records []*host.UndoRecord) []*Action {
 	byGroup := map[string]*Action{}
 	byPath := map[string][]*host.UndoRecord{}
 
-	for _, r := range records {
-		a := &Action{Record: r, older: byPath[r.Path()]}
+	for position, r := range records {
+		a := &Action{Record: r, older: byPath[r.Path()], position: position}
 
 		switch {
 		case r.Void, r.Done:

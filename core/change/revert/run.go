@@ -34,7 +34,7 @@ func (p *Plan) ApplyEarly(ctx context.Context) {
 // running. It returns the errors from the units, or ErrUnconfigured. To learn which changes could
 // not be undone, call Problems afterwards.
 func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
-	p.pass(ctx, func(a *Action) bool { return !a.Record.Deferred })
+	p.pass(ctx, func(a *Action) bool { return !a.Record.Deferred && !a.postponed })
 
 	if units != nil {
 		units.started = p.started
@@ -44,6 +44,10 @@ func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 	}
 
 	p.pass(ctx, func(*Action) bool { return true }) // the deferred actions, and a retry of those that failed
+
+	if units != nil && slices.ContainsFunc(p.actions, func(a *Action) bool { return a.postponed }) {
+		errs = append(errs, units.manager().DaemonReload(ctx))
+	}
 
 	if p.Mode == KeepLater && slices.ContainsFunc(p.actions, func(a *Action) bool { return a.Err != nil && a.RemovedPackages() != nil }) {
 		return append(errs, errors.Join(append(p.Problems(), ErrUnconfigured)...))

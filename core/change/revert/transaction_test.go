@@ -94,3 +94,25 @@ func TestPlan_ofTransactions(t *testing.T) {
 		})
 	}
 }
+
+func TestPlan_runsAnUndoScriptBeforeTheTransactionThatItMayNeed(t *testing.T) {
+	f := newFixture(t)
+	upgrade := host.Transaction{{Name: "lib", From: "1", To: "2", Copy: "copy"}, {Name: "ufw", To: "1"}}
+
+	f.Must(f.Put(f, "/a", "new"))
+	f.add(host.UndoRecord{Command: []string{"earlier"}, Deferred: true, Subject: "command earlier"})
+	f.add(host.UndoRecord{Subject: "package", Reversal: &host.Reversal{Handler: "package", Transaction: upgrade}})
+	f.add(host.UndoRecord{Command: []string{"later"}, Deferred: true, Subject: "command later"})
+
+	o := Options{Handlers: plugin.NewRegistry[handler.Handler]("handler")}
+	o.Handlers.Register("package", new(transactions))
+
+	var got []string
+	for _, a := range f.plan(o).Actions() {
+		got = append(got, a.Object)
+	}
+
+	if diff := cmp.Diff([]string{"later", "package lib, ufw", "/a", "earlier"}, got); diff != "" {
+		t.Errorf("the order differs (-want +got):\n%s", diff)
+	}
+}
