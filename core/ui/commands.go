@@ -59,7 +59,8 @@ func StatusCommand() plugin.Command {
 		Long: `Print each problem with its cause, and a command that corrects it or finds out
 more. For a cluster or a jail host, these are the problems that keel ui shows.
 For a single server, they are failed changes, pending confirmations, pending
-restarts and reboots, and the failures of a node agent with --source=dir.
+restarts and reboots, and the failures of a node agent with --source=dir. On a
+jail host, the command prints both kinds.
 
 The exit code is 0 if there are no problems, 13 if every problem is only
 pending, and 14 if there is a warning or a failure. Any other exit code means

@@ -24,6 +24,9 @@ type Site struct {
 	Title  string   // names the fleet
 	Kinds  []string // the kinds of object that have pages
 	Source Source
+
+	// Host is set if the fleet runs on this host alone. keel status then lists the host's own problems too.
+	Host HostReader
 }
 
 type handler struct {

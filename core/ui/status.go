@@ -3,8 +3,10 @@ package ui
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"slices"
 	"strings"
 
@@ -29,6 +31,10 @@ type statusProblem struct {
 	Remedies []Remedy `json:"remedies,omitempty"`
 }
 
+// A HostReader returns the problems of the host that Keel runs on, such as failed changes. It may return some problems
+// together with an error.
+type HostReader func(ctx context.Context, env plugin.Env) ([]Problem, error)
+
 // printStatus prints the problems of the overview, the worst first.
 func printStatus(ctx context.Context, env plugin.Env, o Options, site Site) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
@@ -40,6 +46,18 @@ func printStatus(ctx context.Context, env plugin.Env, o Options, site Site) erro
 	}
 
 	overview := fleet.Overview()
+
+	if site.Host != nil {
+		problems, err := site.Host(ctx, env)
+		overview.Problems = append(overview.Problems, problems...)
+
+		switch {
+		case errors.Is(err, fs.ErrPermission): // a group can have access to the agent
+			overview.Notes = append(overview.Notes, "Only root can see whether a change to this host has failed.")
+		case err != nil:
+			overview.Problems = append(overview.Problems, Problem{State: Failed, Title: "Host state unreadable", Cause: report.OneLine(err)})
+		}
+	}
 
 	return PrintProblems(env, o, site.Title, overview.Problems, overview.Notes...)
 }

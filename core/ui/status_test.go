@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"slices"
 	"strings"
 	"testing"
@@ -66,5 +67,31 @@ func TestPrintStatus_unreadableIsNotHealthy(t *testing.T) {
 
 	if err := printStatus(t.Context(), plugin.Env{Out: io.Discard}, Options{}, site); !errors.Is(err, io.EOF) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestPrintStatus_addsTheProblemsOfTheHost(t *testing.T) {
+	for _, tt := range []struct {
+		problems []Problem
+		err      error
+		want     string
+		wantErr  bool
+	}{
+		{want: "shop: no problems"},
+		{problems: []Problem{{State: Failed, Title: "Change 1"}}, want: "failed   Change 1", wantErr: true},
+		{err: fs.ErrPermission, want: "Only root can see"},
+		{err: io.EOF, want: "Host state unreadable", wantErr: true},
+	} {
+		var out strings.Builder
+
+		err := printStatus(t.Context(), plugin.Env{Out: &out}, Options{}, Site{
+			Title:  "shop",
+			Source: func(context.Context) (Fleet, error) { return troubled{}, nil },
+			Host:   func(context.Context, plugin.Env) ([]Problem, error) { return tt.problems, tt.err },
+		})
+
+		if (err != nil) != tt.wantErr || !strings.Contains(out.String(), tt.want) {
+			t.Errorf("got %v and\n%s\nwant %q", err, &out, tt.want)
+		}
 	}
 }

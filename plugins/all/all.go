@@ -86,7 +86,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 			cli.Commands(),
 			controlplane.Commands(),
 			setup.Commands(),
-			cli.OverviewCommands(),
+			cli.OverviewCommands(hoststatus.Problems),
 		),
 		Groups: map[string]string{
 			"cluster": "administer a jail cluster: its nodes, users and backups",

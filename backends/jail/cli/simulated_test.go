@@ -136,7 +136,7 @@ func (h *simulatedHost) get(path string, into any) {
 
 // runLine does the work of package cmd/cli, which a backend may not import. "delete KIND NAME" calls Kind.Delete.
 func runLine(ctx context.Context, line string) (string, error) {
-	commands := slices.Concat(cli.Commands(), cli.OverviewCommands(), agent.Commands(plugin.NewRegistry[dns01.Factory]("provider")))
+	commands := slices.Concat(cli.Commands(), cli.OverviewCommands(nil), agent.Commands(plugin.NewRegistry[dns01.Factory]("provider")))
 	commands = append(commands, controlplane.Commands()...)
 
 	for _, kind := range cli.Kinds() {

@@ -3,7 +3,10 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io/fs"
 	"os"
+	"slices"
 
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/cli/overview"
@@ -16,11 +19,18 @@ type uiSettings struct {
 	ui.Options
 }
 
-// OverviewCommands returns keel ui and keel status for a jail cluster or a single host.
-func OverviewCommands() []plugin.Command {
+// OverviewCommands returns keel ui and keel status for a jail cluster or a single host. For the agent of this host,
+// keel status adds the problems that readHost returns, unless readHost is nil.
+func OverviewCommands(readHost ui.HostReader) []plugin.Command {
 	defaults := func() any { return &uiSettings{Client: defaultClient(), Options: ui.Options{Output: "text"}} }
 
-	return ui.Backend{Settings: defaults, IsInUse: managesJails, Open: openOverview}.Commands()
+	open := func(ctx context.Context, env plugin.Env, settings any, show ui.Show) error {
+		s := settings.(*uiSettings)
+
+		return show(ctx, env, s.Options, s.site(env, readHost))
+	}
+
+	return ui.Backend{Settings: defaults, IsInUse: managesJails, Open: open}.Commands()
 }
 
 // managesJails reports whether keel status and keel ui should show jails by default. It looks for the agent's state
@@ -30,23 +40,34 @@ func managesJails() bool {
 		return true
 	}
 
-	exists := func(path string) bool {
-		_, err := os.Stat(path)
-		return err == nil
-	}
+	_, err := os.Stat(jailapi.Socket)
 
-	return (exists(jailapi.Socket) || exists("/var/db/keel")) && os.Getenv("KUBECONFIG") == ""
+	return (err == nil || hasState("/var/db/keel")) && os.Getenv("KUBECONFIG") == ""
 }
 
-func openOverview(ctx context.Context, env plugin.Env, settings any, show ui.Show) error {
-	s := settings.(*uiSettings)
+// hasState reports whether an agent may have used a state directory, which can also be the mount point of a new disk.
+func hasState(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	isOfAgent := func(entry fs.DirEntry) bool { return entry.Name() != "lost+found" }
+
+	return errors.Is(err, fs.ErrPermission) || slices.ContainsFunc(entries, isOfAgent)
+}
+
+func (s *uiSettings) site(env plugin.Env, readHost ui.HostReader) ui.Site {
 	server := overview.Server{Get: s.get, IsCluster: s.Context != "", Flags: s.remedyFlags()}
 
-	return show(ctx, env, s.Options, ui.Site{
+	site := ui.Site{
 		Title:  cmp.Or(s.Context, s.Socket),
 		Kinds:  overview.Kinds(),
 		Source: func(ctx context.Context) (ui.Fleet, error) { return overview.Read(ctx, server, env.Now()) },
-	})
+	}
+
+	// Another socket may be forwarded from another host.
+	if s.Context == "" && s.Socket == jailapi.Socket {
+		site.Host = readHost
+	}
+
+	return site
 }
 
 // remedyFlags returns the flags that a suggested command needs in order to reach the same server, when it is run in

@@ -51,22 +51,34 @@ func Command() plugin.Command {
 }
 
 func run(ctx context.Context, env plugin.Env, s *settings) error {
-	tree, err := host.OpenTree(env.Root)
-	if err != nil {
-		return report.Exitf(report.ExitUnreadable, "%w", err)
-	}
-	defer tree.Close() //nolint:errcheck // nothing was written
-
-	found := survey{env: env, tree: tree, reported: map[string]bool{}}
-
-	switch err := errors.Join(found.changes(), found.lastPass(), found.restarts(ctx), found.reboot(), found.agent(s.AgentDir)); {
+	switch problems, err := read(ctx, env, s.AgentDir); {
 	case errors.Is(err, fs.ErrPermission):
 		return report.Exitf(report.ExitNeedsRoot, "only root can read the state of this host: run keel as root")
 	case err != nil:
 		return report.Exitf(report.ExitUnreadable, "%w", err)
+	default:
+		return ui.PrintProblems(env, s.Options, "this host", problems)
 	}
+}
 
-	return ui.PrintProblems(env, s.Options, "this host", found.problems)
+// Problems is a ui.HostReader. It returns the problems that Command prints with its default settings.
+func Problems(ctx context.Context, env plugin.Env) ([]ui.Problem, error) {
+	env.Root = "/"
+
+	return read(ctx, env, nodeconfig.AgentState)
+}
+
+func read(ctx context.Context, env plugin.Env, agentDir string) ([]ui.Problem, error) {
+	tree, err := host.OpenTree(env.Root)
+	if err != nil {
+		return nil, err
+	}
+	defer tree.Close() //nolint:errcheck // nothing was written
+
+	found := survey{env: env, tree: tree, reported: map[string]bool{}}
+	err = errors.Join(found.changes(), found.lastPass(), found.restarts(ctx), found.reboot(), found.agent(agentDir))
+
+	return found.problems, err
 }
 
 // A survey collects the problems of a host.
