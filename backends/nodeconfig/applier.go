@@ -58,6 +58,10 @@ func OpenApplier(env plugin.Env) (*Applier, error) {
 		env.Note = func(string, string) {}
 	}
 
+	if env.Inform == nil {
+		env.Inform = env.Note
+	}
+
 	a := &Applier{
 		env:      env,
 		Tree:     tree,

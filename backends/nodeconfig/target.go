@@ -199,6 +199,7 @@ func (r *Run) newResource(entry describedResource, restarts []string) *resource 
 		Unclaimed:      a.unclaimed,
 		Listed:         func(files []string) (file, by string) { return a.Claims.Listed(r.id, files) },
 		Note:           func(note string) { a.env.Note(r.id, redactor{values: c.Hidden}.text(note)) },
+		Inform:         func(note string) { a.env.Inform(r.id, redactor{values: c.Hidden}.text(note)) },
 		Restarts:       restarts,
 		Tracker:        r.inventory.tracker(entry.Resource),
 		Settled:        func() error { return a.Claims.Settled(a.env.Now()) },

@@ -113,6 +113,7 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 	}
 
 	run.env.Note = run.warn
+	run.env.Inform = run.inform
 	run.env.ReadErr = readErrors(docs)
 	if run.env.ReadErr != nil {
 		run.noteRefusal(ctx)

@@ -39,3 +39,10 @@ func (a *app) warn(target, sentence string) {
 	a.warnings.Add(text)
 	a.eprintf("Warning: %s", text)
 }
+
+// inform prints a detail about a target that is no cause for concern. JSON output lists it among the warnings.
+func (a *app) inform(target, sentence string) {
+	text := apidoc.Printable(target + ": " + sentence)
+	a.warnings.Add(text)
+	a.eprintf("%s", text)
+}

@@ -94,6 +94,8 @@ type Call struct {
 	// Note shows the operator one sentence that is worth knowing but is not an error. The sentence must not contain
 	// file content. Tree reports its own notes in the same way.
 	Note func(sentence string)
+	// Inform is like Note, but the sentence only details the requested change, and so is not shown as a warning.
+	Inform func(sentence string)
 	// StillNeeded is set for Undoer.Undo if another NodeConfig runs the same Script when its own resources change. Undo
 	// must then not revert the script's effect, but update the effect to account for the pruned files.
 	StillNeeded bool

@@ -75,6 +75,7 @@ type Spec struct {
 	Listed         func(files []string) (file, by string)
 	Settled        func() error          // nil: other claims do not change
 	Note           func(sentence string) // nil: notes are dropped
+	Inform         func(sentence string) // nil: Note gets the sentence
 	Restarts       []string
 	Tracker        Tracker // nil: nothing is recorded for pruning
 }
@@ -96,6 +97,9 @@ func (e *Executor) target(s Spec) *target {
 	}
 	if s.Note == nil {
 		s.Note = func(string) {}
+	}
+	if s.Inform == nil {
+		s.Inform = s.Note
 	}
 
 	return &target{executor: e, spec: s}
@@ -239,6 +243,7 @@ func (t *target) call(ctx context.Context, tracking Tracking) Call {
 		Run:      tools.Native(t.executor.run, &t.executor.tree.View),
 		Settled:  t.spec.Settled,
 		Note:     t.spec.Note,
+		Inform:   t.spec.Inform,
 		Final:    t.executor.undo == nil,
 		Restarts: t.spec.Restarts,
 		root:     t.executor.root,

@@ -199,7 +199,9 @@ type Env struct {
 	Log      *slog.Logger
 	// Note receives one sentence about a target or a document that an operator should know but that is not an error. If
 	// Note is nil, notes are dropped.
-	Note        func(target, sentence string)
+	Note func(target, sentence string)
+	// Inform is like Note, for a detail of what the operator has asked for. If Inform is nil, Note gets the sentence.
+	Inform      func(target, sentence string)
 	UID         int           // effective user
 	User        string        // the person or account that runs the command, for the history
 	LockTimeout time.Duration // maximum wait for the machine's lock

@@ -31,6 +31,15 @@ func (h Handler) Capture(ctx context.Context, req handler.Request) (handler.Obje
 	return found[0].captured(), nil
 }
 
+// Exists implements handler.Finder. It reports whether a package is installed.
+func (h Handler) Exists(ctx context.Context, req handler.Request, id handler.Claim) (bool, error) {
+	req.Params = handler.Replace(req.Params, map[string]string{"name": id.Name})
+
+	state, err := h.Capture(ctx, req)
+
+	return !state.Absent(), err
+}
+
 func (s packageState) captured() handler.ObjectState {
 	state := handler.Replace(nil, map[string]string{"name": s.pin.name, "manager": s.want.manager})
 

@@ -59,6 +59,20 @@ func TestRestore_touchesOnlyWhatKeelHasChanged(t *testing.T) {
 	}
 }
 
+// Keel would otherwise say that it keeps a package whose name was only a typo.
+func TestExists(t *testing.T) {
+	root := t.TempDir()
+	contract.Files(fakeDatabase, "keel-tool 1-1\n")(t, root)
+
+	request := contract.Call(t, root, newFakeMachine(root), map[string]string{"manager": "fake"}).Request
+
+	for name, want := range map[string]bool{"keel-tool": true, "keel-tolo": false} {
+		if got, err := withFake().Exists(t.Context(), request, handler.Claim{Name: name}); got != want || err != nil {
+			t.Errorf("%s: got %t, %v", name, got, err)
+		}
+	}
+}
+
 // Pruning would remove a package that was captured as absent.
 func TestCapture_unknownIsNotAbsent(t *testing.T) {
 	root := t.TempDir()

@@ -222,7 +222,7 @@ func (j *job) noteUpdates(updates dpkg.Updates) {
 	}
 
 	if installed != nil {
-		j.call.Note("upgraded " + handler.Listed(installed))
+		j.call.Inform("upgraded " + handler.Listed(installed))
 	}
 
 	if leftOut != nil {

@@ -260,7 +260,10 @@ func (s stockServer) deploy() {
 	s.internet.sh(readNote)
 	s.internet.fails(request+"192.0.2.11:8080", "connect")
 
-	s.sudo(s.step("Back up the database"))
+	if printed := s.sudo(s.step("Back up the database")); strings.Contains(printed, "cannot be rolled back") {
+		s.Errorf("a new backup leaves the database running, and needs no note:\n%s", printed)
+	}
+
 	s.eventually("ls /var/backups/keel/notes/snapshots/*")
 	s.sudo(s.step("Prove the backup"))
 

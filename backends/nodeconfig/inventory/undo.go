@@ -3,6 +3,7 @@ package inventory
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -92,7 +93,7 @@ func NeededByOthers(tree *host.Tree, undone []string) func(*host.UndoRecord) str
 
 		for _, key := range keysOf(r) {
 			if holders[key] != "" {
-				return "NodeConfig " + holders[key] + " declares it"
+				return fmt.Sprintf("NodeConfig %s declares it (if that NodeConfig no longer exists, run keel node prune %[1]s)", holders[key])
 			}
 		}
 

@@ -349,7 +349,7 @@ func (a *checkedApply) verify(ctx context.Context) error {
 	checks = append(checks, a.checks...)
 
 	if len(checks) > 0 {
-		a.env.Log.Info("checking the change", "target", a.String(), "for", a.minReady)
+		a.env.Log.Debug("checking the change", "target", a.String(), "for", a.minReady)
 
 		defer wait.Announce(ctx, fmt.Sprintf("the health checks of %s, which must pass for %s", a, a.minReady))()
 

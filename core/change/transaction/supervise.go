@@ -228,6 +228,11 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 			return t.rollBack(ctx, c, before.servers(), errors.Join(failure, err))
 		}
 
+		// The journals were written in advance, for changes that have not happened.
+		if failure != nil && t.isWithoutEffect(c) {
+			err = errors.Join(err, RemoveJournals(t.tree, c.Journals))
+		}
+
 		return false, err
 	}
 
@@ -242,6 +247,13 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 	}
 
 	return reverted, err
+}
+
+// isWithoutEffect reports whether a document has so far changed nothing but Keel's own files.
+func (t *Transaction) isWithoutEffect(c *change) bool {
+	records, err := t.writer.Records()
+
+	return err == nil && !c.restarted && history.Effects(records)[c.Name] == nil
 }
 
 // mustNotStayHalfway reports whether a failed change is too dangerous to leave half applied, and

@@ -384,3 +384,24 @@ func TestCheckIdle_looksAtBothWatchdogs(t *testing.T) {
 		h.ExpectError(CheckIdle(h.Env(), h.Tree), "symlinks")
 	}
 }
+
+func TestSupervise_leavesNoRestartPendingIfNothingHasChanged(t *testing.T) {
+	const journal = "/var/lib/keel/journal"
+
+	for changes, want := range map[bool]string{false: "missing", true: "restart"} {
+		f := newFixture(t, Options{})
+
+		res := f.tx.Ensure(t.Context(), &fake{doc: history.Document{Journals: []string{journal}}, do: func() error {
+			f.Write(journal, "restart")
+
+			if changes {
+				f.Must(f.Put(f.tx, "/etc/motd", "new"))
+			}
+
+			return fs.ErrInvalid
+		}})
+
+		f.ExpectError(res.Err, fs.ErrInvalid.Error())
+		f.Expect(journal, want)
+	}
+}

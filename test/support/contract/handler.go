@@ -245,6 +245,7 @@ func Call(t testing.TB, root string, run command.Runner, params map[string]strin
 		Run:     run,
 		Settled: func() error { return nil },
 		Note:    func(sentence string) { t.Logf("noted: %s", sentence) },
+		Inform:  func(sentence string) { t.Logf("informed: %s", sentence) },
 	}
 }
 
