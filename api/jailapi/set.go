@@ -79,6 +79,9 @@ type Verdict struct {
 	// Unchanged is true if applying the document would not change the jail's stored record. Only an agent sets this
 	// field.
 	Unchanged bool `json:"unchanged,omitempty" yaml:"unchanged,omitempty"`
+	// KeepsRunning is true if the jail is running, and applying the document would neither restart nor replace it. Only
+	// an agent sets this field.
+	KeepsRunning bool `json:"keepsRunning,omitempty" yaml:"keepsRunning,omitempty"`
 	// Rejected is true if the client must leave the jail as it is, and must not start it, because the document is a
 	// version that was rolled back. Warning explains that.
 	Rejected bool `json:"rejected,omitempty" yaml:"rejected,omitempty"`

@@ -256,14 +256,11 @@ func (s stockServer) deploy() {
 	s.internet.prints(request+"192.0.2.11:8080", "^note")
 	s.prints(s.asAdmin(s.step("Undo the mistake")), "no problems")
 
-	s.sudo(s.step("Add HTTPS"))
+	s.leavesDatabaseAlone("Add HTTPS")
 	s.internet.sh(readNote)
 	s.internet.fails(request+"192.0.2.11:8080", "connect")
 
-	if printed := s.sudo(s.step("Back up the database")); strings.Contains(printed, "cannot be rolled back") {
-		s.Errorf("a new backup leaves the database running, and needs no note:\n%s", printed)
-	}
-
+	s.leavesDatabaseAlone("Back up the database")
 	s.eventually("ls /var/backups/keel/notes/snapshots/*")
 	s.sudo(s.step("Prove the backup"))
 
@@ -278,6 +275,13 @@ func (s stockServer) deploy() {
 	s.eventually("keel status | grep 'the release was rolled back'")
 	s.internet.sh(readNote)
 	s.prints(s.asAdmin("mv compose.override.yaml.good compose.override.yaml; keel compose up --wait; keel status"), "no problems")
+}
+
+// leavesDatabaseAlone runs a step that does not replace the database, and so needs no note about its rollback.
+func (s stockServer) leavesDatabaseAlone(heading string) {
+	if printed := s.sudo(s.step(heading)); strings.Contains(printed, "cannot be rolled back") {
+		s.Errorf("the step %q prints a needless note:\n%s", heading, printed)
+	}
 }
 
 // breakAndRepair enables a firewall, and follows the advice that Keel then gives.

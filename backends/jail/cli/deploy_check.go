@@ -25,6 +25,7 @@ type verdict struct {
 	imageVolumes []string
 	unchanged    bool
 	rejected     bool // see jailapi.Verdict
+	keepsRunning bool // see jailapi.Verdict
 	warning      string
 }
 
@@ -143,6 +144,7 @@ func (d *deployment) check(ctx context.Context) verdicts {
 		v := verdict{comparison: answer.Comparison, imageVolumes: answer.ImageVolumes, unchanged: answer.Unchanged}
 		v.warning = answer.Warning
 		v.rejected = answer.Rejected
+		v.keepsRunning = answer.KeepsRunning
 
 		if answer.Refusal != "" {
 			v.refusal = exitErrorOf(answer.Reason, answer.Refusal)

@@ -334,7 +334,7 @@ func (d *deployment) noteStatefulServices() {
 
 	for _, o := range d.plan.Store.OfKind(apijail.Kind) {
 		isExposed := slices.Contains(d.release.Stateful, o.Name) && slices.Contains(d.release.Guarded, o.Name)
-		keepsRunning := onlyChangesBackups(d.verdicts[o.ID()].comparison) && !slices.Contains(d.newRoots, o.ID())
+		keepsRunning := d.verdicts[o.ID()].keepsRunning && !slices.Contains(d.newRoots, o.ID())
 
 		if !isExposed || keepsRunning || o.Spec.UpdateTrial != nil || slices.Contains(named, o.Component()) {
 			continue
@@ -346,14 +346,6 @@ func (d *deployment) noteStatefulServices() {
 			"To roll back its data too, add x-keel.updateTrial. If both versions can use the same data, as with uploads, "+
 			"set deploy.update_config.order to start-first.\n", o.Component())
 	}
-}
-
-// onlyChangesBackups reports whether the agent would only store a jail's document, for new settings of its backups.
-func onlyChangesBackups(c jailapi.Comparison) bool {
-	fields := drift.Compare(fromFields(c.Declared), fromFields(c.Observed))
-	isOther := func(f drift.Finding) bool { return f.Verdict == drift.Drift && !slices.Contains(f.Path, "backup") }
-
-	return len(c.Steps) == 1 && fields.Count(drift.Drift) > 0 && !slices.ContainsFunc(fields, isOther)
 }
 
 // noteResult records err as the reason to roll the deployment back, if o is one of the jails whose

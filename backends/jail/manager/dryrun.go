@@ -142,6 +142,7 @@ func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict,
 
 	err = r.admission.admit(ctx, r.host, req, func(record Record) error {
 		v.Unchanged = sameJSON(actual.record, record)
+		v.KeepsRunning = actual.status.Running && !record.isOutdated()
 
 		releases := func(port apijail.Port) bool { return !slices.Contains(j.Spec.Ports, port) }
 		planned.put(name, &entry{record: withoutPorts(record, releases)})

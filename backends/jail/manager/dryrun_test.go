@@ -348,3 +348,21 @@ func TestTakePorts_undoesNoLaterChange(t *testing.T) {
 		})
 	}
 }
+
+func TestDryRun_saysWhetherAJailKeepsRunning(t *testing.T) {
+	rollsBack := func(s *apijail.Spec) { s.Update = &apijail.Update{AutoRollback: true} }
+
+	runLive(t, func(l *live) {
+		l.deploy(31, service("web", "/1"))
+
+		for j, want := range map[*apijail.Jail]bool{
+			service("web", "/1", rollsBack): true,
+			service("web", "/2"):            false,
+			service("added", "/1"):          false,
+		} {
+			verdict, err := l.manager.DryRun(&jailapi.Set{Jails: []*apijail.Jail{j}}).Admit(l.Context(), j)
+			l.do(err)
+			l.equal("KeepsRunning", verdict.KeepsRunning, want)
+		}
+	})
+}
