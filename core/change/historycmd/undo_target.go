@@ -334,6 +334,10 @@ func (u *undo) recordOutcome(ctx context.Context, res drift.Result, number int) 
 		if u.Force && (!canContinue || isRepeated) {
 			accepted = append(accepted, v.Name)
 		}
+
+		if slices.Contains(accepted, v.Name) && left[part] != "" {
+			printf(u.env, "keel status will no longer report what remains of %s", v.Name)
+		}
 	}
 
 	return errors.Join(err,
