@@ -160,10 +160,15 @@ func TestPlan_runsAnUndoScriptBeforeItRemovesAPackage(t *testing.T) {
 		f := newFixture(t)
 		pkg := new(onePackage)
 
-		f.Must(handler.NewExecutor(f.Root, f.Tree, f).WithUndo(f).PreserveTracking(t.Context(), own))
-		f.Write(own, "listed")
+		track := func(content string) {
+			f.Must(handler.NewExecutor(f.Root, f.Tree, f).WithUndo(f).PreserveTracking(t.Context(), own))
+			f.Write(own, content)
+		}
+
+		track("listed")
 		f.Must(f.Put(f, "/a", "new"))
 		f.add(host.UndoRecord{Reversal: &host.Reversal{Handler: "package", Objects: []map[string]string{{"ensure": "absent"}}}})
+		track("installed")
 		f.add(host.UndoRecord{Command: []string{"script"}, Deferred: true, Subject: "command fw"})
 		f.add(host.UndoRecord{Command: []string{"repeated"}, Deferred: true, Repeat: true})
 

@@ -45,8 +45,12 @@ func (p *Plan) Apply(ctx context.Context, units *Units) (errs []error) {
 
 	p.pass(ctx, func(*Action) bool { return true }) // the deferred actions, and a retry of those that failed
 
-	if units != nil && slices.ContainsFunc(p.actions, func(a *Action) bool { return a.postponed }) {
-		errs = append(errs, units.manager().DaemonReload(ctx))
+	if slices.ContainsFunc(p.actions, func(a *Action) bool { return a.postponed }) {
+		p.pass(ctx, func(a *Action) bool { return a.Record.IsOwn() }) // the lists of packages have waited for the removal
+
+		if units != nil {
+			errs = append(errs, units.manager().DaemonReload(ctx))
+		}
 	}
 
 	if p.Mode == KeepLater && slices.ContainsFunc(p.actions, func(a *Action) bool { return a.Err != nil && a.RemovedPackages() != nil }) {
