@@ -1510,6 +1510,9 @@ components:
                     items:
                         type: string
                     type: array
+                keepsRunning:
+                    description: KeepsRunning is true if the jail is running, and applying the document would neither restart nor replace it. Only an agent sets this field.
+                    type: boolean
                 reason:
                     description: Reason is the HTTP status with which the server would refuse the document.
                     type: integer
