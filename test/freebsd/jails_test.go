@@ -230,9 +230,7 @@ block in from 198.18.0.2
 	h.fails(recipe, "pf_rules is not /etc/pf.conf")
 	h.run("sysrc -x pf_rules")
 
-	// A disposable host need not have the latest kernel.
-	h.run(recipe + "; keel jail-agent preflight >checks || true")
-	h.prints("grep -v 'security patches' checks | grep -c -e ^missing -e ^unknown || true", `\A0\s*\z`)
+	h.run(recipe + "\n" + preflight)
 	h.run("grep '^ok  *firewall' checks")
 	h.prints(recipe, `\Aunchanged`)
 

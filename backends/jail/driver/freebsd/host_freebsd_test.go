@@ -99,7 +99,12 @@ func TestHost_preflight(t *testing.T) {
 	h := newRealHost(t)
 	for _, c := range Prerequisites(h.options) {
 		t.Run(c.Name, func(t *testing.T) {
-			if remedy, err := c.Check(t.Context()); remedy != "" || err != nil {
+			remedy, err := c.Check(t.Context())
+			if c.Name == "security patches" && remedy != "" {
+				t.Skip("a disposable host need not have the latest kernel:", remedy)
+			}
+
+			if remedy != "" || err != nil {
 				t.Errorf("%s (error: %v)", remedy, err)
 			}
 		})
