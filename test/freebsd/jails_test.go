@@ -29,6 +29,15 @@ func TestGuide(t *testing.T) {
 	h.run("keel diff -f /usr/local/share/examples/keel/jail-host.yaml")
 }
 
+// A jail can report another release than its host.
+func TestPreflight_readsThePatchLevel(t *testing.T) {
+	h := hosts(t, 1)[0]
+
+	for release, want := range map[string]string{"15.1-RELEASE": "missing", "15.1-RELEASE-p4": "ok", "15.1-STABLE": "unknown"} {
+		h.prints("jail -c path=/ osrelease="+release+" command=keel jail-agent preflight || :", `(?m)^`+want+` +security patches`)
+	}
+}
+
 // TestDriver runs the contract of jail drivers, and the driver's own tests.
 func TestDriver(t *testing.T) {
 	h := hosts(t, 1)[0]
@@ -144,6 +153,27 @@ func TestJail_mountsDescriptorsAndProcesses(t *testing.T) {
 
 	h.run("keel delete jail java --wait")
 	h.eventually("! mount | grep jails/java/")
+}
+
+func TestJail_needsPermissionForAParameter(t *testing.T) {
+	h := hosts(t, 1)[0]
+
+	const (
+		restart = "service keel_jail_agent restart; until keel get jails; do sleep 1; done"
+		spec    = `image: base/system, command: [/bin/sleep, "10000"], parameters: `
+	)
+
+	h.afterwards("sysrc -ix keel_jail_agent_restrict keel_jail_agent_allow_parameter; " + restart)
+	h.run("sysrc keel_jail_agent_restrict=all; " + restart)
+
+	for _, parameter := range []string{`{allow.mlock: "true"}`, `{devfs_ruleset: "5"}`} {
+		h.jail("locker", spec+parameter)
+		h.fails("keel apply -f locker.yaml", "allow-parameter")
+	}
+
+	h.run("sysrc keel_jail_agent_allow_parameter=allow.mlock=true,devfs_ruleset=5; " + restart)
+	h.jail("locker", spec+`{allow.mlock: "true", devfs_ruleset: "5"}`)
+	h.prints("keel apply -f locker.yaml --wait; jls -j keel-locker allow.mlock devfs_ruleset", `(?m)^true 5\z`)
 }
 
 func TestJail_networkIsRepaired(t *testing.T) {

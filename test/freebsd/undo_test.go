@@ -148,6 +148,31 @@ func TestUndo_bringsAServiceBack(t *testing.T) {
 	h.fails("service greeter enabled || service greeter onestatus", "not running")
 }
 
+func TestUndo_andPruningVerifyAService(t *testing.T) {
+	h := hosts(t, 1)[0]
+	h.write("/usr/local/etc/rc.d/greeter", []byte(greeter))
+	h.run("chmod +x /usr/local/etc/rc.d/greeter; echo 'exec /root/greeter serve first' >/usr/local/etc/greeter.conf")
+	h.afterwards("service greeter onestop || :; rm -f /usr/local/etc/rc.d/greeter greeter; keel node restarts drop test || :")
+	h.run("ln -f workload greeter; service greeter onestart")
+
+	const (
+		second = `prune: true, services: [greeter], type: file,
+			params: {path: /usr/local/etc/greeter.conf, content: exec /root/workload serve second}`
+		get = "./workload get http://127.0.0.1"
+	)
+
+	h.converge(second)
+	h.prints("keel node prune test; "+get, "first")
+
+	// The previous configuration no longer works.
+	for _, wayBack := range []string{"keel undo", "keel node prune test"} {
+		h.converge(second)
+		h.run("rm greeter")
+		h.fails(wayBack, "greeter.*(not running|failed)")
+		h.run("ln workload greeter; service greeter onestatus || service greeter onestart; keel node restarts drop test || :")
+	}
+}
+
 // A hostStory has two documents, and knows what people have done beside them.
 type hostStory struct {
 	*story
