@@ -150,11 +150,11 @@ func TestKube_once(t *testing.T) {
 	}
 
 	before := time.Now()
-	run(3, []string{"would change once-file\n", "  would ensure /etc/once (content)\n", "unchanged once-other: nodeSelector does not match this node\n", wrong}, "--dry-run")
+	run(3, []string{"would change once-file\n", "  would ensure /etc/once (content)\n", wrong, "unchanged once-other: nodeSelector does not match this node\n"}, "--dry-run")
 	if got := a.on("etc/once"); got != "" {
 		t.Errorf("a dry run wrote %q", got)
 	}
-	run(3, []string{"changed   once-file\n", "unchanged once-other: nodeSelector does not match this node\n", wrong})
+	run(3, []string{"changed   once-file\n", wrong, "unchanged once-other: nodeSelector does not match this node\n"})
 	if got := a.on("etc/once"); got != "role web\n" {
 		t.Errorf("the file holds %q", got)
 	}
