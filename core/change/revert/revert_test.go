@@ -344,6 +344,24 @@ func TestPlan_restoresAccountsBeforeTheNetworkStarts(t *testing.T) {
 	}
 }
 
+func TestPlan_runsAnUndoScriptBeforeItRemovesAUser(t *testing.T) {
+	f := newFixture(t)
+	created, _ := tools.Account{Kind: tools.User, Name: "dana"}.Read(f.Tree)
+
+	f.add(host.UndoRecord{Account: &host.AccountState{Kind: tools.User, Name: "dana", After: created}})
+	f.Must(f.Put(f, "/a", "new"))
+	f.add(host.UndoRecord{Command: []string{"script"}, Deferred: true})
+
+	f.plan(Options{Mode: Rollback}).ApplyEarly(t.Context())
+	f.Expect("/a", "old\n")
+
+	f.plan(Options{Mode: Rollback}).Apply(t.Context(), nil)
+
+	if ran := f.Ran(); !strings.HasPrefix(ran, "script; userdel") {
+		t.Errorf("ran %q", ran)
+	}
+}
+
 func TestPlan_keepsACreatedFileThatWasEditedSince(t *testing.T) {
 	f := newFixture(t)
 	f.Must(f.Put(f, "/created", "new"))

@@ -25,9 +25,14 @@ const Timeout = 90 * time.Second
 var ErrUnconfigured = errors.New("no units were restarted, because the services of a package that is still installed " +
 	"would run without their configuration")
 
-// ApplyEarly performs only the actions on files and accounts. Unlike the other actions, those work early in a boot.
+// ApplyEarly performs only the actions on files and accounts. Unlike the other actions, those work early in a boot. It
+// leaves a new account to Apply if an undo script may need that account.
 func (p *Plan) ApplyEarly(ctx context.Context) {
-	p.pass(ctx, func(a *Action) bool { return a.File != nil || a.Account != nil })
+	p.pass(ctx, func(a *Action) bool {
+		waitsForScript := a.postponed && a.Verb == Remove
+
+		return a.File != nil || (a.Account != nil && !waitsForScript)
+	})
 }
 
 // Apply carries out the undo, and then restarts or reloads units, which is nil if no init system is
