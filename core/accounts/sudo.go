@@ -36,15 +36,19 @@ var (
 	listSeparator = regexp.MustCompile(`\s*,\s*`)
 )
 
-// LoadSudoers reads sudoers(5) and the files that it includes. If the file is missing, nobody may use sudo.
-func LoadSudoers(files DirFiles) (Sudoers, error) {
-	file := "/etc/sudoers"
+// SudoersFile returns the path of the host's sudoers(5).
+func SudoersFile(files Files) string {
 	if UsesPW(files) {
-		file = "/usr/local/etc/sudoers"
+		return "/usr/local/etc/sudoers"
 	}
 
+	return "/etc/sudoers"
+}
+
+// LoadSudoers reads sudoers(5) and the files that it includes. If the file is missing, nobody may use sudo.
+func LoadSudoers(files DirFiles) (Sudoers, error) {
 	s := Sudoers{aliases: map[string][]string{}, authenticating: true}
-	err := s.load(files, file)
+	err := s.load(files, SudoersFile(files))
 
 	return s, err
 }

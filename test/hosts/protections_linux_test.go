@@ -151,6 +151,7 @@ func TestGuard_whicheverHandlerCausesIt(t *testing.T) {
 		"type: permissions, params: {path: /etc/ssh/*, mode: '0644'}":                          false,
 		"type: directory, params: {path: /home, mode: '0700'}":                                 true,
 		file("/etc/sudoers.d/admins", "admin ALL=(ALL) NOPASSWD: TYPO: ALL\n"):                 false,
+		file("/etc/sudoers.d/dana", "dana ALL=(ALL) NOPASSWD ALL\n"):                           false,
 		file("/etc/nologin", ""):              true,
 		file(allowUsers, "MaxAuthTries 1O\n"): false,
 		file(allowUsers, "MaxAuthTries 1O\n") + ", services: [ssh.service], rollout: {}": false,

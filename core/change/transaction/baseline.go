@@ -3,8 +3,10 @@ package transaction
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
+	"github.com/tlspu/keel/core/accounts"
 	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/change/revert"
@@ -13,15 +15,19 @@ import (
 	"github.com/tlspu/keel/core/plugin"
 )
 
+// errSudoers marks a syntax error in the rules of sudo. sudo skips such a rule, so whoever depends on it is locked out.
+var errSudoers = &access.LockoutError{Reason: "sudo rejects one of its rules"}
+
 // A baseline records who could log in before a change, and the state of the SSH servers. The guard compares the host
 // with it afterwards.
 type baseline struct {
 	env  plugin.Env
 	tree *host.Tree
 
-	who     access.LoginPolicy
-	server  servers
-	hadSudo bool
+	who             access.LoginPolicy
+	server          servers
+	hadSudo         bool
+	hadValidSudoers bool
 	// checkpoint is nil if no administrator could log in and no SSH server was running.
 	checkpoint *revert.Checkpoint
 }
@@ -36,7 +42,10 @@ func newBaseline(ctx context.Context, env plugin.Env, tree *host.Tree, who acces
 		return b
 	}
 
-	b.hadSudo = len(b.server.active) > 0 && b.sudoAgrees(ctx, who)
+	if len(b.server.active) > 0 {
+		b.hadSudo = b.sudoAgrees(ctx, who)
+		b.hadValidSudoers = b.checkSudoers(ctx, true) == nil
+	}
 
 	b.checkpoint = revert.NewCheckpoint(ctx, tree, administrators, consulted)
 	b.checkpoint.Active = b.server.active
@@ -55,10 +64,16 @@ func (b *baseline) servers() []string {
 }
 
 // check compares the host with its state before the change, and returns an error if the administrators have lost
-// access. For a sensitive document, the error omits the output of sshd.
+// access. For a sensitive document, the error omits the output of sshd and visudo.
 func (b *baseline) check(ctx context.Context, sensitive bool) error {
 	if b.checkpoint == nil {
 		return nil
+	}
+
+	if b.hadValidSudoers {
+		if err := b.checkSudoers(ctx, sensitive); err != nil {
+			return err
+		}
 	}
 
 	// The files show no administrator, but someone may log in by other means, such as SSH certificates. At least check
@@ -74,13 +89,29 @@ func (b *baseline) check(ctx context.Context, sensitive bool) error {
 	// Ignore the error: checkFiles has just read the same files.
 	now, _ := access.Read(access.Source{Files: b.tree.Inspecting(), OnlyLogins: true, Now: b.env.Now()})
 	if b.hadSudo && !b.sudoAgrees(ctx, now) {
-		return &access.LockoutError{Reason: "sudo would let no administrator become root: check its rules with visudo -c"}
+		return &access.LockoutError{Reason: "sudo would let no administrator become root"}
 	}
 
 	return b.server.checkBecoming(readServers(ctx, b.env, b.tree), sensitive)
 }
 
 func (b *baseline) checkFiles() error { return b.who.CheckFiles(host.NewDraft(&b.tree.View)) }
+
+// checkSudoers returns an error if visudo finds a syntax error in the rules of sudo. A host without visudo passes.
+func (b *baseline) checkSudoers(ctx context.Context, sensitive bool) error {
+	// Without -f, visudo would also reject every mode but 0440, although sudo accepts others.
+	argv := []string{"visudo", "-c", "-f", accounts.SudoersFile(b.tree)}
+	_, err := b.env.Run.Run(ctx, command.Cmd{Argv: argv, Query: true})
+
+	switch exit, rejects := errors.AsType[*command.ExitError](err); {
+	case !rejects:
+		return nil
+	case sensitive:
+		return errSudoers
+	default:
+		return fmt.Errorf("%w: %w", errSudoers, command.Diagnosed(err, exit.Stderr, "visudo -c"))
+	}
+}
 
 // sudoAgrees reports whether at least one administrator can become root. For an account that needs sudo, it asks sudo
 // itself, which knows the syntax of its rules best.

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tlspu/keel/core/accounts/access"
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/change/revert"
 	"github.com/tlspu/keel/core/command"
@@ -106,8 +107,8 @@ func TestGuard_withoutAKnownAdministrator(t *testing.T) {
 
 	notes := ""
 	f.tx.env.Note = func(_, text string) { notes += text }
-	f.OnCommand = func(command.Cmd) ([]byte, error) {
-		if f.Read(dropIn) == "missing" {
+	f.OnCommand = func(c command.Cmd) ([]byte, error) {
+		if c.Argv[0] != access.SSHDProgram || f.Read(dropIn) == "missing" {
 			return nil, nil
 		}
 

@@ -256,7 +256,7 @@ func TestSupervise_watchesTheServer(t *testing.T) {
 		return nil, nil
 	}
 
-	f.ExpectError(f.run(fake{do: func() error { return f.Put(f.tx, "/etc/sudoers.d/z", "typo") }}), "visudo")
+	f.ExpectError(f.run(fake{do: func() error { return f.Put(f.tx, "/etc/sudoers.d/z", "typo") }}), "no administrator become root")
 
 	for _, sensitive := range []bool{false, true} {
 		typo := func() error { return f.Put(f.tx, "/etc/ssh/ssh_host_key", "typo") }
@@ -265,6 +265,54 @@ func TestSupervise_watchesTheServer(t *testing.T) {
 		if !IsLockout(err) || strings.Contains(err.Error(), "hunter2") == sensitive {
 			t.Errorf("sensitive = %t: got %v", sensitive, err)
 		}
+	}
+}
+
+// sudo skips a rule with a syntax error, and still lets the other administrators in.
+func TestSupervise_rollsBackANewSyntaxErrorInSudoers(t *testing.T) {
+	const rules = "/etc/sudoers.d/z"
+
+	for name, tt := range map[string]struct {
+		before    string
+		sensitive bool
+		wantErr   string
+	}{
+		"a new error":          {before: "# valid", wantErr: "sudo rejects one of its rules: z:1: hunter2 (visudo -c)"},
+		"a sensitive document": {before: "# valid", sensitive: true, wantErr: "sudo rejects one of its rules"},
+		"an earlier error":     {before: "old typo"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, Options{})
+			f.Boot()
+			f.Write(access.SSHDProgram, "")
+			f.Write(rules, tt.before)
+			f.Systemd.Add(t, "ssh.service", contract.SystemdUnit{Type: "simple"})
+
+			f.OnCommand = func(c command.Cmd) ([]byte, error) {
+				if c.Argv[0] == "visudo" && strings.Contains(f.Read(rules), "typo") {
+					return nil, &command.ExitError{Stderr: "z:1: hunter2"}
+				}
+
+				return nil, nil
+			}
+
+			err := f.run(fake{
+				doc: history.Document{Sensitive: tt.sensitive},
+				do:  func() error { return f.Put(f.tx, rules, "new typo") },
+			})
+
+			if tt.wantErr == "" {
+				f.Must(err)
+				return
+			}
+
+			f.ExpectError(err, tt.wantErr)
+			f.Expect(rules, tt.before)
+
+			if tt.sensitive && strings.Contains(err.Error(), "hunter2") {
+				t.Errorf("the error quotes the file: %v", err)
+			}
+		})
 	}
 }
 
