@@ -186,13 +186,13 @@ access() {
 	grep 'userdel -- idle' output
 	apply access
 
-	cmp current.pub /home/eve/.ssh/authorized_keys
+	# The declared key is removed, and the revoked one does not return.
+	test ! -s /home/eve/.ssh/authorized_keys
 	test "$(id -Gn joe), $(id -Gn shop), $(stat -c '%U %a' /srv/tools/helper)" = 'joe adm, shop, eve 755'
 	test ! -e /home/joe/.ssh/authorized_keys
 	fails id idle
 
 	keel diff -f access.yaml | tee output
-	grep 'keys of eve.*never gives back' output
 	grep 'user shop.*/srv/shop' output
 	keel node prune --keep access
 	keel diff -f access.yaml | fails grep 'keep access'
@@ -251,9 +251,10 @@ moved() {
 	getent shadow kim | grep :hash:
 	test "$(id -Gn kim)" = 'kim adm'
 
-	keel node prune to
+	keel node prune to | grep 'keeping /home/kim'
 	fails id kim
-	keel diff -f from.yaml | grep 'kept /home/kim'
+	test -d /home/kim
+	keel diff -f from.yaml | fails grep kim
 }
 
 mkdir "/root/$1"
