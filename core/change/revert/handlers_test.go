@@ -179,6 +179,10 @@ func TestPlan_runsAnUndoScriptBeforeItRemovesAPackage(t *testing.T) {
 				t.Errorf("%s has run while the package was %v", c, pkg.state)
 			}
 
+			if !pkg.state.Absent() {
+				f.Expect(own, "listed") // after a kill at this point, pruning must still find the package
+			}
+
 			return nil, nil
 		}
 
