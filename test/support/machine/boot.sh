@@ -31,6 +31,9 @@ mkdir -p run/systemd/system
 for unit in systemd-modules-load.service sys-kernel-config.mount sys-kernel-debug.mount sys-kernel-tracing.mount; do
 	ln -s /dev/null run/systemd/system/$unit
 done
+# So does the clock, which timedatectl could otherwise move, even by setting the time zone.
+mkdir run/systemd/system/systemd-timedated.service.d
+printf '[Service]\nCapabilityBoundingSet=~CAP_SYS_TIME\n' >run/systemd/system/systemd-timedated.service.d/shared-clock.conf
 # The host shares the machine's disk, and no test may depend on how full that is. A test that fills a
 # disk mounts a small one, for which this threshold is the default.
 mkdir run/systemd/system/keel-jail-agent.service.d

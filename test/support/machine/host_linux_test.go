@@ -29,6 +29,7 @@ func TestBoot_isAMachineOfItsOwn(t *testing.T) {
 		{"systemd-detect-virt --container", "container-other"},
 		{"ls /sys/class/net", "lo"},
 		{"test -w /proc/sys/kernel || echo cannot change the kernel", "cannot change the kernel"},
+		{"systemctl show -p CapabilityBoundingSet systemd-timedated", "CapabilityBoundingSet="},
 	} {
 		if got := h.Exec(t, "sh", "-c", tt.command); got != tt.want {
 			t.Errorf("%s: got %q, want %q", tt.command, got, tt.want)
