@@ -127,15 +127,7 @@ func armConfirmation(ctx context.Context, env plugin.Env, tree *host.Tree, withi
 }
 
 // beat restarts the countdown within which the user must run keel confirm.
-func (c *confirmation) beat(ctx context.Context) error {
-	// The first heartbeat resets the timer. The second stores the message to report if the time
-	// runs out.
-	if err := c.watchdog.Heartbeat(ctx, nil); err != nil {
-		return err
-	}
-
-	return c.watchdog.Heartbeat(ctx, errors.New("keel confirm did not run in time"))
-}
+func (c *confirmation) beat(ctx context.Context) error { return c.watchdog.Heartbeat(ctx, nil) }
 
 func (c *confirmation) checkPending() error {
 	if phase, err := c.watchdog.Phase(); err != nil || phase != watchdog.Pending {

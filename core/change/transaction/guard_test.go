@@ -235,14 +235,16 @@ func TestSupervise_letsTheServerReadWhatItHasRestored(t *testing.T) {
 }
 
 func TestAdmit_namesAStepThatNoWatchdogReverts(t *testing.T) {
-	f := newFixture(t, Options{ConfirmWithin: time.Hour})
+	for isAutomatic, want := range map[bool]string{false: "--confirm-within cannot revert this step: install", true: ""} {
+		f := newFixture(t, Options{ConfirmWithin: time.Hour, ConfirmAtTerminal: isAutomatic})
 
-	notes := ""
-	f.tx.env.Note = func(_, text string) { notes += text }
-	f.Must(f.tx.Admit(t.Context(), &fake{}, []drift.Step{{Text: "write"}, {Text: "install", Irreversible: true}}))
+		notes := ""
+		f.tx.env.Note = func(_, text string) { notes += text }
+		f.Must(f.tx.Admit(t.Context(), &fake{}, []drift.Step{{Text: "write"}, {Text: "install", Irreversible: true}}))
 
-	if notes != "--confirm-within cannot revert this step: install" {
-		t.Errorf("got %q", notes)
+		if notes != want {
+			t.Errorf("got %q, want %q", notes, want)
+		}
 	}
 }
 

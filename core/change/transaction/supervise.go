@@ -105,8 +105,11 @@ func (t *Transaction) warnIfBlind(c *change, effects []drift.Effect) {
 func (t *Transaction) warnOfFinalSteps(ctx context.Context, c *change, steps []drift.Step, effects []drift.Effect) {
 	isInSnapshot := func(e drift.Effect) bool { return c.kernel.Covers(e.Subject) }
 
+	// If Keel itself has asked for the confirmation, it is enough that Summary.Notice names such steps.
+	wantsRevert := t.ConfirmWithin > 0 && !t.ConfirmAtTerminal
+
 	for _, s := range steps {
-		isFinal := t.ConfirmWithin > 0 && s.Irreversible
+		isFinal := wantsRevert && s.Irreversible
 		if isFinal && !slices.ContainsFunc(drift.EffectsOf(ctx, []drift.Step{s}), isInSnapshot) {
 			t.env.Note(c.Name, "--confirm-within cannot revert this step: "+s.Text)
 		}
@@ -114,7 +117,7 @@ func (t *Transaction) warnOfFinalSteps(ctx context.Context, c *change, steps []d
 
 	for _, e := range effects {
 		if t.ConfirmWithin > 0 && e.Package != "" && !e.Copied {
-			t.env.Note(c.Name, "--confirm-within cannot revert this step: remove package "+e.Package)
+			t.env.Note(c.Name, "package "+e.Package+" stays removed, even if you do not confirm this change")
 		}
 
 		losesContent := e.Absent || e.Content != nil || e.Link != ""
@@ -165,7 +168,7 @@ func (t *Transaction) CheckIdle() error {
 // WithRemedy takes an error from the lockout guard, and adds a hint on how to override the guard.
 func (t *Transaction) WithRemedy(lockout error) error {
 	switch {
-	case errors.Is(lockout, errRejected): // no hint, because nobody wants to apply a broken sshd_config
+	case errors.Is(lockout, errRejected), errors.Is(lockout, errSudoers): // no hint, because nobody wants a syntax error
 		return lockout
 	case t.Agent:
 		return fmt.Errorf("%w; to go ahead, set spec.allowLockout", lockout)

@@ -3,6 +3,7 @@ package transaction
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"strings"
@@ -309,8 +310,8 @@ func TestSupervise_rollsBackANewSyntaxErrorInSudoers(t *testing.T) {
 			f.ExpectError(err, tt.wantErr)
 			f.Expect(rules, tt.before)
 
-			if tt.sensitive && strings.Contains(err.Error(), "hunter2") {
-				t.Errorf("the error quotes the file: %v", err)
+			if !strings.HasSuffix(fmt.Sprint(err), tt.wantErr) {
+				t.Errorf("the error quotes a sensitive file, or advises to go ahead: %v", err)
 			}
 		})
 	}

@@ -114,6 +114,7 @@ func (w *Watchdog) expired(ctx context.Context) error {
 	err = w.load(w.service().heartbeatFile(), &h)
 	now := w.systemd().Monotonic()
 	unhealthyFor := now - max(h.Healthy, w.lastInstallation(ctx, now))
+	isOverdue := !rebooting && h.Healthy > 0 && unhealthyFor > u.UnhealthyTimeout
 
 	switch {
 	case host.IsMissing(err) && rebooting:
@@ -129,7 +130,9 @@ func (w *Watchdog) expired(ctx context.Context) error {
 	case now-h.Started > u.Deadline:
 		cause := cmp.Or(w.diagnose(ctx, u), h.Failure, "the update was not confirmed")
 		return fmt.Errorf("%s (deadline of %s exceeded)", cause, u.Deadline)
-	case !rebooting && h.Healthy > 0 && unhealthyFor > u.UnhealthyTimeout:
+	case isOverdue && w.name == Confirm: // nothing is known to be unhealthy
+		return fmt.Errorf("keel confirm did not run in time (%s)", u.UnhealthyTimeout)
+	case isOverdue:
 		cause := cmp.Or(w.diagnose(ctx, u), h.Failure, "Keel or a health check stopped responding")
 		return fmt.Errorf("%s (unhealthy for %s)", cause, u.UnhealthyTimeout)
 	}

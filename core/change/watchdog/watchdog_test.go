@@ -102,6 +102,17 @@ func TestCheck_timers(t *testing.T) {
 	}
 }
 
+func TestCheck_aMissedConfirmationIsNoIllness(t *testing.T) {
+	f := newFixture(t)
+	f.tx.name = Confirm
+	f.begin(Update{UnhealthyTimeout: time.Nanosecond})
+	f.expectPhase(Aborted)
+
+	if got, want := f.tx.cause(), "keel confirm did not run in time (1ns)"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestHeartbeat_onlyHealthResetsTheTimer(t *testing.T) {
 	for _, failure := range []error{nil, errors.New("down")} {
 		f := newFixture(t)
