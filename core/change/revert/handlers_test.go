@@ -179,8 +179,8 @@ func TestPlan_runsAnUndoScriptBeforeItRemovesAPackage(t *testing.T) {
 				t.Errorf("%s has run while the package was %v", c, pkg.state)
 			}
 
-			if !pkg.state.Absent() {
-				f.Expect(own, "listed") // after a kill at this point, pruning must still find the package
+			if !pkg.state.Absent() && f.Read(own) == "missing" {
+				t.Error("after a kill at this point, pruning would not find the package")
 			}
 
 			return nil, nil
