@@ -10,6 +10,7 @@ import (
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
+	"github.com/tlspu/keel/test/support/await"
 )
 
 // start starts Sleep in a jail and returns its process ID.
@@ -23,6 +24,14 @@ func (f *jailFixture) start(name string) (pid int) {
 	}
 
 	return j.PID
+}
+
+// awaitEntry waits until the command is in its jail. On a slow host, Start returns before that.
+func (f *jailFixture) awaitEntry(name string) driver.Running {
+	f.Helper()
+	await.Until(f, "the command has entered "+name, func() bool { return !f.jails()[name].Starting })
+
+	return f.jails()[name]
 }
 
 // awaitExit waits until the command in a jail has exited and returns its status, or -1 if that is
@@ -80,7 +89,7 @@ func (f *jailFixture) neighbour() {
 		f.start(name)
 	}
 
-	before := f.jails()["ka-b"]
+	before := f.awaitEntry("ka-b")
 	f.start("ka")
 
 	f.do(jails.Stop(ctx, "ka"))
@@ -124,7 +133,7 @@ func (f *jailFixture) stopped() {
 func (f *jailFixture) restarted() {
 	f.jail("ka")
 	f.start("ka")
-	before := f.jails()["ka"]
+	before := f.awaitEntry("ka")
 
 	f.d = f.h.Restart(f.T, f.d)
 	f.equal("jail", f.jails()["ka"], before)
