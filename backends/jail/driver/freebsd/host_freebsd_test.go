@@ -95,17 +95,23 @@ func (h realHost) clean(t *testing.T) {
 	}
 }
 
+// A disposable host need not have the latest kernel, but must then get a warning.
 func TestHost_preflight(t *testing.T) {
 	h := newRealHost(t)
+	kernel := strings.TrimSpace(shell(t, "uname -r"))
+	isUnpatched := regexp.MustCompile(`^15\.(0-RELEASE.*|1-RELEASE(-p[1-3])?)$`).MatchString(kernel)
+
 	for _, c := range Prerequisites(h.options) {
 		t.Run(c.Name, func(t *testing.T) {
 			remedy, err := c.Check(t.Context())
-			if c.Name == "security patches" && remedy != "" {
-				t.Skip("a disposable host need not have the latest kernel:", remedy)
+
+			want := `^$`
+			if c.Name == "security patches" && isUnpatched {
+				want = "^on " + regexp.QuoteMeta(kernel) + `, .* update to 15\.1-RELEASE-p4 `
 			}
 
-			if remedy != "" || err != nil {
-				t.Errorf("%s (error: %v)", remedy, err)
+			if !regexp.MustCompile(want).MatchString(remedy) || err != nil {
+				t.Errorf("got %q (error: %v), want %q", remedy, err, want)
 			}
 		})
 	}
