@@ -273,10 +273,7 @@ func TestCluster_movesAVolumeAndRecoversIt(t *testing.T) {
 func TestCluster_ingress(t *testing.T) {
 	first, second := cluster(t)
 	first.startService("Relay")
-
-	first.run(`keel image list | grep -q base/keel-ingress || keel image import base/keel-ingress base.txz
-		cd /zroot/keel/base/keel-ingress
-		test -x usr/local/sbin/nginx || { cp /etc/resolv.conf etc; pkg -c . install -y nginx; chroot . ldconfig -m /usr/local/lib; }`)
+	first.importNginx()
 
 	certificate, key := selfSigned(t, "site.test")
 	const document = `{apiVersion: keel/v1, kind: Ingress, metadata: {name: site}, spec: {
@@ -294,6 +291,43 @@ func TestCluster_ingress(t *testing.T) {
 			client.eventually("./workload get https://site.test | grep 'v1 " + replica + "'")
 		}
 	}
+}
+
+// The second host stands in for a device.
+func TestCluster_ingressNeedsPermissionForAnAddress(t *testing.T) {
+	first, second := cluster(t)
+	first.importNginx()
+
+	second.run("daemon -f -p device.pid ./workload serve device")
+	second.afterwards("pkill -F device.pid")
+
+	const document = `{apiVersion: keel/v1, kind: Ingress, metadata: {name: device}, spec: {
+  host: device.test, node: node-0, protocol: HTTP, backend: {address: %s, port: 80}}}`
+
+	const (
+		publish = operator + "keel apply -f device.yaml --wait"
+		restart = "; service keel_jail_agent restart; until keel get jails; do sleep 1; done"
+	)
+
+	first.write("device.yaml", fmt.Appendf(nil, document, second.address()))
+	first.afterwards(operator + "keel delete ingress device")
+	first.fails(publish, "add it to the agent's --allow-backend")
+
+	first.afterwards("sysrc -x keel_jail_agent_allow_backend" + restart)
+	first.run("sysrc keel_jail_agent_allow_backend=" + second.address() + ":80" + restart)
+	first.eventually(publish)
+
+	second.run("echo " + first.address() + " device.test >>/etc/hosts")
+	second.eventually("./workload get http://device.test | grep ^device")
+}
+
+// importNginx makes the image for Ingresses.
+func (h host) importNginx() {
+	h.Helper()
+
+	h.run(`keel image list | grep -q base/keel-ingress || keel image import base/keel-ingress base.txz
+		cd /zroot/keel/base/keel-ingress
+		test -x usr/local/sbin/nginx || { cp /etc/resolv.conf etc; pkg -c . install -y nginx; chroot . ldconfig -m /usr/local/lib; }`)
 }
 
 // selfSigned returns a certificate and its key in PEM.
