@@ -18,6 +18,9 @@ import (
 // errSudoers marks a syntax error in the rules of sudo. sudo skips such a rule, so whoever depends on it is locked out.
 var errSudoers = &access.LockoutError{Reason: "sudo rejects one of its rules"}
 
+// errNoAnswer marks a check of access that has timed out. A login may now hang in the same way.
+var errNoAnswer = &access.LockoutError{Reason: "it is unknown whether an administrator can still log in"}
+
 // A baseline records who could log in before a change, and the state of the SSH servers. The guard compares the host
 // with it afterwards.
 type baseline struct {
@@ -30,12 +33,23 @@ type baseline struct {
 	hadValidSudoers bool
 	// checkpoint is nil if no administrator could log in and no SSH server was running.
 	checkpoint *revert.Checkpoint
+	// timeout is the error of the first query that has timed out, or nil.
+	timeout error
 }
 
 func newBaseline(ctx context.Context, env plugin.Env, tree *host.Tree, who access.LoginPolicy, consulted *host.Draft) *baseline {
 	b := &baseline{env: env, tree: tree, who: who}
 
-	b.server = readServers(ctx, env, tree)
+	b.env.Run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		out, err := env.Run.Run(ctx, c)
+		if b.timeout == nil && errors.Is(err, context.DeadlineExceeded) {
+			b.timeout = err
+		}
+
+		return out, err
+	})
+
+	b.server = readServers(ctx, b.env, tree)
 
 	administrators := who.Administrators()
 	if len(administrators) == 0 && len(b.server.active) == 0 {
@@ -64,12 +78,28 @@ func (b *baseline) servers() []string {
 }
 
 // check compares the host with its state before the change, and returns an error if the administrators have lost
-// access. For a sensitive document, the error omits the output of sshd and visudo.
+// access, or if a query now times out. For a sensitive document, the error omits the output of sshd and visudo.
 func (b *baseline) check(ctx context.Context, sensitive bool) error {
 	if b.checkpoint == nil {
 		return nil
 	}
 
+	// A host whose queries hung before must still accept changes, because one of them may be the repair.
+	hungBefore := b.timeout != nil
+
+	if err := b.compare(ctx, sensitive); err != nil {
+		return err
+	}
+
+	if b.timeout != nil && !hungBefore {
+		return fmt.Errorf("%w: %w", errNoAnswer, b.timeout)
+	}
+
+	return nil
+}
+
+// compare returns an error if the files or the answers to its queries show that the administrators have lost access.
+func (b *baseline) compare(ctx context.Context, sensitive bool) error {
 	if b.hadValidSudoers {
 		if err := b.checkSudoers(ctx, sensitive); err != nil {
 			return err

@@ -317,6 +317,47 @@ func TestSupervise_rollsBackANewSyntaxErrorInSudoers(t *testing.T) {
 	}
 }
 
+// A rule such as "Defaults fqdn" can make sudo wait for a name server that never answers.
+func TestSupervise_rollsBackIfACheckOfAccessBeginsToHang(t *testing.T) {
+	const rules = "/etc/sudoers.d/z"
+
+	for name, tt := range map[string]struct {
+		program      string
+		before       string
+		wantRollback bool
+	}{
+		"visudo":         {program: "visudo", before: "# fast", wantRollback: true},
+		"sshd":           {program: access.SSHDProgram, before: "# fast", wantRollback: true},
+		"it hung before": {program: "visudo", before: "# old, slow"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, Options{})
+			f.Boot()
+			f.Write(access.SSHDProgram, "")
+			f.Write(rules, tt.before)
+			f.Systemd.Add(t, "ssh.service", contract.SystemdUnit{Type: "simple"})
+
+			f.OnCommand = func(c command.Cmd) ([]byte, error) {
+				if c.Argv[0] == tt.program && strings.Contains(f.Read(rules), "slow") {
+					return nil, fmt.Errorf("run %s: %w", c, context.DeadlineExceeded)
+				}
+
+				return nil, nil
+			}
+
+			err := f.run(fake{do: func() error { return f.Put(f.tx, rules, "# new, slow") }})
+
+			if !tt.wantRollback {
+				f.Must(err)
+				return
+			}
+
+			f.ExpectError(err, "it is unknown whether an administrator can still log in: run "+tt.program)
+			f.Expect(rules, tt.before)
+		})
+	}
+}
+
 func TestServers_mustStartAtTheNextBoot(t *testing.T) {
 	now := servers{known: true, active: []string{"ssh.service"}, enabled: []string{"ssh.service"}}
 	disable := []string{"systemctl", "disable", "ssh"}
