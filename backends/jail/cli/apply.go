@@ -53,7 +53,9 @@ func (c *Client) follow(
 	ctx context.Context, env plugin.Env, pattern string, body any, first *jailapi.JailStatus, isStale bool,
 ) error {
 	if first.Warning != "" && env.Note != nil {
-		env.Note(id(first.Name), first.Warning)
+		if _, isRepeated := c.warned.LoadOrStore(first.Warning, true); !isRepeated {
+			env.Note(id(first.Name), first.Warning)
+		}
 	}
 
 	// If a request such as a stop or a restart finds FailedUpdate already set, that failure may be long past, and is

@@ -22,6 +22,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"gopkg.in/yaml.v3"
@@ -44,6 +45,7 @@ type Client struct {
 	Node     string        `flag:"node" binding:"setting" for:"apply|diff|get|delete|delete-volume|logs|exec|top|restart|volume-*" usage:"for jails: one node of the cluster"`
 
 	cluster  *connection
+	warned   *sync.Map // the warnings that this command has printed, which all copies of the Client share
 	goal     goal
 	query    string // the query string that call adds to every request, including the "?"
 	grace    string // see jailapi.Grace
@@ -53,7 +55,7 @@ type Client struct {
 }
 
 func defaultClient() Client {
-	return Client{Socket: jailapi.Socket, Timeout: 5 * time.Minute, cluster: new(connection)}
+	return Client{Socket: jailapi.Socket, Timeout: 5 * time.Minute, cluster: new(connection), warned: new(sync.Map)}
 }
 
 // withTimeout returns a context that expires after --timeout. The timeout starts again whenever the command reports
