@@ -438,6 +438,18 @@ type Net struct {
 	Blocked string
 	// PortsBlocked is true if that other firewall also blocks the published ports.
 	PortsBlocked bool
+	// BlocksOnly, if not empty, lists the host ports to which the problem in Blocked is confined.
+	BlocksOnly []int
+}
+
+// WarningFor returns Blocked if it concerns a jail that publishes the given ports, and otherwise "".
+func (n Net) WarningFor(ports []apijail.Port) string {
+	isClosed := func(port apijail.Port) bool { return slices.Contains(n.BlocksOnly, port.HostPort) }
+	if len(n.BlocksOnly) > 0 && !slices.ContainsFunc(ports, isClosed) {
+		return ""
+	}
+
+	return n.Blocked
 }
 
 // A Link connects a jail to a bridge. It is a pair of interfaces, with one end on the host and the other in the jail.

@@ -17,7 +17,7 @@ type history struct {
 	exitedRun    time.Time     // when the command that ended with lastExit was started
 	observed     time.Time     // when the last successful listing began
 	restarts     int
-	blocked      string // see driver.Net.Blocked
+	blocked      string // see driver.Net.WarningFor
 	portsBlocked bool
 	isolation    string // see jailapi.JailStatus.Refusals
 

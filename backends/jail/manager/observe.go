@@ -45,7 +45,7 @@ func (t *target) observe(ctx context.Context) (observation, error) {
 	}
 
 	t.history.listErr = err
-	t.history.blocked = l.network.value.Blocked
+	t.history.blocked = l.network.value.WarningFor(t.rec.Spec.Spec.Ports)
 	t.history.portsBlocked = l.network.value.PortsBlocked
 	t.history.isolation = l.network.value.Policy.Explain(t.name(), l.network.value.Refusals)
 	t.seen = observer{jail: t, host: l}.observe()

@@ -33,6 +33,29 @@ func TestStatus_aJailWithDeadPortsIsNotReady(t *testing.T) {
 	}
 }
 
+// closedPort lists a firewall that blocks nothing but the host's port 8080.
+type closedPort struct{ blockedNetwork }
+
+func (p closedPort) List(ctx context.Context) (driver.Net, error) {
+	listed, err := p.blockedNetwork.List(ctx)
+	listed.BlocksOnly = []int{8080}
+
+	return listed, err
+}
+
+func TestStatus_aClosedPortConcernsOnlyItsJail(t *testing.T) {
+	for hostPort, wantWarning := range map[int]bool{8080: true, 80: false} {
+		f := newFixture(t)
+		f.wrap = func(d *driver.Driver) { d.Network = closedPort{blockedNetwork{d.Network}} }
+		f.start()
+
+		f.up("web", func(s *apijail.Spec) { s.Ports = []apijail.Port{{ContainerPort: 8080, HostPort: hostPort}} })
+		f.pass(settleTime)
+
+		f.equal("has a warning", f.first().Warning != "", wantWarning)
+	}
+}
+
 type failingChecks struct{ driver.Jails }
 
 func (failingChecks) Exec(context.Context, string, driver.Command, command.Streams) (int, error) {

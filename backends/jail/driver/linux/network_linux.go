@@ -163,8 +163,11 @@ func (n network) withFirewall(ctx context.Context, out driver.Net) (driver.Net, 
 		out.Blocked = "it is unknown whether the host's firewall blocks jails: " + own.ProbeErr.Error()
 	}
 
-	if effect := effectOf(own.Findings, len(own.Config.Policy.Jails)); effect != "" {
+	jails := len(own.Config.Policy.Jails)
+
+	if effect := effectOf(own.Findings, jails); effect != "" {
 		out.Blocked = effect + ": " + others.remedy(own.Findings, own.Config)
+		out.BlocksOnly = onlyClosedPorts(own.Findings, jails)
 	}
 
 	for link, attached := range out.Links {

@@ -180,6 +180,19 @@ func effectOf(found firewall.Findings, jails int) string {
 	return "the host's firewall blocks connections " + strings.Join(effects, ", and ")
 }
 
+// onlyClosedPorts returns the host ports that are closed, or nil if effectOf has something else to report as well.
+func onlyClosedPorts(found firewall.Findings, jails int) (hostPorts []int) {
+	if effectOf(firewall.Findings{Blocked: found.Blocked}, jails) != "" {
+		return nil
+	}
+
+	for _, port := range found.Closed {
+		hostPorts = append(hostPorts, port.HostPort)
+	}
+
+	return hostPorts
+}
+
 // An opening is a rule that allows packets, written in the syntax of each supported firewall.
 type opening struct {
 	hook     nftables.ChainHook

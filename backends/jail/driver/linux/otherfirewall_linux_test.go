@@ -3,6 +3,7 @@ package linux
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -109,6 +110,27 @@ func TestOtherFirewalls_openOnlyTheClosedPort(t *testing.T) {
 
 		if got := others.remedy(found, firewall.Config{}); !strings.Contains(got, want) {
 			t.Errorf("%s: got %q", rules, got)
+		}
+	}
+}
+
+func TestOnlyClosedPorts(t *testing.T) {
+	closed := []apijail.Port{{HostPort: 8443, ContainerPort: 443}}
+
+	tests := []struct {
+		name    string
+		blocked firewall.Blocked
+		jails   int
+		want    []int
+	}{
+		{"nothing else", nil, 2, []int{8443}},
+		{"no internet, as intended", firewall.Blocked{firewall.Outbound: true}, 2, []int{8443}},
+		{"between jails too", firewall.Blocked{firewall.BetweenJails: true}, 2, nil},
+		{"the relay too", firewall.Blocked{firewall.ToRelay: true}, 2, nil},
+	}
+	for _, tt := range tests {
+		if got := onlyClosedPorts(firewall.Findings{Blocked: tt.blocked, Closed: closed}, tt.jails); !slices.Equal(got, tt.want) {
+			t.Errorf("%s: got %v", tt.name, got)
 		}
 	}
 }
