@@ -186,6 +186,12 @@ func TestBesideOtherFirewalls(t *testing.T) {
 	t.Log("an explicit deny, then with an exception for an office that has not visited yet")
 	node.sh("ip route replace default via 192.0.2.254; ufw route prepend deny to any port 80")
 	node.fails("keel jail-agent preflight", "to port 8080 ")
+
+	// A jail that does not publish the closed port gets no warning.
+	node.sh(node.declare("shop-db", serveName, inShop) + " --wait")
+	node.eventually("keel get jail/shop-web | grep 'to port 8080 '")
+	node.sh("! keel get jail/shop-db | grep firewall")
+
 	node.sh("ufw route prepend allow from 198.51.100.0/24; keel jail-agent preflight; ufw route delete allow from 198.51.100.0/24")
 	peer.fails("curl -sS -m 1 192.0.2.1:8080", "imed out|imeout")
 
