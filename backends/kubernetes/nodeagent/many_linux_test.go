@@ -90,15 +90,24 @@ func TestCluster_tenThousandNodeConfigs(t *testing.T) {
 	}
 	took(fmt.Sprintf("the first runs, of %d for this node", mine), 30*time.Second, func() bool { return c.runs.Load() == int64(mine) })
 
-	const rest = 4 * time.Second
-	cpu := used(t)
-	timer := time.NewTimer(rest)
-	<-timer.C
-	share := float64(used(t)-cpu) / float64(rest)
+	// After the runs, the agent is still busy sending their statuses.
+	f.until(t, "the agent comes to rest", func() bool {
+		const window = 4 * time.Second
+
+		cpu := used(t)
+		timer := time.NewTimer(window)
+		<-timer.C
+
+		share := float64(used(t)-cpu) / float64(window)
+		t.Logf("%.2f of a CPU", share)
+
+		return share <= 0.3
+	})
+
 	needs := heap() - memory
-	t.Logf("at rest: %.2f of a CPU, %.1f MiB, %d bytes a NodeConfig", share, float64(needs)/(1<<20), needs/int64(number))
-	if share > 0.3 || needs > 100<<20 {
-		t.Errorf("at rest it needs %.2f of a CPU and %d MiB", share, needs>>20)
+	t.Logf("at rest: %.1f MiB, %d bytes a NodeConfig", float64(needs)/(1<<20), needs/int64(number))
+	if needs > 100<<20 {
+		t.Errorf("at rest it needs %d MiB", needs>>20)
 	}
 	if n := c.runs.Load(); n != int64(mine) {
 		t.Errorf("%d runs at rest", n-int64(mine))
