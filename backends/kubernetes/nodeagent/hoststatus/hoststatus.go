@@ -75,7 +75,7 @@ func read(ctx context.Context, env plugin.Env, agentDir string) ([]ui.Problem, e
 	}
 	defer tree.Close() //nolint:errcheck // nothing was written
 
-	found := survey{env: env, tree: tree, reported: map[string]bool{}}
+	found := survey{env: env, tree: tree, reported: map[string]bool{}, running: map[string]bool{}}
 	err = errors.Join(found.changes(), found.lastPass(), found.restarts(ctx), found.reboot(), found.agent(agentDir))
 
 	return found.problems, err
@@ -87,6 +87,7 @@ type survey struct {
 	tree     *host.Tree
 	problems []ui.Problem
 	reported map[string]bool // the documents whose failure the history has explained
+	running  map[string]bool // the documents that a command is applying right now
 }
 
 func (s *survey) add(state ui.State, title, cause string, remedies ...ui.Remedy) {
@@ -151,6 +152,10 @@ func (s *survey) changes() error {
 }
 
 func (s *survey) change(number int, d *history.Document, isUnresolved bool) {
+	if d.Result == history.Running {
+		s.running[d.Name] = true
+	}
+
 	title := fmt.Sprintf("Change %d of %s: %s", number, d.Name, d.State())
 	show := s.keel("See what it did", "history", strconv.Itoa(number))
 	undo := s.keel("Undo it", "undo", strconv.Itoa(number))
@@ -214,6 +219,10 @@ func (s *survey) restarts(ctx context.Context) error {
 
 	for _, journal := range journals {
 		err = errors.Join(err, journal.Err)
+
+		if s.running[journal.Name] {
+			continue // the running change performs its own restarts
+		}
 
 		units := cmp.Or(strings.Join(journal.Record.Names(), ", "), "systemd")
 		cause := units + " may not have read the change. The next apply performs the pending restart."

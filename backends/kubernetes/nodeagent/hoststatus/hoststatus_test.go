@@ -83,3 +83,38 @@ func TestStatus(t *testing.T) {
 		}
 	}
 }
+
+func TestStatus_restartOfARunningChange(t *testing.T) {
+	const journal = `{"formatVersion":1,"phase":"restarting","units":{"web.service":""}}`
+
+	h := hosttest.New(t)
+	h.Write(nodeconfig.JournalDir+"/a.json", journal)
+	h.Write(nodeconfig.JournalDir+"/b.json", journal)
+
+	status := func() string {
+		var out strings.Builder
+
+		env := h.Env()
+		env.Out = &out
+
+		if err := Command().Run(t.Context(), env, Command().Settings()); err == nil {
+			t.Error("keel status reports no problem")
+		}
+
+		return out.String()
+	}
+
+	w := history.Open(h.Tree).Write(history.Entry{})
+	record := host.UndoRecord{Document: "a", Source: []byte(`{"name":"a"}`), Irreversible: "x"}
+	h.Must(w.Record(t.Context(), host.Change{UndoRecord: record}))
+
+	if got := status(); strings.Contains(got, "Restart pending for a") || !strings.Contains(got, "Restart pending for b") {
+		t.Errorf("while the change of a runs, want only the restart of b, got:\n%s", got)
+	}
+
+	h.Must(w.Close(t.Context(), &history.Document{Name: "a", Result: history.Failed}))
+
+	if got := status(); !strings.Contains(got, "Restart pending for a") {
+		t.Errorf("after the change has failed, want its restart, got:\n%s", got)
+	}
+}
