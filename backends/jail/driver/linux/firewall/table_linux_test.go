@@ -34,9 +34,11 @@ func TestOutbound_usesNoPortOfAnotherServer(t *testing.T) {
 		"tcp": {22: false, 8000: false, 51820: false, 40000: true, 5060: false},
 	}
 
+	server := newWitness(lan)
+
 	for network, ports := range isKept {
 		for port, want := range ports {
-			if got := sourcePortSeenBy(lan, blog, network, port); (got == port) != want {
+			if got := server.sourcePortOf(blog, network, port); (got == port) != want {
 				t.Errorf("%s from port %d leaves from %d", network, port, got)
 			}
 		}
@@ -47,24 +49,35 @@ func TestOutbound_usesNoPortOfAnotherServer(t *testing.T) {
 	}
 }
 
-// sourcePortSeenBy sends from a port of a jail.
-func sourcePortSeenBy(server, jail *box, network string, port uint16) uint16 {
-	t := server.t
-	source := netip.AddrPortFrom(jail.address, port)
-	target := netip.AddrPortFrom(server.address, 81)
+// A witness is a server that reports the source ports of its clients.
+type witness struct {
+	address netip.AddrPort
+	tcp     *net.TCPListener
+	udp     *net.UDPConn
+}
 
-	var tcp *net.TCPListener
-	var udp *net.UDPConn
+// newWitness listens until the test ends. A closed port cannot be bound again at once, because a child process of a
+// parallel test holds a copy of the socket between its fork and its exec.
+func newWitness(server *box) witness {
+	w := witness{address: netip.AddrPortFrom(server.address, 81)}
 
 	server.do(func() (err error) {
-		tcp, err = net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(target))
+		w.tcp, err = net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(w.address))
 		if err == nil {
-			udp, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(target))
+			w.udp, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(w.address))
 		}
 
 		return err
 	})
-	defer func() { must.NoError(t, errors.Join(tcp.Close(), udp.Close())) }()
+	server.t.Cleanup(func() { _ = errors.Join(w.tcp.Close(), w.udp.Close()) })
+
+	return w
+}
+
+// sourcePortOf sends from a port of a jail, and returns the port that the witness sees.
+func (w witness) sourcePortOf(jail *box, network string, port uint16) uint16 {
+	t := jail.t
+	source := netip.AddrPortFrom(jail.address, port)
 
 	jail.do(func() error {
 		dialer := net.Dialer{Timeout: timeoutFor(true), LocalAddr: net.UDPAddrFromAddrPort(source)}
@@ -72,7 +85,7 @@ func sourcePortSeenBy(server, jail *box, network string, port uint16) uint16 {
 			dialer.LocalAddr = net.TCPAddrFromAddrPort(source)
 		}
 
-		conn, err := dialer.Dial(network, target.String())
+		conn, err := dialer.Dial(network, w.address.String())
 		if err != nil {
 			return err
 		}
@@ -83,16 +96,16 @@ func sourcePortSeenBy(server, jail *box, network string, port uint16) uint16 {
 	})
 
 	if network == "tcp" {
-		conn, err := tcp.Accept()
+		conn, err := w.tcp.Accept()
 		must.NoError(t, err)
 		must.NoError(t, conn.Close())
 
 		return conn.RemoteAddr().(*net.TCPAddr).AddrPort().Port()
 	}
 
-	must.NoError(t, udp.SetDeadline(time.Now().Add(timeoutFor(true))))
+	must.NoError(t, w.udp.SetDeadline(time.Now().Add(timeoutFor(true))))
 
-	_, sender, err := udp.ReadFromUDPAddrPort(make([]byte, 1))
+	_, sender, err := w.udp.ReadFromUDPAddrPort(make([]byte, 1))
 	must.NoError(t, err)
 
 	return sender.Port()
