@@ -143,7 +143,10 @@ func TestUndo_ofAnInstallation(t *testing.T) {
 	h.must("test ! -e /usr/lib/systemd/system/vault.service")
 
 	t.Log(h.expect("apply -f "+h.declare("x", fmt.Sprintf(spec, "typo")), 16, "typo: not found"))
-	t.Log(h.expect("status", 14, "typo: not found", "Restart pending for x"))
+
+	if out := h.expect("status", 14, "typo: not found"); strings.Contains(out, "Restart pending") {
+		t.Errorf("the failed reload is listed twice:\n%s", out)
+	}
 
 	h.expect("undo", 0)
 	h.expect("status", 0)

@@ -75,7 +75,7 @@ func read(ctx context.Context, env plugin.Env, agentDir string) ([]ui.Problem, e
 	}
 	defer tree.Close() //nolint:errcheck // nothing was written
 
-	found := survey{env: env, tree: tree, reported: map[string]bool{}, running: map[string]bool{}}
+	found := survey{env: env, tree: tree, failures: map[string]string{}, running: map[string]bool{}}
 	err = errors.Join(found.changes(), found.lastPass(), found.restarts(ctx), found.reboot(), found.agent(agentDir))
 
 	return found.problems, err
@@ -86,8 +86,8 @@ type survey struct {
 	env      plugin.Env
 	tree     *host.Tree
 	problems []ui.Problem
-	reported map[string]bool // the documents whose failure the history has explained
-	running  map[string]bool // the documents that a command is applying right now
+	failures map[string]string // the errors that are already listed, by document
+	running  map[string]bool   // the documents that a command is applying right now
 }
 
 func (s *survey) add(state ui.State, title, cause string, remedies ...ui.Remedy) {
@@ -174,10 +174,10 @@ func (s *survey) change(number int, d *history.Document, isUnresolved bool) {
 		force := s.keel("Revert what was kept, even the configuration of a running service, and accept the rest", "undo", strconv.Itoa(number), "--force")
 		again := s.keel("Remove the cause, and try again", "undo", strconv.Itoa(number))
 		s.add(ui.Failed, title, d.Left, show, again, force)
-		s.reported[d.Name] = true
+		s.failures[d.Name] = d.Left
 	case isUnresolved && d.Result.WentWrong():
 		s.add(ui.Failed, title, d.Error, show, undo)
-		s.reported[d.Name] = true
+		s.failures[d.Name] = d.Error
 	}
 }
 
@@ -202,8 +202,9 @@ func (s *survey) lastPass() error {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(pass.Failed)) {
-		if !s.reported[name] {
+		if _, isListed := s.failures[name]; !isListed {
 			s.add(ui.Failed, fmt.Sprintf("Apply of %s failed at %s", name, when), pass.Failed[name], remedy)
+			s.failures[name] = pass.Failed[name]
 		}
 	}
 
@@ -224,12 +225,25 @@ func (s *survey) restarts(ctx context.Context) error {
 			continue // the running change performs its own restarts
 		}
 
+		if blamesAll(s.failures[journal.Name], journal.Record.Names()) {
+			continue
+		}
+
 		units := cmp.Or(strings.Join(journal.Record.Names(), ", "), "systemd")
 		cause := units + " may not have read the change. The next apply performs the pending restart."
 		s.add(ui.Pending, "Restart pending for "+journal.Name, cause, s.keel("List the restarts", "node", "restarts"))
 	}
 
 	return err
+}
+
+// blamesAll reports whether an error message names a failed restart or reload of each unit, and there is at least one.
+func blamesAll(message string, units []string) bool {
+	isSpared := func(unit string) bool {
+		return !strings.Contains(message, "restart "+unit+":") && !strings.Contains(message, "reload "+unit+":")
+	}
+
+	return len(units) > 0 && !slices.ContainsFunc(units, isSpared)
 }
 
 func (s *survey) reboot() error {

@@ -118,3 +118,27 @@ func TestStatus_restartOfARunningChange(t *testing.T) {
 		t.Errorf("after the change has failed, want its restart, got:\n%s", got)
 	}
 }
+
+func TestStatus_restartThatFailed(t *testing.T) {
+	const journal = `{"formatVersion":1,"phase":"restarting","units":{"db.service":"","web.service":""}}`
+
+	for failure, isListed := range map[string]bool{
+		"restart db.service: it exited; reload web.service: reload failed": false,
+		"restart db.service: it exited":                                    true,
+		"file /etc/web.service.conf: disk full":                            true,
+	} {
+		h := hosttest.New(t)
+		h.Write(nodeconfig.JournalDir+"/a.json", journal)
+
+		w := history.Open(h.Tree).Write(history.Entry{})
+		h.Must(w.Record(t.Context(), host.Change{UndoRecord: host.UndoRecord{Document: "a", Irreversible: "x"}}))
+		h.Must(w.Close(t.Context(), &history.Document{Name: "a", Result: history.Failed, Error: failure}))
+
+		problems, err := read(t.Context(), h.Env(), nodeconfig.AgentState)
+		h.Must(err)
+
+		if (len(problems) == 2) != isListed || problems[0].Cause != failure {
+			t.Errorf("%s: got %+v", failure, problems)
+		}
+	}
+}
