@@ -100,6 +100,9 @@ type JailStatus struct {
 	Limits  Limits         `json:"limits" yaml:"limits"`
 }
 
+// FirewallBlocks begins the Message or Warning of a jail or an Ingress whose connections another firewall drops.
+const FirewallBlocks = "the host's firewall blocks connections "
+
 // Labels returns the labels of the jail's document, or nil if its record is unreadable.
 func (j *JailStatus) Labels() map[string]string {
 	if j.Record.Spec == nil {

@@ -93,6 +93,8 @@ func TestProblems(t *testing.T) {
 
 	const halted = `[{"name": "db", "replicas": 1, "endpoints": ["x"], "failure": "bad"}]`
 
+	const firewall = "the host's firewall blocks connections between jails"
+
 	crashing := func(started string) responses {
 		return responses{jailapi.GetJails: `[{"name": "db-0", "node": "a", "phase": "Running", "ready": true,
 			"restarts": 7, "lastExit": {"code": 137}, "startedAt": "` + started + `"}]`}
@@ -194,6 +196,28 @@ func TestProblems(t *testing.T) {
 			[]string{"Ingress at risk: keel get ingresses shop -o yaml"},
 		},
 		{
+			"one firewall is one problem",
+			responses{
+				jailapi.GetJails: `[{"name": "app", "phase": "Running", "ready": true, "warning": "` + firewall + `"},
+					{"name": "web", "phase": "Running", "blocked": true, "message": "` + firewall + `"}]`,
+				jailapi.GetIngresses: `[{"name": "shop", "lastError": "` + firewall + `"}]`,
+			},
+			[]string{"Blocked by a firewall: keel jail-agent preflight"},
+		},
+		{
+			"nginx serves its sites while its jail still counts as starting",
+			responses{
+				jailapi.GetJails:     `[{"name": "ingress", "phase": "Running", "message": "starting"}]`,
+				jailapi.GetIngresses: `[{"name": "shop", "ready": true}]`,
+			},
+			nil,
+		},
+		{
+			"but its failures are reported",
+			responses{jailapi.GetJails: `[{"name": "ingress", "node": "a", "phase": "BackOff"}]`},
+			[]string{"Jail failing: keel get jails ingress -o yaml"},
+		},
+		{
 			"an unapproved node",
 			responses{jailapi.GetNodes: `[{"name": "a", "status": "AwaitingApproval"}]`},
 			[]string{"Node awaiting approval: keel cluster approve a"},
@@ -268,6 +292,16 @@ func TestRollback_isReportedWithTheCommandThatFits(t *testing.T) {
 
 		if got := fmt.Sprint(found); got != want {
 			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func TestFailedBackup_endsWithOneFullStop(t *testing.T) {
+	for _, backup := range []string{`{"error": "Access Denied."}`, `{"verifyError": "Access Denied."}`} {
+		problems := problemsOf(t, responses{jailapi.GetVolumes: `[{"name": "v", "backup": ` + backup + `}]`})
+
+		if !strings.HasSuffix(problems[0].Cause, "Access Denied.") {
+			t.Error(problems[0].Cause)
 		}
 	}
 }

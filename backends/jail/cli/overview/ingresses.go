@@ -81,7 +81,7 @@ func (d diagnosis) addIngressProblems(ps *ui.Problems, i clusterapi.Ingress) {
 		remedy := d.fleet.keel(purpose, "get", "ingresses", i.Name, "-o", "yaml")
 		p := ui.Problem{State: state, Title: title, Cause: cause, Remedies: []ui.Remedy{remedy}}
 
-		ps.Merge(p, ui.Ref{Kind: ingressKind, Name: i.Name})
+		ps.Merge(blameFirewall(p), ui.Ref{Kind: ingressKind, Name: i.Name})
 	}
 
 	if status := ingressStatus(i); status.State != ui.OK {

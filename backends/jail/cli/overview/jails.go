@@ -126,7 +126,7 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 
 	add := func(state ui.State, title, cause string) {
 		p := ui.Problem{State: state, Title: title, Cause: cause, Remedies: []ui.Remedy{d.jailRemedy(j)}}
-		ps.Merge(p, ui.Ref{Kind: jailKind, Name: j.Name})
+		ps.Merge(blameFirewall(p), ui.Ref{Kind: jailKind, Name: j.Name})
 	}
 
 	state := phaseStatus(j).State
@@ -155,13 +155,28 @@ func (d diagnosis) addJailProblems(ps *ui.Problems, j jailapi.JailStatus) {
 		add(ui.Warning, "Jail at risk", j.Warning)
 	}
 
+	// A Service reports whether its replicas are ready, and each Ingress reports whether nginx is.
+	isCovered := d.fleet.serviceOf(j.Name) != "" || j.Name == apijail.IngressJail
+
 	switch {
 	case keepsCrashing(j, d.fleet.now):
 		cause := fmt.Sprintf("The jail was restarted %d times. Last exit: %s", j.Restarts, j.LastExit)
 		add(ui.Warning, "Jail keeps crashing", cause)
-	case state == ui.Pending && d.fleet.serviceOf(j.Name) == "": // a replica is covered by its Service's problem
+	case state == ui.Pending && !isCovered:
 		add(state, "Jail not ready", cmp.Or(j.Cause(), phase))
 	}
+}
+
+// blameFirewall gives every problem that another firewall causes the same title and remedy, so that the jails and
+// Ingresses behind that firewall are merged into one problem. It returns other problems unchanged.
+func blameFirewall(p ui.Problem) ui.Problem {
+	if strings.HasPrefix(p.Cause, jailapi.FirewallBlocks) {
+		p.State = max(p.State, ui.Warning)
+		p.Title = "Blocked by a firewall"
+		p.Remedies = []ui.Remedy{{Purpose: "Afterwards, test the firewall on that host", Command: "keel jail-agent preflight"}}
+	}
+
+	return p
 }
 
 // jailRemedy returns the command that is most likely to show why a jail has a problem. Depending on the symptom, the

@@ -283,13 +283,13 @@ func (d diagnosis) addVolumeProblems(ps *ui.Problems, v jailapi.Volume) {
 	}
 
 	if v.Backup.Error != "" {
-		cause += " The last attempt failed: " + v.Backup.Error + "."
+		cause += " The last attempt failed: " + strings.TrimSuffix(v.Backup.Error, ".") + "."
 	}
 
 	remedy := d.fleet.keel("Back it up now", "volume", "backup", v.Name)
 
 	if v.Backup.VerifyError != "" && v.Backup.Error == "" {
-		cause += " The last verification failed: " + v.Backup.VerifyError + "."
+		cause += " The last verification failed: " + strings.TrimSuffix(v.Backup.VerifyError, ".") + "."
 		remedy = d.fleet.keel("Fix the cause, make a new backup, and then verify it", "volume", "verify", v.Name)
 	}
 
