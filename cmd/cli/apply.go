@@ -125,6 +125,10 @@ func (a *app) apply(ctx context.Context, s *applySettings) error {
 		}
 
 		defer func() { _ = run.tree.Close() }() // all writes are synced
+
+		if !s.DryRun {
+			run.obstaclesBefore = a.catalog().obstacles(ctx, env, checkBeforeTimeout)
+		}
 	}
 
 	for _, input := range docs {
@@ -195,6 +199,8 @@ type applyRun struct {
 	summary       transaction.Summary
 	itemized      bool   // whether any applied kind sets plugin.Kind.Itemized
 	currentTarget string // labels warnings printed while waiting for the lock
+
+	obstaclesBefore []string // see warnOfNewObstacles
 }
 
 // changesHost reports whether keel apply carries out these documents itself, on the local host,
@@ -337,6 +343,7 @@ func (run *applyRun) submit(ctx context.Context, batches []batch) {
 // on success.
 func (run *applyRun) finish(ctx context.Context) error {
 	run.finishTransaction(ctx)
+	run.warnOfNewObstacles(ctx)
 
 	code := run.results.Code()
 	if ctx.Err() != nil {

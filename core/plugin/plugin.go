@@ -173,6 +173,10 @@ type Backend struct {
 	Schemas  []Schema
 	// Rollouts are the kinds that keel rollout addresses.
 	Rollouts []RolloutKind
+	// CheckHost, if set, says how the machine's configuration obstructs what the backend runs there, with a remedy. It
+	// returns "" if it has found nothing before ctx is done, and changes nothing. keel apply calls it before and after
+	// changing the machine, and warns about a new answer.
+	CheckHost func(ctx context.Context, env Env) string
 	// Groups maps each word that only groups commands, such as "spec" in "spec apply", to its line of help.
 	Groups map[string]string
 	// GroupFlags lists, for each such word, the short flags that may precede the subcommand, as in keel compose -f FILE

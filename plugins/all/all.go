@@ -95,6 +95,7 @@ func backends() *plugin.Registry[plugin.Backend] {
 			"volume":  "manage the volumes of jails",
 		},
 		GroupFlags: map[string]map[string]string{"compose": cli.ComposeFlags()},
+		CheckHost:  agent.CheckHost,
 	})
 
 	r.Register("kubernetes", plugin.Backend{

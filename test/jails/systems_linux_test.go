@@ -1,6 +1,7 @@
 package jails
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -284,9 +285,12 @@ func (s stockServer) leavesDatabaseAlone(heading string) {
 	}
 }
 
-// breakAndRepair enables a firewall, and follows the advice that Keel then gives.
+// breakAndRepair enables a firewall with keel apply, and follows the advice that Keel then gives.
 func (s stockServer) breakAndRepair(firewall foreignFirewall) {
-	s.sudo(firewall.enable)
+	s.write("/root/firewall.yaml", fmt.Sprintf(`{apiVersion: keel.tlspu.io/v1alpha1, kind: NodeConfig, metadata: {name: firewall},
+  spec: {resources: [{type: command, params: {command: %q, creates: /root/enabled}}]}}`, firewall.enable+"; touch /root/enabled"))
+
+	s.prints(s.asAdmin("keel apply -f /root/firewall.yaml"), "Warning: after this change: .*firewall blocks .*"+firewall.remedy)
 	s.internet.eventually("! " + readNote)
 
 	s.eventually("keel status | grep 'firewall blocks' >advice")

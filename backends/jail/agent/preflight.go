@@ -28,6 +28,15 @@ func NodePrerequisites(stateDir string) []driver.Prerequisite {
 	return append(linuxPrerequisites(stateDir, netip.MustParsePrefix(defaultSubnet)), resticPrerequisite())
 }
 
+// CheckHost implements plugin.Backend.CheckHost. On Linux, it reports another firewall that cuts off the jails.
+func CheckHost(ctx context.Context, env plugin.Env) string {
+	if env.Root != "/" {
+		return ""
+	}
+
+	return linux.Blockage(ctx)
+}
+
 func preflightCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "jail-agent preflight",

@@ -22,6 +22,9 @@ func Prerequisites(string, netip.Prefix, []string) []driver.Prerequisite {
 	}}
 }
 
+// Blockage returns "" on FreeBSD.
+func Blockage(context.Context) string { return "" }
+
 // DescribeHost fails on FreeBSD.
 func DescribeHost(context.Context) (clusterapi.NodeInfo, error) {
 	return clusterapi.NodeInfo{}, errNotLinux

@@ -1,6 +1,7 @@
 package linux_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -9,6 +10,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -166,6 +168,44 @@ func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
 		t.Log("that remedy does nothing for forwarded packets")
 		shell(t, "nft 'flush chain inet site routed; flush chain inet site user-forward'")
 		expectWarning("chain inet site routed")
+	})
+}
+
+func TestBlockage(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
+		const dropAll = `nft 'add table inet site
+			add chain inet site routed { type filter hook forward priority 0; policy drop; }'`
+
+		shell(t, dropAll)
+
+		if got := linux.Blockage(t.Context()); got != "" {
+			t.Errorf("without jails: got %q", got)
+		}
+
+		d := open(t)
+		attachEmptyJail(t, d)
+
+		t.Log("it waits for the agent to restore its table")
+		shell(t, reloadFirewall+"; "+dropAll)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+
+		if got := linux.Blockage(ctx); got != "" || ctx.Err() == nil {
+			t.Errorf("without the table: got %q, and the context has the error %v", got, ctx.Err())
+		}
+
+		must.NoError(t, d.Isolate(t.Context(), func(*isolation.Policy) {}))
+
+		if got := linux.Blockage(t.Context()); !strings.Contains(got, "chain inet site routed") {
+			t.Errorf("behind the firewall: got %q", got)
+		}
+
+		shell(t, "nft delete table inet site")
+
+		if got := linux.Blockage(t.Context()); got != "" {
+			t.Errorf("without the firewall: got %q", got)
+		}
 	})
 }
 

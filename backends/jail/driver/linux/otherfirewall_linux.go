@@ -14,11 +14,13 @@ import (
 	"github.com/google/nftables"
 
 	apijail "github.com/tlspu/keel/api/jail"
+	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/driver/linux/firewall"
 	"github.com/tlspu/keel/backends/jail/driver/linux/nft"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/lazy/regexp"
+	"github.com/tlspu/keel/core/wait"
 )
 
 // otherFirewalls describes the host's firewalls other than Keel's own table. A packet must pass all firewalls, so Keel
@@ -177,7 +179,37 @@ func effectOf(found firewall.Findings, jails int) string {
 		effects = append(effects, "from jails to other machines")
 	}
 
-	return "the host's firewall blocks connections " + strings.Join(effects, ", and ")
+	return jailapi.FirewallBlocks + strings.Join(effects, ", and ")
+}
+
+// Blockage sends test packets, and returns which connections of this host's jails another firewall blocks, with the
+// remedy. It returns "" if nothing is blocked, or if the host has no jails.
+//
+// If another program has just flushed the rules, Blockage waits until the agent has restored its own, or ctx is done.
+// It returns "" if it cannot test the firewall, which the agent reports in the status of the jails.
+func Blockage(ctx context.Context) (blockage string) {
+	run := command.Exec{}
+	own := newFirewall(RunDir, run)
+
+	if config, err := own.Config(); err != nil || len(config.Policy.Jails) == 0 {
+		return ""
+	}
+
+	_ = wait.Poll{Interval: 250 * time.Millisecond}.Until(ctx, func() (bool, error) {
+		others := readOtherFirewalls(ctx, run)
+		if others.dockerChange() != "" {
+			return false, nil
+		}
+
+		status, err := own.Status(ctx)
+		if effect := effectOf(status.Findings, len(status.Config.Policy.Jails)); effect != "" {
+			blockage = effect + ": " + others.remedy(status.Findings, status.Config)
+		}
+
+		return status.Intact, err
+	})
+
+	return blockage
 }
 
 // onlyClosedPorts returns the host ports that are closed, or nil if effectOf has something else to report as well.
