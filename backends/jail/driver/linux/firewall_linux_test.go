@@ -171,28 +171,31 @@ func TestFirewall_namesAnotherThatDropsIncomingPackets(t *testing.T) {
 	})
 }
 
+// blockageWithin calls linux.Blockage, and also reports whether that used up the timeout.
+func blockageWithin(t *testing.T, timeout time.Duration) (blockage string, hasWaited bool) {
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+
+	return linux.Blockage(ctx), ctx.Err() != nil
+}
+
 func TestBlockage(t *testing.T) {
 	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
 		const dropAll = `nft 'add table inet site
 			add chain inet site routed { type filter hook forward priority 0; policy drop; }'`
 
+		d := open(t)
 		shell(t, dropAll)
 
-		if got := linux.Blockage(t.Context()); got != "" {
-			t.Errorf("without jails: got %q", got)
+		if got, hasWaited := blockageWithin(t, time.Minute); got != "" || hasWaited {
+			t.Errorf("without jails: got %q, and has waited: %t", got, hasWaited)
 		}
 
-		d := open(t)
 		attachEmptyJail(t, d)
-
-		t.Log("it waits for the agent to restore its table")
 		shell(t, reloadFirewall+"; "+dropAll)
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-
-		if got := linux.Blockage(ctx); got != "" || ctx.Err() == nil {
-			t.Errorf("without the table: got %q, and the context has the error %v", got, ctx.Err())
+		if got, hasWaited := blockageWithin(t, time.Second); got != "" || !hasWaited {
+			t.Errorf("until the agent has restored its table: got %q, and has waited: %t", got, hasWaited)
 		}
 
 		must.NoError(t, d.Isolate(t.Context(), func(*isolation.Policy) {}))
@@ -205,6 +208,18 @@ func TestBlockage(t *testing.T) {
 
 		if got := linux.Blockage(t.Context()); got != "" {
 			t.Errorf("without the firewall: got %q", got)
+		}
+	})
+}
+
+// The agent exempts the jails from Docker's policy by itself, so that policy is no reason to warn.
+func TestBlockage_waitsForTheExemptionFromDocker(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "docker-root", Containers: true}, func(t *testing.T) {
+		attachEmptyJail(t, open(t))
+		shell(t, "iptables -P FORWARD DROP; iptables -N DOCKER-USER")
+
+		if got, hasWaited := blockageWithin(t, time.Second); got != "" || !hasWaited {
+			t.Errorf("got %q, and has waited: %t", got, hasWaited)
 		}
 	})
 }
