@@ -331,6 +331,10 @@ func (f *fixture) testRollback(t *testing.T, n *kubetest.Node, c rollbackCase, f
 
 // testGoodChanges restarts the kubelets under CPU load, many times in a soak run.
 func (f *fixture) testGoodChanges(t *testing.T, soak bool) {
+	// A restarted kubelet briefly reports its pods as not Ready. The only pod of CoreDNS would then leave its Service,
+	// and Keel would rightly mark an update as unverified because of that outage.
+	f.run(t, `kubectl -n kube-system patch service kube-dns -p '{"spec": {"publishNotReadyAddresses": true}}'`)
+
 	changes := len(f.Nodes)
 	if soak {
 		changes = *soakGood
