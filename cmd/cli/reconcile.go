@@ -56,6 +56,7 @@ func (run *applyRun) targets(ctx context.Context, targets []drift.Target, kind p
 	}
 
 	run.transaction.Anticipate(ctx, targets...)
+	run.transaction.NoteFailingChecks(ctx, targets...)
 
 	b := &batchRun{
 		applyRun: run,

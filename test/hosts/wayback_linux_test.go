@@ -248,6 +248,55 @@ func TestWayBack_leavesAUnitThatItDidNotStop(t *testing.T) {
 	}
 }
 
+func TestWayBack_ofSeveralDocuments(t *testing.T) {
+	t.Parallel()
+
+	const rollout = "rollout: {minReadySeconds: 1, unhealthySeconds: 5, healthChecks: ['test -e %s']}"
+
+	for _, way := range []string{"undo", "expired confirmation"} {
+		t.Run(way, func(t *testing.T) {
+			t.Parallel()
+
+			h := bootHost(t)
+
+			// goBack applies two documents, of which the second checks that a file exists. It then runs a script.
+			goBack := func(checked, script string) (output string) {
+				h.declare("a", "{"+file("/etc/a", "a")+"}")
+				h.declare("b", "{"+file("/etc/b", "b")+", "+fmt.Sprintf(rollout, checked)+"}")
+
+				if way == "undo" {
+					h.expect("apply -f "+documents, 0)
+					h.must(script)
+					output, _ = h.keel("undo")
+
+					return output
+				}
+
+				h.expect("apply --confirm-within 8s -f "+documents+" && systemctl kill -s STOP keel-confirm-rollback", 0)
+				h.must(script + "; systemctl kill -s CONT keel-confirm-rollback")
+				h.awaitWatchdogs()
+
+				return h.expect("confirm", 16, "too late")
+			}
+
+			if out := goBack("/etc/a", ":"); strings.Contains(out, "healthChecks") {
+				t.Errorf("the check needs the first document, so it cannot pass any more:\n%s", out)
+			}
+
+			h.must("test ! -e /etc/a; test ! -e /etc/b; touch /run/healthy")
+
+			if out := goBack("/run/healthy", "rm /run/healthy"); !strings.Contains(out, "still failing: healthChecks[0] of b") {
+				t.Fatalf("the check passed before the command, and fails now:\n%s", out)
+			}
+
+			// The user accepts that, as the message of an undo advises.
+			_, advice, _ := strings.Cut(h.expect("status", 14), "keel undo ")
+			h.expect("undo --skip-rollout "+strings.Fields(advice)[0], 0)
+			h.expect("status", 0)
+		})
+	}
+}
+
 func TestUndo_afterARetryThatStartsTheService(t *testing.T) {
 	t.Parallel()
 

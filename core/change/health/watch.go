@@ -109,17 +109,27 @@ func AwaitRecovery(
 	}
 }
 
-// AwaitDocument repeats the health checks that passed before a document's change, after that change was undone or rolled
-// back. It returns an error if one of them does not pass again; see AwaitRecovery.
-func AwaitDocument(ctx context.Context, run command.Runner, d *history.Document, now func() time.Time) error {
-	if d.HealthChecks == nil {
-		return nil
-	}
+// AwaitDocuments repeats the health checks that passed before the documents were changed, after those changes were
+// undone or rolled back. It returns an error if one of them does not pass again; see AwaitRecovery.
+func AwaitDocuments(ctx context.Context, run command.Runner, documents []*history.Document, now func() time.Time) error {
+	scripts := history.ChecksAfterRevert(documents)
 
-	checks := Scripts(run, d.HealthChecks.Checks, d.HidesOutput())
+	for _, d := range documents {
+		if len(scripts[d]) == 0 {
+			continue
+		}
 
-	if err := AwaitRecovery(ctx, checks, d.HealthChecks.Deadline, now, func(context.Context) {}); err != nil {
-		return fmt.Errorf("still failing: %w", err)
+		checks := Scripts(run, scripts[d], d.HidesOutput())
+
+		if len(documents) > 1 {
+			for i := range checks {
+				checks[i].Name += " of " + d.Name
+			}
+		}
+
+		if err := AwaitRecovery(ctx, checks, d.HealthChecks.Deadline, now, func(context.Context) {}); err != nil {
+			return fmt.Errorf("still failing: %w", err)
+		}
 	}
 
 	return nil

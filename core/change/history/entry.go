@@ -97,6 +97,8 @@ type Document struct {
 type HealthChecks struct {
 	// Checks are shell commands.
 	Checks []string `json:"checks,omitempty"`
+	// Dependent holds the checks that failed when the command began, and so may need the change of an earlier document.
+	Dependent []string `json:"dependent,omitempty"`
 	// Required lists the units that must stay up if they are running.
 	Required []string `json:"required,omitempty"`
 
@@ -108,6 +110,24 @@ type HealthChecks struct {
 	// refuses to make the change.
 	Paused bool `json:"paused,omitempty"`
 	Drains bool `json:"drains,omitempty"`
+}
+
+// ChecksAfterRevert returns the health checks that must pass once all the given documents are reverted, by document.
+// The documents must be in the order in which they were applied.
+func ChecksAfterRevert(documents []*Document) map[*Document][]string {
+	checks := map[*Document][]string{}
+
+	for i, d := range documents {
+		if d.HealthChecks == nil {
+			continue
+		}
+
+		// Whatever the first document depends on is not reverted.
+		needsReverted := func(check string) bool { return i > 0 && slices.Contains(d.HealthChecks.Dependent, check) }
+		checks[d] = slices.DeleteFunc(slices.Clone(d.HealthChecks.Checks), needsReverted)
+	}
+
+	return checks
 }
 
 // A Result is the state of a change as keel history shows it, such as "applied" or "rolled back".

@@ -317,6 +317,7 @@ func TestStore_storedFormat(t *testing.T) {
 			RetryOf:       1,
 			HealthChecks: &HealthChecks{
 				Checks:           []string{"true"},
+				Dependent:        []string{"true"},
 				Required:         []string{"a.service"},
 				MinReady:         time.Second,
 				UnhealthyTimeout: time.Minute,

@@ -184,10 +184,20 @@ func (s *selection) records() (selected []*host.UndoRecord, errs error) {
 	return selected, errs
 }
 
+// documents returns the selected documents, oldest first.
+func (s *selection) documents() (documents []*history.Document) {
+	for _, v := range s.versions {
+		documents = append(documents, v.Document)
+	}
+
+	return documents
+}
+
 // Document describes the undo itself for the history. It merges the units to restart and the health
 // checks of all documents being undone. It implements transaction.Documented.
 func (s *selection) Document() *history.Document {
 	sum := new(history.Document)
+	checks := history.ChecksAfterRevert(s.documents())
 
 	for _, v := range s.versions {
 		sum.Units = sum.Units.With(v.Units)
@@ -201,7 +211,7 @@ func (s *selection) Document() *history.Document {
 		}
 
 		t := cmp.Or(sum.HealthChecks, new(history.HealthChecks))
-		t.Checks = append(t.Checks, v.HealthChecks.Checks...)
+		t.Checks = append(t.Checks, checks[v.Document]...)
 		t.Required = append(t.Required, v.HealthChecks.Required...)
 		t.MinReady = max(t.MinReady, v.HealthChecks.MinReady)
 		t.UnhealthyTimeout = max(t.UnhealthyTimeout, v.HealthChecks.UnhealthyTimeout)

@@ -219,7 +219,9 @@ func (u *undo) run(ctx context.Context) error {
 
 	// The transaction skips a health check that was failing before the undo, but the undo is meant to repair that.
 	if u.units != nil && u.ran && res.Err == nil && !u.SkipRollout {
-		res.Err = health.AwaitDocument(ctx, u.env.Run, u.versions[0].Document, u.env.Now)
+		if err := health.AwaitDocuments(ctx, u.env.Run, u.documents(), u.env.Now); err != nil {
+			res.Err = fmt.Errorf("%w; if that check needs what was undone, repeat the undo with --skip-rollout", err)
+		}
 	}
 
 	if u.ran && ctx.Err() == nil {

@@ -286,25 +286,57 @@ func TestUndo_bringsBackWhatRanBefore(t *testing.T) {
 }
 
 func TestUndo_failsWhileAHealthCheckStillFails(t *testing.T) {
-	f := newFixture(t)
-	f.Boot()
-	f.Write("/etc/systemd/system/.keep", "")
-	f.Systemd.Add(t, watchdog.ApplyUnit, contract.SystemdUnit{})
+	check := []string{"check"}
 
-	f.OnCommand = func(c command.Cmd) ([]byte, error) {
-		if c.Argv[0] == "sh" {
-			return nil, &command.ExitError{Code: 1}
-		}
+	for _, tt := range []struct {
+		name    string
+		a, b    history.HealthChecks
+		wantErr string
+	}{
+		{name: "of the first document", a: history.HealthChecks{Checks: check}, wantErr: "still failing: healthChecks[0] of a"},
+		{name: "of a later document", b: history.HealthChecks{Checks: check}, wantErr: "still failing: healthChecks[0] of b"},
+		{name: "that needs what is undone", b: history.HealthChecks{Checks: check, Dependent: check}},
+		{name: "that needs what stays", a: history.HealthChecks{Checks: check, Dependent: check}, wantErr: "--skip-rollout"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
 
-		return nil, nil
+			f := newFixture(t)
+			f.Boot()
+			f.Write("/etc/systemd/system/.keep", "")
+			f.Systemd.Add(t, watchdog.ApplyUnit, contract.SystemdUnit{})
+
+			f.OnCommand = func(c command.Cmd) ([]byte, error) {
+				if c.Argv[0] == "sh" {
+					return nil, &command.ExitError{Code: 1}
+				}
+
+				return nil, nil
+			}
+
+			// The first two documents allow no time for a recovery, and the deadline of the third lets the undo itself finish.
+			f.addRecord(host.UndoRecord{Command: []string{"run"}},
+				&history.Document{Name: "a", HealthChecks: &tt.a},
+				&history.Document{Name: "b", HealthChecks: &tt.b},
+				&history.Document{Name: "c", HealthChecks: &history.HealthChecks{Deadline: time.Hour, UnhealthyTimeout: time.Hour}})
+
+			f.undo(trusted, tt.wantErr)
+		})
 	}
+}
 
-	// The deadline of the first document limits the wait, and that of the second lets the undo itself finish.
-	f.addRecord(host.UndoRecord{Command: []string{"run"}},
-		&history.Document{Name: "a", HealthChecks: &history.HealthChecks{Checks: []string{"check"}}},
-		&history.Document{Name: "b", HealthChecks: &history.HealthChecks{Deadline: time.Hour, UnhealthyTimeout: time.Hour}})
+func TestSelection_guardsTheUndoOnlyWithChecksThatCanStillPass(t *testing.T) {
+	s := selection{versions: []history.Version{
+		{Document: &history.Document{Name: "install"}},
+		{Document: &history.Document{Name: "site", HealthChecks: &history.HealthChecks{
+			Checks:    []string{"curl site", "ping gateway"},
+			Dependent: []string{"curl site"},
+		}}},
+	}}
 
-	f.undo(trusted, "still failing: healthChecks[0]")
+	if diff := cmp.Diff([]string{"ping gateway"}, s.Document().HealthChecks.Checks); diff != "" {
+		t.Error(diff)
+	}
 }
 
 func TestUndo_startsWhatItsFirstAttemptHasLeftDown(t *testing.T) {

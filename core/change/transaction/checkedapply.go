@@ -29,6 +29,41 @@ func (t *Transaction) HasHealthChecks(target drift.Target) bool {
 	return !t.SkipRollout && DocumentOf(target).HealthChecks != nil
 }
 
+// NoteFailingChecks runs the health checks of the targets that have drifted, before the command changes the first
+// target. A check that fails now, but passes when its own document begins, needs the change of an earlier document. It
+// need not pass after that change is undone too.
+func (t *Transaction) NoteFailingChecks(ctx context.Context, targets ...drift.Target) {
+	if t.DryRun || len(targets) < 2 || !Live(t.env, &t.tree.View) {
+		return
+	}
+
+	t.failingChecks = map[string][]string{}
+
+	for _, target := range targets {
+		if !t.HasHealthChecks(target) || !hasDrifted(ctx, target) {
+			continue
+		}
+
+		d := DocumentOf(target)
+		scripts := d.HealthChecks.Checks
+
+		for i, err := range health.RunAll(ctx, health.Scripts(t.env.Run, scripts, d.HidesOutput()), false) {
+			if err != nil {
+				t.failingChecks[d.Name] = append(t.failingChecks[d.Name], scripts[i])
+			}
+		}
+	}
+}
+
+// hasDrifted leaves no observation cached, because an earlier target may still change what this one finds.
+func hasDrifted(ctx context.Context, target drift.Target) bool {
+	defer drift.Forget(target)
+
+	found := drift.Check(ctx, target).Before
+
+	return found != nil && !found.InSync()
+}
+
 // EngineOptions returns the drift.Options with which a command runs its targets under this transaction.
 func (t *Transaction) EngineOptions() drift.Options {
 	return drift.Options{DryRun: t.DryRun, Lock: t.Lock, Supervisor: t}
@@ -278,6 +313,7 @@ func (a *checkedApply) takeBaseline(ctx context.Context, c *change) {
 
 	// The history stores only the scripts that pass now, because they must also pass after an undo.
 	spec.Checks = before.PassedScripts(spec.Checks)
+	spec.Dependent = a.failingChecks[c.Name]
 }
 
 // interrupted returns an error if the change must stop, because ctx is done or the watchdog has aborted the change.

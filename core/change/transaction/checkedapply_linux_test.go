@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -102,6 +103,62 @@ func TestEnsure_reportsAHostThatDoesNotRecover(t *testing.T) {
 
 	if f.ExpectError(err, "still failing"); strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestNoteFailingChecks(t *testing.T) {
+	for _, tt := range []struct {
+		name     string
+		options  Options
+		isImage  bool
+		isAlone  bool
+		isInSync bool
+		want     []string
+	}{
+		{name: "after another document", want: []string{"site"}},
+		{name: "in a dry run", options: Options{DryRun: true}},
+		{name: "without health checks", options: Options{SkipRollout: true}},
+		{name: "in an image", isImage: true},
+		{name: "without another document", isAlone: true},
+		{name: "without drift", isInSync: true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			f := booted(t, tt.options)
+			if tt.isImage {
+				f = newFixture(t, tt.options)
+			}
+
+			f.OnCommand = func(c command.Cmd) ([]byte, error) {
+				if c.Argv[0] == "sh" && strings.HasSuffix(c.Argv[2], "site") {
+					return nil, &command.ExitError{Code: 1}
+				}
+
+				return nil, nil
+			}
+
+			targets := []drift.Target{&fake{}, &fake{doc: withChecks("site"), done: tt.isInSync}}
+			if tt.isAlone {
+				targets = targets[1:]
+			}
+
+			f.tx.NoteFailingChecks(t.Context(), targets...)
+
+			if got := f.tx.failingChecks["a"]; !slices.Equal(got, tt.want) {
+				t.Fatalf("got %q, want %q", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestEnsure_recordsWhichChecksNeedAnEarlierDocument(t *testing.T) {
+	f := booted(t, Options{})
+	f.tx.failingChecks = map[string][]string{"a": {"site"}}
+
+	// The fake host has no watchdog that could confirm the change, so the change fails instead.
+	f.ExpectError(f.run(fake{doc: withChecks("site", "gateway"), do: func() error { return fs.ErrInvalid }}), "rolled back")
+
+	if got := history.Open(f.Tree).Latest()["a"].HealthChecks; !slices.Equal(got.Dependent, []string{"site"}) {
+		t.Errorf("got %+v", got)
 	}
 }
 

@@ -89,6 +89,8 @@ type pass struct {
 	current   *change // nil outside Supervise, and before Admit
 	latest    map[string]history.Version
 	succeeded []string // the documents whose run succeeded, even without a change
+
+	failingChecks map[string][]string // by the name of the document; see NoteFailingChecks
 }
 
 // A change holds the state of one document within a Transaction.

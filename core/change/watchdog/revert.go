@@ -318,16 +318,15 @@ func (r *reverter) units(documents []*history.Document) *revert.Units {
 	return units
 }
 
-// awaitHealthChecks returns an error unless the health checks that passed before a command's change pass again. It uses
-// only the checks of the first document, because those of a later one may need what the rollback has removed. An agent
-// repeats its checks itself.
+// awaitHealthChecks returns an error unless the health checks that passed before a command's change pass again. An
+// agent repeats its checks itself.
 func (r *reverter) awaitHealthChecks(ctx context.Context, documents []*history.Document) error {
 	isOfCommand := r.name == Apply || r.name == Confirm
-	if !isOfCommand || len(documents) == 0 || len(r.problems) > 0 {
+	if !isOfCommand || len(r.problems) > 0 {
 		return nil
 	}
 
-	return health.AwaitDocument(ctx, r.run, documents[0], r.now)
+	return health.AwaitDocuments(ctx, r.run, documents, r.now)
 }
 
 // finishBoot leaves emergency mode, into which the reverted change has sent the host, for example with a bad line in

@@ -392,3 +392,23 @@ func TestRevert_startsWhatADocumentFoundRunning(t *testing.T) {
 		t.Errorf("the unit was not started; the problems are %q", problems)
 	}
 }
+
+func TestRevert_repeatsTheHealthChecksOfAllDocuments(t *testing.T) {
+	f := newFixture(t)
+	f.tx.name = Confirm
+	f.tx.run = command.RunnerFunc(func(ctx context.Context, c command.Cmd) ([]byte, error) {
+		if c.Argv[0] == "sh" {
+			c.Argv = []string{"false"}
+		}
+
+		return f.Run(ctx, c)
+	})
+
+	f.begin(Update{})
+	f.record(host.UndoRecord{Command: []string{"true"}, Source: []byte(`{"name":"a"}`)})
+	f.record(host.UndoRecord{Command: []string{"true"}, Source: []byte(`{"name":"b","healthChecks":{"checks":["check"]}}`)})
+
+	if problems := f.rollBack(); !strings.Contains(problems, "still failing: healthChecks[0] of b") {
+		t.Errorf("the problems are %q", problems)
+	}
+}
