@@ -117,9 +117,9 @@ func (c *campaign) each(t *testing.T, changes []hostChange, try func(*testing.T,
 }
 
 // rollOutToControlPlane returns the output of keel rollout status, and the nodes that have had a slot.
-func (c *campaign) rollOutToControlPlane(t *testing.T, change hostChange, rollout string) (out string, touched []string, err error) {
+func (c *campaign) rollOutToControlPlane(t *testing.T, change hostChange) (out string, touched []string, err error) {
 	const spec = `{nodeSelector: {matchLabels: {node-role.kubernetes.io/control-plane: ""}},
-  resources: [%s], services: [%s], rollout: %s}`
+  resources: [%s], services: [%s], rollout: {minReadySeconds: 5, unhealthySeconds: 25}}`
 
 	slots := map[string]int64{}
 	for _, n := range c.Nodes {
@@ -128,7 +128,7 @@ func (c *campaign) rollOutToControlPlane(t *testing.T, change hostChange, rollou
 
 	// Under a name that was used before, the earlier change would be reported as orphaned.
 	name := fmt.Sprint("change-", crc32.ChecksumIEEE([]byte(change.name)))
-	c.applySpec(t, name, fmt.Sprintf(spec, change.resource, change.services, rollout))
+	c.applySpec(t, name, fmt.Sprintf(spec, change.resource, change.services))
 
 	out, err = c.shell(t.Context(), "keel rollout status "+name)
 	t.Log(out)
@@ -149,7 +149,7 @@ kubectl delete job/proof nodeconfig/`+name)
 }
 
 func (c *campaign) expectStopsAtOneMember(t *testing.T, change hostChange) {
-	out, touched, err := c.rollOutToControlPlane(t, change, "{minReadySeconds: 5, unhealthySeconds: 25}")
+	out, touched, err := c.rollOutToControlPlane(t, change)
 	if err == nil || len(touched) != 1 {
 		t.Fatalf("the change has reached %v: %v", touched, err)
 	}
@@ -159,9 +159,7 @@ func (c *campaign) expectStopsAtOneMember(t *testing.T, change hostChange) {
 }
 
 func (c *campaign) expectCommitsOnAllMembers(t *testing.T, change hostChange) {
-	// Keep the default unhealthySeconds. After its API server has restarted, a kubelet backs off for a random time
-	// before it sees a new Pod.
-	out, touched, err := c.rollOutToControlPlane(t, change, "{minReadySeconds: 5}")
+	out, touched, err := c.rollOutToControlPlane(t, change)
 	if err != nil || len(touched) != len(c.Nodes)-1 {
 		t.Fatalf("the change has reached %v: %v", touched, err)
 	}

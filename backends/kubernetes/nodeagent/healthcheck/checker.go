@@ -153,10 +153,12 @@ func (checker Checker) Checks(before Baseline, spec Update) []health.Check {
 	lease := &leaseCheck{client: checker.Client, node: checker.Node, now: checker.Now}
 	status := func(ctx context.Context) error { return checker.checkStatus(ctx, before) }
 
+	static := checker.staticWatch(before.StaticPods, spec.Rollout)
 	outside := checker.outside(before.Observation, before.Connectivity.Pods.DNS)
 	network := checker.network(before.Connectivity.Pods, spec)
 	network.isDNSDown = outside.isDNSDown
 	network.haveNewPolicies = outside.haveNewPolicies
+	network.apiServerRestarted = static.apiServerRestarted
 
 	// Ask the runtime directly, because the kubelet takes up to 40 s to report the loss of its runtime.
 	ofRuntime := health.Check{Name: "container runtime", Run: always(runtime.Serves), Explain: cri.StartupError, QuotesConfig: true}
@@ -173,7 +175,7 @@ func (checker Checker) Checks(before Baseline, spec Update) []health.Check {
 	return slices.Concat(
 		before.effectChecks(checker.Root, checker.Now),
 		[]health.Check{ofRuntime},
-		checker.staticWatch(before.StaticPods, spec.Rollout).checks(),
+		static.checks(),
 		ofNode,
 		outside.controlPlaneChecks(),
 		network.checks(),

@@ -14,6 +14,8 @@ type checkPods struct {
 	now        func() time.Time
 	// request has a nonzero ID from the time it is sent until the controller answers.
 	request v1alpha1.CheckPodRequest
+	// lastRun is when the last Pod that ran was requested.
+	lastRun time.Time
 }
 
 // with asks the controller to start a test Pod on this node, calls use with the Pod's results while
@@ -30,6 +32,10 @@ func (p *checkPods) with(ctx context.Context, use func(v1alpha1.CheckPodResult))
 	result, err := p.controller.RunCheckPod(waiting, p.request)
 	if err != nil {
 		return health.ErrUnconfirmed
+	}
+
+	if result.Start == v1alpha1.OutcomePassed {
+		p.lastRun = time.UnixMicro(p.request.ID)
 	}
 
 	use(*result)

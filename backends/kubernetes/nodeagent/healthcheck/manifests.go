@@ -41,10 +41,12 @@ func manifestDir(root string) string {
 	return settings.StaticPodPath
 }
 
+const apiServer = "kube-apiserver"
+
 // components returns the names of the static pods of a control plane, in the order of their dependencies: a component
 // may need those before it.
 func components() []string {
-	return []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
+	return []string{"etcd", apiServer, "kube-controller-manager", "kube-scheduler"}
 }
 
 func isComponent(pod string) bool { return slices.Contains(components(), pod) }

@@ -106,6 +106,8 @@ type network struct {
 	isDNSDown func(context.Context) bool
 	// haveNewPolicies reports whether the NetworkPolicies of all these pods have changed since the baseline.
 	haveNewPolicies func(ctx context.Context, uids []string) bool
+	// apiServerRestarted returns when this node's API server came back from a restart, or the zero time.
+	apiServerRestarted func() time.Time
 
 	newPod singleflight.Group
 }
@@ -420,10 +422,26 @@ func (n *network) checks() (checks []health.Check) {
 		c.PassedBefore = len(paths) > 0
 		c.Optional = kind.From != fromNewPod // skipping a check from a new pod makes the update unverified
 
+		if kind.Check == v1alpha1.CheckNewPod {
+			c.Restarting = n.isKubeletReconnecting
+		}
+
 		checks = append(checks, c)
 	}
 
 	return checks
+}
+
+// isKubeletReconnecting reports whether the kubelet may not see new pods yet, because the API server on its node has
+// restarted. That ends when a check Pod runs, so a bad change is not tolerated for longer than necessary.
+func (n *network) isKubeletReconnecting() bool {
+	// client-go's reflector backs off for up to a minute before it resumes its watch. The new API server no longer has
+	// that resource version, so the reflector backs off once more before it lists the pods.
+	const reconnectTimeout = 2 * time.Minute
+
+	restarted := n.apiServerRestarted()
+
+	return n.checkPods.lastRun.Before(restarted) && n.checkPods.now().Sub(restarted) < reconnectTimeout
 }
 
 // check probes the network connections (paths) of one health check. If they fail, but a cause other than the update is

@@ -49,6 +49,7 @@ func healthyNetwork(ports ...int) (*network, *podController) {
 	n := Checker{Controller: c, Now: time.Now}.network(PodNetwork{Ports: ports}, Update{Rollout: new(v1alpha1.Rollout)})
 	n.runtime = &fakeRuntime{}
 	n.isDNSDown = func(context.Context) bool { return false }
+	n.apiServerRestarted = func() time.Time { return time.Time{} }
 
 	return n, c
 }

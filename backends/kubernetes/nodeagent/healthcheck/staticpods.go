@@ -44,6 +44,9 @@ type staticWatch struct {
 	requiresEffect bool
 
 	restart restartGrace
+	// apiServerBack is when the newest container of the API server was first seen working, if it is newer than the
+	// baseline.
+	apiServerBack time.Time
 	// unblocked maps a pod's name to the last time at which a pod that it may depend on was seen down. Crashes before
 	// that time are not held against the pod: for example, kube-apiserver exits while etcd is down.
 	unblocked map[string]time.Time
@@ -266,6 +269,11 @@ func (w *staticWatch) checkPod(ctx context.Context, s snapshot, m manifest) erro
 		return fmt.Errorf("has not restarted: %w", health.ErrUnconfirmed)
 	}
 	if err == nil {
+		isNew := startedAfter(pod, w.before.Time) && startedAfter(pod, w.apiServerBack)
+		if m.Name == apiServer && isNew {
+			w.apiServerBack = w.now()
+		}
+
 		return nil
 	}
 
@@ -278,7 +286,7 @@ func (w *staticWatch) checkPod(ctx context.Context, s snapshot, m manifest) erro
 	}
 
 	isTouched := func(m manifest) bool { return w.isTouched(s, m) }
-	if slices.ContainsFunc(s.manifests, isTouched) || w.hasRestarted(pod) {
+	if slices.ContainsFunc(s.manifests, isTouched) || startedAfter(pod, w.before.Time) {
 		w.restart.noteDown(m.Name, w.now())
 	}
 
@@ -301,10 +309,14 @@ func (w *staticWatch) isBackingOff(m manifest, pod cri.StaticPod) bool {
 	return false
 }
 
-// hasRestarted reports whether any container of a pod was created after the baseline.
-func (w *staticWatch) hasRestarted(pod cri.StaticPod) bool {
+// apiServerRestarted returns when this node's API server came back from its last restart, or the zero time if it has not
+// restarted since the baseline.
+func (w *staticWatch) apiServerRestarted() time.Time { return w.apiServerBack }
+
+// startedAfter reports whether any container of a pod was created after t.
+func startedAfter(pod cri.StaticPod, t time.Time) bool {
 	for _, c := range pod.Containers {
-		if c.Created.After(w.before.Time) {
+		if c.Created.After(t) {
 			return true
 		}
 	}

@@ -20,10 +20,7 @@ import (
 	"github.com/tlspu/keel/test/support/must"
 )
 
-const (
-	apiServer = "kube-apiserver"
-	scheduler = "kube-scheduler"
-)
+const scheduler = "kube-scheduler"
 
 // controlPlane is a node with static pods, just after its baseline. Its clock is a little ahead of its files.
 type controlPlane struct {
@@ -33,6 +30,7 @@ type controlPlane struct {
 	port    int
 	unready atomic.Bool
 	pods    map[string]cri.StaticPod
+	watch   *staticWatch
 	check   health.Check
 }
 
@@ -70,6 +68,7 @@ func newControlPlane(t *testing.T) *controlPlane {
 	must.NoError(t, err)
 
 	c.now = time.Now().Add(20 * time.Second)
+	c.watch = w
 	c.check = w.checks()[0]
 
 	return c
@@ -186,6 +185,87 @@ func TestStaticPods_eachHasItsOwnTimeToRestart(t *testing.T) {
 	c.expect(0, "kube-scheduler is not running, excused")
 	c.expect(100*time.Second, "kube-scheduler is not running, excused")
 	c.expect(20*time.Second, "kube-scheduler is not running$")
+}
+
+// lastHeartbeat is a watchdog that keeps the last failure that would count towards a rollback.
+type lastHeartbeat struct{ failure error }
+
+func (h *lastHeartbeat) Heartbeat(_ context.Context, failure error) error {
+	h.failure = failure
+	return nil
+}
+
+func TestStaticPods_kubeletReconnectsLate(t *testing.T) {
+	type round struct {
+		after    time.Duration
+		restarts string // a component that has a new container
+		unready  bool
+		podRuns  bool
+		want     string // the failure that counts
+	}
+
+	const late = "^new pod: did not run$"
+
+	for name, rounds := range map[string][]round{
+		"the kubelet has two minutes": {
+			{restarts: apiServer},
+			{after: 119 * time.Second},
+			{after: time.Second, want: late},
+		},
+		"they begin when the API server works": {
+			{restarts: apiServer, unready: true},
+			{after: 20 * time.Second},
+			{after: 119 * time.Second},
+			{after: time.Second, want: late},
+		},
+		"they end with a Pod that runs": {
+			{restarts: apiServer},
+			{after: time.Second, podRuns: true},
+			{after: time.Second, want: late},
+		},
+		"a rollback restarts the API server again": {
+			{restarts: apiServer},
+			{after: time.Second, podRuns: true},
+			{after: time.Minute, restarts: apiServer},
+			{after: 119 * time.Second},
+		},
+		"another component has restarted": {{restarts: scheduler, want: late}},
+		"nothing has restarted":           {{want: late}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newControlPlane(t)
+
+			n, controller := healthyNetwork()
+			n.checkPods.now = c.watch.now
+			n.apiServerRestarted = c.watch.apiServerRestarted
+			n.survey(t.Context(), nil)
+
+			passed := controller.result
+			checks := append(n.checks(), c.check)
+
+			for _, r := range rounds {
+				c.now = c.now.Add(r.after)
+				c.unready.Store(r.unready)
+
+				if r.restarts != "" {
+					c.run(r.restarts, true)
+				}
+
+				controller.result = podResult{Start: v1alpha1.OutcomeFailed, Message: "did not run"}
+				if r.podRuns {
+					controller.result = passed
+				}
+
+				var watchdog lastHeartbeat
+
+				if confirmed, _ := health.Probe(t.Context(), &watchdog, checks, true); confirmed != r.podRuns {
+					t.Errorf("%+v: confirmed is %t", r, confirmed)
+				}
+
+				expectError(t, watchdog.failure, r.want)
+			}
+		})
+	}
 }
 
 func TestStaticPods_changes(t *testing.T) {
