@@ -51,6 +51,11 @@ func ReadClient(_ context.Context, insp observe.Inspector) []observe.Reading {
 		}
 	}
 
+	// Without an application, the replicas are only worth a line if the spec asks about them.
+	if !insp.Spec.Has("database", "client", "replicas") {
+		return nil
+	}
+
 	return []observe.Reading{noReplicas()}
 }
 
