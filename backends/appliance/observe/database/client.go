@@ -51,12 +51,11 @@ func ReadClient(_ context.Context, insp observe.Inspector) []observe.Reading {
 		}
 	}
 
-	// Without an application, the replicas are only worth a line if the spec asks about them.
-	if !insp.Spec.Has("database", "client", "replicas") {
-		return nil
-	}
+	// Without an application, report the replicas only if the spec declares any.
+	replicas := noReplicas()
+	replicas.Unlisted = true
 
-	return []observe.Reading{noReplicas()}
+	return []observe.Reading{replicas}
 }
 
 func readClientFile(insp observe.Inspector, file observe.Content, parse clientParser) []observe.Reading {

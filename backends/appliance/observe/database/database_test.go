@@ -122,6 +122,16 @@ func TestReadDatabaseClient(t *testing.T) {
 		{"NodeBB", appliancetest.Tree{"opt/nodebb/config.json": `{"secret": "hunter2", "database": "redis", "redis": {"host": "192.0.2.1", "port": "6379", "password": "hunter2", "database": 0}}`},
 			at + ".engine redis\n" + at + ".primary.host 192.0.2.1\n" + at + ".primary.port 6379\n" + at + ".primary.name 0\n" + replicas},
 		{"NodeBB, broken", appliancetest.Tree{"opt/nodebb/config.json": `{"redis": {"password": hunter2`}, at + " ? ROOT/opt/nodebb/config.json is not valid JSON\n"},
-		{"none", appliancetest.Tree{"etc/x": ""}, ""},
 	})
+}
+
+func TestReadDatabaseClient_withoutAnApplication(t *testing.T) {
+	got := ReadClient(t.Context(), appliancetest.HostAt(t, t.TempDir(), nil))
+
+	want := noReplicas()
+	want.Unlisted = true
+
+	if diff := cmp.Diff([]observe.Reading{want}, got); diff != "" {
+		t.Error(diff)
+	}
 }
