@@ -14,7 +14,7 @@ type checkPods struct {
 	now        func() time.Time
 	// request has a nonzero ID from the time it is sent until the controller answers.
 	request v1alpha1.CheckPodRequest
-	// lastRun is when the last Pod that ran was requested.
+	// lastRun is the time of the request for the newest check Pod that has started.
 	lastRun time.Time
 }
 

@@ -433,7 +433,7 @@ func (n *network) checks() (checks []health.Check) {
 }
 
 // isKubeletReconnecting reports whether the kubelet may not see new pods yet, because the API server on its node has
-// restarted. That ends when a check Pod runs, so a bad change is not tolerated for longer than necessary.
+// restarted. A check Pod that runs proves that the kubelet has reconnected, and ends the wait early.
 func (n *network) isKubeletReconnecting() bool {
 	// client-go's reflector backs off for up to a minute before it resumes its watch. The new API server no longer has
 	// that resource version, so the reflector backs off once more before it lists the pods.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -265,6 +266,18 @@ func TestStaticPods_kubeletReconnectsLate(t *testing.T) {
 				expectError(t, watchdog.failure, r.want)
 			}
 		})
+	}
+}
+
+func TestChecks_kubeletGetsNoExtraTimeWithoutARestart(t *testing.T) {
+	var before Baseline
+	before.Connectivity.Pods.Paths = []Path{{Check: v1alpha1.CheckNewPod, From: fromNewPod}}
+
+	checks := Checker{Root: t.TempDir(), Now: time.Now}.Checks(before, Update{Rollout: new(v1alpha1.Rollout)})
+	i := slices.IndexFunc(checks, func(c health.Check) bool { return c.Name == v1alpha1.CheckNewPod })
+
+	if checks[i].Restarting() {
+		t.Error("failures are tolerated, although the API server has not restarted")
 	}
 }
 
