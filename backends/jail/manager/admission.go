@@ -15,6 +15,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/internal/application"
+	"github.com/tlspu/keel/backends/jail/manager/admission"
 	"github.com/tlspu/keel/backends/jail/record"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
@@ -23,9 +24,9 @@ import (
 // the timeout, validation continues without that state, because a client is waiting for the answer.
 const queryTimeout = jailapi.ResponseTimeout / 2
 
-// admission validates requests before anything on the host is changed. It accepts or rejects the
-// spec of a jail, and decides whether a volume or an image may be deleted.
-type admission struct {
+// An admitter validates requests before anything on the host is changed. It accepts or rejects the spec of a jail, with
+// the rules of package admission, and decides whether a volume or an image may be deleted.
+type admitter struct {
 	options  *Options
 	registry *registry
 	owners   *volume.Owners
@@ -37,8 +38,12 @@ type admission struct {
 	removing map[string]bool // the datasets of volumes and images that are being deleted
 }
 
-func newAdmission(o *Options, registry *registry) *admission {
-	return &admission{options: o, registry: registry, removing: map[string]bool{}}
+func newAdmitter(o *Options, registry *registry) *admitter {
+	return &admitter{options: o, registry: registry, removing: map[string]bool{}}
+}
+
+func (a *admitter) host() admission.Host {
+	return admission.Host{Driver: a.options.Driver, Pool: a.options.Pool, Subnet: a.options.Subnet, Allowed: a.options.Allowed}
 }
 
 // A request asks to create or update a jail. It holds the jail's document, its resolved image and
@@ -118,7 +123,7 @@ func (r request) reassigns(old record.Record) bool {
 // An existing jail keeps the image digest that it has, even if the tag has moved. The tag is looked
 // up again only if recreate is set, or if the spec has recreateOnChange and this host knows the
 // tag.
-func (a *admission) resolve(
+func (a *admitter) resolve(
 	ctx context.Context, j *apijail.Jail, secrets apijail.BoundSecrets, recreate bool,
 ) (req request, err error) {
 	req = request{jail: j, secrets: secrets, recreate: recreate}
@@ -149,7 +154,7 @@ func (a *admission) resolve(
 }
 
 // imageChanged reports whether an operator has changed a jail's base image since the jail's root was cloned from it.
-func (a *admission) imageChanged(ctx context.Context, j *apijail.Jail) (bool, error) {
+func (a *admitter) imageChanged(ctx context.Context, j *apijail.Jail) (bool, error) {
 	current, _ := a.registry.get(j.Metadata.Name)
 	old := current.record
 
@@ -163,7 +168,7 @@ func (a *admission) imageChanged(ctx context.Context, j *apijail.Jail) (bool, er
 // admit validates a request to create or update a jail. If the request is acceptable, admit calls
 // accept with the jail state that should be stored. No other jail can take this jail's address,
 // ports or volumes until accept returns.
-func (a *admission) admit(ctx context.Context, host *hostCache, req request, accept func(record.Record) error) error {
+func (a *admitter) admit(ctx context.Context, host *hostCache, req request, accept func(record.Record) error) error {
 	name := req.jail.Metadata.Name
 	current, _ := a.registry.get(name)
 	if err := checkChangeable(current, req.jail); err != nil {
@@ -235,7 +240,10 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 	wanted.Update = current.updateTo(wanted.Version, hasSurge, req.isGuarded || req.rollback != nil)
 	wanted.Update.MayMigrate = req.mayMigrate && wanted.Update.IsWatched()
 
-	spaceErr := a.checkSpace(ctx, listed, req.jail)
+	var spaceErr error
+	if listed.datasets.err == nil {
+		spaceErr = a.host().CheckSpace(ctx, listed.datasets.value, req.jail)
+	}
 
 	// The remaining checks concern resources that jails compete for, such as addresses and ports.
 	a.mu.Lock()
@@ -272,7 +280,7 @@ func (a *admission) admit(ctx context.Context, host *hostCache, req request, acc
 
 // checkAlone validates the wanted definition of a jail, except for conflicts with other jails.
 // inPlace is true if the existing jail, old, can be updated without replacing its root file system.
-func (a *admission) checkAlone(
+func (a *admitter) checkAlone(
 	ctx context.Context,
 	listed *listing,
 	old, wanted record.Record,
@@ -291,7 +299,7 @@ func (a *admission) checkAlone(
 		return false, fmt.Errorf("apply jail %s: %w", wanted.Name(), err)
 	}
 
-	if err := a.checkSpec(ctx, wanted); err != nil {
+	if err := a.host().CheckSpec(ctx, wanted, a.options.sandboxOf(wanted)); err != nil {
 		return false, fmt.Errorf("apply jail %s: %w", wanted.Name(), err)
 	}
 
@@ -315,6 +323,37 @@ func (a *admission) checkAlone(
 
 	// The worker repeats this check once the image has been pulled, which also covers a listing that has failed.
 	return false, a.options.checkSuccessor(ctx, old, wanted, listed.datasets.value)
+}
+
+// checkBackups validates the backup settings of the jail wanted, including whether this host allows
+// the repository. The repository check is skipped for a jail that has just moved here from another
+// node. That jail must be able to start, so its backups report the problem instead.
+func (a *admitter) checkBackups(l *listing, old, wanted record.Record) error {
+	for _, backup := range backupsOf(wanted) {
+		if err := volume.CheckDump(backup, wanted.Spec); err != nil {
+			return err
+		}
+
+		if backup.Dump != nil || backup.VerifyEvery != "" {
+			if err := a.options.scratch().CheckProbe(wanted.Name(), wanted.Workload().ReadinessProbe()); err != nil {
+				return err
+			}
+		}
+
+		_, hasVolume := l.datasets.value[volume.Dataset(a.options.Pool, backup.Volume)]
+		hasArrived := hasVolume && old.Spec == nil && !wanted.IsStandalone()
+
+		// Values is nil in a dry run whose set has yet to create the Secret.
+		if hasArrived || backup.Values == nil {
+			continue
+		}
+
+		if _, err := a.options.Allowed.CheckBackup(backup.Secret, backup.Values); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // checkChangeable returns an error if the jail cannot accept any spec at the moment, or if the new spec would change
@@ -344,7 +383,7 @@ func checkChangeable(current entry, j *apijail.Jail) error {
 // checkUpdate reports whether a jail can be updated from old to wanted without replacing its root
 // file system. If not, the jail has to be recreated, and checkUpdate returns an error unless that
 // is allowed, for example by req.recreate.
-func (a *admission) checkUpdate(
+func (a *admitter) checkUpdate(
 	ctx context.Context,
 	l *listing,
 	old, wanted record.Record,
@@ -355,7 +394,7 @@ func (a *admission) checkUpdate(
 		apijail.NeedsNewRoot(old.Workload().EffectiveSpec(), wanted.Workload().EffectiveSpec())
 
 	if immutable == nil && !needsNewRoot && old.Phase != record.Replacing {
-		return true, a.checkUsers(old, wanted)
+		return true, admission.CheckUsers(a.options.Driver.Datasets.Path(rootDataset(a.options.Pool, rootOf(old))), wanted)
 	}
 
 	// A jail that is still waiting for its image has no root to lose, and is in one of these two phases. In any other
@@ -377,7 +416,7 @@ func (a *admission) checkUpdate(
 // merge combines a jail's stored state, old, with its new definition, wanted, and returns the state
 // to store. A new jail simply gets wanted. If inPlace is set, old gets the new spec. Otherwise
 // wanted is put in old.Next, so that the jail is later recreated from it.
-func (a *admission) merge(l *listing, old, wanted record.Record, inPlace bool) (rec record.Record, err error) {
+func (a *admitter) merge(l *listing, old, wanted record.Record, inPlace bool) (rec record.Record, err error) {
 	if old.Spec == nil {
 		wanted.Instance, err = a.options.Store.freeInstance(wanted.Name())
 		if err != nil {
@@ -410,7 +449,7 @@ func (a *admission) merge(l *listing, old, wanted record.Record, inPlace bool) (
 
 // checkDestroy returns ErrBusy if the driver says that a jail's root file system cannot be
 // destroyed. It ignores other errors, because the check is repeated before the jail is stopped.
-func (a *admission) checkDestroy(ctx context.Context, rec record.Record) error {
+func (a *admitter) checkDestroy(ctx context.Context, rec record.Record) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
@@ -424,7 +463,7 @@ func (a *admission) checkDestroy(ctx context.Context, rec record.Record) error {
 
 // lockVolume reserves the named volume for deletion, unless check returns an error. Until unlock is
 // called, any request for a jail that declares the volume is rejected.
-func (a *admission) lockVolume(name string, check func() error) (unlock func(), err error) {
+func (a *admitter) lockVolume(name string, check func() error) (unlock func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
@@ -437,7 +476,7 @@ func (a *admission) lockVolume(name string, check func() error) (unlock func(), 
 
 // lockImage reserves an image for deletion, as lockVolume does for a volume. It returns ErrBusy if a jail uses the
 // image. Error messages use the ref argument as the image's name.
-func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
+func (a *admitter) lockImage(ref, id string) (unlock func(), err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
@@ -451,7 +490,7 @@ func (a *admission) lockImage(ref, id string) (unlock func(), err error) {
 
 // markRemoving records that a dataset is being deleted, so that jails which need it are rejected until unlock is
 // called. The caller must hold a.mu.
-func (a *admission) markRemoving(dataset, what string) (unlock func(), err error) {
+func (a *admitter) markRemoving(dataset, what string) (unlock func(), err error) {
 	if a.removing[dataset] {
 		return nil, driver.ErrBusy.Withf("%s is still being deleted", what)
 	}

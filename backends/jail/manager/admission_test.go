@@ -44,7 +44,7 @@ func TestCheckChangeable_refusesAnotherOwner(t *testing.T) {
 }
 
 func TestMarkRemoving_isExclusive(t *testing.T) {
-	a := admission{removing: map[string]bool{}}
+	a := admitter{removing: map[string]bool{}}
 
 	for _, want := range []error{nil, driver.ErrBusy} {
 		if _, err := a.markRemoving("data", "volume data"); !errors.Is(err, want) {
@@ -72,7 +72,7 @@ func TestCheckTrial_refusesEveryChangeOfAMount(t *testing.T) {
 		wanted.Spec.Spec.UpdateTrial = &apijail.UpdateTrial{}
 		wanted.Spec.Spec.ReadinessProbe = &apijail.Probe{Exec: &apijail.ExecAction{}}
 
-		if err := new(admission).checkTrial(old, wanted); (err == nil) != want {
+		if err := new(admitter).checkTrial(old, wanted); (err == nil) != want {
 			t.Errorf("%#v: got %v", v, err)
 		}
 	}
@@ -82,7 +82,7 @@ func TestConflicts_concernEveryVolume(t *testing.T) {
 	plain := recordWithVolumes(apijail.Volume{Name: "a"}, apijail.Volume{Name: "data"})
 	tried := recordWithVolumes(apijail.Volume{Name: "b"}, apijail.Volume{Name: "data"})
 	tried.Spec.Spec.UpdateTrial = &apijail.UpdateTrial{}
-	a := admission{options: &Options{}, removing: map[string]bool{volume.Dataset("", "data"): true}}
+	a := admitter{options: &Options{}, removing: map[string]bool{volume.Dataset("", "data"): true}}
 
 	for name, tt := range map[string]struct{ got, want error }{
 		"no trial":          {record.CheckVolumesUnshared(plain.Version, plain.Version), nil},
@@ -97,7 +97,7 @@ func TestConflicts_concernEveryVolume(t *testing.T) {
 }
 
 func TestCheckUpdate_replacesNoRootThatMayExist(t *testing.T) {
-	a := admission{options: &Options{Driver: driver.Driver{Datasets: directories{}}}}
+	a := admitter{options: &Options{Driver: driver.Driver{Datasets: directories{}}}}
 	old := recordWithVolumes()
 	wanted := recordWithVolumes(apijail.Volume{Name: "data"})
 
@@ -119,7 +119,7 @@ func TestCheckUpdate_replacesNoRootThatMayExist(t *testing.T) {
 }
 
 func TestAdmission_asksThePolicyAboutEveryVolume(t *testing.T) {
-	a := admission{options: &Options{}}
+	a := admitter{options: &Options{}}
 	wanted := recordWithVolumes(apijail.Volume{Name: "data", Backup: apijail.Backup{Secret: "s"}}, apijail.Volume{HostPath: "/etc"})
 	wanted.Spec.Spec.Command = []string{"app"}
 	wanted.Secrets.Values = apijail.SecretValues{"s": {apijail.RepositoryKey: []byte("/etc"), apijail.PasswordKey: []byte("a")}}
@@ -129,7 +129,7 @@ func TestAdmission_asksThePolicyAboutEveryVolume(t *testing.T) {
 	listed.datasets.value = map[string]driver.Dataset{volume.Dataset("", "data"): {}}
 
 	for want, err := range map[string]error{
-		"--allow-host-path":   a.checkSpec(t.Context(), wanted),
+		"--allow-host-path":   a.host().CheckSpec(t.Context(), wanted, driver.Sandbox{}),
 		"--allow-backup-path": a.checkBackups(&listed, record.Record{}, wanted),
 	} {
 		if !strings.Contains(fmt.Sprint(err), want) {

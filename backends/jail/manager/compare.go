@@ -35,7 +35,7 @@ func (m *Manager) Compare(ctx context.Context, j *apijail.Jail, recreate bool) (
 	return m.admission.compare(ctx, newHostCache(m.options, m.registry), req)
 }
 
-func (a *admission) compare(ctx context.Context, host *hostCache, req request) (c jailapi.Comparison, err error) {
+func (a *admitter) compare(ctx context.Context, host *hostCache, req request) (c jailapi.Comparison, err error) {
 	j := req.jail
 	current, _ := a.registry.get(j.Metadata.Name)
 	old := current.record

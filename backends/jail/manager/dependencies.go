@@ -119,7 +119,7 @@ func (o obstacle) wait(now time.Time) error {
 }
 
 // checkCycle rejects a jail whose dependencies lead back to the jail itself. The caller must hold a.mu.
-func (a *admission) checkCycle(wanted record.Record) error {
+func (a *admitter) checkCycle(wanted record.Record) error {
 	cycle := apijail.FindCycle(wanted.Name(), wanted.Spec.Spec.DependsOn, a.registry.dependenciesOf)
 	if cycle == nil {
 		return nil

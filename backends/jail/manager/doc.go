@@ -5,7 +5,7 @@
 //
 // A spec passes through three stages, always in this order:
 //
-//  1. Admission (admission.go) checks the spec against the host and the other jails, and turns it into a Record with a
+//  1. Admission (admission.go) checks the spec with the rules of package admission, and turns it into a Record with a
 //     [record.Phase].
 //  2. The jail's worker (worker.go) stores the Record, and starts a run whenever the jail is due.
 //  3. A run observes the host (observe.go), plans the steps for the Phase (plan.go) and performs them. The worker then

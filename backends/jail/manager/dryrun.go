@@ -13,6 +13,7 @@ import (
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/backends/jail/image"
 	"github.com/tlspu/keel/backends/jail/internal/secret"
+	"github.com/tlspu/keel/backends/jail/manager/admission"
 	"github.com/tlspu/keel/backends/jail/record"
 	"github.com/tlspu/keel/core/report"
 )
@@ -23,7 +24,7 @@ type DryRun struct {
 	set       *jailapi.Set
 	secrets   secret.Lookup
 	actual    *registry
-	admission *admission // admits to a copy of the registry
+	admission *admitter // admits to a copy of the registry
 	host      *hostCache
 	releases  Releases
 }
@@ -32,7 +33,7 @@ type DryRun struct {
 // starts from a copy of the host's jails, without those that set removes. The ports of the jails
 // that set updates are treated as free.
 func (m *Manager) DryRun(set *jailapi.Set) *DryRun {
-	planned := newAdmission(m.options, newRegistry())
+	planned := newAdmitter(m.options, newRegistry())
 	planned.owners = m.Volumes.Owners
 
 	for _, actual := range m.registry.all() {
@@ -130,7 +131,7 @@ func (r *DryRun) Admit(ctx context.Context, j *apijail.Jail) (v jailapi.Verdict,
 
 	// Admission skips its checks for an unchanged jail, but an earlier jail of the set may have taken this jail's port.
 	for _, other := range planned.records() {
-		if err := checkPublished(j, other.Spec); err != nil {
+		if err := admission.CheckPublished(j, other.Spec); err != nil {
 			return v, err
 		}
 	}
@@ -278,7 +279,7 @@ func (m *Manager) returnPorts(ctx context.Context, original, reduced *apijail.Ja
 		defer m.admission.mu.Unlock()
 
 		for _, other := range m.registry.records() {
-			if err := checkPublished(original, other.Spec); err != nil && other.Name() != rec.Name() {
+			if err := admission.CheckPublished(original, other.Spec); err != nil && other.Name() != rec.Name() {
 				return err
 			}
 		}

@@ -113,7 +113,7 @@ type Manager struct {
 	tasks     *task.Group
 	host      *hostCache
 	registry  *registry
-	admission *admission
+	admission *admitter
 	workers   *workerPool
 	collector *collector
 	presence  *presenceCheck
@@ -145,7 +145,7 @@ func NewManager(ctx context.Context, o Options) (*Manager, error) {
 	}
 
 	m.host = newHostCache(m.options, m.registry)
-	m.admission = newAdmission(m.options, m.registry)
+	m.admission = newAdmitter(m.options, m.registry)
 	m.presence = &presenceCheck{options: m.options, registry: m.registry}
 	m.workers = newWorkerPool(m.options, m.tasks, m.host, m.registry, m.admission, secrets)
 	m.surges = &surgeController{options: m.options, registry: m.registry, workers: m.workers, since: m.since}

@@ -33,7 +33,7 @@ type workerPool struct {
 	tasks      *task.Group
 	host       *hostCache
 	registry   *registry
-	admission  *admission
+	admission  *admitter
 	secrets    *secret.Store
 	hostsFiles *hostsFiles
 	prober     *prober
@@ -51,14 +51,14 @@ type workerPool struct {
 }
 
 func newWorkerPool(
-	o *Options, tasks *task.Group, host *hostCache, registry *registry, admission *admission, secrets *secret.Store,
+	o *Options, tasks *task.Group, host *hostCache, registry *registry, admitter *admitter, secrets *secret.Store,
 ) *workerPool {
 	p := &workerPool{
 		options:     o,
 		tasks:       tasks,
 		host:        host,
 		registry:    registry,
-		admission:   admission,
+		admission:   admitter,
 		secrets:     secrets,
 		hostsFiles:  &hostsFiles{options: o, registry: registry},
 		throttle:    newThrottle(),

@@ -46,7 +46,7 @@ func (r *registry) surgeOf(name string) (surge entry, exists bool) {
 
 // needsSurge reports whether the new version must prove healthy in a temporary jail (a surge replica) before the jail
 // is replaced. That applies to a working Ingress backend with spec.update, and to nginx, if both versions can run at once.
-func (a *admission) needsSurge(current *entry, next record.Record) bool {
+func (a *admitter) needsSurge(current *entry, next record.Record) bool {
 	old := current.record
 	spec := &next.Spec.Spec
 
@@ -75,7 +75,7 @@ func servesVisitors(traffic Traffic, name string) bool {
 // checkRoomForSurge refuses to start a temporary second jail for an update (a surge replica) if the host has so little
 // memory that the kernel might kill the version which is serving. The new version is assumed to need as much memory as
 // the running one. If the host cannot report its memory, the replica is allowed.
-func (a *admission) checkRoomForSurge(ctx context.Context, name string) error {
+func (a *admitter) checkRoomForSurge(ctx context.Context, name string) error {
 	drv := &a.options.Driver
 
 	if _, exists := a.registry.surgeOf(name); exists || drv.AvailableMemory == nil || drv.Meter == nil {

@@ -16,7 +16,7 @@ func (o *Options) ReachesIsolated() bool { return o.Driver.Quarantine.Dialer(dri
 // checkTrial returns an error if wanted sets spec.updateTrial, but the update cannot be tested
 // safely. Either the readiness probe could not reach the isolated jail on this system, or the
 // update changes which volumes are mounted where, which cannot be rolled back.
-func (a *admission) checkTrial(old, wanted record.Record) error {
+func (a *admitter) checkTrial(old, wanted record.Record) error {
 	spec := &wanted.Spec.Spec
 	if spec.UpdateTrial == nil {
 		return nil
@@ -49,7 +49,7 @@ func (a *admission) checkTrial(old, wanted record.Record) error {
 // planFirstTrial gives a new jail with spec.updateTrial a trial if its volumes already exist, because the new version
 // may not understand the old data. The trial is skipped if the same version used those volumes last. In a cluster, it
 // is also skipped if the last version is unknown, because such volumes have moved here with the jail.
-func (a *admission) planFirstTrial(l *listing, wanted record.Record) (record.Record, error) {
+func (a *admitter) planFirstTrial(l *listing, wanted record.Record) (record.Record, error) {
 	if wanted.Spec.Spec.UpdateTrial == nil {
 		return wanted, nil
 	}

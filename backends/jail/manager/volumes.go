@@ -22,7 +22,7 @@ import (
 type volumeUsers struct {
 	options   *Options
 	registry  *registry
-	admission *admission
+	admission *admitter
 	workers   *workerPool
 }
 

@@ -1,48 +1,61 @@
-package manager
+// Package admission has the rules by which an agent accepts or refuses the spec of a jail: what this host can run and
+// allows, and what two jails cannot both have. The rules change nothing and keep no state. Package manager applies
+// them to each request, and holds the lock that keeps two requests from taking the same address or port.
+package admission
 
 import (
 	"cmp"
 	"context"
+	"net/netip"
 	"slices"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/api/jailapi"
 	"github.com/tlspu/keel/backends/jail/driver"
+	"github.com/tlspu/keel/backends/jail/internal/permission"
 	"github.com/tlspu/keel/backends/jail/record"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
 	"github.com/tlspu/keel/backends/jail/volume"
 )
 
-// checkSpec rejects a spec that this agent cannot run, or that needs access which the host's operator has not allowed,
+// A Host is what the rules know about the machine and its agent.
+type Host struct {
+	Driver  driver.Driver
+	Pool    string
+	Subnet  netip.Prefix
+	Allowed permission.Policy
+}
+
+// CheckSpec rejects a spec that this agent cannot run, or that needs access which the host's operator has not allowed,
 // such as a capability or a host path.
-func (a *admission) checkSpec(ctx context.Context, wanted record.Record) error {
+func (h Host) CheckSpec(ctx context.Context, wanted record.Record, sandbox driver.Sandbox) error {
 	spec := &wanted.Spec.Spec
 	if argv := wanted.Workload().Command().Argv; len(argv) == 0 || argv[0] == "" {
 		return jailapi.Invalid.Errorf("image %s has no default command: set spec.command", spec.Image)
 	}
 
-	if len(spec.Parameters) > 0 && a.options.Driver.OS == "linux" {
+	if len(spec.Parameters) > 0 && h.Driver.OS == "linux" {
 		return jailapi.Invalid.Errorf(
 			"spec.parameters only apply to FreeBSD: remove them, or in a Compose file remove the annotations; " +
 				"a Linux jail has its own System V IPC")
 	}
 
 	needsLinux := slices.IndexFunc(spec.Ports, func(port apijail.Port) bool { return !port.IsPortable() })
-	if needsLinux >= 0 && a.options.Driver.OS == "freebsd" {
+	if needsLinux >= 0 && h.Driver.OS == "freebsd" {
 		return jailapi.Invalid.Errorf("spec.ports: hostIP %s only works on Linux: for a private port, use the "+
-			"address of the jail's bridge, such as %s", spec.Ports[needsLinux].HostIP, apijail.Gateway(a.options.Subnet).Addr())
+			"address of the jail's bridge, such as %s", spec.Ports[needsLinux].HostIP, apijail.Gateway(h.Subnet).Addr())
 	}
 
-	if len(spec.ExtraMounts) > 0 && a.options.Driver.OS == "freebsd" {
+	if len(spec.ExtraMounts) > 0 && h.Driver.OS == "freebsd" {
 		return jailapi.Invalid.Errorf("spec.extraMounts: only Linux can mount a volume at two paths: use two volumes")
 	}
 
-	if path := unusualPath(spec); path != "" && a.options.Driver.OS == "freebsd" {
+	if path := unusualPath(spec); path != "" && h.Driver.OS == "freebsd" {
 		return jailapi.Invalid.Errorf("%q can only be mounted on Linux: use a path of letters, digits and /-._", path)
 	}
 
 	for _, v := range spec.Mounts() {
-		if a.options.Driver.OS == "linux" && rootfs.CoveredBy(v.MountPath, []string{"/proc", "/sys"}) {
+		if h.Driver.OS == "linux" && rootfs.CoveredBy(v.MountPath, []string{"/proc", "/sys"}) {
 			return jailapi.Invalid.Errorf("spec.volumes: a jail has its own %s: mount the volume elsewhere, "+
 				"such as at /host%[1]s", v.MountPath)
 		}
@@ -57,23 +70,23 @@ func (a *admission) checkSpec(ctx context.Context, wanted record.Record) error {
 	}
 
 	for _, volume := range spec.Volumes {
-		if err := a.options.Allowed.CheckHostPath(wanted.Spec, volume); err != nil {
+		if err := h.Allowed.CheckHostPath(wanted.Spec, volume); err != nil {
 			return err
 		}
 	}
 
-	if err := a.options.Allowed.CheckSandbox(wanted.Spec); err != nil {
+	if err := h.Allowed.CheckSandbox(wanted.Spec); err != nil {
 		return err
 	}
 
-	if check := a.options.Driver.CheckParameters; check != nil {
+	if check := h.Driver.CheckParameters; check != nil {
 		if err := check(ctx, spec.Parameters); err != nil {
 			return jailapi.Invalid.Errorf("spec.parameters: %v", err)
 		}
 	}
 
-	if check := a.options.Driver.CheckSandbox; check != nil {
-		if err := check(ctx, a.options.sandboxOf(wanted)); err != nil {
+	if check := h.Driver.CheckSandbox; check != nil {
+		if err := check(ctx, sandbox); err != nil {
 			return jailapi.Invalid.Errorf("%v", err)
 		}
 	}
@@ -92,41 +105,9 @@ func unusualPath(spec *apijail.Spec) string {
 	return cmp.Or(slices.DeleteFunc(paths, apijail.IsPlainPath)...)
 }
 
-// checkBackups validates the backup settings of the jail wanted, including whether this host allows
-// the repository. The repository check is skipped for a jail that has just moved here from another
-// node. That jail must be able to start, so its backups report the problem instead.
-func (a *admission) checkBackups(l *listing, old, wanted record.Record) error {
-	for _, backup := range backupsOf(wanted) {
-		if err := volume.CheckDump(backup, wanted.Spec); err != nil {
-			return err
-		}
-
-		if backup.Dump != nil || backup.VerifyEvery != "" {
-			if err := a.options.scratch().CheckProbe(wanted.Name(), wanted.Workload().ReadinessProbe()); err != nil {
-				return err
-			}
-		}
-
-		_, hasVolume := l.datasets.value[volume.Dataset(a.options.Pool, backup.Volume)]
-		hasArrived := hasVolume && old.Spec == nil && !wanted.IsStandalone()
-
-		// Values is nil in a dry run whose set has yet to create the Secret.
-		if hasArrived || backup.Values == nil {
-			continue
-		}
-
-		if _, err := a.options.Allowed.CheckBackup(backup.Secret, backup.Values); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-// checkUsers rejects a spec that names a user or group which the jail's existing root lacks. Without this check, the
+// CheckUsers rejects a spec that names a user or group which the jail's existing root lacks. Without this check, the
 // running command would be stopped for an update that cannot start.
-func (a *admission) checkUsers(old, wanted record.Record) error {
-	root := a.options.Driver.Datasets.Path(rootDataset(a.options.Pool, rootOf(old)))
+func CheckUsers(root string, wanted record.Record) error {
 	if _, err := rootfs.LookupUser(root, "root"); err != nil {
 		return nil // no accounts to check yet; the start reports an unknown account
 	}
@@ -138,16 +119,12 @@ func (a *admission) checkUsers(old, wanted record.Record) error {
 	return nil
 }
 
-// checkSpace returns an error if a jail's new volumes exceed the pool's free space. It ignores failed queries, which
+// CheckSpace returns an error if a jail's new volumes exceed the pool's free space. It ignores a failed query, which
 // the jail's worker reports later.
-func (a *admission) checkSpace(ctx context.Context, l *listing, j *apijail.Jail) error {
-	if l.datasets.err != nil {
-		return nil
-	}
-
+func (h Host) CheckSpace(ctx context.Context, datasets map[string]driver.Dataset, j *apijail.Jail) error {
 	requested := 0.0 // a sum of int64 could overflow
 	for _, v := range j.Spec.Volumes {
-		_, exists := l.datasets.value[volume.Dataset(a.options.Pool, v.Name)]
+		_, exists := datasets[volume.Dataset(h.Pool, v.Name)]
 		if !exists && v.HostPath == "" {
 			size, _ := v.Size.Bytes() // requests are valid
 			requested += float64(size)
@@ -158,12 +135,12 @@ func (a *admission) checkSpace(ctx context.Context, l *listing, j *apijail.Jail)
 		return nil
 	}
 
-	free, err := a.options.Driver.Datasets.Free(ctx)
+	free, err := h.Driver.Datasets.Free(ctx)
 	if err != nil || requested <= float64(free) {
 		return nil
 	}
 
 	return driver.ErrNoSpace.Withf(
 		"spec.volumes: new volumes need %.1fG, and pool %s has %.1fG free: declare smaller volumes, or free some space",
-		requested/(1<<30), a.options.Pool, float64(free)/(1<<30))
+		requested/(1<<30), h.Pool, float64(free)/(1<<30))
 }
