@@ -27,10 +27,12 @@ const (
 	// Watching means that the version has neither passed nor failed. A single failure makes the update fail.
 	Watching Stage = "Watching"
 
-	// Soaking means that the version has worked for its minReadySeconds. The update still fails if it keeps crashing.
+	// Soaking means that the version has worked for its minReadySeconds. It still fails if it crashes twice, or
+	// becomes unhealthy.
 	Soaking Stage = "Soaking"
 
-	// Stuck means that the version has failed, and stays in place because there is no version to return to.
+	// Stuck means that the version has failed, and stays in place, because the jail has data or no earlier version that
+	// worked.
 	Stuck Stage = "Stuck"
 
 	// Preparing begins a trial. The new version has not run yet. The snapshot is taken once the old one has stopped.
@@ -48,23 +50,37 @@ const (
 	Reverting Stage = "Reverting"
 )
 
-// successors returns the stages that may follow s. It returns nil for an unknown stage.
+// successors is the table of the stages of one jail. It returns those that may follow s, or nil for an unknown stage.
+// The manager judges the jail by this table. Package release judges all jails of an application together, and has a
+// table of its own. A restart of the agent changes no stage.
+//
+// An update begins in one of two ways:
+//
+//   - A version that needs a new root, such as another image, waits in Record.Next: in Surging if an Ingress sends the
+//     jail visitors and a second replica can run beside it, and otherwise in Watching. It then replaces the jail, and
+//     brings its stage along. If the version asks for a trial, that stage is Preparing.
+//   - Any other change restarts the jail in place, and is a stage of this table only if it gets a trial.
+//
+// A version fails if it crashes, becomes unhealthy or misses its deadline. [Record.Revert] then stores a [Failure], and
+// returns the jail to Update.From, the last version that worked. Outside a trial, a jail with data has no From, because
+// the old code could meet migrated data; see [DataPreventsRollback].
 func (s Stage) successors() []Stage {
 	switch s {
 	case Trusted:
 		return []Stage{
-			Preparing, // a spec with updateTrial needs a restart, but no new root
+			Preparing, // a change in place gets a trial
 		}
 
 	case Surging:
 		return []Stage{
-			Watching, // the surge replica has passed, or is not needed; if it fails, Revert drops the successor
+			Watching, // the surge replica has passed, or is not needed; if it fails, the jail keeps its old version
 		}
 
+	// If the version fails and there is a From, the stage remains until From has replaced the jail, as Trusted.
 	case Watching:
 		return []Stage{
 			Soaking,   // the version has passed
-			Stuck,     // Revert without From; with From, the stage remains until the previous version has taken over
+			Stuck,     // the version has failed, and there is no From
 			Trusted,   // a job has exited with 0, or a new spec needs no watching
 			Preparing, // as from Trusted
 		}
@@ -72,8 +88,8 @@ func (s Stage) successors() []Stage {
 	case Soaking:
 		return []Stage{
 			Trusted,  // the soak period is over, or as from Watching
-			Watching, // Revert with From
-			Stuck,    // Revert without From
+			Watching, // the version has failed, and From is about to replace it
+			Stuck,    // the version has failed, and there is no From, as after every trial
 			Preparing,
 		}
 
@@ -95,7 +111,7 @@ func (s Stage) successors() []Stage {
 	case Probing:
 		return []Stage{
 			Admitting, // the version has passed
-			Reverting, // the version has failed, or keel delete
+			Reverting, // the version has failed, its run was ended by a stop or a reboot, or keel delete
 		}
 
 	case Admitting:
@@ -106,8 +122,8 @@ func (s Stage) successors() []Stage {
 
 	case Reverting:
 		return []Stage{
-			Trusted,   // Revert with From, once the data is restored
-			Preparing, // Revert without From: the next start is another trial
+			Trusted,   // the data is restored, and From runs again, or keel delete
+			Preparing, // the data is restored, and there is no From: the next start is another trial
 		}
 
 	default:
@@ -121,7 +137,7 @@ func (s Stage) canBecome(next Stage) bool { return next == s || slices.Contains(
 type Update struct {
 	Stage Stage `json:"stage"`
 
-	// From is the last version that worked. It is nil if a failure has no version to return to.
+	// From is the last version that worked. It is nil if there is none, or if the jail's data forbids going back.
 	From *Version `json:"from,omitempty"`
 
 	// Since is when Probing or Soaking began.

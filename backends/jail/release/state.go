@@ -7,36 +7,46 @@ import (
 	"github.com/tlspu/keel/api/jailapi"
 )
 
-// successors returns the states that may follow a state of a release. Only the agent changes the state. A release
-// begins in Storing.
+// successors is the table of the states of a release, which is one change to all jails of an application. It returns
+// those that may follow a state. A release begins in Storing, and only the agent changes its state. The manager judges
+// each jail, by the table of record.Stage, and the release reacts to the record.Failure that the manager stores.
+//
+// A release is automatic if a failure may roll it back, which is the default for an application that exists already.
+// Any other release is only rolled back when an operator asks. A changed jail is guarded if it worked before, and has
+// not opted out.
+//
+// Only in Storing does the client matter. A restart of the agent ends the client's connection, and otherwise continues
+// in the stored state. A second release takes over one that is Watching, and then returns to the versions before both.
 func successors(state jailapi.ReleaseState) []jailapi.ReleaseState {
 	switch state {
 	case jailapi.ReleaseStoring:
 		return []jailapi.ReleaseState{
 			jailapi.ReleaseWatching,    // the client has stored everything
-			jailapi.ReleaseKept,        // the same, without automatic rollback
+			jailapi.ReleaseKept,        // the same, if the release is not automatic
 			jailapi.ReleaseRollingBack, // a guarded jail has failed, the client is gone, or an operator asks
 		}
 
 	case jailapi.ReleaseWatching:
 		return []jailapi.ReleaseState{
-			jailapi.ReleaseKept,        // the changed jails have passed, and the sites answer
+			jailapi.ReleaseKept,        // the guarded jails have passed, and the sites answer, unless another jail is down
 			jailapi.ReleaseRollingBack, // a guarded jail has failed, a site keeps failing, or an operator asks
 		}
 
 	case jailapi.ReleaseKept:
 		return []jailapi.ReleaseState{
-			jailapi.ReleaseRollingBack, // a guarded jail has failed while Soaking, or an operator asks
+			jailapi.ReleaseRollingBack, // a guarded jail has failed in the stage record.Soaking, or an operator asks
 		}
 
+	// The jails return to their previous versions. Unless an operator asks, one with data does so only in a trial, which
+	// restores that data. Otherwise it stays on the new version, as record.Stuck if that has failed.
 	case jailapi.ReleaseRollingBack:
 		return []jailapi.ReleaseState{
-			jailapi.ReleaseRolledBack, // the result has been observed
+			jailapi.ReleaseRolledBack, // the attempt has ended, also if a jail stays, or its previous version fails too
 		}
 
 	case jailapi.ReleaseRolledBack:
 		return []jailapi.ReleaseState{
-			jailapi.ReleaseRollingBack, // an operator asks for what the rollback has left
+			jailapi.ReleaseRollingBack, // an operator asks for the jails that have stayed
 		}
 
 	default:
