@@ -56,10 +56,11 @@ const (
 //
 // An update begins in one of two ways:
 //
-//   - A version that needs a new root, such as another image, waits in Record.Next: in Surging if an Ingress sends the
-//     jail visitors and a second replica can run beside it, and otherwise in Watching. It then replaces the jail, and
-//     brings its stage along. If the version asks for a trial, that stage is Preparing.
-//   - Any other change restarts the jail in place, and is a stage of this table only if it gets a trial.
+//   - A version that needs a new root, as do another image and most changes to a Compose service, waits in
+//     Record.Next: in Surging if an Ingress sends the jail visitors and a second replica can run beside it, in Trusted if
+//     nothing would follow from its failure, and otherwise in Watching. It then replaces the jail, and brings its stage
+//     along. If the version asks for a trial, that stage is Preparing.
+//   - Any other change is made in place, and has a stage only if it gets a trial.
 //
 // A version fails if it crashes, becomes unhealthy or misses its deadline. [Record.Revert] then stores a [Failure], and
 // returns the jail to Update.From, the last version that worked. Outside a trial, a jail with data has no From, because
@@ -71,9 +72,10 @@ func (s Stage) successors() []Stage {
 			Preparing, // a change in place gets a trial
 		}
 
+	// If the surge replica fails, Record.Next is dropped. The old version has served throughout, and stays.
 	case Surging:
 		return []Stage{
-			Watching, // the surge replica has passed, or is not needed; if it fails, the jail keeps its old version
+			Watching, // the surge replica has passed, or is not needed
 		}
 
 	// If the version fails and there is a From, the stage remains until From has replaced the jail, as Trusted.

@@ -9,14 +9,19 @@ import (
 
 // successors is the table of the states of a release, which is one change to all jails of an application. It returns
 // those that may follow a state. A release begins in Storing, and only the agent changes its state. The manager judges
-// each jail, by the table of record.Stage, and the release reacts to the record.Failure that the manager stores.
+// each jail, by the table of record.Stage, and the release reacts to the record.Failure that the manager stores. The
+// release also counts a jail as failed if it cannot start, or if its dependency has failed.
 //
 // A release is automatic if a failure may roll it back, which is the default for an application that exists already.
 // Any other release is only rolled back when an operator asks. A changed jail is guarded if it worked before, and has
 // not opted out.
 //
-// Only in Storing does the client matter. A restart of the agent ends the client's connection, and otherwise continues
-// in the stored state. A second release takes over one that is Watching, and then returns to the versions before both.
+// The client stores the services in the order of their dependencies, and waits for each step. So Storing lasts until it
+// has stored the last service that changes, and earlier ones may serve their new versions meanwhile. Only in Storing
+// does the client matter: without it, the release is rolled back, but may be repeated. A restart of the agent ends the
+// client's connection, and otherwise continues in the stored state.
+//
+// A second release takes over one that is Watching, and then returns to the versions before both.
 func successors(state jailapi.ReleaseState) []jailapi.ReleaseState {
 	switch state {
 	case jailapi.ReleaseStoring:
@@ -28,7 +33,7 @@ func successors(state jailapi.ReleaseState) []jailapi.ReleaseState {
 
 	case jailapi.ReleaseWatching:
 		return []jailapi.ReleaseState{
-			jailapi.ReleaseKept,        // the guarded jails have passed, and the sites answer, unless another jail is down
+			jailapi.ReleaseKept,        // the guarded jails have passed, and the sites answer or an unguarded jail is down
 			jailapi.ReleaseRollingBack, // a guarded jail has failed, a site keeps failing, or an operator asks
 		}
 
@@ -37,8 +42,9 @@ func successors(state jailapi.ReleaseState) []jailapi.ReleaseState {
 			jailapi.ReleaseRollingBack, // a guarded jail has failed in the stage record.Soaking, or an operator asks
 		}
 
-	// The jails return to their previous versions. Unless an operator asks, one with data does so only in a trial, which
-	// restores that data. Otherwise it stays on the new version, as record.Stuck if that has failed.
+	// The jails and Ingresses return to their previous versions, except for jobs and jails that have opted out. A jail
+	// with data returns only if it has failed its own trial, which has restored that data, or if an operator asks.
+	// Otherwise it stays on the new version, as record.Stuck if that has failed.
 	case jailapi.ReleaseRollingBack:
 		return []jailapi.ReleaseState{
 			jailapi.ReleaseRolledBack, // the attempt has ended, also if a jail stays, or its previous version fails too
