@@ -201,15 +201,22 @@ func noteObstacles(files *host.View, want desired, found fields) error {
 	return nil
 }
 
+// groupOf returns the pattern of the units that are queried together with a unit: those of its type with the same first
+// letter. Resources share the result of a query. One for each unit would be slow for many resources, and one for all
+// units of a host takes a third of a second.
+func groupOf(unit string) string {
+	return strings.TrimPrefix(unit[:1], `\`) + "*" + path.Ext(unit) // a backslash would escape the asterisk
+}
+
 // fileState returns the state of a unit file, as in systemctl list-unit-files, or "" if
 // there is none.
 func fileState(ctx context.Context, req handler.Request, unit string) (string, error) {
-	states, err := command.Systemd(req.Query).UnitFiles(ctx, path.Ext(unit))
+	states, err := command.Systemd(req.Query).UnitFiles(ctx, groupOf(unit))
 	if err != nil {
 		return "", err
 	}
 
-	if alias, err := isAlias(req.Files, unit, states); alias || err != nil {
+	if alias, err := isAlias(ctx, req, unit); alias || err != nil {
 		return "alias", err
 	}
 
@@ -227,9 +234,9 @@ func fileState(ctx context.Context, req handler.Request, unit string) (string, e
 
 // isAlias reports whether a unit file is a symlink to another unit's file. Old versions of systemctl list such an alias
 // like an ordinary unit, but systemd shows its state only under the other unit's name.
-func isAlias(files *host.View, unit string, states map[string]string) (bool, error) {
+func isAlias(ctx context.Context, req handler.Request, unit string) (bool, error) {
 	for _, directory := range unitDirectories() {
-		info, err := files.Lstat(path.Join(directory, unit))
+		info, err := req.Files.Lstat(path.Join(directory, unit))
 		if host.IsMissing(err) {
 			continue
 		}
@@ -237,11 +244,17 @@ func isAlias(files *host.View, unit string, states map[string]string) (bool, err
 			return false, err
 		}
 
-		target, err := files.Readlink(path.Join(directory, unit))
+		target, err := req.Files.Readlink(path.Join(directory, unit))
 		other := path.Base(target)
 		isTemplate := strings.Contains(other, "@.")
 
-		return other != unit && states[other] != "" && !isTemplate, err
+		if err != nil || other == unit || isTemplate || path.Ext(other) != path.Ext(unit) {
+			return false, err
+		}
+
+		states, err := command.Systemd(req.Query).UnitFiles(ctx, groupOf(other))
+
+		return states[other] != "", err
 	}
 
 	return false, nil
@@ -285,7 +298,7 @@ func (s *systemdManager) active(ctx context.Context, req handler.Request, want d
 	}
 
 	client := command.Systemd(req.Query)
-	units, err := client.Show(ctx, systemd.StateProperties, "*"+path.Ext(want.unit))
+	units, err := client.Show(ctx, systemd.StateProperties, groupOf(want.unit))
 	if err != nil {
 		return drift.Field{Value: drift.UnknownFrom(systemd.WithHint(err, systemd.ExecModeHint))}, false
 	}

@@ -19,9 +19,9 @@ func TestSystemd_recorded(t *testing.T) {
 	printed := func(stdout string, argv ...string) recorded.Exchange {
 		return recorded.Exchange{Cmd: command.Cmd{Argv: append([]string{"systemctl"}, argv...)}, Stdout: stdout}
 	}
-	files := printed("db.service disabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
+	files := printed("db.service disabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "d*.service")
 	list := func(state string) recorded.Exchange {
-		return printed("Id=-.slice\nActiveState=active\n\nId=db.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service")
+		return printed("Id=-.slice\nActiveState=active\n\nId=db.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "d*.service")
 	}
 	one := printed("Id=-.slice\n\nId=db.service\nType=notify\nRemainAfterExit=no\n", "show", "-p", "Id,Type,RemainAfterExit", "--", "-.slice", "db.service")
 	start := printed("", "start", "--", "db.service")
@@ -39,7 +39,7 @@ func TestSystemd_recorded(t *testing.T) {
 		{name: "it is there in the end", script: append(down[:6:6], list("active"), files, list("active")), changed: true},
 		{name: "nothing comes of it", script: append(down[:6:6], list("inactive"), one, files, list("inactive"), one), wantErr: context.DeadlineExceeded.Error()},
 		{name: "systemctl in a chroot", wantErr: "use exec mode nsenter", script: []recorded.Exchange{
-			files, printed("Running in chroot, ignoring command 'show'\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service"),
+			files, printed("Running in chroot, ignoring command 'show'\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "d*.service"),
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -78,14 +78,14 @@ func TestSystemd_stops(t *testing.T) {
 		return recorded.Exchange{Cmd: command.Cmd{Argv: append([]string{"systemctl"}, argv...)}, Stdout: stdout}
 	}
 	list := func(state string) recorded.Exchange {
-		return printed("Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "*.service")
+		return printed("Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "s*.service")
 	}
-	hidden := printed("ssh.service masked enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
-	none := printed("dpkg.service static -\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
+	hidden := printed("ssh.service masked enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "s*.service")
+	none := printed("dpkg.service static -\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "s*.service")
 	lost := list("active")
 	lost.Err = context.DeadlineExceeded
 	// systemd 245 lists an alias like a unit.
-	alias := printed("ssh.service enabled enabled\nsshd.service enabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service")
+	alias := printed("ssh.service enabled enabled\nsshd.service enabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "s*.service")
 	for _, c := range []struct {
 		name, unit string
 		mask       bool
@@ -121,8 +121,8 @@ func TestSystemd_errorPointsToTheJournal(t *testing.T) {
 	write(t, root, "run/systemd/system/x", "")
 	write(t, root, packaged+"ssh.service", sleeps+install)
 	machine := &recorded.Runner{Script: []recorded.Exchange{
-		{Cmd: command.Cmd{Argv: []string{"systemctl", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*.service"}}, Stdout: "ssh.service enabled enabled\n"},
-		{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "Id," + systemd.StateProperties, "--", "-.slice", "*.service"}}, Stdout: "Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState=failed\n"},
+		{Cmd: command.Cmd{Argv: []string{"systemctl", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "s*.service"}}, Stdout: "ssh.service enabled enabled\n"},
+		{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "Id," + systemd.StateProperties, "--", "-.slice", "s*.service"}}, Stdout: "Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState=failed\n"},
 	}}
 	_, observed, err := New().Observe(t.Context(), contract.Call(t, root, machine, set("ssh", active, "false")).Request)
 	if err != nil || len(observed) != 1 || observed[0].Value != false || observed[0].Display != "failed, see journalctl -u ssh.service" {

@@ -266,11 +266,11 @@ func (c Client) Show(ctx context.Context, properties string, patterns ...string)
 	return units, nil
 }
 
-// UnitFiles returns the enablement state, such as "enabled", of all unit files with a suffix such as ".service". It
-// lists only one type of unit, because each listed file costs about a millisecond.
-func (c Client) UnitFiles(ctx context.Context, suffix string) (map[string]string, error) {
+// UnitFiles returns the enablement state, such as "enabled", of the unit files that match a pattern such as
+// "*.service". Each listed file costs about a millisecond.
+func (c Client) UnitFiles(ctx context.Context, pattern string) (map[string]string, error) {
 	// systemctl fails if nothing matches, so also ask for basic.target, which every system has.
-	out, err := c.query(ctx, "list-unit-files", "--full", "--no-legend", "--", "basic.target", "*"+suffix)
+	out, err := c.query(ctx, "list-unit-files", "--full", "--no-legend", "--", "basic.target", pattern)
 	if err != nil {
 		return nil, err
 	}
