@@ -437,8 +437,8 @@ func TestConfirm_leavesEmergencyMode(t *testing.T) {
 	h.write("/etc/fstab", "")
 	h.must("sed -i '1i account required pam_nologin.so' /etc/pam.d/sshd")
 
-	// Only mounting shows that an option is wrong.
-	h.expect("apply --confirm-within 10m -f "+h.declare("x", "{type: line, params: {path: /etc/fstab, line: 'none /data tmpfs size=much 0 0'}}"), 0)
+	// The test of fstab would find this mistake.
+	h.expect("apply --skip-rollout --confirm-within 10m -f "+h.declare("x", "{type: line, params: {path: /etc/fstab, line: 'none /data tmpfs size=much 0 0'}}"), 0)
 
 	h.reboot()
 
