@@ -55,12 +55,20 @@ type accountTest func(ctx context.Context, user string, now access.LoginPolicy) 
 // AccountChecks returns the checks that sshd accepts the caller's credentials, that PAM and the shell admit the caller,
 // and that sudo makes the caller root. They test the files, and so need no restart.
 func (t *Tester) AccountChecks() []regression.Check {
-	return []regression.Check{
-		t.accountCheck("SSH keys", "log in", t.testKeys),
-		t.accountCheck("SSH password", "log in", t.testPasswordOrKeys),
-		t.accountCheck("SSH session", "log in", t.testSession),
-		t.accountCheck("sudo", "become root", t.testSudo),
+	checks := []regression.Check{t.accountCheck("SSH keys", "log in", t.testKeys)}
+
+	// Without a password, that check would only repeat the one of the keys.
+	if t.earlier.Accounts[t.caller.User].Usable {
+		checks = append(checks, t.PasswordCheck())
 	}
+
+	return append(checks, t.accountCheck("SSH session", "log in", t.testSession), t.accountCheck("sudo", "become root", t.testSudo))
+}
+
+// PasswordCheck returns the check that sshd asks for the caller's password, or else accepts a key. AccountChecks includes
+// it if the caller had a password when the Tester was created.
+func (t *Tester) PasswordCheck() regression.Check {
+	return t.accountCheck("SSH password", "log in", t.testPasswordOrKeys)
 }
 
 func (t *Tester) accountCheck(name, ability string, test accountTest) regression.Check {

@@ -114,7 +114,10 @@ func (t *Transaction) loginChecks(caller session.Caller) []heldCheck {
 	logins := t.testLogins(caller)
 	logins.ChangesNetwork = true
 
-	return append(ofLogin(append(logins.AccountChecks(), logins.BootCheck())...), connectionCheck(logins))
+	// The earlier run may have removed the password.
+	checks := append(logins.AccountChecks(), logins.PasswordCheck(), logins.BootCheck())
+
+	return append(ofLogin(checks...), connectionCheck(logins))
 }
 
 // checkLogin repeats the checks of the caller's login after the restarts of all documents. It also runs after an
