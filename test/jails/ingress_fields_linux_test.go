@@ -140,10 +140,14 @@ func TestIngress_fieldsInACluster(t *testing.T) {
 	pushLayers(c.host, c.network, "site:1", releaseConfig, c.baseLayer("busybox"), c.layerOf(program("app/serve", "exec sleep 1d")))
 	pushImage(c.host, c.network, "first", "nginx:stable")
 
+	// This registry speaks only HTTPS, so another server is the device.
+	c.sh("mkdir /srv/device; echo a device >/srv/device/index.html; systemd-run busybox httpd -f -p 8123 -h /srv/device")
+	publishDevice := strings.Replace(publishRegistry(edge), "port: 5000", "port: 8123", 1)
+
 	// Root has a site of its own before the node joins.
 	edge.write("/etc/keel/keel.yaml", "jail-agent: {registry-ca: /etc/keel/ca.pem, ingress-image: "+registry+"/library/nginx:stable}")
 	edge.sh("systemctl start keel-jail-agent; keel image pull " + registry + "/library/nginx:stable\n" +
-		strings.NewReplacer("name: home", "name: own", "home.example.com", "'*.example.org'").Replace(publishRegistry(edge)) +
+		strings.NewReplacer("name: home", "name: own", "home.example.com", "'*.example.org'").Replace(publishDevice) +
 		"systemctl stop keel-jail-agent; rm /etc/keel/keel.yaml")
 
 	c.write("/etc/keel/keel.yaml", `controlplane: {advertise-addr: ["192.0.2.2:7620"]}`)
@@ -154,17 +158,17 @@ func TestIngress_fieldsInACluster(t *testing.T) {
 	t.Log("the operator cannot take root's site")
 
 	c.eventually(asOperator + "keel get nodes -o yaml | grep -w own")
-	c.fails(asOperator+strings.Replace(publishRegistry(c.host), "home.example.com", "mail.example.org", 1), "belongs to the node's own ingress own")
+	c.fails(asOperator+strings.Replace(publishDevice, "home.example.com", "mail.example.org", 1), "belongs to the node's own ingress own")
 
 	t.Log("an address needs the node's permission")
 
-	c.fails(asOperator+publishRegistry(c.host), "backend 192.0.2.2:5000 is not allowed: add it to the agent's --allow-backend")
+	c.fails(asOperator+publishDevice, "backend 192.0.2.2:8123 is not allowed: add it to the agent's --allow-backend")
 	c.eventually(visit + "-i http://home.example.com/ | grep '^HTTP/1.1 503'")
 
-	edge.sh(`sed -i s/nginx:1.27/nginx:stable/ /etc/keel/keel.yaml; echo '  allow-backend: [192.0.2.2:5000]' >>/etc/keel/keel.yaml
+	edge.sh(`sed -i s/nginx:1.27/nginx:stable/ /etc/keel/keel.yaml; echo '  allow-backend: [192.0.2.2:8123]' >>/etc/keel/keel.yaml
 		systemctl restart keel-jail-agent`)
-	c.eventually(visit + "http://home.example.com/ | grep 'HTTP request to an HTTPS server'")
-	c.eventually(asOperator + publishRegistry(c.host))
+	c.eventually(visit + "http://home.example.com/ | grep 'a device'")
+	c.eventually(asOperator + publishDevice)
 
 	t.Log("services by name")
 
