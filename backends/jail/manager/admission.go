@@ -334,7 +334,9 @@ func (a *admitter) checkBackups(l *listing, old, wanted record.Record) error {
 			return err
 		}
 
-		if backup.Dump != nil || backup.VerifyEvery != "" {
+		asksForVerification := backup.VerifyEvery != "" && backup.VerifyEvery != apijail.VerifyNever
+
+		if backup.Dump != nil || asksForVerification {
 			if err := a.options.scratch().CheckProbe(wanted.Name(), wanted.Workload().ReadinessProbe()); err != nil {
 				return err
 			}

@@ -234,6 +234,19 @@ func TestVolumeBlocked_stopsNothingAndStartsNothing(t *testing.T) {
 	}
 }
 
+func TestAdmission_needsNoProbeForABackupThatIsNeverVerified(t *testing.T) {
+	f := newFixture(t)
+	f.setRepository("rest:https://example.org/")
+
+	err := f.manager.Record(t.Context(), spec("web", func(s *apijail.Spec) {
+		backedUp(s)
+		s.Volumes[0].Backup.VerifyEvery = apijail.VerifyNever
+	}))
+	if err != nil {
+		t.Error(err)
+	}
+}
+
 func TestAdmission_refusesWhatWouldFailLater(t *testing.T) {
 	f := newFixture(t)
 	f.setRepository("rest:https://example.org/")
