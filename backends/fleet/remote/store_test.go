@@ -6,6 +6,7 @@ import (
 
 	"github.com/tlspu/keel/backends/fleet/protocol"
 	"github.com/tlspu/keel/core/host"
+	"github.com/tlspu/keel/test/support/hosttest"
 	"github.com/tlspu/keel/test/support/statetest"
 )
 
@@ -23,4 +24,13 @@ func TestStoredFormats(t *testing.T) {
 
 	statetest.Check(t, "fleet", backupOf("a"), siteFormat(),
 		protocol.Site{Commit: "2f", Facts: []byte("node: {}"), Files: map[string][]byte{"a.yaml": {0xff}}})
+}
+
+func TestStage_writesNothingOutsideTheSite(t *testing.T) {
+	s := &server{tree: hosttest.New(t).Tree}
+
+	err := s.stage(t.Context(), protocol.Site{Files: map[string][]byte{"../../../motd": []byte("planted")}})
+	if err == nil || s.has("/etc/motd") {
+		t.Errorf("got %v, and /etc/motd exists: %t", err, s.has("/etc/motd"))
+	}
 }
