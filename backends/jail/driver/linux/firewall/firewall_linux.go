@@ -227,9 +227,9 @@ func (f *Firewall) apply(ctx context.Context, next record, loaded bool) error {
 		return f.save(ctx, next)
 	}
 
-	old := f.table
-	if !loaded {
-		old = nil
+	old, err := f.loadedTable(loaded)
+	if err != nil {
+		return err
 	}
 
 	before := f.verified
@@ -313,6 +313,18 @@ func (f *Firewall) locked(ctx context.Context, use func(loaded bool) error) (err
 	}
 
 	return use(loaded)
+}
+
+// loadedTable returns what the kernel has of the saved table, or nil if that must be replaced as a whole.
+func (f *Firewall) loadedTable(isIntact bool) (*nft.Table, error) {
+	switch {
+	case isIntact:
+		return f.table, nil
+	case f.table == nil, len(f.saved.Config.Bridges) == 0:
+		return nil, nil
+	default:
+		return f.table.AsLoaded(f.conn.Conn, f.saved.Digests)
+	}
 }
 
 func (f *Firewall) isLoaded() (loaded bool, err error) {

@@ -4,12 +4,14 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 func TestOutbound_usesNoPortOfAnotherServer(t *testing.T) {
@@ -164,4 +166,30 @@ func TestReload_passesNoPacketThatIsUnderWay(t *testing.T) {
 	if _, received := db.datagrams.Load("attack"); received {
 		t.Error("a datagram has reached another application")
 	}
+}
+
+// Another version of Keel has other rules. Replacing the whole table would refuse connections for a moment.
+func TestUpdate_rewritesOnlyTheChainThatDiffers(t *testing.T) {
+	t.Parallel()
+
+	host := newNode(newLAN(t), 1)
+	db := host.jail("db", app("shop"))
+	web := host.jail("web", app("shop"))
+	blog := host.jail("blog", app("blog"))
+
+	list := func() string {
+		return host.run("", "chroot", parts.Dir("jails-root"), "/usr/sbin/nft", "--handle", "list table ip "+TableName)
+	}
+
+	// The first line has the handle, which is new for each table.
+	before, _, _ := strings.Cut(list(), "\n")
+
+	host.nft("insert rule ip " + TableName + " prerouting ip saddr 198.51.100.7 accept")
+	host.update(func(*Config) {})
+
+	if after := list(); !strings.HasPrefix(after, before+"\n") || strings.Contains(after, "198.51.100.7") {
+		t.Errorf("the table began with %q, and is now:\n%s", before, after)
+	}
+
+	expect(t, "afterwards", open(web, db), closed(blog, db))
 }

@@ -7,11 +7,13 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"maps"
 	"os"
 	"slices"
 	"time"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 )
@@ -138,47 +140,77 @@ func (c *chain) digest(conn *nftables.Conn) (string, error) {
 	return hex.EncodeToString(sum[:12]), err
 }
 
-// IsLoaded reports whether the kernel has exactly this table. A chain or set that cannot be read is treated as changed
-// and not as an error, because google/nftables cannot decode everything that other programs may add.
+// IsLoaded reports whether the kernel has exactly this table.
 func (t *Table) IsLoaded(conn *nftables.Conn, digests Digests) (bool, error) {
+	outdated, hasRest, err := t.compare(conn, digests)
+
+	return hasRest && outdated == nil, err
+}
+
+// AsLoaded returns the old table with which Load corrects the kernel's copy of t. If only the rules of some chains
+// differ, as after an upgrade of Keel, Load then rewrites just those, and no connection notices it. Otherwise the result
+// is nil, and Load replaces the whole table, which refuses connections for a moment.
+func (t *Table) AsLoaded(conn *nftables.Conn, digests Digests) (*Table, error) {
+	outdated, hasRest, err := t.compare(conn, digests)
+	if !hasRest {
+		return nil, err
+	}
+
+	loaded := &Table{table: t.table, chains: maps.Clone(t.chains), sets: t.sets}
+
+	for _, name := range outdated {
+		loaded.chains[name] = &chain{header: t.chains[name].header, rules: [][]expr.Any{nil}} // like no real chain
+	}
+
+	return loaded, nil
+}
+
+// compare returns the names of the chains that have other rules in the kernel, and reports whether the kernel has all the
+// rest of the table. A chain or set that cannot be read is treated as changed and not as an error, because
+// google/nftables cannot decode everything that other programs may add.
+func (t *Table) compare(conn *nftables.Conn, digests Digests) (outdated []string, hasRest bool, _ error) {
 	tables, err := conn.ListTablesOfFamily(t.table.Family)
 	if err != nil {
-		return false, err
+		return nil, false, err
 	}
 
 	chains, err := conn.ListChainsOfTableFamily(t.table.Family)
 	if err != nil {
-		return false, err
+		return nil, false, err
 	}
 
 	isActive := func(table *nftables.Table) bool { return table.Name == t.table.Name && table.Flags == 0 }
 	chains = slices.DeleteFunc(chains, func(c *nftables.Chain) bool { return c.Table.Name != t.table.Name })
 
 	if !slices.ContainsFunc(tables, isActive) || len(chains) != len(t.chains) {
-		return false, nil
+		return nil, false, nil
 	}
 
 	for _, header := range chains {
-		if declared := t.chains[header.Name]; declared == nil || !declared.isLoaded(conn, header, digests[header.Name]) {
-			return false, nil
+		declared := t.chains[header.Name]
+		if declared == nil || !declared.hasHeader(header) {
+			return nil, false, nil
+		}
+
+		digest, _ := declared.digest(conn) // the digest is empty after an error
+		if digest == "" || digest != digests[header.Name] {
+			outdated = append(outdated, header.Name)
 		}
 	}
 
 	for _, set := range t.sets {
 		if !set.header.Dynamic && !set.isLoaded(conn) {
-			return false, nil
+			return nil, false, nil
 		}
 	}
 
-	return true, nil
+	return outdated, true, nil
 }
 
-func (c *chain) isLoaded(conn *nftables.Conn, header *nftables.Chain, want string) bool {
+func (c *chain) hasHeader(header *nftables.Chain) bool {
 	accepts := header.Policy == nil || *header.Policy == nftables.ChainPolicyAccept
-	sameHook := equal(header.Hooknum, c.header.Hooknum) && equal(header.Priority, c.header.Priority)
-	digest, _ := c.digest(conn) // the digest is empty after an error
 
-	return accepts && sameHook && digest != "" && digest == want
+	return accepts && equal(header.Hooknum, c.header.Hooknum) && equal(header.Priority, c.header.Priority)
 }
 
 func equal[T comparable](a, b *T) bool { return a == b || (a != nil && b != nil && *a == *b) }
