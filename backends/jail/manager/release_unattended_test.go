@@ -81,6 +81,30 @@ func TestUnattendedRelease_triesAFailedTrialOnce(t *testing.T) {
 	})
 }
 
+func TestUnattendedRelease_triesAVersionAgainAfterAReboot(t *testing.T) {
+	onTrial := func(command string) *apijail.Jail {
+		return service("db", command, withVolumes("data"), func(s *apijail.Spec) {
+			s.Update = nil
+			s.UpdateTrial = &apijail.UpdateTrial{MinReadySeconds: 120}
+		})
+	}
+
+	runLive(t, func(l *live) {
+		l.deploy(200, onTrial("/1"))
+		l.do(l.updateUnattended(onTrial("/2")))
+
+		l.stop()
+		l.do(l.machine.Reboot(l.Context()))
+		l.run()
+		l.elapse(10 * time.Minute)
+		l.hasVersions("db=/1")
+
+		l.do(l.updateUnattended(onTrial("/2")))
+		l.elapse(10 * time.Minute)
+		l.hasVersions("db=/2")
+	})
+}
+
 func TestUnattendedRelease_needsItsSnapshot(t *testing.T) {
 	runLive(t, func(l *live) {
 		l.deploy(31, database(), service("web", "/1"))

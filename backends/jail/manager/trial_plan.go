@@ -146,7 +146,7 @@ func (p trialPlan) failure() string {
 	case p.seen.command.exited:
 		return t.history.lastExit.String()
 	case t.rec.Phase == record.Started && !p.seen.root.exists():
-		return "the trial was interrupted, for example by a reboot"
+		return record.TrialInterrupted
 	case t.rec.Phase == record.Creating && t.lastErr != nil && !t.history.Alive:
 		return "the new version could not start: " + report.OneLine(t.lastErr)
 	case t.hasPassed():

@@ -28,6 +28,9 @@ type Failure struct {
 	Restored []string `json:"restored,omitempty"`
 }
 
+// TrialInterrupted is the Failure.Cause of a trial that has ended without a verdict on its version.
+const TrialInterrupted = "the trial was interrupted, for example by a reboot"
+
 // HasFailure reports whether the record has a [Failure].
 func (r Record) HasFailure() bool { return r.Failure.Message != "" }
 

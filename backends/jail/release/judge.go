@@ -41,7 +41,10 @@ func (r release) afterFailure(m *manager.Manager) release {
 			isLeftOut := func(volume string) bool { return !slices.Contains(failure.Restored, volume) }
 			r.DataRestored = len(failure.Restored) > 0 && !slices.ContainsFunc(r.Volumes, isLeftOut)
 
-			return r.failedBy(name, failure.Cause)
+			r = r.failedBy(name, failure.Cause)
+			r.Rejected = failure.Cause != record.TrialInterrupted
+
+			return r
 		}
 	}
 

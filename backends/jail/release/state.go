@@ -18,8 +18,8 @@ import (
 //
 // The client stores the services in the order of their dependencies, and waits for each step. So Storing lasts until it
 // has stored the last service that changes, and earlier ones may serve their new versions meanwhile. Only in Storing
-// does the client matter: without it, the release is rolled back, but may be repeated. A restart of the agent ends the
-// client's connection, and otherwise continues in the stored state.
+// does the client matter: without it, an automatic release is rolled back. Unlike one that has failed, it may be
+// repeated. A restart of the agent ends the client's connection, and otherwise continues in the stored state.
 //
 // A second release takes over one that is Watching, and then returns to the versions before both.
 func successors(state jailapi.ReleaseState) []jailapi.ReleaseState {
@@ -44,7 +44,8 @@ func successors(state jailapi.ReleaseState) []jailapi.ReleaseState {
 
 	// The jails and Ingresses return to their previous versions, except for jobs and jails that have opted out. A jail
 	// with data returns only if it has failed its own trial, which has restored that data, or if an operator asks.
-	// Otherwise it stays on the new version, as record.Stuck if that has failed.
+	// Otherwise it stays on the new version, as record.Stuck if that has failed. An operator's rollback runs the old
+	// version on the present data, unless it also restores the snapshot that the release has taken.
 	case jailapi.ReleaseRollingBack:
 		return []jailapi.ReleaseState{
 			jailapi.ReleaseRolledBack, // the attempt has ended, also if a jail stays, or its previous version fails too
