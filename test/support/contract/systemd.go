@@ -181,14 +181,14 @@ func (s *SystemdState) unit(name string) *SystemdUnit {
 func (s *SystemdState) match(patterns []string) []string {
 	var names []string
 	for _, pattern := range patterns {
-		suffix, all := strings.CutPrefix(pattern, "*")
-		if !all {
+		prefix, suffix, isPattern := strings.Cut(pattern, "*")
+		if !isPattern {
 			names = append(names, pattern)
 			continue
 		}
 
 		for _, name := range slices.Sorted(maps.Keys(s.Units)) {
-			if strings.HasSuffix(name, suffix) && s.Units[name].Active != "inactive" {
+			if strings.HasPrefix(name, prefix) && strings.HasSuffix(name, suffix) && s.Units[name].Active != "inactive" {
 				names = append(names, name)
 			}
 		}
