@@ -33,6 +33,10 @@ func consumers() map[string]consumer {
 		"ssh":      {"ssh", "sshd -t"},
 		"apt":      {"", "apt-get check"},
 		"fstab":    {"", `unshare --mount mount -a -o X-mount.mkdir -t nocifs,ext4`},
+
+		"nginx as a proxy":   {"nginx", "curl -fs http://127.0.0.1:8082/"},
+		"apache as a proxy":  {"apache2", "curl -fs http://127.0.0.1:8080/shop"},
+		"haproxy as a proxy": {"haproxy", "curl -fs http://127.0.0.1:8083/"},
 	}
 }
 

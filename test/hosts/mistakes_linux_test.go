@@ -32,10 +32,18 @@ const (
 	cantLogIn  = "you (admin, from 192.0.2.254) could no longer log in"
 	cantSudo   = "you (admin, from 192.0.2.254) could no longer become root"
 	noAnswer   = "a new connection to sshd gets no answer"
+	noBackend  = "the new backend 127.0.0.1:8018 accepts no connection"
+
+	proxySite   = "/etc/nginx/conf.d/proxy.conf"
+	apacheProxy = "/etc/apache2/conf-enabled/proxy.conf"
 )
 
 func script(text string) string {
 	return fmt.Sprintf("type: command, params: {command: %q, creates: /run/done}", text+" && touch /run/done")
+}
+
+func proxyTo(backend string) string {
+	return "server { listen 8082; location / { proxy_pass http://" + backend + "; } }\n"
 }
 
 func inputChain(rules string) string {
@@ -85,6 +93,10 @@ func mistakes(postgres string) []change {
 		{"a mistyped option", "fstab", lineIn("/etc/fstab", "tmpfs /scratch tmpfs noatim 0 0"), "rejects the option noatim"},
 		{"the wrong type", "fstab", lineIn("/etc/fstab", "/srv/disk.img /data xfs loop 0 0"), "has ext4 and not xfs"},
 		{"a disk that is not formatted", "fstab", lineIn("/etc/fstab", "/srv/blank.img /data ext4 loop 0 0"), "has no file system"},
+		{"a mistyped backend", "nginx as a proxy", "reload: [nginx], " + file(proxySite, proxyTo("127.0.0.1:8018")), noBackend},
+		{"a mistyped backend, no unit", "apache as a proxy", file(apacheProxy, "ProxyPass /shop http://127.0.0.1:8018/\n"), noBackend},
+		{"a mistyped backend", "haproxy as a proxy",
+			"services: [haproxy], type: line, params: {path: /etc/haproxy/haproxy.cfg, match: server one, line: ' server one 127.0.0.1:8018'}", noBackend},
 	}
 }
 
@@ -124,6 +136,10 @@ func correctChanges(postgres string) []change {
 		{"a site before its include", "nginx", "reload: [nginx], " + resources(file(nginxSite, "include /etc/nginx/b;"), file("/etc/nginx/b", goodNginx)), correct},
 		{"a broken site that is not enabled", "nginx", file("/etc/nginx/sites-available/draft", badNginx), correct},
 		{"a removed default site", "nginx", resources(file(nginxSite, "server { listen 80; return 200; }"), absent("/etc/nginx/sites-enabled/default")), correct},
+		{"another backend", "nginx as a proxy", "reload: [nginx], " + file(proxySite, proxyTo("127.0.0.1:8080")), correct},
+		{"a backend in an upstream block", "nginx as a proxy", file(proxySite, "upstream shop { server 127.0.0.1:8081; }\n"+proxyTo("shop")), correct},
+		{"a site before its backend", "nginx as a proxy", "reload: [nginx], " + file(nginxSite, strings.Replace(proxyTo("127.0.0.1:8018"), "8082", "8084", 1)), correct},
+		{"a maintenance page", "nginx", "reload: [nginx], " + file(proxySite, "server { listen 8082; return 503; }"), correct},
 		{"a directive before its module", "apache", "services: [apache2], " + resources(file("/etc/apache2/conf-enabled/a.conf", "RewriteEngine On\n"),
 			"type: link, params: {path: /etc/apache2/mods-enabled/rewrite.load, target: ../mods-available/rewrite.load}"), correct},
 		{"a backend in a second file", "haproxy", "services: [haproxy], " + resources(lineIn("/etc/haproxy/haproxy.cfg", " default_backend shop"),
@@ -193,7 +209,10 @@ func bootUsedWebHost(t *testing.T, root string) *host {
 	h := bootWebRoot(t, root, "apache2", "haproxy", "postgresql", "ufw")
 
 	h.write("/srv/harden", "nft -f - <<END\n"+inputChain("")+"END\n")
-	h.must(`sed -i 's/Listen 80$/Listen 8080/' /etc/apache2/ports.conf
+	h.write(proxySite, proxyTo("127.0.0.1:8081"))
+	h.write(apacheProxy, "ProxyPass /shop http://127.0.0.1:8081/\n")
+	h.must(`sed -i 's/Listen 80$/Listen 8080/' /etc/apache2/ports.conf; a2enmod proxy_http
+		printf 'listen relay\n bind :8083\n server one 127.0.0.1:8080\n' >>/etc/haproxy/haproxy.cfg
 		printf 'frontend web\n bind :8081\n http-request return status 200\n' >>/etc/haproxy/haproxy.cfg
 		echo 'add rule inet filter input tcp dport 23 drop' >>/etc/nftables.conf
 		systemctl stop apache2; systemctl enable --now nftables; systemctl restart nginx apache2 haproxy

@@ -34,6 +34,8 @@ type program struct {
 	// script is the test. It exits with 127 if it cannot tell. If it is empty, test is used.
 	script string
 	test   func(Host, context.Context) error
+	// proxy is set if the program passes connections on to backends.
+	proxy *proxy
 }
 
 var (
@@ -44,11 +46,15 @@ var (
 
 // programs returns the table of the tests. To add a program, add a row.
 func programs() []program {
+	nginx := &proxy{config: `nginx -T -q`, backend: nginxBackend}
+
 	return []program{
-		{name: "nginx", prefix: "/etc/nginx/", unit: "nginx.service", label: "nginx -t", script: `nginx -t -q`},
-		{name: "nginx", prefix: "/usr/local/etc/nginx/", unit: "nginx.service", label: "nginx -t", script: `nginx -t -q`},
-		{name: "Apache", prefix: "/etc/apache2/", unit: "apache2.service", label: "apache2ctl -t", script: `apache2ctl -t`},
-		{name: "HAProxy", prefix: "/etc/haproxy/", unit: "haproxy.service", label: "haproxy -c", script: testHAProxy},
+		{name: "nginx", prefix: "/etc/nginx/", unit: "nginx.service", label: "nginx -t", script: `nginx -t -q`, proxy: nginx},
+		{name: "nginx", prefix: "/usr/local/etc/nginx/", unit: "nginx.service", label: "nginx -t", script: `nginx -t -q`, proxy: nginx},
+		{name: "Apache", prefix: "/etc/apache2/", unit: "apache2.service", label: "apache2ctl -t", script: `apache2ctl -t`,
+			proxy: &proxy{config: `find -L /etc/apache2/apache2.conf /etc/apache2/*-enabled -name '*.conf' -type f -exec awk 1 {} +`, backend: apacheBackend}},
+		{name: "HAProxy", prefix: "/etc/haproxy/", unit: "haproxy.service", label: "haproxy -c", script: testHAProxy,
+			proxy: &proxy{config: `find -L /etc/haproxy -name '*.cfg' -type f -exec awk 1 {} +`, backend: haproxyBackend}},
 		{name: "PostgreSQL", prefix: "/etc/postgresql/", rest: postgresCluster, unit: "postgresql@${1}-${2}.service",
 			label: "postgres -C, pg_hba_file_rules", script: testPostgreSQL},
 		{name: "nftables", prefix: "/etc/nftables", unit: "nftables.service",
@@ -89,6 +95,8 @@ const testService = `command -v systemd-analyze || exit 127
 type Host struct {
 	Run   command.Runner
 	Files *host.View
+	// Root is the directory at which this process sees Files.
+	Root string
 	// UsesRC is set if rc.d manages the services, and not systemd.
 	UsesRC bool
 }
@@ -100,6 +108,8 @@ type ProgramCheck struct {
 	Unit string
 	// PredictsStart is set if a restart of Unit makes the check needless.
 	PredictsStart bool
+
+	proxy *proxy
 }
 
 // ForFile returns the check of the program that reads a file. The check's Name is a path for which ForFile returns the
@@ -176,6 +186,7 @@ func (h Host) check(p program, name string, args []string) ProgramCheck {
 		Check:         Check{Name: name, Run: run, Redacted: errors.New("the test of " + p.name + " fails")},
 		Unit:          unit,
 		PredictsStart: p.predictsStart,
+		proxy:         p.proxy,
 	}
 }
 

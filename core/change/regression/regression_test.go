@@ -173,6 +173,7 @@ tmpfs /l tmpfs defaults
 
 func TestPending_storedFormat(t *testing.T) {
 	p := Pending{Document: "web", Changes: []int{7, 8}, Checks: []string{"/etc/nginx/", "sshd -t"}, Units: []string{"nginx.service"}}
+	p.Backends = map[string]Backends{"/etc/nginx/#backends": {"127.0.0.1:3000": 2}}
 	p.Caller = session.Caller{User: "ann", Client: netip.MustParseAddrPort("192.0.2.7:50000"), Server: netip.MustParseAddrPort("192.0.2.1:22")}
 
 	statetest.Check(t, "node-agent", fileOf(p.Document), format(), p)

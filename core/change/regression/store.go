@@ -23,6 +23,8 @@ type Pending struct {
 	Changes []int `json:"changes"`
 	// Checks are the names of the checks that passed before those changes.
 	Checks []string `json:"checks,omitempty"`
+	// Backends are those of each proxy before the changes, by the name of its check.
+	Backends map[string]Backends `json:"backends,omitempty"`
 	// Caller is the SSH login that some of those checks test, or the zero value.
 	Caller session.Caller `json:"caller,omitzero"`
 	// Units are the full names of the affected units that ran before those changes.

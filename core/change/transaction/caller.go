@@ -120,14 +120,6 @@ func (t *Transaction) loginChecks(caller session.Caller) []heldCheck {
 	return append(ofLogin(checks...), connectionCheck(logins))
 }
 
-// checkLogin repeats the checks of the caller's login after the restarts of all documents. It also runs after an
-// interruption, which a lockout itself may have caused.
-func (t *Transaction) checkLogin(ctx context.Context, c *change) {
-	if c.broken == nil && c.isOnProbation() {
-		t.compare(ctx, c, slices.DeleteFunc(slices.Clone(c.checks), func(check heldCheck) bool { return !check.isOfLogin }))
-	}
-}
-
 // recordSideEffects lets the rollback of a change to remote access revert what scripts and packages have done to the
 // firewall, the administrators' accounts and their files. Other rollbacks leave those alone, to keep what other
 // programs have added meanwhile.

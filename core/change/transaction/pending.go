@@ -3,6 +3,7 @@ package transaction
 import (
 	"context"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 
@@ -30,13 +31,17 @@ func (t *Transaction) savePending(ctx context.Context, c *change) error {
 		return nil
 	}
 
-	p := regression.Pending{Document: c.Name, Changes: t.changesOf(c), Units: c.Running}
+	p := regression.Pending{Document: c.Name, Changes: t.changesOf(c), Units: c.Running, Backends: map[string]regression.Backends{}}
 
 	for _, check := range c.checks {
 		p.Checks = append(p.Checks, check.Name)
 
 		if check.isOfLogin {
 			p.Caller = t.logins.Caller()
+		}
+
+		if before := t.backends[check.Name]; before != nil {
+			p.Backends[check.Name] = before
 		}
 	}
 
@@ -131,6 +136,8 @@ func (t *Transaction) loadPending(c *change) error {
 		t.resumePackages(c, records)
 	}
 
+	maps.Copy(t.backends, p.Backends)
+
 	for _, name := range p.Checks {
 		if check, found := t.checkNamed(c, name, p.Caller); found {
 			t.worked[name] = true
@@ -157,6 +164,9 @@ func (t *Transaction) checkNamed(c *change, name string, caller session.Caller) 
 	}
 
 	check, found := t.programs().ForFile(name)
+	if found && check.Name == regression.ProgramOf(name) && check.Name != name {
+		return t.backendCheck(check)
+	}
 
 	return heldCheck{ProgramCheck: check}, found
 }
@@ -198,6 +208,7 @@ func (t *Transaction) endProbation(ctx context.Context, c *change) {
 	for name := range t.worked {
 		if !t.isHeld(name) {
 			delete(t.worked, name)
+			delete(t.backends, name)
 		}
 	}
 }

@@ -23,7 +23,8 @@ import (
 //  2. When all documents of the pass have made their changes, Check repeats those tests. No service has seen a new
 //     file yet.
 //  3. If a step fails, such as a restart, noteFailure asks whether a unit that ran before is down.
-//  4. After all restarts, checkLogin tests that the caller's next connection reaches sshd.
+//  4. After all restarts, checkConnections tests that the caller's next connection reaches sshd, and that a proxy's
+//     connections reach its backends.
 //
 // New versions of packages get further checks; see packageProbation. If any of these finds a regression, Supervise rolls
 // back all documents on probation that share the test or the unit.
@@ -107,7 +108,7 @@ func (t *Transaction) findsRegressions() bool {
 }
 
 func (t *Transaction) programs() regression.Host {
-	return regression.Host{Run: t.env.Run, Files: &t.tree.View, UsesRC: runsRC(t.env, &t.tree.View)}
+	return regression.Host{Run: t.env.Run, Files: &t.tree.View, Root: t.env.Root, UsesRC: runsRC(t.env, &t.tree.View)}
 }
 
 // checksOfUnits returns the tests of the programs that a document restarts or reloads.
@@ -141,6 +142,17 @@ func (t *Transaction) takeBaseline(ctx context.Context, c *change, change host.C
 	}
 
 	t.hold(ctx, c, checks...)
+
+	for _, check := range checks {
+		if ofBackends, isProxy := t.backendCheck(check.ProgramCheck); isProxy && t.worked[check.Name] {
+			t.hold(ctx, c, ofBackends)
+		}
+	}
+}
+
+func (t *Transaction) backendCheck(program regression.ProgramCheck) (_ heldCheck, isProxy bool) {
+	check, isProxy := t.programs().BackendCheck(program, t.backends)
+	return heldCheck{ProgramCheck: check, needsRestarts: true}, isProxy
 }
 
 // hold makes those of the checks that pass before the pass a condition for keeping the document's changes.
@@ -213,6 +225,16 @@ func (t *Transaction) repeatChecks(ctx context.Context, c *change, isComplete bo
 	if c.broken == nil {
 		c.isInterrupted = ctx.Err() != nil
 		c.isUnchecked = c.isUnchecked && !isComplete
+	}
+}
+
+// checkConnections repeats the checks of the caller's login and of backends after the restarts of all documents. It also
+// runs after an interruption, which a lockout itself may have caused.
+func (t *Transaction) checkConnections(ctx context.Context, c *change) {
+	isComplete := func(check heldCheck) bool { return !check.isOfLogin && !check.needsRestarts }
+
+	if c.broken == nil && c.isOnProbation() {
+		t.compare(ctx, c, slices.DeleteFunc(slices.Clone(c.checks), isComplete))
 	}
 }
 
@@ -363,7 +385,7 @@ func (t *Transaction) rollBackRegression(ctx context.Context, c *change, active 
 		member.outcome = &outcome{isComplete: isComplete, err: err}
 	}
 
-	if b.unit != "" || slices.ContainsFunc(blamed.current, (*change).hasNewPackages) {
+	if b.unit != "" || b.test.needsRestarts || slices.ContainsFunc(blamed.current, (*change).hasNewPackages) {
 		t.pause(ctx, err, blamed.current...)
 	}
 
@@ -406,6 +428,6 @@ func (t *Transaction) readsSecrets(check string) bool {
 
 	return err != nil || slices.ContainsFunc(paths, func(path string) bool {
 		reader, _ := t.programs().ForFile(path)
-		return reader.Name == check
+		return reader.Name == regression.ProgramOf(check)
 	})
 }

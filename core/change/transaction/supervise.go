@@ -231,7 +231,7 @@ func (t *Transaction) Supervise(ctx context.Context, target drift.Target, part f
 	c.access = cmp.Or(c.access, before)
 
 	if followsRestarts && lockout == nil {
-		t.checkLogin(ctx, c)
+		t.checkConnections(ctx, c)
 	}
 
 	if lockout != nil {

@@ -95,10 +95,12 @@ type pass struct {
 
 	// worked holds the results of the programs' tests from before the changes that await a verdict. passes holds the
 	// tests that have passed since the last change, so that many documents share one run of a test.
-	worked  regression.Baseline
-	passes  map[string]bool
-	pending *regression.Store // see pendingStore
-	logins  *login.Tester     // see testLogins
+	worked regression.Baseline
+	passes map[string]bool
+	// backends holds those of each proxy from the same time, by the name of its check.
+	backends map[string]regression.Backends
+	pending  *regression.Store // see pendingStore
+	logins   *login.Tester     // see testLogins
 }
 
 // A change holds the state of one document within a Transaction.
@@ -191,6 +193,7 @@ func (t *Transaction) begin() {
 	t.changes = map[string]*change{}
 	t.worked = regression.Baseline{}
 	t.passes = map[string]bool{}
+	t.backends = map[string]regression.Backends{}
 
 	if !t.DryRun {
 		t.latest = t.store.Latest()
