@@ -124,6 +124,8 @@ func (s service) install(ctx context.Context) error {
 		return fmt.Errorf("programs in %s cannot run; mount it without noexec: %w", path.Dir(s.binaryPath()), err)
 	}
 
+	wasUnknown := s.hasLoadState(ctx, "not-found")
+
 	unit := strings.NewReader(fmt.Sprintf(unitTemplate, s.binaryPath(), s.name))
 	if _, err := s.tree.Put(ctx, s.unitPath(), unit, host.Attr{Mode: new(fs.FileMode(0o644))}); err != nil {
 		return err
@@ -137,7 +139,19 @@ func (s service) install(ctx context.Context) error {
 		return err
 	}
 
+	if wasUnknown && s.hasLoadState(ctx, "loaded") {
+		return nil
+	}
+
 	return s.systemd.DaemonReload(ctx)
+}
+
+// hasLoadState reports whether the unit is known to have the given LoadState. systemd loads a new unit when it is first
+// asked about it, and forgets a stopped one. That usually saves a daemon-reload, which costs more than a small change.
+func (s service) hasLoadState(ctx context.Context, want string) bool {
+	units, _ := s.systemd.Show(ctx, "LoadState", s.unit()) // after an error, the caller reloads
+
+	return units[s.unit()]["LoadState"] == want
 }
 
 func (s service) start(ctx context.Context) error {
@@ -163,7 +177,7 @@ func (s service) uninstall(ctx context.Context) error {
 		}
 	}
 
-	if !removed {
+	if !removed || s.hasLoadState(ctx, "not-found") {
 		return nil
 	}
 

@@ -127,3 +127,41 @@ func TestWatch_leavesTheWatchdogOfASimilarName(t *testing.T) {
 		f.expectPhase(Pending)
 	}
 }
+
+func TestInstall_reloadsUnlessSystemdFollowsTheFile(t *testing.T) {
+	for name, tt := range map[string]struct {
+		without, with string // the LoadState, by whether the unit's file exists
+		want          int
+	}{
+		"it follows":                 {without: "not-found", with: "loaded"},
+		"it remembers an older unit": {without: "loaded", with: "loaded", want: 2},
+		"it misses the new file":     {without: "not-found", with: "not-found", want: 1},
+		"it does not say":            {want: 2},
+	} {
+		f := newFixture(t)
+		f.write("/etc/systemd/system/other.service", "")
+		f.write("/var/lib/keel/other", "")
+
+		reloads := 0
+
+		f.tx.run = command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+			if strings.Contains(c.String(), "daemon-reload") {
+				reloads++
+			}
+
+			state := tt.with
+			if _, err := f.tx.tree.Stat(f.tx.service().unitPath()); err != nil {
+				state = tt.without
+			}
+
+			return fmt.Appendf(nil, "Id=-.slice\n\nId=%s\nLoadState=%s\n", Unit, state), nil
+		})
+
+		must.NoError(t, f.tx.service().install(t.Context()))
+		must.NoError(t, f.tx.service().uninstall(t.Context()))
+
+		if reloads != tt.want {
+			t.Errorf("%s: %d reloads, want %d", name, reloads, tt.want)
+		}
+	}
+}
