@@ -202,10 +202,12 @@ func noteObstacles(files *host.View, want desired, found fields) error {
 }
 
 // groupOf returns the pattern of the units that are queried together with a unit: those of its type with the same first
-// letter. Resources share the result of a query. One for each unit would be slow for many resources, and one for all
-// units of a host takes a third of a second.
+// two letters. Resources share the result of a query. One for each unit would be slow for many resources, and one for all
+// units of a host takes a third of a second. With one letter, ssh would share its group with systemd's own units.
 func groupOf(unit string) string {
-	return strings.TrimPrefix(unit[:1], `\`) + "*" + path.Ext(unit) // a backslash would escape the asterisk
+	name, _, _ := strings.Cut(strings.TrimSuffix(unit, path.Ext(unit)), `\`) // a backslash would be an escape
+
+	return name[:min(len(name), 2)] + "*" + path.Ext(unit)
 }
 
 // fileState returns the state of a unit file, as in systemctl list-unit-files, or "" if

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"strings"
 	"testing"
 
@@ -19,9 +20,9 @@ func TestSystemd_recorded(t *testing.T) {
 	printed := func(stdout string, argv ...string) recorded.Exchange {
 		return recorded.Exchange{Cmd: command.Cmd{Argv: append([]string{"systemctl"}, argv...)}, Stdout: stdout}
 	}
-	files := printed("db.service disabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "d*.service")
+	files := printed("db.service disabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "db*.service")
 	list := func(state string) recorded.Exchange {
-		return printed("Id=-.slice\nActiveState=active\n\nId=db.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "d*.service")
+		return printed("Id=-.slice\nActiveState=active\n\nId=db.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "db*.service")
 	}
 	one := printed("Id=-.slice\n\nId=db.service\nType=notify\nRemainAfterExit=no\n", "show", "-p", "Id,Type,RemainAfterExit", "--", "-.slice", "db.service")
 	start := printed("", "start", "--", "db.service")
@@ -39,7 +40,7 @@ func TestSystemd_recorded(t *testing.T) {
 		{name: "it is there in the end", script: append(down[:6:6], list("active"), files, list("active")), changed: true},
 		{name: "nothing comes of it", script: append(down[:6:6], list("inactive"), one, files, list("inactive"), one), wantErr: context.DeadlineExceeded.Error()},
 		{name: "systemctl in a chroot", wantErr: "use exec mode nsenter", script: []recorded.Exchange{
-			files, printed("Running in chroot, ignoring command 'show'\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "d*.service"),
+			files, printed("Running in chroot, ignoring command 'show'\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "db*.service"),
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -78,14 +79,14 @@ func TestSystemd_stops(t *testing.T) {
 		return recorded.Exchange{Cmd: command.Cmd{Argv: append([]string{"systemctl"}, argv...)}, Stdout: stdout}
 	}
 	list := func(state string) recorded.Exchange {
-		return printed("Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "s*.service")
+		return printed("Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState="+state+"\n", "show", "-p", "Id,"+systemd.StateProperties, "--", "-.slice", "ss*.service")
 	}
-	hidden := printed("ssh.service masked enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "s*.service")
-	none := printed("dpkg.service static -\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "s*.service")
+	hidden := printed("ssh.service masked enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "ss*.service")
+	none := printed("dpkg.service static -\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "ss*.service")
 	lost := list("active")
 	lost.Err = context.DeadlineExceeded
 	// systemd 245 lists an alias like a unit.
-	alias := printed("ssh.service enabled enabled\nsshd.service enabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "s*.service")
+	alias := printed("ssh.service enabled enabled\nsshd.service enabled enabled\n", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "ss*.service")
 	for _, c := range []struct {
 		name, unit string
 		mask       bool
@@ -121,11 +122,19 @@ func TestSystemd_errorPointsToTheJournal(t *testing.T) {
 	write(t, root, "run/systemd/system/x", "")
 	write(t, root, packaged+"ssh.service", sleeps+install)
 	machine := &recorded.Runner{Script: []recorded.Exchange{
-		{Cmd: command.Cmd{Argv: []string{"systemctl", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "s*.service"}}, Stdout: "ssh.service enabled enabled\n"},
-		{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "Id," + systemd.StateProperties, "--", "-.slice", "s*.service"}}, Stdout: "Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState=failed\n"},
+		{Cmd: command.Cmd{Argv: []string{"systemctl", "list-unit-files", "--full", "--no-legend", "--", "basic.target", "ss*.service"}}, Stdout: "ssh.service enabled enabled\n"},
+		{Cmd: command.Cmd{Argv: []string{"systemctl", "show", "-p", "Id," + systemd.StateProperties, "--", "-.slice", "ss*.service"}}, Stdout: "Id=-.slice\nActiveState=active\n\nId=ssh.service\nActiveState=failed\n"},
 	}}
 	_, observed, err := New().Observe(t.Context(), contract.Call(t, root, machine, set("ssh", active, "false")).Request)
 	if err != nil || len(observed) != 1 || observed[0].Value != false || observed[0].Display != "failed, see journalctl -u ssh.service" {
 		t.Errorf("got %+v, %v", observed, err)
+	}
+}
+
+func TestGroupOf_matchesItsUnit(t *testing.T) {
+	for _, unit := range []string{"ssh.service", "a.service", "a@b.service", "-.mount", `a\x2db.mount`, `\x2d.mount`, "a.b.timer"} {
+		if matches, _ := path.Match(groupOf(unit), unit); !matches {
+			t.Errorf("%s does not match %s", groupOf(unit), unit)
+		}
 	}
 }
