@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tlspu/keel/backends/fleet/protocol"
 	"github.com/tlspu/keel/backends/nodeconfig"
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/change/transaction"
+	"github.com/tlspu/keel/core/change/watchdog"
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
@@ -139,6 +141,8 @@ func (s *server) apply(ctx context.Context, started time.Time) (none protocol.Re
 	if err != nil {
 		return none, errors.Join(err, s.revert(ctx))
 	}
+
+	_, _ = s.tree.Own().Put(ctx, watchdog.KeepFile, strings.NewReader(""), host.Attr{Parents: 0o700}) // it only saves time
 
 	// It tells the commit behind an entry of keel history.
 	_, _ = s.env.Run.Run(ctx, command.Cmd{Argv: []string{"logger", "-t", "keel-deploy", "applying " + s.site.Commit}})

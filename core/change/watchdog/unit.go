@@ -30,6 +30,10 @@ const (
 	// ConfirmUnit is the unit of the Confirm watchdog, which supervises a change that waits for keel confirm.
 	ConfirmUnit = "keel-confirm-rollback.service"
 
+	// KeepFile, if it exists, makes the Confirm watchdog keep its copy of the binary for the next change. Writing that copy
+	// is the largest cost of a small change, so create the file on a host where all changes await a confirmation.
+	KeepFile = commandDir + "/keep-binary"
+
 	// PollInterval is how often the state of a watchdog is checked.
 	PollInterval = 250 * time.Millisecond
 )
@@ -115,13 +119,15 @@ func (s service) putBinary(ctx context.Context) (changed bool, err error) {
 }
 
 func (s service) install(ctx context.Context) error {
-	if _, err := s.putBinary(ctx); err != nil {
+	isNew, err := s.putBinary(ctx)
+	if err != nil {
 		return err
 	}
 
-	_, err := s.run.Run(ctx, command.Cmd{Argv: []string{s.binaryPath(), "version"}, Query: true})
-	if err != nil {
-		return fmt.Errorf("programs in %s cannot run; mount it without noexec: %w", path.Dir(s.binaryPath()), err)
+	if isNew { // only for a clear message, because the start of the unit would fail too
+		if _, err := s.run.Run(ctx, command.Cmd{Argv: []string{s.binaryPath(), "version"}, Query: true}); err != nil {
+			return fmt.Errorf("programs in %s cannot run; mount it without noexec: %w", path.Dir(s.binaryPath()), err)
+		}
 	}
 
 	wasUnknown := s.hasLoadState(ctx, "not-found")
@@ -167,8 +173,14 @@ func (s service) start(ctx context.Context) error {
 }
 
 func (s service) uninstall(ctx context.Context) error {
+	files := []string{s.wantsPath(), s.unitPath(), s.heartbeatFile(), s.installationFile()}
+	if _, err := s.tree.Lstat(KeepFile); err != nil || s.name != Confirm {
+		files = append(files, s.binaryPath())
+	}
+
 	removed := false
-	for _, file := range []string{s.wantsPath(), s.unitPath(), s.binaryPath(), s.heartbeatFile(), s.installationFile()} {
+
+	for _, file := range files {
 		changed, err := s.tree.Remove(file)
 		removed = removed || changed
 

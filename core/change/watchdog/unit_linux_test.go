@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"os"
 	"path"
 	"strings"
 	"testing"
@@ -163,5 +164,33 @@ func TestInstall_reloadsUnlessSystemdFollowsTheFile(t *testing.T) {
 		if reloads != tt.want {
 			t.Errorf("%s: %d reloads, want %d", name, reloads, tt.want)
 		}
+	}
+}
+
+func TestInstall_reusesOnlyAnIntactCopy(t *testing.T) {
+	f := newFixture(t)
+	f.write("/etc/systemd/system/other.service", "")
+	f.write(KeepFile, "")
+
+	s := f.tx.service()
+	s.name = Confirm
+	f.write(s.binaryPath(), "another version")
+
+	cycle := func() fs.FileInfo {
+		must.NoError(t, s.install(t.Context()))
+
+		info, err := os.Stat(f.root + s.binaryPath())
+		must.NoError(t, err)
+		must.NoError(t, s.uninstall(t.Context()))
+		f.expectFile(s.unitPath(), "")
+
+		return info
+	}
+
+	self, err := os.Stat("/proc/self/exe")
+	must.NoError(t, err)
+
+	if first, second := cycle(), cycle(); first.Size() != self.Size() || first.ModTime() != second.ModTime() {
+		t.Errorf("the first copy has %d of %d bytes, and is from %s; the second is from %s", first.Size(), self.Size(), first.ModTime(), second.ModTime())
 	}
 }
