@@ -1,9 +1,7 @@
 package login
 
 import (
-	"bytes"
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"io"
 	"slices"
@@ -20,23 +18,27 @@ import (
 // maxKeys bounds the keys that are offered for one account. Each takes a connection.
 const maxKeys = 16
 
-// errWouldAccept ends a connection as soon as sshd has agreed to a key.
-var errWouldAccept = errors.New("sshd would accept the key")
-
 // An offer is a public key without its private half. A client is asked to sign only after the server has said that it
 // would accept the key (RFC 4252, section 7).
-type offer struct{ key ssh.PublicKey }
-
-func (o offer) PublicKey() ssh.PublicKey { return o.key }
-
-func (offer) Sign(io.Reader, []byte) (*ssh.Signature, error) { return nil, errWouldAccept }
-
-// SignWithAlgorithm lets the client offer an RSA key with SHA-2.
-func (offer) SignWithAlgorithm(io.Reader, []byte, string) (*ssh.Signature, error) {
-	return nil, errWouldAccept
+type offer struct {
+	key        ssh.PublicKey
+	isAccepted bool
 }
 
-// testKeys offers the user's public keys to sshd, and passes if it would accept one.
+func (o *offer) PublicKey() ssh.PublicKey { return o.key }
+
+func (o *offer) Sign(io.Reader, []byte) (*ssh.Signature, error) {
+	o.isAccepted = true
+	return nil, errors.New("the private key is not here")
+}
+
+// SignWithAlgorithm lets the client offer an RSA key with SHA-2.
+func (o *offer) SignWithAlgorithm(random io.Reader, data []byte, _ string) (*ssh.Signature, error) {
+	return o.Sign(random, data)
+}
+
+// testKeys offers the user's public keys to sshd, and passes if it would accept one. Starting sshd is the main cost of
+// all tests, so the same connection goes on to open a session, which usually leaves nothing for testSession to do.
 func (t *Tester) testKeys(ctx context.Context, user string, now access.LoginPolicy) error {
 	lines := now.ShellKeys(user)
 	if len(now.Accounts[user].Keys) == 0 { // sshd may now read a file that depends on the connection
@@ -51,9 +53,13 @@ func (t *Tester) testKeys(ctx context.Context, user string, now access.LoginPoli
 			continue
 		}
 
-		failure = t.connect(ctx, now, attempt{user: user, key: offer{key}})
+		a := newAttempt(user, map[string]string{})
+		a.offer = &offer{key: key}
+
+		failure = t.connect(ctx, now, a)
 		switch {
-		case errors.Is(failure, errWouldAccept):
+		case a.offer.isAccepted:
+			t.hadSession[user] = failure == nil
 			return nil
 		case errors.Is(failure, regression.ErrNoVerdict):
 			return failure
@@ -105,22 +111,18 @@ func (t *Tester) testPasswordOrKeys(ctx context.Context, user string, now access
 
 // testSession makes a whole login, through PAM and the shell, with a key that only one sshd process trusts.
 func (t *Tester) testSession(ctx context.Context, user string, now access.LoginPolicy) error {
-	_, private, _ := ed25519.GenerateKey(nil) // cannot fail
-	key, _ := ssh.NewSignerFromKey(private)   // cannot fail for this type
+	if t.hadSession[user] {
+		return nil
+	}
 
 	// testKeys tests the settings that these replace.
 	overrides := map[string]string{
-		"authorizedkeyscommand":     "/bin/echo " + string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(key.PublicKey()))),
-		"authorizedkeyscommanduser": "root",
-		"authenticationmethods":     "publickey",
-		"pubkeyauthentication":      "yes",
-		"pubkeyacceptedalgorithms":  "ssh-ed25519",
+		"authenticationmethods":    "publickey",
+		"pubkeyauthentication":     "yes",
+		"pubkeyacceptedalgorithms": "ssh-ed25519",
 	}
 
-	a := attempt{user: user, key: key}
-	for keyword, value := range overrides {
-		a.options = append(a.options, "-o", keyword+"="+value)
-	}
+	a := newAttempt(user, overrides)
 
 	failure := t.connect(ctx, now, a)
 	if failure == nil || errors.Is(failure, regression.ErrNoVerdict) {

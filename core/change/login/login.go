@@ -31,6 +31,10 @@ type Tester struct {
 	routeErr error
 	firewall *netstate.Snapshot // nil until the first test of the connection
 
+	// The following fields hold what is known since the last call of Forget.
+	hadSession map[string]bool     // by user; see testKeys
+	answers    map[string]settings // by the command line of sshd
+
 	// ChangesNetwork is set if the command changes sshd, a firewall or the network. Otherwise it only may do so, through
 	// a script or a package.
 	ChangesNetwork bool
@@ -40,9 +44,16 @@ type Tester struct {
 // policy reads the host's files as they are at the time of the call.
 func NewTester(caller session.Caller, run command.Runner, policy func() access.LoginPolicy) *Tester {
 	t := &Tester{caller: caller, run: access.WithPrivsepDir(run), policy: policy, earlier: policy()}
+	t.Forget()
 	t.route, t.routeErr = tcpprobe.FindRoute(caller.Client.Addr(), caller.Server.Addr())
 
 	return t
+}
+
+// Forget must be called before each change to the host, so that no check relies on the result of an earlier one.
+func (t *Tester) Forget() {
+	t.hadSession = map[string]bool{}
+	t.answers = map[string]settings{}
 }
 
 // Caller returns the login that is tested.

@@ -3,6 +3,7 @@ package login
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"net"
@@ -32,9 +33,47 @@ var logNoise = regexp.MustCompile(`(?m)^(Accepted|Postponed|Connection (closed|r
 
 // An attempt is one login.
 type attempt struct {
-	user    string
+	user string
+	// offer, if set, is offered first, and the login continues only if sshd would accept it.
+	offer *offer
+	// key opens the session. The options make sshd trust it.
 	key     ssh.Signer
-	options []string // for sshd
+	options []string
+}
+
+// newAttempt returns a login with a new key, which only the sshd of this attempt trusts. The overrides replace further
+// settings of that sshd, and receive the ones that make it trust the key.
+func newAttempt(user string, overrides map[string]string) attempt {
+	_, private, _ := ed25519.GenerateKey(nil) // cannot fail
+	key, _ := ssh.NewSignerFromKey(private)   // cannot fail for this type
+
+	overrides["authorizedkeyscommand"] = "/bin/echo " + string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(key.PublicKey())))
+	overrides["authorizedkeyscommanduser"] = "root"
+
+	a := attempt{user: user, key: key}
+	for keyword, value := range overrides {
+		a.options = append(a.options, "-o", keyword+"="+value)
+	}
+
+	return a
+}
+
+// nextMethod implements ssh.ClientAuthCallback.
+func (a attempt) nextMethod(state *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
+	tries := len(state.TriedMethods) + len(state.PartialSuccessMethods) // the first is the method "none"
+
+	switch {
+	case a.offer == nil && tries == 1:
+		return ssh.PublicKeys(a.key), nil
+	case a.offer == nil:
+		return nil, errRefused
+	case tries == 1:
+		return ssh.PublicKeys(a.offer), nil
+	case tries == 2 && a.offer.isAccepted:
+		return ssh.PublicKeys(a.key), nil
+	default:
+		return nil, errRefused
+	}
 }
 
 // connect starts an sshd of its own for one connection with the caller's addresses, logs in, and runs a command. That
@@ -72,8 +111,8 @@ func (t *Tester) connect(ctx context.Context, now access.LoginPolicy, a attempt)
 	exit, hasExited := errors.AsType[*command.ExitError](err)
 
 	switch {
-	case failure == nil, errors.Is(failure, errWouldAccept):
-		return failure
+	case failure == nil:
+		return nil
 	case errors.As(failure, new(*ssh.AlgorithmNegotiationError)): // the caller's client may know that algorithm
 		return regression.NoVerdict(failure)
 	case err != nil && !hasExited:
@@ -95,7 +134,7 @@ func logIn(conn net.Conn, a attempt) error {
 	config := &ssh.ClientConfig{
 		Config:          ssh.Config{KeyExchanges: algorithms.KeyExchanges},
 		User:            a.user,
-		Auth:            []ssh.AuthMethod{ssh.PublicKeys(a.key)},
+		AuthCallback:    a.nextMethod,
 		HostKeyCallback: ssh.InsecureIgnoreHostKey(), // the server is a child of this process
 	}
 
@@ -148,14 +187,24 @@ func (t *Tester) settings(ctx context.Context, now access.LoginPolicy, user stri
 		user, t.caller.Client.Addr(), t.caller.Server.Addr(), t.caller.Server.Port())
 
 	argv := slices.Concat([]string{access.SSHDProgram, "-T", "-C", connection}, options, now.SSHDArguments())
+	question := strings.Join(argv, "\x00")
+
+	if s, isKnown := t.answers[question]; isKnown {
+		return s, nil
+	}
+
 	out, err := t.run.Run(ctx, command.Cmd{Argv: argv, Query: true, Timeout: timeout})
+	if err != nil {
+		return nil, err
+	}
 
 	s := settings{}
+	t.answers[question] = s
 
 	for line := range strings.Lines(string(out)) {
 		keyword, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 		s[keyword] = append(s[keyword], value)
 	}
 
-	return s, err
+	return s, nil
 }

@@ -125,7 +125,7 @@ func (t *Transaction) checksOfUnits(c *change) (checks []heldCheck) {
 // takeBaseline runs the tests that a change may affect, unless their results from before the pass are known. A file's
 // own validate command replaces them.
 func (t *Transaction) takeBaseline(ctx context.Context, c *change, change host.Change) {
-	clear(t.passes)
+	t.forgetResults()
 
 	c.isDecided = false
 
@@ -147,6 +147,15 @@ func (t *Transaction) takeBaseline(ctx context.Context, c *change, change host.C
 		if ofBackends, isProxy := t.backendCheck(check.ProgramCheck); isProxy && t.worked[check.Name] {
 			t.hold(ctx, c, ofBackends)
 		}
+	}
+}
+
+// forgetResults makes the next checks test the host again, because it is changing.
+func (t *Transaction) forgetResults() {
+	clear(t.passes)
+
+	if t.logins != nil {
+		t.logins.Forget()
 	}
 }
 

@@ -90,6 +90,9 @@ func (t *Transaction) rollBack(ctx context.Context, a attempts, active []string,
 	var problems []error
 
 	kernelErr := a.kernel().Around(ctx, t.env.Run, func() { problems = plan.Apply(ctx, t.unitsOf(a, active)) })
+
+	t.forgetResults()
+
 	problems = append(problems, kernelErr, err, t.worked.Compare(ctx, a.mustPass...).Err(true))
 
 	for _, d := range a.documents() {
@@ -97,7 +100,6 @@ func (t *Transaction) rollBack(ctx context.Context, a attempts, active []string,
 	}
 
 	t.guard.forget()
-	clear(t.passes)
 
 	if err := errors.Join(append(plan.Problems(), problems...)...); err != nil {
 		t.noteRollback(ctx, a, history.PartlyUndone, report.OneLine(err))
