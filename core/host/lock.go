@@ -70,16 +70,35 @@ func (t *Tree) lock(ctx context.Context, who string) (func(), error) {
 	}
 
 	text := fmt.Sprintf("%d %s\n", os.Getpid(), strings.ReplaceAll(who, "\n", " "))
-	t.recoverLock(ctx, p.dir, fd, text)
+	isNewHolder := holderIn(fd) != text
 
-	truncateErr := unix.Ftruncate(fd, 0)
-	writeErr := writeFD(fd, []byte(text))
-	if err := errors.Join(truncateErr, writeErr); err != nil {
-		closeLocked(fd)
-		return nil, err
+	t.recoverLock(p.dir, isNewHolder)
+
+	if isNewHolder { // otherwise the file keeps its time; see LockTenure
+		truncateErr := unix.Ftruncate(fd, 0)
+		writeErr := writeFD(fd, []byte(text))
+		if err := errors.Join(truncateErr, writeErr); err != nil {
+			closeLocked(fd)
+			return nil, err
+		}
 	}
 
 	return sync.OnceFunc(func() { closeLocked(fd) }), nil
+}
+
+// LockTenure returns when the host lock last passed to another process, or to a holder with another description. It
+// returns the zero time if the lock has never been taken. While the result stays the same, the holder may keep what it
+// has learned under the lock, although it releases the lock in between.
+func (t *Tree) LockTenure() (time.Time, error) {
+	info, err := t.Lstat(runtimeDir + "/lock")
+	if IsMissing(err) {
+		return time.Time{}, nil
+	}
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	return info.ModTime(), nil
 }
 
 // LockDirectory locks the directory at which t was opened, without creating a file there. Use it for a directory that
@@ -171,10 +190,9 @@ func (t *Tree) await(ctx context.Context, what string, try func() (fd int, holde
 }
 
 // recoverLock cleans up after the previous holder of the host lock, which may have been killed. It
-// removes abandoned temporary files from dir. It also clears the Tree's caches, unless the lock
-// file still contains text, this process's description of itself.
-func (t *Tree) recoverLock(ctx context.Context, dir directory, fd int, text string) {
-	if last := holderIn(fd); last != text {
+// removes abandoned temporary files from dir. It also clears the Tree's caches if that holder was another one.
+func (t *Tree) recoverLock(dir directory, isNewHolder bool) {
+	if isNewHolder {
 		t.Forget()
 	}
 

@@ -297,3 +297,35 @@ func TestIsLocked(t *testing.T) {
 
 	unlock()
 }
+
+func TestLockTenure_endsOnlyWithAnotherHolder(t *testing.T) {
+	root := t.TempDir()
+	tree := openTree(t, root)
+
+	lock := func() time.Time {
+		unlock, err := tree.Lock(t.Context(), "keel apply")
+		must.NoError(t, err)
+		defer unlock()
+
+		since, err := tree.LockTenure()
+		must.NoError(t, err)
+
+		return since
+	}
+
+	lock()
+
+	first := time.Unix(1000, 0)
+	must.NoError(t, os.Chtimes(root+runtimeDir+"/lock", first, first))
+
+	if got := lock(); !got.Equal(first) {
+		t.Errorf("the same holder has begun a new tenure at %s", got)
+	}
+
+	_, release := holder(t, root)
+	release()
+
+	if lock().Equal(first) {
+		t.Error("the tenure has outlasted another holder")
+	}
+}
