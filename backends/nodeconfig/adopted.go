@@ -14,15 +14,15 @@ import (
 // tells the user what stays, at the moment when the inventory forgets it, and so only once.
 
 // released returns the entries that are no longer in the next list, and that no NodeConfig declares.
-func (s *inventorySync) released(next *inventory.List, getDecider func() (decider, error)) []inventory.Entry {
+func (s *inventorySync) released(next *inventory.List) []inventory.Entry {
 	entries := slices.DeleteFunc(s.left(), func(e inventory.Entry) bool { return next.Find(e.ID) != nil || e.Absent })
 	if len(entries) == 0 {
 		return nil
 	}
 
-	d, _ := getDecider() // an unreadable list can only add an object to the notes
+	successors, _ := s.successors(entries...) // an unreadable list can only add an object to the notes
 
-	return slices.DeleteFunc(entries, func(e inventory.Entry) bool { return d.successorOf(e).name != "" })
+	return slices.DeleteFunc(entries, func(e inventory.Entry) bool { return successors[e.ID].name != "" })
 }
 
 // noteAdopted names the adopted objects that stay on the host although they are no longer declared.

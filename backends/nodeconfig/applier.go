@@ -40,7 +40,8 @@ type Applier struct {
 	Restarted int // number of verified restarts
 
 	forecast *forecast.Forecast // stays empty unless env.ReadOnly is set
-	cli      bool               // opened by the CLI rather than an agent
+	deciders *deciderCache
+	cli      bool // opened by the CLI rather than an agent
 
 	// listed is the set of the inventory's list files while a read-only command builds its targets, so that no target
 	// tries to read a missing list. It is nil at all other times.
@@ -68,6 +69,7 @@ func OpenApplier(env plugin.Env) (*Applier, error) {
 		Handlers: handler.NewExecutor(env.Root, tree, env.Run).WithUndo(env.Recorder),
 		Claims:   claims.NewRegistry(&tree.View),
 		forecast: forecast.New(&tree.View),
+		deciders: new(deciderCache),
 	}
 
 	a.Verifier.Sensitive = a.Claims.SensitiveUnit
@@ -79,6 +81,7 @@ func OpenApplier(env plugin.Env) (*Applier, error) {
 func (a *Applier) BeginPass() {
 	a.Handlers.Forget()
 	a.forecast.Reset()
+	a.deciders.drop()
 }
 
 // Recording returns a copy of the Applier. The copy's targets report their changes to the given recorder.

@@ -1,10 +1,12 @@
 package nodeconfig
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -68,26 +70,118 @@ func (r recipeHost) wantLastFile(t *testing.T) {
 	}
 }
 
-func TestPrune_resolvesAllPathsOnceForManyFiles(t *testing.T) {
+// The number of allocations stands for the work, because it does not depend on the load of the machine.
+func TestPrune_workIsLinear(t *testing.T) {
+	const (
+		file      = `{type: file, params: {path: /etc/real/%d, content: text}}`
+		moved     = `{type: file, params: {path: /etc/real/moved-%d, content: text}}`
+		kept      = `{type: file, params: {path: /etc/real/kept-%d, content: text}}`
+		directory = `{type: directory, params: {path: /etc/real/%d}}, {type: file, params: {path: /etc/real/%[1]d/file, content: text}}`
+	)
+
+	for name, tt := range map[string]struct{ before, after string }{
+		"a file":      {kept + ", " + strings.Replace(file, "%d", "%[1]d", 1), kept},
+		"a directory": {kept + ", " + strings.Replace(directory, "%d", "%[1]d", 1), kept},
+		"a new path":  {file, moved},
+	} {
+		allocations := func(configs int) uint64 {
+			r, _ := newHostWithStoppedClock(t)
+
+			documents := func(resources string) (all []string) {
+				for i := range configs {
+					all = append(all, nodeConfig(fmt.Sprint("part-", i), "prune: true, resources: ["+fmt.Sprintf(resources, i)+"]"))
+				}
+
+				return all
+			}
+
+			r.converge(t, documents(tt.before)...)
+
+			var before, after runtime.MemStats
+
+			runtime.ReadMemStats(&before)
+			r.converge(t, documents(tt.after)...)
+			runtime.ReadMemStats(&after)
+
+			if left, err := os.ReadDir(r.Env.Root + "/etc/real"); len(left) != configs || err != nil {
+				t.Fatalf("%s: %d files are left of %d NodeConfigs, %v", name, len(left), configs, err)
+			}
+
+			return after.Mallocs - before.Mallocs
+		}
+
+		if few, many := allocations(5), allocations(40); many > 9*few {
+			t.Errorf("%s for each NodeConfig: 5 need %d allocations, and 40 need %d", name, few, many)
+		}
+	}
+}
+
+// In each case, NodeConfig first has filled the cache by the time /etc/real/last gets another owner.
+func TestPrune_noticesWhatHappenedSinceAnotherNodeConfig(t *testing.T) {
+	const link = `{type: link, params: {path: /etc/link, target: real}}`
+
+	symlink := func(t *testing.T, r recipeHost) { must.NoError(t, os.Symlink("real", r.Env.Root+"/etc/link")) }
+
+	for name, tt := range map[string]struct {
+		second    string // the spec of a NodeConfig that runs in between
+		meanwhile func(*testing.T, recipeHost, *Applier)
+	}{
+		"a symlink of a resource": {second: "resources: [" + link + "]"},
+		"a rollback after a failure": {
+			second:    `type: file, params: {path: /etc/real/second, content: text, owner: nobody-at-all}`,
+			meanwhile: func(t *testing.T, r recipeHost, _ *Applier) { symlink(t, r) },
+		},
+		"a rollback after a health check": {
+			second:    `rollout: {}, type: file, params: {path: /etc/real/second, content: text}`,
+			meanwhile: func(t *testing.T, r recipeHost, _ *Applier) { symlink(t, r) },
+		},
+		"a new pass": {meanwhile: func(t *testing.T, r recipeHost, a *Applier) {
+			symlink(t, r)
+			a.BeginPass()
+		}},
+		"another holder of the lock": {meanwhile: func(t *testing.T, r recipeHost, a *Applier) {
+			unlock, err := a.Tree.Lock(t.Context(), "another keel")
+			must.NoError(t, err)
+			defer unlock()
+
+			symlink(t, r)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, _ := newHostWithStoppedClock(t)
+			r.converge(t, pruned("first", firstFile), pruned("one", lastFile))
+
+			list, err := targets(t.Context(), r.Env, []plugin.Doc{
+				nodetest.Document("first", pruned("first")),
+				nodetest.Document("second", nodeConfig("second", cmp.Or(tt.second, "resources: ["+anchor+"]"))),
+				nodetest.Document("one", pruned("one")),
+				nodetest.Document("other", claimsThroughLink()),
+			})
+			must.NoError(t, err)
+
+			ensure := func(i int) error { return drift.Ensure(t.Context(), list[i].(*Run), drift.Options{}).Err }
+
+			must.NoError(t, ensure(0))
+			_ = ensure(1) // it fails in one case
+
+			if tt.meanwhile != nil {
+				tt.meanwhile(t, r, list[0].(*Run).applier)
+			}
+
+			must.NoError(t, ensure(2))
+			r.wantLastFile(t)
+		})
+	}
+}
+
+func TestPrune_removesAFileThatTwoNodeConfigsDropInOnePass(t *testing.T) {
 	r, _ := newHostWithStoppedClock(t)
 
-	var files []string
-	for i := range 5 {
-		files = append(files, fmt.Sprintf(`{type: file, params: {path: /etc/real/%d, content: text}}`, i))
-	}
+	r.converge(t, pruned("first", lastFile), pruned("second", lastFile))
+	r.converge(t, pruned("first"), pruned("second"))
 
-	r.converge(t, pruned("one", files...))
-
-	deciders := map[*decider]int{}
-
-	r.pruneWithHook(t, pruned("one"), func(run *Run, step string) {
-		if strings.HasPrefix(step, "prune") {
-			deciders[run.inventory.deciders.cached]++
-		}
-	})
-
-	if len(deciders) != 2 || deciders[nil] != 1 {
-		t.Errorf("the steps found the deciders %v, want none at first, and then always the same", deciders)
+	if _, err := os.Stat(r.Env.Root + "/etc/real/last"); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the file remains: %v", err)
 	}
 }
 

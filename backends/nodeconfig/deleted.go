@@ -260,6 +260,8 @@ func (a *Applier) RemoveInventory(ctx context.Context, name string) error {
 		return err
 	}
 
+	defer a.deciders.drop()
+
 	kept := slices.DeleteFunc(list.Entries, func(e inventory.Entry) bool { return e.Kept == "" })
 	if len(kept) == 0 {
 		return a.inventory().Remove(ctx, FileName(name))

@@ -40,7 +40,6 @@ type inventorySync struct {
 	noted   bool // see noteOrphaned
 
 	neverChanged sync.Map // by ID; see wasNeverChanged
-	deciders     deciderCache
 }
 
 // inventorySync returns the inventorySync for a rendered spec, with the stored list loaded. A KataConfig has no
@@ -258,10 +257,12 @@ func (s *inventorySync) save(ctx context.Context, next *inventory.List) error {
 	}
 
 	if err := save(ctx, FileName(s.config.Name), next); err != nil {
+		s.applier.deciders.drop() // the file may have been replaced
 		return err
 	}
 
 	s.list = next
+	s.applier.deciders.saved(next)
 
 	return nil
 }
@@ -305,22 +306,11 @@ func (s *inventorySync) dropStaleHistory(ctx context.Context, e inventory.Entry)
 // listedBy returns the name of another NodeConfig that declared the object in its last run, or "".
 func (s *inventorySync) listedBy(id string) (string, error) {
 	lists, err := s.store.Lists()
-	if name := s.listedIn(lists, id); name != "" {
+	if name := newListIndex(lists).other(s.config.Name, id); name != "" {
 		return name, nil
 	}
 
 	return "", err
-}
-
-// listedIn is like listedBy, but searches lists that have already been read.
-func (s *inventorySync) listedIn(lists []*inventory.List, id string) string {
-	for _, list := range lists {
-		if e := list.Find(id); e != nil && !e.Left && list.Name != s.config.Name {
-			return list.Name
-		}
-	}
-
-	return ""
 }
 
 // tolerate turns an error from updating the inventory into a note for the user. Otherwise a full disk would prevent the

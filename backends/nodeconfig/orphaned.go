@@ -86,14 +86,14 @@ func (s *inventorySync) orphaned(ctx context.Context) []inventory.Entry {
 		return nil
 	}
 
-	lists := sync.OnceValue(s.successorLists)
+	listed := sync.OnceValue(func() listIndex { return newListIndex(s.successorLists()) })
 
 	entries = slices.DeleteFunc(entries, func(e inventory.Entry) bool {
 		if e.Kept != "" {
 			return !s.isStillKept(ctx, e)
 		}
 
-		return e.Pruned || s.wasNeverChanged(e) || (!s.prunes(e) && s.isGone(ctx, e, lists()))
+		return e.Pruned || s.wasNeverChanged(e) || (!s.prunes(e) && s.isGone(ctx, e, listed()))
 	})
 
 	// A command that watches other resources is not worth reporting on its own, only together with other orphaned
@@ -155,9 +155,9 @@ func (s *inventorySync) isStillKept(ctx context.Context, e inventory.Entry) bool
 		return !s.applier.Claims.IsDeclared(e.Claim)
 	}
 
-	successor, err := s.successorOf(e)
+	successors, err := s.successors(e)
 
-	return err != nil || successor.notGiven
+	return err != nil || successors[e.ID].notGiven
 }
 
 // isMissing reports whether the object of an entry certainly does not exist.
@@ -181,13 +181,13 @@ func (s *inventorySync) isMissing(ctx context.Context, e inventory.Entry) bool {
 
 // isGone reports whether an orphaned object no longer needs to be reported, because it is missing, is back in its
 // original state, or is declared by another NodeConfig.
-func (s *inventorySync) isGone(ctx context.Context, e inventory.Entry, lists []*inventory.List) bool {
-	if s.listedIn(lists, e.ID) != "" || s.isMissing(ctx, e) {
+func (s *inventorySync) isGone(ctx context.Context, e inventory.Entry, listed listIndex) bool {
+	if listed.other(s.config.Name, e.ID) != "" || s.isMissing(ctx, e) {
 		return true
 	}
 
 	if e.IsScript() {
-		if successor, _ := s.successorOf(e); successor.id != "" {
+		if successors, err := s.successors(e); err == nil && successors[e.ID].id != "" {
 			return true
 		}
 	}

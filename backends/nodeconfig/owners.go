@@ -19,20 +19,20 @@ type owners struct {
 	// notGiven names the NodeConfigs that are known only from the inventory. They may have changed since their last
 	// run, or may no longer exist.
 	notGiven []string
-	lists    []*inventory.List
+	listed   listIndex
 }
 
 // owners returns which NodeConfig manages each file, package and so on. It covers the loaded
 // NodeConfigs, and those that were applied to the host separately, as by an earlier keel apply.
 func (a *Applier) owners() (owners, error) {
-	all := owners{Snapshot: a.Claims.Snapshot()}
+	all := owners{Snapshot: a.Claims.Snapshot(), listed: newListIndex(nil)}
 
 	stored, err := a.inventory().Lists()
 	if err != nil {
 		return all, fmt.Errorf("read the inventory: %w", err)
 	}
 
-	all.lists = stored
+	all.listed = newListIndex(stored)
 
 	for _, list := range stored {
 		isDeleted := !a.cli && list.Owner.Source == a.Source
@@ -92,19 +92,6 @@ type decider struct {
 	owners owners
 }
 
-func (s *inventorySync) decider() (decider, error) {
-	all, err := s.applier.owners()
-
-	all.Set(s.config.Name, claimantOf(s.next(false)))
-	all.notGiven = slices.DeleteFunc(all.notGiven, func(name string) bool { return name == s.config.Name })
-
-	if s.applier.cli {
-		all.Missing = s.applier.env.ReadErr
-	}
-
-	return decider{inv: s, owners: all}, err
-}
-
 // A successor is a NodeConfig that declares an object that another NodeConfig no longer declares. The zero value means
 // that there is no successor.
 type successor struct {
@@ -120,7 +107,7 @@ func (d decider) successorOf(e inventory.Entry) (found successor) {
 	found.name, found.id = d.owners.Runner(e.Traits...)
 
 	if found.name == "" {
-		found.name = d.inv.listedIn(d.owners.lists, e.ID)
+		found.name = d.owners.listed.other(d.inv.config.Name, e.ID)
 	}
 	if found.name == "" {
 		found.name = d.owners.Holder(e.Claim)
@@ -131,13 +118,19 @@ func (d decider) successorOf(e inventory.Entry) (found successor) {
 	return found
 }
 
-func (s *inventorySync) successorOf(e inventory.Entry) (successor, error) {
-	d, err := s.decider()
-	if err != nil {
-		return successor{}, err
-	}
+// successors returns the successor of each entry, by its ID. After an error, it may have missed some.
+func (s *inventorySync) successors(entries ...inventory.Entry) (found map[string]successor, err error) {
+	found = map[string]successor{}
 
-	return d.successorOf(e), nil
+	s.applier.deciders.use(s, func(d decider, unreadable error) {
+		err = unreadable
+
+		for _, e := range entries {
+			found[e.ID] = d.successorOf(e)
+		}
+	})
+
+	return found, err
 }
 
 // A decision says what happens to one file, package or other object that a NodeConfig no longer
@@ -147,6 +140,8 @@ type decision struct {
 	successor successor
 	// restoration is nil if the successor declares the same object, and so already shares its history.
 	restoration *inventory.Restoration
+	// mayRedirectPaths is set if the deciderCache does not survive the restoration.
+	mayRedirectPaths bool
 }
 
 func (d decision) acts() bool { return d.restoration != nil && d.restoration.Acts() }

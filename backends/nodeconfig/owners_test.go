@@ -408,7 +408,7 @@ func TestInventory_damagedIsNotEmpty(t *testing.T) {
 	}
 
 	_, errs["list"] = applier.Inventories()
-	_, errs["decide"] = applier.storedInventorySync("one").decider()
+	_, errs["decide"] = applier.storedInventorySync("one").successors()
 
 	for name, err := range errs {
 		if err == nil {

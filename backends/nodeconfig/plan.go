@@ -180,10 +180,14 @@ func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
 	}
 
 	step.Do = func(ctx context.Context) (changed bool, err error) {
-		r.inventory.deciders.drop()
+		wasPlain := res.hasOnlyRegularFiles()
 
 		changed, err = ensure(ctx)
 		res.succeeded = err == nil
+
+		if !wasPlain || !res.hasOnlyRegularFiles() {
+			r.applier.deciders.drop()
+		}
 
 		return changed, err
 	}
@@ -197,10 +201,6 @@ func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
 func (r *Run) planPruning(ctx context.Context, p *plan, journal *restart.Plan) error {
 	pruner := pruner{inv: r.inventory, triggers: r.triggers}
 	resources := p.beforeRestart.resources
-
-	// The previews share a decider, but neither with an earlier plan nor with the steps.
-	r.inventory.deciders.drop()
-	defer r.inventory.deciders.drop()
 
 	for i, group := range pruner.groups(ctx) {
 		step, err := pruner.plan(ctx, group, i > 0)

@@ -209,7 +209,7 @@ func (p pruner) plan(ctx context.Context, group []inventory.Entry, followsPrunin
 		},
 		Do: func(ctx context.Context) (bool, error) {
 			if isDeferred { // a deferred step runs after the lock has been released
-				p.inv.deciders.drop()
+				p.inv.applier.deciders.drop()
 			}
 
 			if previewErr != nil {
@@ -328,28 +328,38 @@ func (p pruner) preview(ctx context.Context, group []inventory.Entry) ([]decisio
 // names the NodeConfigs that were applied to the host earlier, but whose documents are not loaded
 // now. decide fails if it cannot tell what all NodeConfigs manage.
 func (p pruner) decide(ctx context.Context, group []inventory.Entry) (all []decision, notGiven []string, err error) {
-	d, err := p.inv.deciders.get(p.inv)
-	if err != nil {
-		return nil, nil, err
-	}
+	p.inv.applier.deciders.use(p.inv, func(d decider, unreadable error) {
+		notGiven = d.owners.notGiven
+		err = unreadable
+
+		if err == nil {
+			all, err = p.decideWith(ctx, d, group)
+		}
+	})
+
+	return all, notGiven, err
+}
+
+func (p pruner) decideWith(ctx context.Context, d decider, group []inventory.Entry) (all []decision, _ error) {
 	if _, err := d.owners.Unclaimed(nil); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 
 	for _, e := range group {
 		one, err := d.decide(ctx, e)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 
 		if one.acts() && p.configuresKeptPackage(ctx, d, e) {
 			one.restoration.Decline("a package stays, and would run without this")
 		}
 
+		one.mayRedirectPaths = one.acts() && one.restoration.MayRedirectPaths(d.owners.IsVacant)
 		all = append(all, one)
 	}
 
-	return all, d.owners.notGiven, nil
+	return all, nil
 }
 
 // configuresKeptPackage reports whether e may be the configuration file of a service whose package
@@ -419,11 +429,11 @@ func (p pruner) pruneGroup(ctx context.Context, group []inventory.Entry) (change
 		return false, err
 	}
 
-	restorations := acting(decisions)
-	if slices.ContainsFunc(restorations, (*inventory.Restoration).MayRedirectPaths) {
-		p.inv.deciders.drop()
+	if slices.ContainsFunc(decisions, func(d decision) bool { return d.mayRedirectPaths }) {
+		defer p.inv.applier.deciders.drop()
 	}
 
+	restorations := acting(decisions)
 	if len(restorations) > 0 {
 		if err := p.restore(ctx, group, restorations); err != nil {
 			return true, err

@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/tlspu/keel/api/document"
@@ -194,8 +193,6 @@ func (a *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun
 	inv := a.storedInventorySync(list.Name)
 	next := &inventory.List{Name: list.Name, Owner: list.Owner}
 
-	getDecider := sync.OnceValues(inv.decider)
-
 	for _, e := range list.Entries {
 		if !e.Left {
 			next.Entries = append(next.Entries, e)
@@ -207,7 +204,7 @@ func (a *Applier) keepOrphaned(ctx context.Context, list *inventory.List, dryRun
 		if dryRun {
 			continue
 		}
-		if err := inv.forget(ctx, e, getDecider); err != nil {
+		if err := inv.forget(ctx, e); err != nil {
 			return err
 		}
 	}

@@ -60,8 +60,15 @@ type Run struct {
 func (r *Run) ID() string { return r.id }
 
 // Reconcile implements drift.Reconciler.
-func (r *Run) Reconcile(ctx context.Context, rec *drift.Reconciliation) error {
+func (r *Run) Reconcile(ctx context.Context, rec *drift.Reconciliation) (err error) {
 	defer r.forgetOutcomes()
+
+	// A rollback may follow a failure or a health check, and restores lists and symlinks.
+	defer func() {
+		if !rec.IsDryRun() && (err != nil || r.config.Rollout != nil) {
+			r.applier.deciders.drop()
+		}
+	}()
 
 	// The engine has already called Run.Observe. That fails if the NodeConfig could not be resolved, or if an older
 	// NodeConfig claims one of its objects.
@@ -72,7 +79,7 @@ func (r *Run) Reconcile(ctx context.Context, rec *drift.Reconciliation) error {
 
 	if rec.IsDryRun() && len(r.inventory.left()) > 0 {
 		next := r.inventory.afterRun(ctx)
-		r.inventory.noteAdopted(ctx, r.inventory.released(next, r.inventory.decider))
+		r.inventory.noteAdopted(ctx, r.inventory.released(next))
 	}
 
 	if found.InSync() && !r.config.Suspend && !r.config.IsReadOnly() {

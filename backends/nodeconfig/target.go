@@ -14,6 +14,7 @@ import (
 	"github.com/tlspu/keel/core/change/history"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/report"
 	"github.com/tlspu/keel/core/service/restart"
 )
@@ -162,6 +163,32 @@ func (r *resource) doesNothing() bool { return r.isSkipped || r.described.Barrie
 
 // isPlain reports whether the resource has a handler.Plain, which cannot observe the host.
 func (r *resource) isPlain() bool { return handler.IsPlain(r.spec.Handler) }
+
+// hasOnlyRegularFiles reports whether the resource manages nothing but files, each of which is now either a regular
+// file, or missing from an existing directory. If that holds before and after a change, every path still leads to the
+// same place.
+func (r *resource) hasOnlyRegularFiles() bool {
+	tree := r.run.applier.Tree
+
+	isOther := func(claim handler.Claim) bool {
+		if !claim.IsFile() {
+			return true
+		}
+
+		info, err := tree.Lstat(claim.Name)
+		if host.IsMissing(err) {
+			info, err = tree.Stat(path.Dir(claim.Name))
+			return err != nil || !info.IsDir()
+		}
+
+		return err != nil || !info.Mode().IsRegular()
+	}
+
+	managed := r.described.Claims()
+	runsScript := slices.ContainsFunc(r.described.Objects, func(o handler.Object) bool { return o.Script != nil })
+
+	return len(managed) > 0 && !runsScript && !slices.ContainsFunc(managed, isOther)
+}
 
 // setsExecReload reports whether the resource is a unit file or a drop-in that says how to reload a unit.
 func (r *resource) setsExecReload() bool {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 
 	"github.com/tlspu/keel/api/v1alpha1"
 	"github.com/tlspu/keel/backends/nodeconfig/inventory"
@@ -196,15 +195,14 @@ func (s *inventorySync) afterRun(ctx context.Context) *inventory.List {
 // and stores the list.
 func (s *inventorySync) update(ctx context.Context) error {
 	next := s.afterRun(ctx)
-	getDecider := sync.OnceValues(s.decider) // which reads the inventories of all NodeConfigs
 
-	released := s.released(next, getDecider)
+	released := s.released(next)
 	s.noteAdopted(ctx, released)
 	s.noteRemainingAccess(ctx, released)
 
 	for _, e := range s.left() {
 		if e.Pruned || next.Find(e.ID) == nil {
-			if err := s.forget(ctx, e, getDecider); err != nil {
+			if err := s.forget(ctx, e); err != nil {
 				return err
 			}
 		}
@@ -243,13 +241,13 @@ func (s *inventorySync) seal(ctx context.Context, o object) error {
 
 // forget deletes the record of how Keel has changed the file, package or other object of e. If
 // another NodeConfig now declares that object, the record passes to that NodeConfig instead.
-func (s *inventorySync) forget(ctx context.Context, e inventory.Entry, getDecider func() (decider, error)) error {
-	d, err := getDecider()
+func (s *inventorySync) forget(ctx context.Context, e inventory.Entry) error {
+	successors, err := s.successors(e)
 	if err != nil {
 		return err
 	}
 
-	successor := d.successorOf(e)
+	successor := successors[e.ID]
 	if successor.sharesHistory() {
 		return nil
 	}

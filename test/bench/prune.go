@@ -8,32 +8,49 @@ import (
 	"time"
 )
 
-// prunedPerConfig is how many files each NodeConfig drops. It keeps one.
-const prunedPerConfig = 15
+// A pruningShape says how the pruned files are spread over NodeConfigs and directories.
+type pruningShape struct {
+	name string
+	// perConfig is how many files each NodeConfig drops. It keeps one.
+	perConfig int
+	// ownDirectory gives each file a directory, which is pruned too.
+	ownDirectory bool
+}
 
-// benchPrune compares the cost of pruning 360 files with that of 45. The number of NodeConfigs grows with the files.
+// benchPrune compares the cost of pruning 450 files with that of 45. The number of NodeConfigs grows with the files.
 func benchPrune(ctx context.Context, keel, dir string, runs int) error {
-	few := newPruning(keel, dir, 45)
-	many := newPruning(keel, dir, 360)
+	var rows []string
 
-	if err := race(ctx, runs, few, many); err != nil {
-		return err
+	for _, shape := range []pruningShape{
+		{name: "15 in each NodeConfig", perConfig: 15},
+		{name: "each in its own NodeConfig", perConfig: 1},
+		{name: "each in its own directory", perConfig: 15, ownDirectory: true},
+	} {
+		few := newPruning(keel, dir, shape, 45)
+		many := newPruning(keel, dir, shape, 450)
+
+		if err := race(ctx, runs, few, many); err != nil {
+			return err
+		}
+
+		rows = append(rows, fmt.Sprintf("| pruning 450 files compared with 45, %s | %s | ≤ 12× |", shape.name, ratios(many, few)))
 	}
 
-	fmt.Printf("| pruning 360 files compared with 45 | %s | ≤ 10× |\n", ratios(many, few))
+	fmt.Println(strings.Join(rows, "\n"))
 
 	return nil
 }
 
 // newPruning returns a keel apply that prunes files from a root in dir.
-func newPruning(keel, dir string, files int) *contender {
-	name := fmt.Sprintf("`keel apply` that prunes %d files", files)
+func newPruning(keel, dir string, shape pruningShape, files int) *contender {
+	name := fmt.Sprintf("`keel apply` that prunes %d files, %s", files, shape.name)
+	configs := files / shape.perConfig
 	documents := dir + "/all.yaml"
 
 	apply := program(name, keel, "apply", "--root", dir, "-f", documents).run
 
 	declare := func(perConfig int) error {
-		return os.WriteFile(documents, []byte(pruningConfigs(files/prunedPerConfig, perConfig)), 0o644)
+		return os.WriteFile(documents, []byte(shape.documents(configs, perConfig)), 0o644)
 	}
 
 	prepare := func(ctx context.Context) error {
@@ -43,7 +60,7 @@ func newPruning(keel, dir string, files int) *contender {
 		if err := os.MkdirAll(dir+"/etc/app", 0o755); err != nil {
 			return err
 		}
-		if err := declare(prunedPerConfig + 1); err != nil {
+		if err := declare(shape.perConfig + 1); err != nil {
 			return err
 		}
 		if _, err := apply(ctx); err != nil {
@@ -60,7 +77,7 @@ func newPruning(keel, dir string, files int) *contender {
 		}
 
 		left, err := os.ReadDir(dir + "/etc/app")
-		if err == nil && len(left) != files/prunedPerConfig {
+		if err == nil && len(left) != configs {
 			err = fmt.Errorf("%s: %d files are left", name, len(left))
 		}
 
@@ -70,7 +87,7 @@ func newPruning(keel, dir string, files int) *contender {
 	return &contender{name: name, prepare: prepare, run: prune}
 }
 
-func pruningConfigs(configs, filesPerConfig int) string {
+func (s pruningShape) documents(configs, filesPerConfig int) string {
 	const head = "---\napiVersion: keel.tlspu.io/v1alpha1\nkind: NodeConfig\nmetadata: {name: part-%d}\nspec:\n  prune: true\n  resources:\n"
 
 	var documents strings.Builder
@@ -79,7 +96,14 @@ func pruningConfigs(configs, filesPerConfig int) string {
 		fmt.Fprintf(&documents, head, config)
 
 		for file := range filesPerConfig {
-			fmt.Fprintf(&documents, "  - {type: file, params: {path: /etc/app/%d-%d, content: text}}\n", config, file)
+			path := fmt.Sprintf("/etc/app/%d-%d", config, file)
+
+			if s.ownDirectory {
+				fmt.Fprintf(&documents, "  - {type: directory, params: {path: %s}}\n", path)
+				path += "/file"
+			}
+
+			fmt.Fprintf(&documents, "  - {type: file, params: {path: %s, content: text}}\n", path)
 		}
 	}
 

@@ -24,7 +24,7 @@ func Identity(o handler.Object) handler.Claim {
 func (r *Registry) IsDeclared(id handler.Claim) bool {
 	s := r.Snapshot()
 
-	for other, config := range s.claimants {
+	for other, config := range maps.Clone(s.claimants) {
 		s.Set(other, &Claimant{Name: config.Name, Source: config.Source, Claims: config.declaredClaims()})
 	}
 
@@ -86,7 +86,7 @@ func (r *Registry) freshResolver() resolver {
 // handler.Script.Traits), and one match is enough.
 func (s *Snapshot) Runner(traits ...string) (name, id string) {
 	for _, trait := range traits {
-		for _, c := range s.index().claimants {
+		for _, c := range s.Claimants() {
 			if id, ok := c.Commands[trait]; ok {
 				return c.Name, id
 			}
@@ -107,7 +107,7 @@ func (s *Snapshot) Parts(file string) (parts []Part) {
 	paths := s.index().paths
 	wanted := paths.file(paths.location(handler.Shared(file)))
 
-	for _, c := range s.index().claimants {
+	for _, c := range s.Claimants() {
 		for _, claim := range c.Claims {
 			if claim.IsPart() && paths.file(paths.location(claim)) == wanted {
 				parts = append(parts, Part{Holder: c.Name, Claim: claim})

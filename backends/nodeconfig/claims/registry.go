@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"runtime"
 	"slices"
 	"sync"
@@ -139,6 +140,7 @@ func (r *Registry) setResolved(id string, config *Claimant, resolved []claim) {
 	if m == nil {
 		m = &member{id: id, config: new(Claimant)}
 		r.members[id] = m
+		r.version++
 	}
 
 	r.release(m)
@@ -148,7 +150,7 @@ func (r *Registry) setResolved(id string, config *Claimant, resolved []claim) {
 	claimsChanged := !config.Partial && !slices.Equal(config.Claims, m.known)
 	r.unsaved = r.unsaved || recreated || claimsChanged
 
-	if config != m.config {
+	if !reflect.DeepEqual(config, m.config) {
 		r.version++
 	}
 

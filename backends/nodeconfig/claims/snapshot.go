@@ -3,6 +3,7 @@ package claims
 import (
 	"cmp"
 	"maps"
+	"path"
 	"slices"
 
 	"github.com/tlspu/keel/core/accounts"
@@ -12,7 +13,8 @@ import (
 // A Snapshot says who claims what, for a caller that is about to remove something. It shares no resolved path with
 // its Registry. Instead, it resolves all paths at the first query, and answers later queries from that result.
 //
-// After a change to a directory, a symlink or a mount, take a new Snapshot. A Snapshot is not safe for concurrent use.
+// After a change to a directory, a symlink or a mount, take a new Snapshot; IsVacant names an exception. A Snapshot
+// is not safe for concurrent use.
 type Snapshot struct {
 	// Missing says why the host may have further NodeConfigs, or is nil. See Registry.Complete.
 	Missing error
@@ -20,25 +22,8 @@ type Snapshot struct {
 	registry  *Registry
 	version   int                  // of the registry when the Snapshot was taken
 	claimants map[string]*Claimant // by ID
-	names     map[string]bool
-	resolved  *index // nil until the first query
-}
-
-// An index has the resolved claims of a Snapshot.
-type index struct {
-	paths     resolver
-	claimants []*Claimant // sorted by ID
-	claims    map[resource][]indexedClaim
-	spelled   map[resource]string // the spelling in a claim, by resource.lower
-	archives  []handler.Claim
-	homes     map[string]string // of the users whose home directories the claims refer to
-	partial   *Claimant         // the first whose claims may be incomplete, or nil
-}
-
-// An indexedClaim is a claim of index.claimants[claimant].
-type indexedClaim struct {
-	claimant int
-	shares   bool
+	names     map[string]int       // the number of claimants with each name
+	resolved  *index               // nil until the first query
 }
 
 // Snapshot returns the current claims.
@@ -51,7 +36,7 @@ func (r *Registry) Snapshot() *Snapshot {
 		registry:  r,
 		version:   r.version,
 		claimants: make(map[string]*Claimant, len(r.members)),
-		names:     make(map[string]bool, len(r.members)),
+		names:     make(map[string]int, len(r.members)),
 	}
 
 	for id, m := range r.members {
@@ -61,11 +46,26 @@ func (r *Registry) Snapshot() *Snapshot {
 	return s
 }
 
-// Set adds or replaces the claims of a NodeConfig. The Registry does not change.
-func (s *Snapshot) Set(id string, config *Claimant) {
-	s.claimants[id] = config
-	s.names[config.Name] = true
-	s.resolved = nil
+// Set adds or replaces the claims of a NodeConfig, or removes them if config is nil. It returns the earlier claims, or
+// nil. It resolves no paths of other NodeConfigs, and the Registry does not change.
+func (s *Snapshot) Set(id string, config *Claimant) (earlier *Claimant) {
+	earlier = s.claimants[id]
+
+	if earlier != nil {
+		delete(s.claimants, id)
+		s.names[earlier.Name]--
+	}
+
+	if config != nil {
+		s.claimants[id] = config
+		s.names[config.Name]++
+	}
+
+	if s.resolved != nil {
+		s.resolved.set(id, config)
+	}
+
+	return earlier
 }
 
 // Claimants returns all NodeConfigs, sorted by their IDs.
@@ -78,7 +78,7 @@ func (s *Snapshot) Claimants() (all []*Claimant) {
 }
 
 // Has reports whether a NodeConfig with the given name was added.
-func (s *Snapshot) Has(name string) bool { return s.names[name] }
+func (s *Snapshot) Has(name string) bool { return s.names[name] > 0 }
 
 // IsCurrent reports whether the Registry still has the same NodeConfigs, and a path such as ~ops/.profile still
 // refers to the same home directory. It does not look for changed symlinks.
@@ -95,46 +95,22 @@ func (s *Snapshot) IsCurrent() bool {
 	return s.version == s.registry.version
 }
 
+// IsVacant reports whether no claim leads into a directory, so that the Snapshot stays valid if it is removed.
+func (s *Snapshot) IsVacant(dir string) bool {
+	x := s.index()
+	return !x.occupied[x.paths.directory(path.Clean(dir)).directory]
+}
+
 func (s *Snapshot) index() *index {
-	if s.resolved != nil {
-		return s.resolved
-	}
+	if s.resolved == nil {
+		s.resolved = newIndex(s.registry.freshResolver())
 
-	s.resolved = &index{
-		paths:   s.registry.freshResolver(),
-		claims:  map[resource][]indexedClaim{},
-		spelled: map[resource]string{},
-		homes:   map[string]string{},
-	}
-
-	for _, id := range slices.Sorted(maps.Keys(s.claimants)) {
-		s.resolved.add(s.claimants[id])
+		for id, config := range s.claimants {
+			s.resolved.set(id, config)
+		}
 	}
 
 	return s.resolved
-}
-
-func (x *index) add(config *Claimant) {
-	for _, claim := range config.Claims {
-		if claim.Kind == handler.KindArchive {
-			x.archives = append(x.archives, claim)
-		}
-
-		if user, _, isInHome := accounts.InHome(claim.Location()); isInHome && x.homes[user] == "" {
-			x.homes[user], _ = accounts.Home(x.paths.view, user) // Unclaimed reports an error
-		}
-	}
-
-	for _, on := range x.paths.of(config.Claims) {
-		x.claims[on.resource] = append(x.claims[on.resource], indexedClaim{claimant: len(x.claimants), shares: on.shares})
-		x.spelled[on.lower()] = on.rest
-	}
-
-	if config.Partial && x.partial == nil {
-		x.partial = config
-	}
-
-	x.claimants = append(x.claimants, config)
 }
 
 // Holder returns the name of a NodeConfig that manages the file, package or other thing that id
@@ -142,18 +118,18 @@ func (x *index) add(config *Claimant) {
 func (s *Snapshot) Holder(id handler.Claim) string {
 	x := s.index()
 
-	var holders []int
+	var holders []string
 
-	if id.Kind == handler.KindArchive {
-		if i := slices.IndexFunc(x.claimants, func(c *Claimant) bool { return slices.Contains(c.Claims, id) }); i >= 0 {
-			holders = append(holders, i)
+	for holder, archives := range x.archives {
+		if slices.Contains(archives, id) {
+			holders = append(holders, holder)
 		}
 	}
 
 	for _, want := range x.paths.of(handler.Object{ID: id}.Claims()) {
-		for _, held := range x.claims[want.resource] {
-			if !want.shares || !held.shares {
-				holders = append(holders, held.claimant)
+		for holder, shares := range x.holders[want.resource] {
+			if !want.shares || !shares {
+				holders = append(holders, holder)
 			}
 		}
 	}
@@ -162,7 +138,7 @@ func (s *Snapshot) Holder(id handler.Claim) string {
 		return ""
 	}
 
-	first := x.claimants[slices.Min(holders)]
+	first := s.claimants[slices.Min(holders)]
 
 	return cmp.Or(first.Name, first.Source)
 }

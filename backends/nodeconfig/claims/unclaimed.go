@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -72,16 +73,17 @@ func (s *Snapshot) Unclaimed(files []string) (free []string, unknown error) {
 	x := s.index()
 
 	for _, file := range files {
-		at := x.paths.path(file)
-		if x.claims[at] == nil && !x.paths.sameFile(file, x.spelled[at.lower()]) {
+		if !x.isClaimed(file) {
 			free = append(free, file)
 		}
 	}
 
-	free = x.paths.withoutListed(free, x.archives)
+	for _, archives := range x.archives {
+		free = x.paths.withoutListed(free, archives)
+	}
 
 	if slices.ContainsFunc(free, x.paths.isSymlink) {
-		used := x.used()
+		used := s.used()
 		free = slices.DeleteFunc(free, func(file string) bool { return used[x.paths.path(file)] })
 	}
 
@@ -98,7 +100,9 @@ func (s *Snapshot) uncertainty() error {
 		return fmt.Errorf("home directories are unknown, so a file may belong to a user's NodeConfig: %w", err)
 	}
 
-	if config := s.index().partial; config != nil {
+	if partial := slices.Sorted(maps.Keys(s.index().partial)); len(partial) > 0 {
+		config := s.claimants[partial[0]]
+
 		return fmt.Errorf(
 			"the resources of NodeConfig %s are unknown, so a file may belong to it: correct that NodeConfig first",
 			cmp.Or(config.Name, config.Source))
@@ -114,9 +118,11 @@ func (r resolver) isSymlink(file string) bool {
 }
 
 // used returns the set of symlinks that lie on the way to any file that a NodeConfig manages.
-func (x *index) used() map[resource]bool {
+func (s *Snapshot) used() map[resource]bool {
+	x := s.index()
+
 	used := map[resource]bool{}
-	for _, config := range x.claimants {
+	for _, config := range s.claimants {
 		for _, claim := range config.Claims {
 			if claim.IsFile() {
 				for _, link := range x.paths.view.Symlinks(x.paths.location(claim)) {
@@ -137,10 +143,6 @@ func (r resource) lower() resource {
 // sameFile reports whether two paths that differ only in case lead to the same file. The second path is the spelling in
 // a claim. It also returns true if the answer cannot be determined.
 func (r resolver) sameFile(file, spelled string) bool {
-	if spelled == "" {
-		return false
-	}
-
 	other, otherErr := r.view.Lstat(path.Dir(file) + spelled)
 	if host.IsMissing(otherErr) {
 		return false

@@ -158,8 +158,9 @@ func (r *Restoration) hasMoreThanFiles() bool {
 }
 
 // MayRedirectPaths reports whether Restore could change which file a path leads to. That is ruled out only if Restore
-// does nothing but write and remove regular files. Call it before Restore.
-func (r *Restoration) MayRedirectPaths() bool {
+// does nothing but write and remove regular files, and remove directories for which isVacant returns true. Call it
+// before Restore.
+func (r *Restoration) MayRedirectPaths(isVacant func(dir string) bool) bool {
 	return r.hasMoreThanFiles() || r.revoked != nil || slices.ContainsFunc(r.records, func(record *host.UndoRecord) bool {
 		if record.File == nil {
 			return true
@@ -167,10 +168,15 @@ func (r *Restoration) MayRedirectPaths() bool {
 
 		info, err := r.store.tree.Lstat(record.Path())
 
-		wasPlain := record.File.Absent || record.File.Mode.IsRegular()
-		isPlain := err == nil && info.Mode().IsRegular()
-
-		return !wasPlain || !isPlain
+		switch {
+		case err != nil:
+			return true
+		case info.IsDir():
+			return !record.File.Absent || !isVacant(record.Path())
+		default:
+			wasPlain := record.File.Absent || record.File.Mode.IsRegular()
+			return !wasPlain || !info.Mode().IsRegular()
+		}
 	})
 }
 
