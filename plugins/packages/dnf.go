@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/handler"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/lazy/regexp"
@@ -75,12 +76,14 @@ func (d dnf) query(ctx context.Context, req handler.Request, args ...string) (st
 }
 
 // list runs dnf list without refreshing the package lists. Each row holds "name.architecture", the version and the
-// repository of a package. The oldest version comes first.
+// repository of a package, with "@" in front for an installed one. The oldest version comes first.
 func (d dnf) list(ctx context.Context, req handler.Request, args ...string) (rows [][]string, err error) {
 	out, err := d.query(ctx, req, append([]string{"-q", "list"}, args...)...)
-	if exited(err, 1) && strings.Contains(strings.ToLower(err.Error()), "no matching packages to list") {
+	if dnfFindsNothing(out, err) {
 		return nil, nil
 	}
+
+	isInstalled := false
 
 	for line := range strings.Lines(out) {
 		fields := strings.Fields(line)
@@ -92,7 +95,11 @@ func (d dnf) list(ctx context.Context, req handler.Request, args ...string) (row
 		last := len(rows) - 1
 
 		switch {
-		case !indented && strings.Contains(fields[0], "."): // a first word without a dot begins a heading
+		case !indented && !strings.Contains(fields[0], "."): // a heading
+			isInstalled = fields[0] == "Installed"
+		case !indented && isInstalled && len(fields) == 3: // dnf 5 leaves the mark out
+			rows = append(rows, []string{fields[0], fields[1], "@" + strings.TrimPrefix(fields[2], "@")})
+		case !indented:
 			rows = append(rows, fields)
 		case indented && last >= 0 && len(rows[last]) < 3: // dnf wraps the row after a long name
 			rows[last] = append(rows[last], fields...)
@@ -100,6 +107,19 @@ func (d dnf) list(ctx context.Context, req handler.Request, args ...string) (row
 	}
 
 	return slices.DeleteFunc(rows, func(row []string) bool { return len(row) < 3 }), err
+}
+
+// dnfFindsNothing reports whether a quiet dnf list has failed only because no package matches. Since 5.4.5, dnf then
+// prints nothing at all, whereas it explains every real error.
+func dnfFindsNothing(out string, err error) bool {
+	exit, ok := errors.AsType[*command.ExitError](err)
+	if !ok || exit.Code != 1 {
+		return false
+	}
+
+	isSilent := strings.TrimSpace(out+exit.Stderr) == ""
+
+	return isSilent || strings.Contains(strings.ToLower(exit.Stderr), "no matching packages to list")
 }
 
 func (d dnf) Newer(ctx context.Context, req handler.Request) (map[string]string, error) {
@@ -130,7 +150,7 @@ func (d dnf) Offer(ctx context.Context, req handler.Request, name string) (o Off
 	}
 
 	for _, row := range slices.Backward(rows) {
-		if !strings.HasPrefix(row[2], "@") { // "@" marks the row of an installed package
+		if !strings.HasPrefix(row[2], "@") {
 			o.Versions = unique(o.Versions, row[1])
 		}
 	}
@@ -147,6 +167,33 @@ func (d dnf) Offer(ctx context.Context, req handler.Request, name string) (o Off
 	out, err := d.query(ctx, req, "-q", "repoquery", "--whatprovides", name, "--qf", `%{name}\n`)
 	o.Providers = unique(nil, strings.Fields(out)...)
 	return o, err
+}
+
+// prefer implements versionChooser. It lets dnf plan an installation, because no list shows the priorities of the
+// repositories.
+func (d dnf) prefer(ctx context.Context, req handler.Request, p pin, versions []string) (string, error) {
+	override, err := d.overrideExcludes(req.Files, p.name)
+	if err != nil {
+		return "", err
+	}
+
+	// dnf exits with 1 after a plan that it may not carry out, and if it has none.
+	plan, err := d.query(ctx, req, append(override, "--assumeno", "install", p.name+"-"+p.version)...)
+	if err != nil && !exited(err, 1) {
+		return "", err
+	}
+
+	// A row begins with the name, the architecture and the version, and is wrapped after a long name.
+	words := strings.Fields(plan)
+
+	for i := 2; i < len(words); i++ {
+		version := strings.TrimPrefix(words[i], "0:") // which dnf shows since 5.3
+		if words[i-2] == p.name && slices.Contains(versions, version) {
+			return version, nil
+		}
+	}
+
+	return "", nil
 }
 
 func (d dnf) Do(ctx context.Context, c handler.Call, change Change) error {

@@ -290,8 +290,8 @@ func (j *job) choose(ctx context.Context, state packageState) (string, error) {
 		if state.newer != "" && slices.Contains(offer.Versions, state.newer) { // it respects the priorities of repositories
 			return state.newer, nil
 		}
-		if version := offer.best(state.pin); version != "" {
-			return version, nil
+		if version, err := j.best(ctx, offer, state.pin); version != "" || err != nil {
+			return version, err
 		}
 
 		if j.refreshed || refreshErr != nil {
@@ -306,9 +306,29 @@ func (j *job) choose(ctx context.Context, state packageState) (string, error) {
 }
 
 func (j *job) offer(ctx context.Context, name string) (Offer, error) {
+	return j.Offer(ctx, j.patientRequest(), name)
+}
+
+// best is Offer.best, but lets the package manager choose if a pin accepts several versions.
+func (j *job) best(ctx context.Context, offer Offer, p pin) (string, error) {
+	accepted := slices.DeleteFunc(slices.Clone(offer.Versions), func(version string) bool { return !p.accepts(version) })
+
+	chooser, ok := j.Tool.(versionChooser)
+	if !ok || p.version == "" || len(accepted) < 2 {
+		return offer.best(p), nil
+	}
+
+	preferred, err := chooser.prefer(ctx, j.patientRequest(), p, accepted)
+
+	return cmp.Or(preferred, offer.best(p)), err
+}
+
+// patientRequest returns a request whose queries wait for the package manager's lock.
+func (j *job) patientRequest() handler.Request {
 	req := j.call.Request
 	req.Query = retryingRunner{client: j.client, files: req.Files, next: req.Query}
-	return j.Offer(ctx, req, name)
+
+	return req
 }
 
 // missing returns the error for a package or version that the package lists do not offer.

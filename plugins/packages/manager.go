@@ -43,6 +43,13 @@ type Tool interface {
 	Do(ctx context.Context, c handler.Call, change Change) error
 }
 
+// A versionChooser is a Tool whose package manager does not always take the newest of the versions that match a pattern.
+type versionChooser interface {
+	// prefer returns which of the given versions, which all match the pin, the package manager would install. It returns
+	// "" if the package manager would take none of them.
+	prefer(ctx context.Context, req handler.Request, p pin, versions []string) (string, error)
+}
+
 // A State describes one package and the overall condition of the package database.
 type State struct {
 	Package
