@@ -81,6 +81,17 @@ func TestWatch(t *testing.T) {
 		"never starts":           {state: always("ActiveState=activating"), seconds: 301, wantErr: "still activating"},
 		"systemd is silent":      {state: always(""), seconds: 31, wantErr: regression.ErrNoVerdict.Error()},
 		"systemd re-executes":    {state: change("", 3, up), seconds: 33},
+
+		// The states that each version of systemd has added, according to src/basic/unit-def.c and src/core/service.c.
+		"249, restarting":           {state: change("ActiveState=activating SubState=auto-restart", 3, up), seconds: 33},
+		"253, reloading":            {state: change(up, 5, "ActiveState=reloading SubState=reload-notify"), seconds: 30},
+		"254, failed for a moment":  {state: change(failed+" SubState=failed-before-auto-restart", 3, up), seconds: 33},
+		"254, dead for a moment":    {state: change(inactive+" SubState=dead-before-auto-restart", 15, up), seconds: 45},
+		"254, queued for a restart": {state: change("ActiveState=activating SubState=auto-restart-queued", 3, up), seconds: 33},
+		"254, stopped with its fds": {state: always(inactive + " SubState=dead-resources-pinned" + events(1, 2, 91, 90)), seconds: 10, wantErr: "stays stopped"},
+		"257, mounting":             {state: change(up, 5, "ActiveState=refreshing SubState=mounting"), seconds: 30},
+		"258, refreshing":           {state: change(up, 5, "ActiveState=refreshing SubState=refresh-extensions"), seconds: 30},
+		"259, after a reload":       {state: change(up, 5, "ActiveState=reloading SubState=reload-post"), seconds: 30},
 	} {
 		second := 0
 
