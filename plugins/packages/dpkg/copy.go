@@ -1,14 +1,20 @@
 package dpkg
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"path"
+	"runtime"
 	"slices"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/host"
@@ -17,9 +23,11 @@ import (
 )
 
 const (
-	// workDir is private, and holds buildRoot while a copy is made.
-	workDir   = "/var/lib/keel/packages/work"
-	buildRoot = workDir + "/root"
+	// workDir is private. While the copies are made, it holds the unpacked package of each worker.
+	workDir = "/var/lib/keel/packages/work"
+
+	// maxWorkers limits how many packages are copied at once, so that the host's services keep some of the disk's time.
+	maxWorkers = 4
 
 	copyTimeout = 30 * time.Minute
 )
@@ -95,22 +103,33 @@ func (w Writer) copyAll(ctx context.Context, t host.Transaction) error {
 		return err
 	}
 
-	var all []archive
-
 	for _, c := range t {
 		if db[c.Name].version != c.From {
 			return fmt.Errorf("another program has just changed %s: try again", c.Name)
 		}
-
-		a, err := w.archiveOf(ctx, db[c.Name])
-		if err != nil {
-			return err
-		}
-
-		all = append(all, a)
 	}
 
-	if err := w.makeRoom(ctx, path.Dir(t[0].Copy), all); err != nil {
+	workers := min(runtime.GOMAXPROCS(0), maxWorkers)
+	all := make([]archive, len(t))
+
+	err = distribute(ctx, workers, len(t), func(ctx context.Context, _, i int) (err error) {
+		all[i], err = w.archiveOf(ctx, db[t[i].Name])
+		all[i].change = t[i]
+
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	// The largest come first, so that the workers finish together.
+	slices.SortStableFunc(all, func(a, b archive) int { return cmp.Compare(b.size, a.size) })
+
+	room, err := w.makeRoom(ctx, path.Dir(t[0].Copy))
+	if err == nil {
+		workers, err = workersFor(all, room, workers)
+	}
+	if err != nil {
 		return err
 	}
 
@@ -121,26 +140,52 @@ func (w Writer) copyAll(ctx context.Context, t host.Transaction) error {
 
 	compression := w.compression(ctx)
 
-	for i, c := range t {
-		if err := w.build(ctx, all[i], compression, c.Copy); err != nil {
-			return err
-		}
-
-		m := all[i].manifest
-		m.Auto = slices.Contains(strings.Fields(auto), c.Name)
-
-		m.Spares, err = w.saveEdits(ctx, m.Conffiles, c.Copy)
-		if err != nil {
-			return err
-		}
-
-		// The manifest is written last, so that it proves that the copy is complete.
-		if err := manifestFormat().Save(ctx, w.Tree, manifestOf(c), m, host.Attr{}); err != nil {
-			return err
-		}
+	if err := w.run(ctx, nil, "sh", "-ec", `rm -rf "$0"; mkdir -m 700 "$0"`, workDir); err != nil {
+		return err
 	}
 
-	return nil
+	return distribute(ctx, workers, len(all), func(ctx context.Context, worker, i int) error {
+		a := all[i]
+		a.Auto = slices.Contains(strings.Fields(auto), a.change.Name)
+
+		return w.copyOne(ctx, a, compression, path.Join(workDir, strconv.Itoa(worker)))
+	})
+}
+
+// distribute calls f for the numbers below n, in several workers. It stops at the first error, and returns that error.
+func distribute(ctx context.Context, workers, n int, f func(ctx context.Context, worker, i int) error) error {
+	group, ctx := errgroup.WithContext(ctx)
+
+	var taken atomic.Int64
+
+	for worker := range workers {
+		group.Go(func() error {
+			for i := int(taken.Add(1)) - 1; i < n; i = int(taken.Add(1)) - 1 {
+				if err := f(ctx, worker, i); err != nil {
+					return err
+				}
+			}
+
+			return nil
+		})
+	}
+
+	return group.Wait()
+}
+
+// copyOne makes the copy of a package. It replaces the directory buildRoot with the package's files.
+func (w Writer) copyOne(ctx context.Context, a archive, compression, buildRoot string) (err error) {
+	if err := w.build(ctx, a, compression, buildRoot); err != nil {
+		return err
+	}
+
+	a.Spares, err = w.saveEdits(ctx, a.Conffiles, a.change.Copy)
+	if err != nil {
+		return err
+	}
+
+	// The manifest is written last, so that it proves that the copy is complete.
+	return manifestFormat().Save(ctx, w.Tree, manifestOf(a.change), a.manifest, host.Attr{})
 }
 
 // saveEdits copies the edited conffiles to paths that start with prefix, and returns the value for manifest.Spares.
@@ -169,35 +214,50 @@ func (w Writer) copyFile(ctx context.Context, from, to string) error {
 	return w.run(ctx, nil, "sh", "-ec", script, "copy", from, to)
 }
 
-// makeRoom creates the directory for the copies. It fails unless the disk has room for all packages without
-// compression, which leaves some for apt's downloads, and for the largest package once more in buildRoot.
-func (w Writer) makeRoom(ctx context.Context, dir string, all []archive) error {
+// makeRoom creates the directory for the copies, and returns the free space of its disk in bytes.
+func (w Writer) makeRoom(ctx context.Context, dir string) (room int64, _ error) {
 	if _, err := w.Tree.Mkdir(host.PackageCopies, 0o755); err != nil {
-		return err
+		return 0, err
 	}
 
 	if _, err := w.Tree.Mkdir(dir, 0o700); err != nil {
-		return err
+		return 0, err
 	}
 
-	var total, largest, blocks, blockSize int64
-
-	for _, a := range all {
-		total += a.size
-		largest = max(largest, a.size)
-	}
+	var blocks, blockSize int64
 
 	out, err := w.query(ctx, "stat", "--file-system", "--format=%a %S", dir)
 	if err == nil {
 		_, err = fmt.Sscan(out, &blocks, &blockSize)
 	}
 
-	if needed := total + largest; err == nil && needed > blocks*blockSize {
-		return fmt.Errorf("%s has room for %d MiB, but %d MiB are needed: free some space there",
-			host.PackageCopies, blocks*blockSize>>20, needed>>20+1)
+	return blocks * blockSize, err
+}
+
+// workersFor returns how many workers fit on the disk, up to a limit. The disk needs room for all packages without
+// compression, which leaves some for apt's downloads, and for one more package per worker in workDir. The archives must
+// be sorted with the largest first.
+func workersFor(all []archive, room int64, limit int) (workers int, _ error) {
+	var needed int64
+	for _, a := range all {
+		needed += a.size
 	}
 
-	return err
+	for _, a := range all[:min(limit, len(all))] {
+		needed += a.size
+		if needed > room {
+			break
+		}
+
+		workers++
+	}
+
+	if workers == 0 {
+		return 0, fmt.Errorf("%s has room for %d MiB, but %d MiB are needed: free some space there",
+			host.PackageCopies, room>>20, needed>>20+1)
+	}
+
+	return workers, nil
 }
 
 // compression returns the fastest compression that dpkg-deb has. Debian 11 lacks zstd.
@@ -213,6 +273,7 @@ func (w Writer) compression(ctx context.Context) string {
 type archive struct {
 	manifest
 
+	change  host.PackageChange
 	control string
 	sources []string // the paths to read
 	renames []string // options of tar, for the sources that have another name in the package
@@ -293,12 +354,13 @@ func (a *archive) add(location, name string) {
 	}
 }
 
-// assemble is a script that fills a new buildRoot with the files on its standard input. Its arguments are options of tar.
-const assemble = `rm -rf ` + workDir + `; mkdir -m 700 ` + workDir + `; mkdir -m 755 ` + buildRoot + ` ` + buildRoot + `/DEBIAN
-tar -C / --no-recursion --null --verbatim-files-from "$@" -T - -cf - | tar -C ` + buildRoot + ` -xpf -`
+// assemble is a script that fills a new directory $0 with the files on its standard input. Its arguments are options of
+// tar.
+const assemble = `rm -rf "$0"; mkdir -m 755 "$0" "$0/DEBIAN"
+tar -C / --no-recursion --null --verbatim-files-from "$@" -T - -cf - | tar -C "$0" -xpf -`
 
-func (w Writer) build(ctx context.Context, a archive, compression, target string) error {
-	argv := append([]string{"bash", "-euo", "pipefail", "-c", assemble, "assemble"}, a.renames...)
+func (w Writer) build(ctx context.Context, a archive, compression, buildRoot string) error {
+	argv := append([]string{"bash", "-euo", "pipefail", "-c", assemble, buildRoot}, a.renames...)
 	if err := w.run(ctx, []byte(strings.Join(a.sources, "\x00")), argv...); err != nil {
 		return err
 	}
@@ -326,7 +388,7 @@ func (w Writer) build(ctx context.Context, a archive, compression, target string
 		return err
 	}
 
-	return w.run(ctx, nil, "dpkg-deb", "--nocheck", "-Z"+compression, "-z1", "--build", buildRoot, target) // which syncs the file
+	return w.run(ctx, nil, "dpkg-deb", "--nocheck", "-Z"+compression, "-z1", "--build", buildRoot, a.change.Copy) // which syncs the file
 }
 
 func (w Writer) run(ctx context.Context, stdin []byte, argv ...string) error {
