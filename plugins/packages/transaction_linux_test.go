@@ -49,6 +49,33 @@ func TestApt_transactions(t *testing.T) {
 	}
 }
 
+func TestApt_installsANewSeriesLastAndForGood(t *testing.T) {
+	t.Parallel()
+
+	root, run := inARoot()[0].boot(t)
+	h := &installed{T: t, root: root, run: run, packages: "apt"}
+	log := contract.Open(t, root).UndoLog("/var/lib/keel/undo")
+
+	h.sh(debtest.Functions + `echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/fast; rm -f /var/lib/apt/lists/deb*
+		offer web 1.1; offer db 1.1; install_now web db
+		script postinst false; suite=test-security offer db 2.0; refresh`)
+
+	for _, step := range []struct {
+		script string
+		want   string
+	}{
+		{"script postinst false; offer web 1.2", "web ii 1.1, db ii 1.1"},
+		{"offer web 1.3", "web ii 1.3, db iF 2.0"},
+	} {
+		h.sh(debtest.Functions + step.script)
+
+		r := drift.Ensure(t.Context(), h.target(contract.Machine(t, root, run).WithUndo(log), "upgrade=a"), drift.Options{})
+		if got := "web " + h.status("web") + ", db " + h.status("db"); got != step.want || r.Err == nil {
+			t.Fatalf("after %s: got %s, %v", step.script, got, r.Err)
+		}
+	}
+}
+
 func newestTransaction(log *host.UndoLog) (text string) {
 	records, _ := log.Records()
 

@@ -2,10 +2,12 @@ package packages
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/plugins/packages/dpkg"
+	"github.com/tlspu/keel/test/support/contract"
 	"github.com/tlspu/keel/test/support/hosttest"
 )
 
@@ -55,5 +57,32 @@ func TestStatus_reportsAMissedUpdateUntilItIsDealtWith(t *testing.T) {
 
 	if got := (Handler{}).Summary(&h.Tree.View, map[string]string{"upgrade": "a"}); got != "left out rsync (why); upgraded web 1 -> 2" {
 		t.Errorf("the summary is %q", got)
+	}
+}
+
+func TestUpgrade_sparesTheServicesOfExcludedPackages(t *testing.T) {
+	run := responses{
+		"dpkg-query": func(argv []string) (string, error) {
+			switch {
+			case slices.Contains(argv, "-W"):
+				return "dpkg\tamd64\tinstall\tinstalled\t1\ndb\tamd64\tinstall\tinstalled\t1\n", nil
+			case slices.Contains(argv, "db:amd64"):
+				return "/usr/bin/db\n/usr/lib/systemd/system/db@.service\n", nil
+			default:
+				return "", nil
+			}
+		},
+		"sh": func([]string) (string, error) { return "0::/system.slice/runs-db.service\n", nil },
+	}
+
+	root := t.TempDir()
+	put(t, root, map[string]string{"/run/systemd/system/a.service": ""})
+
+	j := &job{call: contract.Call(t, root, run, nil)}
+	j.want.upgrade = &upgrade{Selection: dpkg.Selection{Exclude: []string{"db*"}}, noRestart: []string{"listed.service"}}
+
+	got, err := j.versionChange(t.Context())
+	if want := []string{"runs-db.service", "db@*.service", "listed.service"}; !slices.Equal(got.Spare, want) || err != nil {
+		t.Errorf("got %q, %v, want %q", got.Spare, err, want)
 	}
 }
