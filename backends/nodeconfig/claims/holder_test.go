@@ -229,3 +229,42 @@ func TestSnapshot_IsCurrent(t *testing.T) {
 		}
 	}
 }
+
+func TestSnapshot_Set_replacesOnlyTheClaimsOfOneNodeConfig(t *testing.T) {
+	r, _ := hostWith(t, "etc/a", "", "etc/b", "")
+	r.Set("one", &Claimant{Claims: []handler.Claim{handler.Path("/etc/a"), handler.Path("/etc/b")}})
+	r.Set("two", holding("two", handler.Path("/etc/b")))
+
+	s := r.Snapshot()
+
+	expect := func(want ...string) {
+		t.Helper()
+
+		if free, err := s.Unclaimed([]string{"/etc/a", "/etc/b"}); !slices.Equal(free, want) || err != nil {
+			t.Errorf("got %q, %v, want %q", free, err, want)
+		}
+	}
+
+	expect()
+
+	earlier := s.Set("one", nil)
+	expect("/etc/a")
+
+	s.Set("one", earlier)
+	expect()
+}
+
+func TestSnapshot_IsVacant(t *testing.T) {
+	r, root := hostWith(t, "vacant/a", "", "direct/a", "", "linked/a", "", "above/a", "")
+	must.NoError(t, os.Symlink("linked", root+"/link"))
+
+	for _, file := range []string{"/direct/b", "/link/b", "/above/missing/b"} {
+		r.Set(file, holding(file, handler.Path(file)))
+	}
+
+	for dir, want := range map[string]bool{"/vacant": true, "/direct": false, "/linked": false, "/above": false} {
+		if got := r.Snapshot().IsVacant(dir); got != want {
+			t.Errorf("%s: got %t", dir, got)
+		}
+	}
+}
