@@ -135,6 +135,10 @@ func TestPrune_noticesWhatHappenedSinceAnotherNodeConfig(t *testing.T) {
 			second:    `rollout: {}, type: file, params: {path: /etc/real/second, content: text}`,
 			meanwhile: func(t *testing.T, r recipeHost, _ *Applier) { symlink(t, r) },
 		},
+		"a symlink of a restarted service": {
+			second:    `services: [a.service], type: file, params: {path: /etc/real/second, content: text}`,
+			meanwhile: func(t *testing.T, r recipeHost, _ *Applier) { symlink(t, r) },
+		},
 		"a new pass": {meanwhile: func(t *testing.T, r recipeHost, a *Applier) {
 			symlink(t, r)
 			a.BeginPass()
@@ -162,7 +166,10 @@ func TestPrune_noticesWhatHappenedSinceAnotherNodeConfig(t *testing.T) {
 			ensure := func(i int) error { return drift.Ensure(t.Context(), list[i].(*Run), drift.Options{}).Err }
 
 			must.NoError(t, ensure(0))
-			_ = ensure(1) // it fails in one case
+
+			if err := ensure(1); (err != nil) != strings.Contains(name, "failure") {
+				t.Fatalf("the second NodeConfig returns %v", err)
+			}
 
 			if tt.meanwhile != nil {
 				tt.meanwhile(t, r, list[0].(*Run).applier)

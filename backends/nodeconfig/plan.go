@@ -98,6 +98,10 @@ func (r *Run) planChanges(ctx context.Context, found drift.Report) (p plan, err 
 
 	p.journal, p.restart = journal.Around(p.expected())
 
+	for i, step := range p.restart {
+		p.restart[i] = r.asRestart(step)
+	}
+
 	hasWork := journal.MustApply || drift.Acts(p.restart) || !later.InSync()
 	if r.restartAt == len(r.resources) || !hasWork {
 		return p, nil
@@ -236,6 +240,19 @@ func (r *Run) asChange(step drift.Step) drift.Step {
 		}
 
 		return changed, err
+	}
+
+	return step
+}
+
+// asRestart wraps a step that restarts services, which may create directories, symlinks and mounts.
+func (r *Run) asRestart(step drift.Step) drift.Step {
+	if do := step.Do; do != nil {
+		step.Do = func(ctx context.Context) (changed bool, err error) {
+			defer r.applier.deciders.drop()
+
+			return do(ctx)
+		}
 	}
 
 	return step
