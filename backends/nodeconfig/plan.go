@@ -98,6 +98,10 @@ func (r *Run) planChanges(ctx context.Context, found drift.Report) (p plan, err 
 
 	p.journal, p.restart = journal.Around(p.expected())
 
+	for i, step := range p.restart {
+		p.restart[i] = r.asRestart(step)
+	}
+
 	hasWork := journal.MustApply || drift.Acts(p.restart) || !later.InSync()
 	if r.restartAt == len(r.resources) || !hasWork {
 		return p, nil
@@ -180,10 +184,14 @@ func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
 	}
 
 	step.Do = func(ctx context.Context) (changed bool, err error) {
-		r.inventory.deciders.drop()
+		wasPlain := res.hasOnlyRegularFiles()
 
 		changed, err = ensure(ctx)
 		res.succeeded = err == nil
+
+		if !wasPlain || !res.hasOnlyRegularFiles() {
+			r.applier.deciders.drop()
+		}
 
 		return changed, err
 	}
@@ -197,10 +205,6 @@ func (r *Run) resourceStep(res *resource, step drift.Step) drift.Step {
 func (r *Run) planPruning(ctx context.Context, p *plan, journal *restart.Plan) error {
 	pruner := pruner{inv: r.inventory, triggers: r.triggers}
 	resources := p.beforeRestart.resources
-
-	// The previews share a decider, but neither with an earlier plan nor with the steps.
-	r.inventory.deciders.drop()
-	defer r.inventory.deciders.drop()
 
 	for i, group := range pruner.groups(ctx) {
 		step, err := pruner.plan(ctx, group, i > 0)
@@ -236,6 +240,19 @@ func (r *Run) asChange(step drift.Step) drift.Step {
 		}
 
 		return changed, err
+	}
+
+	return step
+}
+
+// asRestart wraps a step that restarts services, which may create directories, symlinks and mounts.
+func (r *Run) asRestart(step drift.Step) drift.Step {
+	if do := step.Do; do != nil {
+		step.Do = func(ctx context.Context) (changed bool, err error) {
+			defer r.applier.deciders.drop()
+
+			return do(ctx)
+		}
 	}
 
 	return step
