@@ -10,7 +10,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/tlspu/keel/api/document"
 	"github.com/tlspu/keel/backends/jail/storage/rootfs"
@@ -25,6 +24,8 @@ type download struct {
 	source string    // the required name of the archive's top-level entry
 	to     localPath // the local path to which source is extracted
 	warn   func(text string)
+
+	keepsOwners bool // the copies get the owners and modes of the archive, which needs root
 
 	written map[string]fs.FileInfo // the regular files written so far, by their path relative to to.base
 }
@@ -75,15 +76,11 @@ func (d download) extractEntry(h *tar.Header, content io.Reader) error {
 		return err
 	}
 
-	// The copy belongs to the local user, so the jail must not be able to make it setuid, give it capabilities, or make
-	// it writable for others.
-	mode := fs.FileMode(h.Mode).Perm() &^ 0o022
-
 	switch {
 	case h.Typeflag == tar.TypeDir:
-		return d.to.inParent(name, func(dir *os.Root, base string) error { return makeDirectory(dir, base, mode) })
+		return d.to.inParent(name, func(dir *os.Root, base string) error { return d.makeDirectory(dir, base, h) })
 	case h.Typeflag == tar.TypeReg, h.Typeflag == tar.TypeGNUSparse:
-		return d.writeFile(name, mode, h.ModTime, content)
+		return d.writeFile(name, h, content)
 	case name == d.to.rest:
 		return errors.New("the source is a symlink or a special file: name a regular file or a directory")
 	case h.Typeflag == tar.TypeLink:
@@ -92,6 +89,32 @@ func (d download) extractEntry(h *tar.Header, content io.Reader) error {
 		d.skip(h)
 		return nil
 	}
+}
+
+// setAccess sets the owner and the mode of a new file or directory. A jail can never make a program setuid or setgid,
+// or give it capabilities.
+func (d download) setAccess(file *os.File, h *tar.Header) error {
+	mode := fs.FileMode(h.Mode).Perm()
+	isDir := h.Typeflag == tar.TypeDir
+
+	switch {
+	case d.keepsOwners && isDir:
+		mode |= h.FileInfo().Mode() & (fs.ModeSetgid | fs.ModeSticky)
+	case d.keepsOwners:
+	case isDir:
+		return file.Chmod(mode&^0o022 | 0o700) // the download still has to fill it
+	default:
+		return file.Chmod(mode &^ 0o022) // the jail must not make a file of the local user writable for others
+	}
+
+	// Some file systems have no owners, and the content matters more.
+	if err := file.Chown(h.Uid, h.Gid); err != nil {
+		d.warn(fmt.Sprintf("%s belongs to you, and not to %d:%d: %v", document.Quote(h.Name), h.Uid, h.Gid, errors.Unwrap(err)))
+
+		mode &^= 0o022
+	}
+
+	return file.Chmod(mode)
 }
 
 func (d download) skip(h *tar.Header) {
@@ -111,9 +134,8 @@ func (d download) localName(entry string) (string, error) {
 	return path.Join(d.to.rest, strings.TrimPrefix(name, source)), nil
 }
 
-// makeDirectory creates a directory, and leaves an existing directory unchanged. A new directory is always writable for
-// its owner, because the download still has to fill it.
-func makeDirectory(parent *os.Root, name string, mode fs.FileMode) error {
+// makeDirectory creates a directory, and leaves an existing directory unchanged.
+func (d download) makeDirectory(parent *os.Root, name string, h *tar.Header) error {
 	err := parent.Mkdir(name, 0o700)
 
 	isNew := err == nil
@@ -131,11 +153,16 @@ func makeDirectory(parent *os.Root, name string, mode fs.FileMode) error {
 		return nil
 	}
 
-	return dir.Chmod(".", mode|0o700)
+	file, err := dir.Open(".")
+	if err != nil {
+		return err
+	}
+
+	return errors.Join(d.setAccess(file, h), file.Close())
 }
 
 // writeFile creates a regular file. It removes an existing file or symlink first, and never writes into or through it.
-func (d download) writeFile(name string, mode fs.FileMode, modified time.Time, content io.Reader) error {
+func (d download) writeFile(name string, h *tar.Header, content io.Reader) error {
 	return d.to.inParent(name, func(dir *os.Root, base string) error {
 		if info, err := dir.Lstat(base); err == nil && !info.IsDir() {
 			_ = dir.Remove(base) // if this fails, the exclusive open below reports an error
@@ -147,7 +174,7 @@ func (d download) writeFile(name string, mode fs.FileMode, modified time.Time, c
 		}
 
 		_, err = io.Copy(file, content)
-		err = errors.Join(err, file.Chmod(mode))
+		err = errors.Join(err, d.setAccess(file, h))
 
 		info, statErr := file.Stat()
 		if err := errors.Join(err, statErr, file.Close()); err != nil {
@@ -156,7 +183,7 @@ func (d download) writeFile(name string, mode fs.FileMode, modified time.Time, c
 
 		d.written[name] = info
 
-		return dir.Chtimes(base, modified, modified)
+		return dir.Chtimes(base, h.ModTime, h.ModTime)
 	})
 }
 
@@ -182,6 +209,9 @@ func (d download) copyLinked(name string, h *tar.Header) error {
 		}
 		defer file.Close() //nolint:errcheck // read-only
 
-		return d.writeFile(name, info.Mode().Perm(), h.ModTime, file)
+		linked := *h
+		linked.Mode = int64(info.Mode().Perm())
+
+		return d.writeFile(name, &linked, file)
 	})
 }

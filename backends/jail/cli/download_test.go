@@ -15,6 +15,7 @@ import (
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // packEntries returns an archive. An entry is NAME, NAME/ for a directory, NAME>TARGET for a symlink, or NAME=TARGET
@@ -123,6 +124,38 @@ func TestDownload(t *testing.T) {
 				t.Errorf("private files have changed, or a file is setuid: %s", got)
 			}
 		})
+	}
+}
+
+func TestDownload_keepsOwnersOnlyOnRequest(t *testing.T) {
+	parts.Need(t, "root")
+
+	for keepsOwners, want := range map[bool]string{
+		true:  "70:71 2570\n72:73 775\n72:73 775\n",
+		false: "0:0 750\n0:0 755\n0:0 755\n",
+	} {
+		var packed bytes.Buffer
+
+		w := tar.NewWriter(&packed)
+		must.NoError(t, w.WriteHeader(&tar.Header{Name: "a", Typeflag: tar.TypeDir, Uid: 70, Gid: 71, Mode: 0o2570}))
+		must.NoError(t, w.WriteHeader(&tar.Header{Name: "a/program", Uid: 72, Gid: 73, Mode: 0o6775}))
+		must.NoError(t, w.WriteHeader(&tar.Header{Name: "a/link", Typeflag: tar.TypeLink, Linkname: "a/program", Uid: 72, Gid: 73}))
+
+		dir := t.TempDir()
+		d := must.Get(newDownload("a", true, localPath{base: dir, rest: "."}, dir))
+		d.keepsOwners = keepsOwners
+		must.NoError(t, d.extract(&packed))
+
+		var got string
+
+		for _, name := range []string{"/a", "/a/program", "/a/link"} {
+			info := must.Get(os.Stat(dir + name)).Sys().(*syscall.Stat_t)
+			got += fmt.Sprintf("%d:%d %o\n", info.Uid, info.Gid, info.Mode&0o7777)
+		}
+
+		if got != want {
+			t.Errorf("keepsOwners is %t: got\n%swant\n%s", keepsOwners, got, want)
+		}
 	}
 }
 

@@ -1,12 +1,8 @@
 package cli
 
 import (
-	"archive/tar"
-	"bufio"
-	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"net/url"
 	"os"
 	"path"
@@ -32,8 +28,9 @@ func extractCommand() plugin.Command {
 PATH is relative to the top of the volume. The only file of a dump is /dump.
 
 The copy is created in the directory DESTINATION, by default the current one, or
-else under that name. It belongs to you, and has no symlinks. The command
-overwrites nothing, and does not change the volume.`,
+else under that name. If you are root, it keeps its owners and modes. Otherwise
+it belongs to you. It has no symlinks, and no setuid or setgid programs. The
+command overwrites nothing, and does not change the volume.`,
 		Example: `  # Get a report back from the latest backup of the volume named uploads
   keel volume extract uploads 2026/report.pdf
 
@@ -64,6 +61,7 @@ func (s *extractSettings) run(ctx context.Context, env plugin.Env) error {
 		return err
 	}
 
+	files.keepsOwners = env.UID == 0
 	files.warn = func(text string) { deploy.Warn(env, text) }
 
 	query := url.Values{"path": {source}, "backup": {s.Backup}}
@@ -76,7 +74,7 @@ func (s *extractSettings) run(ctx context.Context, env plugin.Env) error {
 
 	created := path.Join(files.to.base, files.to.rest)
 
-	if err := files.extractInto(archive.Body); err != nil {
+	if err := files.extract(archive.Body); err != nil {
 		return fmt.Errorf("%s is incomplete: %w: remove it, and see the agent's log", created, err)
 	}
 
@@ -105,20 +103,4 @@ func (s *extractSettings) prepareDownload(ctx context.Context, source, destinati
 	}
 
 	return files, nil
-}
-
-// extractInto is like extract, for an archive of restic, which has no entry for the directory that was asked for.
-func (d download) extractInto(archive io.Reader) error {
-	var head bytes.Buffer
-
-	buffered := bufio.NewReader(archive)
-
-	if first, err := tar.NewReader(io.TeeReader(buffered, &head)).Next(); err != nil || path.Join("/", first.Name) != d.source {
-		top := &tar.Header{Name: d.source, Typeflag: tar.TypeDir, Mode: 0o700}
-		if err := d.extractEntry(top, nil); err != nil {
-			return err
-		}
-	}
-
-	return d.extract(io.MultiReader(&head, buffered))
 }

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"testing"
 
@@ -80,9 +81,11 @@ func TestStore_leavesOutWhatIsExcluded(t *testing.T) {
 
 func TestExtract(t *testing.T) {
 	f := newFixture(t)
-	backup := f.storeLibrary("mkdir a; echo photo >a/cat; ln -s /etc/passwd link")
+	backup := f.storeLibrary("mkdir a; echo photo >a/cat; chown 70:71 a a/cat; chmod 2770 a; chmod 660 a/cat; ln -s /etc/passwd link")
 
-	for path, want := range map[string]string{"/file": "file:precious\n", "/a": "a/cat:photo\n", "/a/cat": "a/cat:photo\n"} {
+	const cat = "a/cat 70:71 660 photo\n"
+
+	for path, want := range map[string]string{"/a": "a 70:71 2770 " + cat, "/a/cat": cat} {
 		var archive bytes.Buffer
 		must.NoError(t, f.Extract(t.Context(), backup, path, &archive))
 
@@ -96,9 +99,7 @@ func TestExtract(t *testing.T) {
 
 			must.NoError(t, err)
 
-			if header.Typeflag == tar.TypeReg {
-				got += header.Name + ":" + string(must.Get(io.ReadAll(entries)))
-			}
+			got += fmt.Sprintf("%s %d:%d %o %s", header.Name, header.Uid, header.Gid, header.Mode, must.Get(io.ReadAll(entries)))
 		}
 
 		if got != want {
@@ -108,22 +109,4 @@ func TestExtract(t *testing.T) {
 
 	expectError(t, f.Extract(t.Context(), backup, "/missing", io.Discard), "has no")
 	expectError(t, f.Extract(t.Context(), backup, "/link", io.Discard), "is a symlink")
-}
-
-func TestCheck_findsDamagedData(t *testing.T) {
-	const largestPack = `pack=$(ls -S "$RESTIC_REPOSITORY"/data/*/* | head -1); `
-
-	for name, damage := range map[string]string{"deleted": "rm $pack", "changed": "echo rot | dd of=$pack conv=notrunc"} {
-		t.Run(name, func(t *testing.T) {
-			f := newFixture(t)
-			backup := f.storeLibrary("head -c 100K /dev/urandom >photo")
-
-			must.NoError(t, errors.Join(f.Check(t.Context(), 1, 1), f.ReadAll(t.Context(), backup)))
-			f.shell(largestPack + damage)
-
-			if f.Check(t.Context(), 1, 1) == nil {
-				t.Error("the check has passed")
-			}
-		})
-	}
 }

@@ -19,11 +19,39 @@ type node struct {
 	Path     string      `json:"path"` // begins with a slash; bytes that are not UTF-8 have become U+FFFD
 	Type     string      `json:"type"`
 	Size     int64       `json:"size"`
+	UID      int         `json:"uid"`
+	GID      int         `json:"gid"`
 	Mode     fs.FileMode `json:"mode"`
 	Modified time.Time   `json:"mtime"`
 }
 
 func (n node) isDir() bool { return n.Type == "dir" }
+
+// header returns the tar header of a directory or a regular file.
+func (n node) header() *tar.Header {
+	const (
+		setgid = 0o2000
+		sticky = 0o1000
+	)
+
+	h := &tar.Header{Name: strings.TrimPrefix(n.Path, "/"), Uid: n.UID, Gid: n.GID, Mode: int64(n.Mode.Perm()), ModTime: n.Modified}
+	if !n.isDir() {
+		h.Size = n.Size
+		return h
+	}
+
+	h.Typeflag = tar.TypeDir
+
+	if n.Mode&fs.ModeSetgid != 0 {
+		h.Mode |= setgid
+	}
+
+	if n.Mode&fs.ModeSticky != 0 {
+		h.Mode |= sticky
+	}
+
+	return h
+}
 
 // walk calls visit for each node of a backup, and for a directory before its content. If paths are given, it only
 // visits those and their children.
@@ -66,8 +94,15 @@ func (r Repository) Extract(ctx context.Context, b Backup, path string, to io.Wr
 
 	dump := func(to io.Writer) error { return r.stream(ctx, workDir{}, to, "dump", "--no-lock", b.ID, path) }
 
+	archive := tar.NewWriter(to)
+
 	switch {
 	case found.isDir():
+		// restic's archive has no entry for the directory itself.
+		if err := archive.WriteHeader(found.header()); err != nil {
+			return err
+		}
+
 		return dump(to)
 	case found.Type == "" && b.Dump:
 		return jailapi.NotFound.Errorf("backup %s is a dump, whose only file is %s", b.ShortID(), dumpFile)
@@ -89,10 +124,7 @@ func (r Repository) Extract(ctx context.Context, b Backup, path string, to io.Wr
 		found.Mode = 0o600
 	}
 
-	archive := tar.NewWriter(to)
-	header := tar.Header{Name: strings.TrimPrefix(path, "/"), Size: found.Size, Mode: int64(found.Mode.Perm()), ModTime: found.Modified}
-
-	if err := archive.WriteHeader(&header); err != nil {
+	if err := archive.WriteHeader(found.header()); err != nil {
 		return err
 	}
 
