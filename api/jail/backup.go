@@ -23,7 +23,10 @@ const (
 	maxBackupInterval = 31 * 24 * time.Hour
 	maxKeptBackups    = 100_000
 
-	defaultVerifyInterval = 7 * 24 * time.Hour
+	day                   = 24 * time.Hour
+	defaultVerifyInterval = 7 * day
+
+	timeOfDay = "15:04" // the layout of Backup.At
 )
 
 // VerifyNever is the value of Backup.VerifyEvery that turns the scheduled verification off.
@@ -34,6 +37,7 @@ const VerifyNever = "never"
 type Backup struct {
 	Secret string    `json:"secret" yaml:"secret"`
 	Every  string    `json:"every" yaml:"every"`
+	At     string    `json:"at,omitempty" yaml:"at,omitempty"`
 	Keep   Retention `json:"keep,omitempty,omitzero" yaml:"keep,omitempty"`
 
 	VerifyEvery string   `json:"verifyEvery,omitempty" yaml:"verifyEvery,omitempty"`
@@ -55,6 +59,13 @@ func (Backup) fields() []field {
 			Description: "The time between two backups, from 1m to 744h.",
 			Since:       1,
 			Schema:      matching(`([0-9]+[hms])+`),
+		},
+		{
+			Key: "at",
+			Description: "The time of day at which a backup begins, such as 03:00, in the host's time zone. " +
+				"The field every must be a multiple of 24h. Default: the interval counts from the last backup.",
+			Since:  2,
+			Schema: matching(`([01]?[0-9]|2[0-3]):[0-5][0-9]`),
 		},
 		{
 			Key: "keep",
@@ -131,11 +142,36 @@ func (r Retention) String() string {
 
 // IsSet reports whether the volume is backed up.
 func (b Backup) IsSet() bool {
-	return b.Secret != "" || b.Every != "" || b.Keep != Retention{} || b.VerifyEvery != "" || b.Dump != nil || len(b.Exclude) > 0
+	hasSchedule := b.Every != "" || b.At != "" || b.VerifyEvery != ""
+
+	return hasSchedule || b.Secret != "" || b.Keep != Retention{} || b.Dump != nil || len(b.Exclude) > 0
 }
 
 // Interval returns the time between two backups, which it parses from the field Every.
 func (b Backup) Interval() (time.Duration, error) { return parseBackupInterval(b.Every) }
+
+// Next returns when the backup after the one at the given time is due. It reads the field At in the time zone of its
+// argument. The Backup must be valid.
+func (b Backup) Next(last time.Time) time.Time {
+	every, _ := b.Interval()
+
+	clock, err := time.Parse(timeOfDay, b.At)
+	if err != nil {
+		return last.Add(every)
+	}
+
+	// Count in calendar days, which have 23 or 25 hours when daylight saving time begins or ends.
+	after := func(days int) time.Time {
+		return time.Date(last.Year(), last.Month(), last.Day()+days, clock.Hour(), clock.Minute(), 0, 0, last.Location())
+	}
+
+	days := int(every / day)
+	if last.Before(after(0)) {
+		days--
+	}
+
+	return after(days)
+}
 
 // VerifyInterval returns the time between two verifications, which it parses from the field VerifyEvery. It returns 0
 // for [VerifyNever].
@@ -214,8 +250,14 @@ func (vv volumeValidator) backup(at document.Path, v Volume) {
 	vv.require(v.IsManaged(), at, "", "does not apply to a hostPath, unless the volume sets managed: true")
 	vv.check(BadName, at.Key("secret"), v.Backup.Secret, CheckName(v.Backup.Secret))
 
-	_, err := v.Backup.Interval()
+	every, err := v.Backup.Interval()
 	vv.check(BadPeriod, at.Key("every"), v.Backup.Every, err)
+
+	if v.Backup.At != "" {
+		_, err = time.Parse(timeOfDay, v.Backup.At)
+		vv.require(err == nil, at.Key("at"), v.Backup.At, "must be a time of day from 00:00 to 23:59, such as 03:00")
+		vv.require(every%day == 0, at.Key("every"), v.Backup.Every, "must be a multiple of 24h if at is set")
+	}
 
 	_, err = v.Backup.VerifyInterval()
 	vv.check(BadPeriod, at.Key("verifyEvery"), v.Backup.VerifyEvery, err)

@@ -83,8 +83,8 @@ func (b *backupScheduler) status(plan backupPlan) jailapi.BackupStatus {
 	}
 
 	// Due is never before the copy was created, so that a copy just restored from an old backup is not overdue.
-	every, _ := plan.Interval() // plans are valid
-	status.Due = slices.MaxFunc([]time.Time{history.Last.Add(every), plan.meta.Since}, time.Time.Compare)
+	next := plan.Next(history.Last.In(b.store.Now().Location())).UTC()
+	status.Due = slices.MaxFunc([]time.Time{next, plan.meta.Since}, time.Time.Compare)
 
 	// Report the last backup only if it is in the repository that is declared now.
 	config, _ := restic.ParseConfig(plan.Values) // the attempt reports the error

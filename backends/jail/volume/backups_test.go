@@ -495,3 +495,32 @@ type withoutSnapshots struct{ driver.Snapshots }
 func (withoutSnapshots) Take(context.Context, string, []string, driver.TakeOptions) error {
 	return errFault
 }
+
+func TestBackups_atATimeOfDay(t *testing.T) {
+	scenarios{
+		"it is in the host's zone, and a manual backup does not shift it": func(f *fixture) {
+			zone := time.FixedZone("", 5*60*60) // the test begins at 05:00 there
+
+			f.options.Now = func() time.Time { return time.Now().Add(f.offset).In(zone) }
+			f.restart()
+
+			declared := &f.declare("data").Backups[0]
+			declared.Every = "24h"
+			declared.At = "03:00"
+
+			f.hasMade(1, 0)
+
+			f.offset += 10 * time.Hour
+			f.do(errorOf(f.Backups.Take(f.ctx, "data")))
+
+			f.hasMade(2, 12*time.Hour-time.Minute)
+			f.hasMade(3, time.Minute)
+			f.hasMade(3, 24*time.Hour-time.Minute)
+
+			f.Log("the host is off for two nights")
+			f.hasMade(4, 30*time.Hour)
+			f.hasMade(4, 18*time.Hour)
+			f.hasMade(5, time.Minute)
+		},
+	}.run(t)
+}
