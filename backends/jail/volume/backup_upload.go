@@ -43,7 +43,10 @@ type upload struct {
 	err        error
 
 	attachments []string // their keys
-	attachErr   error    // does not keep the data from being backed up
+
+	// These errors do not keep the data from being backed up.
+	repairErr error
+	attachErr error
 }
 
 func (b *backupScheduler) backUp(ctx context.Context, plans []backupPlan, manual bool) (made []jailapi.Backup, err error) {
@@ -56,6 +59,7 @@ func (b *backupScheduler) backUp(ctx context.Context, plans []backupPlan, manual
 	run := &backupRun{backupScheduler: b, manual: manual}
 	for _, plan := range plans {
 		u := &upload{backupPlan: plan}
+		u.repairErr = b.store.repair(ctx, plan)
 		u.attachments, u.attachErr = run.attach(ctx, plan)
 
 		run.uploads = append(run.uploads, u)
@@ -68,7 +72,7 @@ func (b *backupScheduler) backUp(ctx context.Context, plans []backupPlan, manual
 
 		if u.err == nil {
 			made = append(made, backup.Describe(u.backup, u.meta.ID))
-			u.err = errors.Join(run.remember(ctx, u), u.attachErr)
+			u.err = errors.Join(run.remember(ctx, u), u.repairErr, u.attachErr)
 		}
 	}
 

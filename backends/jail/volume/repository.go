@@ -29,6 +29,7 @@ type Repository interface {
 	Extract(ctx context.Context, b restic.Backup, path string, to io.Writer) error
 	ReadAll(ctx context.Context, b restic.Backup) error
 	Check(ctx context.Context, part, parts int) error
+	Repair(ctx context.Context, packs []string) error
 
 	Attachments(ctx context.Context) ([]restic.Attachment, error)
 	StoreAttachment(ctx context.Context, key, machine string, write restic.Dump) error

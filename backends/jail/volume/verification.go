@@ -34,6 +34,7 @@ type verification struct {
 	isScheduled bool
 
 	subjects []*subject
+	suspect  *subject // the one whose repository has failed
 	proof    backup.Proof
 	notes    []string
 }
@@ -49,10 +50,16 @@ type subject struct {
 
 func (s *subject) isLibrary() bool { return s.source.isLibrary(s.latest) }
 
-func (s *subject) explain(err error) error {
+// errFailedCheck is wrapped by the error for a repository with a library, in which restic check has found an error.
+var errFailedCheck = errors.New("has failed restic check")
+
+// explain adds the backup to an error in reading it.
+func (v *verification) explain(s *subject, err error) error {
 	if err == nil {
 		return nil
 	}
+
+	v.suspect = s
 
 	return fmt.Errorf("backup %s of volume %s cannot be restored: %w", s.latest.ShortID(), s.Volume, err)
 }
@@ -108,7 +115,7 @@ func (v *verification) run(ctx context.Context) error {
 
 	for _, step := range []func(context.Context) error{v.checkLibraries, v.checkProject, v.rehearse, v.readRemaining} {
 		if err := step(ctx); err != nil {
-			return err
+			return v.diagnose(ctx, err)
 		}
 	}
 
@@ -149,7 +156,9 @@ func (v *verification) checkLibraries(ctx context.Context) error {
 		part, parts := s.partToRead()
 
 		if err := s.source.repository.Check(ctx, part, parts); err != nil {
-			return fmt.Errorf("the repository of library %s has failed restic check: %w", s.Volume, err)
+			v.suspect = s
+
+			return fmt.Errorf("the repository of library %s %w: %w", s.Volume, errFailedCheck, err)
 		}
 
 		if parts > 1 {
@@ -217,6 +226,7 @@ func (v *verification) checkProject(ctx context.Context) error {
 
 		if err != nil {
 			repository.lock.attachments.damaged.Store(key, true)
+			v.suspect = newest
 
 			return fmt.Errorf("%s, which belongs to backup %s, cannot be restored: %w", key, newest.latest.ShortID(), err)
 		}
@@ -247,7 +257,7 @@ func (v *verification) readRemaining(ctx context.Context) error {
 		}
 
 		if err := s.source.repository.ReadAll(ctx, s.latest); err != nil {
-			return s.explain(err)
+			return v.explain(s, err)
 		}
 	}
 
@@ -286,6 +296,7 @@ func (v *verification) save(ctx context.Context, took time.Duration) (err error)
 			l.History.Trusted = []string{s.latest.ShortID()}
 			l.History.Verified = now
 			l.History.Proof = proof
+			l.History.Damage = backup.Damage{}
 		})
 
 		err = errors.Join(err, saveErr)

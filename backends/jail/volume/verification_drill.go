@@ -76,7 +76,7 @@ func (v *verification) checkLoadable() error {
 		}
 
 		if _, err := v.store.Copies.Prepare(s.Jail); err != nil {
-			return s.explain(err)
+			return v.explain(s, err)
 		}
 	}
 
@@ -157,7 +157,7 @@ func (v *verification) judge(ctx context.Context, drill Drill, budget int64) err
 				err := s.source.extract(ctx, s.latest, dir, budget)
 				s.isRestored = err == nil
 
-				return s.explain(err)
+				return v.explain(s, err)
 			}
 		}
 	}

@@ -3,6 +3,7 @@ package volume
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -154,7 +155,14 @@ func (v *Verifier) isDue(plan backupPlan) bool {
 	now := v.store.Now()
 	due := plan.verifyDue()
 
-	if due.IsZero() || v.backups.verifications.failureOf(plan.Volume).isPausing(now) {
+	failure := v.backups.verifications.failureOf(plan.Volume)
+
+	// The first backup after a repair should be verified at once.
+	failedAt := failure.retry.Add(-failure.pause).Truncate(time.Second)
+	isRepaired := errors.Is(failure.err, errDamaged) && !plan.meta.History.Last.Before(failedAt) &&
+		plan.meta.History.Damage.Repository == ""
+
+	if due.IsZero() || (failure.isPausing(now) && !isRepaired) {
 		return false
 	}
 

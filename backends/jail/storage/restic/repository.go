@@ -128,29 +128,41 @@ func (r Repository) Store(ctx context.Context, dir string, b Backup) (id string,
 
 		work.liveSince = liveSince
 
-		var args []string
+		id, size, err = r.backUp(ctx, work, r.storeArguments(work, b))
 
-		switch {
-		case b.Parent == "":
-			args = append(b.arguments(), "--force", ".")
-		case b.Live:
-			args = append(b.arguments(), "--parent", b.Parent, ".")
-		default:
-			args = append(b.arguments(), "--parent", b.Parent, "--ignore-inode", ".")
+		// If a repair has removed data of the parent from the index, restic stores what it can again, but reports an
+		// incomplete backup.
+		if f, ok := errors.AsType[*failure](err); ok && f.status == exitIncomplete && b.Parent != "" {
+			if r.lacksData(ctx, b.Parent) {
+				b.Parent = ""
+			}
+
+			id, size, err = r.backUp(ctx, work, r.storeArguments(work, b))
 		}
-
-		if work.extra != "" {
-			args = append(args, "/"+note)
-		}
-
-		_, inside := r.sandbox(work)
-
-		id, size, err = r.backUp(ctx, work, append(args, excludeOptions(inside, b.Exclude)...))
 
 		return err
 	})
 
 	return id, size, err
+}
+
+func (r Repository) storeArguments(work workDir, b Backup) (args []string) {
+	switch {
+	case b.Parent == "":
+		args = append(b.arguments(), "--force", ".")
+	case b.Live:
+		args = append(b.arguments(), "--parent", b.Parent, ".")
+	default:
+		args = append(b.arguments(), "--parent", b.Parent, "--ignore-inode", ".")
+	}
+
+	if work.extra != "" {
+		args = append(args, "/"+b.Note)
+	}
+
+	_, inside := r.sandbox(work)
+
+	return append(args, excludeOptions(inside, b.Exclude)...)
 }
 
 // excludeOptions returns restic's options for the patterns of a volume that restic sees at dir. restic matches
@@ -282,7 +294,7 @@ func (r Repository) Forget(ctx context.Context, ids []string, prune bool) error 
 
 	_, err := r.run(ctx, workDir{}, args...)
 
-	return err
+	return r.explainLoss(ctx, err)
 }
 
 // List returns the backups of all volumes with the given name, oldest first. For [jailapi.AllVolumes], it returns the

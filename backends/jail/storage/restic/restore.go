@@ -19,6 +19,7 @@ import (
 const (
 	restoresHolesSince    = 15
 	keepsBinaryLinksSince = 17
+	repairsPacksSince     = 17
 )
 
 const (

@@ -108,13 +108,19 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 // minutes, even if the key is wrong or the bucket is missing.
 const openRetry = "Stat(<config/>) returned error, retrying after "
 
+// lostPack matches the line that restic before 0.17 prints when it retries reading a pack file that does not exist. It
+// keeps retrying each file for most of a minute.
+var lostPack = regexp.MustCompile(
+	`Load\(<data/[0-9a-f]+>.* retrying after [0-9.]+s: .*((?i)does not exist|no such file|not ?found)`)
+
 // An errorOutput collects the standard error of restic, and interrupts restic after repeated failures to open the
-// repository.
+// repository, or to find a pack file.
 type errorOutput struct {
 	limitedBuffer
 
 	interrupt func()
-	openErr   []byte // why restic was interrupted
+	isPatient bool   // see workDir
+	cause     []byte // why restic was interrupted
 }
 
 func (e *errorOutput) Write(p []byte) (int, error) {
@@ -126,7 +132,13 @@ func (e *errorOutput) Write(p []byte) (int, error) {
 		line, _, _ := bytes.Cut(last, []byte("\n"))
 		_, cause, _ := bytes.Cut(line, []byte(": "))
 
-		e.openErr = append([]byte("unable to open config file: "), cause...)
+		e.cause = append([]byte("unable to open config file: "), cause...)
+		e.interrupt()
+	}
+
+	// The pattern skips the first retries, whose delays are printed in milliseconds.
+	if line := lostPack.Find(p); line != nil && !e.isPatient {
+		e.cause = slices.Clone(line)
 		e.interrupt()
 	}
 
@@ -138,6 +150,9 @@ func (e *errorOutput) Write(p []byte) (int, error) {
 type workDir struct {
 	path     string
 	writable bool // restic may write to path; a local repository is then read-only
+
+	isScratch bool // restic may write both to path and to a local repository
+	isPatient bool // restic goes on after a pack file that is missing
 
 	// liveSince is when the backup began, if a jail may delete files while restic reads them. Otherwise it is zero.
 	liveSince time.Time
@@ -163,7 +178,7 @@ func (r Repository) sandbox(dir workDir) (box confined.Sandbox, inside string) {
 	switch {
 	case dir.path == "":
 		inside = "/"
-	case dir.writable:
+	case dir.writable, dir.isScratch:
 		inside = box.Write(dir.path)
 	default:
 		inside = box.Read(dir.path)
@@ -214,7 +229,7 @@ func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args
 	})
 	defer stop()
 
-	stderr := errorOutput{interrupt: interrupt}
+	stderr := errorOutput{interrupt: interrupt, isPatient: dir.isPatient}
 
 	box, inside := r.sandbox(dir)
 
@@ -249,8 +264,8 @@ func (r Repository) stream(ctx context.Context, dir workDir, out io.Writer, args
 	switch {
 	case err == nil && status == 0 && !isPartial:
 		return nil
-	case stderr.openErr != nil:
-		return &failure{status: 1, message: r.summary(stderr.openErr), stderr: string(stderr.data)}
+	case stderr.cause != nil:
+		return &failure{status: 1, message: r.summary(stderr.cause), stderr: string(stderr.data)}
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return &failure{message: "it has timed out: " + r.summary(stderr.data)}
 	case ctx.Err() != nil:

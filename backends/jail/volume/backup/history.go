@@ -30,6 +30,7 @@ type History struct {
 	Trusted  []string  `json:"trusted,omitempty"`
 	Verified time.Time `json:"verified,omitzero"`
 	Proof    Proof     `json:"proof,omitzero"`
+	Damage   Damage    `json:"damage,omitzero"`
 
 	Since  time.Time `json:"since,omitzero"` // when the volume first needed a backup, or last changed its repository
 	Pruned time.Time `json:"pruned,omitzero"`
@@ -51,6 +52,12 @@ type Proof struct {
 	// Worked names the jails whose copies have worked. Version is a digest of the specs and images of that time.
 	Worked  []string `json:"worked,omitempty"`
 	Version string   `json:"version,omitempty"`
+}
+
+// A Damage is what a verification has found wrong with a repository. It is kept until the repository is repaired.
+type Damage struct {
+	Repository string   `json:"repository"`      // see restic.Config.Fingerprint
+	Packs      []string `json:"packs,omitempty"` // see restic.DamageError
 }
 
 // Inherit returns the History for a volume that is restored from the given backup. That backup, and
