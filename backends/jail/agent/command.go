@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"strconv"
 	"strings"
 	"time"
@@ -154,6 +155,17 @@ func defaultSettings() settings {
 		HealthAddr:      "127.0.0.1:7623",
 		ingressSettings: defaultIngress(),
 	}
+}
+
+// SettingType returns the Go type of one of the agent's settings, which is named like its flag.
+func SettingType(name string) (reflect.Type, bool) {
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[settings]()) {
+		if flag, isSetting := field.Tag.Lookup("flag"); isSetting && flag == name {
+			return field.Type, true
+		}
+	}
+
+	return nil, false
 }
 
 // checkLimits returns an error if keep-snapshots or backup-max-pause is out of range.

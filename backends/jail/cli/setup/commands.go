@@ -1,5 +1,5 @@
 // Package setup implements keel cluster init, join, use-etcd and restore, which make a Linux server with systemd part
-// of a cluster, and keel cluster backups. Package plugins/all registers them through [Commands].
+// of a cluster, keel cluster backups, and keel jail-agent set. Package plugins/all registers them through [Commands].
 //
 // The setup commands check the host, edit the settings file and start the services, as an operator would otherwise do
 // by hand. Each command can be repeated. A server represents the host, and a settingsFile its /etc/keel/keel.yaml.
@@ -53,7 +53,7 @@ type joinSettings struct {
 func Commands() []plugin.Command {
 	ranges := clusterSettings{ClusterCIDR: controlplane.DefaultClusterCIDR, ServiceCIDR: controlplane.DefaultServiceCIDR}
 
-	return []plugin.Command{{
+	return []plugin.Command{setCommand(), {
 		Name:    "cluster init",
 		Args:    "NAME[:PORT]",
 		Summary: "make this server the control plane and the first node",

@@ -26,6 +26,8 @@ const (
 	controlPlaneSection = "controlplane"
 )
 
+const settingsPath = "/etc/keel/keel.yaml"
+
 // A server is the host that a command sets up.
 type server struct {
 	env      plugin.Env
@@ -43,7 +45,7 @@ func openServer(env plugin.Env) (*server, error) {
 	}
 
 	// The services always read this file, even if --config names another one for this command.
-	settings, err := readSettings("/etc/keel/keel.yaml")
+	settings, err := readSettings(settingsPath)
 
 	return &server{env: env, settings: settings}, err
 }
