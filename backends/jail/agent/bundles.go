@@ -68,16 +68,19 @@ func (s settings) addTo(b *bundle.Bundle) {
 		}
 	}
 
-	addTimer(b, systemdDir)
+	addTimers(b, systemdDir)
 }
 
-// addTimer notes whether the application has nightly updates. It leaves out a timer whose units have drop-ins, because
-// the plain units would do something else, and because a recovery installs no commands for root to run.
-func addTimer(b *bundle.Bundle, units string) {
+// addTimers notes whether the host sends alerts, and whether the application has nightly updates. It leaves out a timer
+// whose units have drop-ins, because the plain units would do something else, and because a recovery installs no
+// commands for root to run.
+func addTimers(b *bundle.Bundle, units string) {
 	exists := func(name string) bool {
 		_, err := os.Lstat(units + name)
 		return err == nil
 	}
+
+	b.HasAlerts = exists("timers.target.wants/" + bundle.AlertTimer)
 
 	timer := bundle.UpdateTimer(b.Directory)
 	dropIns := []string{timer + ".d", strings.TrimSuffix(timer, "timer") + "service.d", "keel-update@.timer.d", "keel-update@.service.d"}

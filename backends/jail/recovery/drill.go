@@ -12,6 +12,7 @@ import (
 func isolate(b *bundle.Bundle) {
 	b.Ingresses = nil
 	b.HasTimer = false
+	b.HasAlerts = false
 
 	b.Jails = slices.DeleteFunc(b.Jails, func(jail *apijail.Jail) bool {
 		needsHost := jail.Spec.UnisolatedField() != "" || len(jail.Spec.Devices) > 0

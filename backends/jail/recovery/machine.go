@@ -26,6 +26,8 @@ const (
 	configFile   = "/etc/keel/keel.yaml"
 	agentSection = "jail-agent"
 	agentUnit    = "keel-jail-agent.service"
+
+	enabledTimers = "/etc/systemd/system/timers.target.wants/"
 )
 
 // A machine holds the changes that a recovery makes outside the project: the agent's settings, and the timer.
@@ -36,6 +38,8 @@ type machine struct {
 	config  *config
 	timer   string
 	leftOut []string
+
+	lacksAlerts bool // the original host has sent alerts, and this one does not
 }
 
 // newMachine plans the changes. The repository is the path of a local one, which the agent must be allowed to read.
@@ -61,6 +65,11 @@ func newMachine(b *bundle.Bundle, socket, repository string) (m machine, err err
 
 	for _, name := range m.config.kept {
 		m.leftOut = append(m.leftOut, fmt.Sprintf("the agent's %s, which has another value in %s", name, configFile))
+	}
+
+	if _, err := os.Lstat(enabledTimers + bundle.AlertTimer); err != nil && b.HasAlerts {
+		m.lacksAlerts = true
+		m.leftOut = append(m.leftOut, "the host's alerts")
 	}
 
 	if !m.isManaged {

@@ -110,6 +110,11 @@ func (r *recovery) perform(ctx context.Context) error {
 		r.printf("the drill of application %s has succeeded; %s", r.bundle.Application, r.howToEndDrill())
 	}
 
+	if r.machine.lacksAlerts {
+		deploy.Warn(r.env, "the original host sent alerts, and this one does not: add the section alert to "+configFile+
+			", and run keel alert --test and systemctl enable --now "+bundle.AlertTimer)
+	}
+
 	return nil
 }
 

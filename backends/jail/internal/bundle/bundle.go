@@ -39,6 +39,10 @@ type Bundle struct {
 	Settings Settings `json:"settings"`
 	HasTimer bool     `json:"hasTimer"` // see UpdateTimer
 
+	// HasAlerts is set if the host sends alerts. A recovery only says so: the channels belong to the whole host, and a
+	// forged backup could send its problems to somebody else.
+	HasAlerts bool `json:"hasAlerts,omitempty"`
+
 	// LeftOut describes the parts of the application that are in no backup.
 	LeftOut []string `json:"leftOut"`
 

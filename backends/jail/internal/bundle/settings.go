@@ -35,6 +35,9 @@ func KindOf(setting string) SettingKind {
 	}
 }
 
+// AlertTimer is the systemd timer that sends the alerts of a host.
+const AlertTimer = "keel-alert.timer"
+
 // UpdateTimer returns the name of the systemd timer that updates the project in a directory. It escapes the path as
 // systemd-escape --path does.
 func UpdateTimer(dir string) string {
