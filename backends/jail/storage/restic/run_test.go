@@ -46,8 +46,8 @@ func TestFailure_isOnlyMissingIfTheStorageSaysSo(t *testing.T) {
 			_, _ = retried.Write([]byte(openRetry + "1.2s: " + cause + "\n"))
 		}
 
-		if interrupts != 1 || string(retried.openErr) != "unable to open config file: "+cause {
-			t.Errorf("%s: %d interrupts, for %s", cause, interrupts, retried.openErr)
+		if interrupts != 1 || string(retried.cause) != "unable to open config file: "+cause {
+			t.Errorf("%s: %d interrupts, for %s", cause, interrupts, retried.cause)
 		}
 
 		for _, stderr := range []string{string(retried.data), "Fatal: " + cause + "\n" + openQuestion} {
