@@ -3,6 +3,7 @@ package jails
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -22,7 +23,7 @@ import (
 
 // A loss is a network on which a host with the project /srv/app is replaced by a blank one.
 type loss struct {
-	*testing.T
+	testing.TB
 
 	network *machine.Switch
 	rest    *restServer
@@ -34,17 +35,21 @@ const inProject = "cd /srv/app; "
 func newLoss(t *testing.T) *loss {
 	t.Parallel()
 
+	return startLoss(t)
+}
+
+func startLoss(t testing.TB) *loss {
 	network := machine.NewSwitch(t, "192.0.2.254/24")
 
-	return &loss{T: t, network: network, rest: startRestServer(t, network, 0)}
+	return &loss{TB: t, network: network, rest: startRestServer(t, network, 0)}
 }
 
 // boot returns a host that has nothing but Keel and restic.
 func (l *loss) boot() host {
 	l.hosts++
 
-	node := boot(l.T)
-	l.network.Attach(l.T, node.Host, fmt.Sprintf("192.0.2.%d/24", 10+l.hosts))
+	node := boot(l.TB)
+	l.network.Attach(l.TB, node.Host, fmt.Sprintf("192.0.2.%d/24", 10+l.hosts))
 	node.installRestic()
 
 	return node
@@ -57,7 +62,7 @@ func (l *loss) restSecret() string {
 
 // deploy starts one of testdata/apps with an override file, and stores a note.
 func (l *loss) deploy(node host, app application, override string) deployment {
-	parts.Need(l.T, app.root, "dumps-root")
+	parts.Need(l.TB, app.root, "dumps-root")
 
 	peer := startRegistry(node, l.network)
 	for _, image := range app.images {
@@ -95,8 +100,8 @@ func (l *loss) replace(old host) host {
 
 // startSFTP boots a server with OpenSSH, and returns a script that sets the variables of a repository on it.
 func (l *loss) startSFTP() (server host, variables string) {
-	server = host{l.T, machine.Boot(l.T, machine.Options{Root: "server-root"})}
-	l.network.Attach(l.T, server.Host, "192.0.2.3/24")
+	server = host{l.TB, machine.Boot(l.TB, machine.Options{Root: "server-root"})}
+	l.network.Attach(l.TB, server.Host, "192.0.2.3/24")
 
 	server.sh(`useradd -m -p '*' backups; ssh-keygen -A; ssh-keygen -q -t ed25519 -N '' -f key
 		install -D -m 644 key.pub /home/backups/.ssh/authorized_keys; systemctl restart ssh`)
@@ -361,4 +366,51 @@ func TestVerification_findsDamage(t *testing.T) {
 	node.sh(inProject + "echo corrupt >db/rows; keel volume backup " + db + "; echo row >db/rows")
 	node.fails("keel volume verify --probe-timeout 5s "+db, "jail app-db does not work on backup")
 	node.fails("ls /var/db/keel/data | grep _verify", "^$")
+}
+
+// TestRecover_fromTheCopyOfARepairedRepository follows the manual for a nightly backup, a repair, one file and a second
+// copy. The first repository is then lost with the host.
+func TestRecover_fromTheCopyOfARepairedRepository(t *testing.T) {
+	l := newLoss(t)
+	old, _, db := l.deployGallery("head -c 5M /dev/urandom >db/report.txt; chown 70:71 db/report.txt; chmod 660 db/report.txt")
+	files := old.sh(checksums)
+
+	follow := func(heading string) string {
+		return strings.ReplaceAll(old.commands(dataGuide, heading), "uploads", db)
+	}
+
+	nightly := strings.TrimSpace(doctest.Section(t, dataGuide, "Back up every night").Code(t, "yaml"))
+	old.write("/srv/app/compose.override.yaml", l.restSecret()+strings.Replace(galleryBackups, "backup: {secret: backups, every: 24h}", nightly, 1))
+	old.sh(inProject + "keel compose up -d --wait; systemctl enable keel-alert.timer")
+	old.eventually("keel status | grep 'application/app: backups last verified 20'")
+	old.prints("date +%R -d @$(curl -s 127.0.0.1:7623/metrics | awk '/^keel_volume_backup_due.*"+db+"/ { printf \"%d\", $2 }')", "^03:00$")
+
+	size := func(file string) int { return int(must.Get(os.Stat(file)).Size()) }
+	packs := must.Get(filepath.Glob(l.rest.dir + "/keel/data/*"))
+	report := slices.MaxFunc(packs, func(a, b string) int { return size(a) - size(b) })
+
+	t.Log("a corrupt pack is repaired, or the error says what to do with it")
+	old.must(os.WriteFile(report, make([]byte, size(report)), 0o600))
+	old.fails("keel volume verify "+db, "the repository is damaged, so run keel volume backup")
+
+	if out, err := old.try("keel volume backup " + db); err != nil {
+		if !strings.Contains(out, "move the file "+filepath.Base(report)) {
+			t.Fatalf("the backup has failed: %s", out)
+		}
+
+		old.must(os.Remove(report))
+	}
+
+	old.sh(follow("Repair a damaged repository"))
+	old.eventually("keel status")
+	old.prints(follow("Get one file back")+"cmp report.txt /srv/app/db/report.txt; stat -c '%u:%g %a' report.txt", "\n70:71 660$")
+
+	old.sh(l.rest.variables("keel") + "SECOND=" + l.rest.url + "/second/\n" + doctest.Section(t, dataGuide, "Keep a second copy").Code(t, "sh"))
+
+	node := l.replace(old)
+	node.must(os.RemoveAll(l.rest.dir + "/keel"))
+
+	node.prints(l.rest.variables("second")+node.recoveryIn("Recover a Compose application"),
+		"(?s)Not recovered:.*the host's alerts.*is recovered.*the original host sent alerts")
+	node.hasChecksums(files)
 }
