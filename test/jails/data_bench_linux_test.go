@@ -242,55 +242,81 @@ func BenchmarkLibraryBackup(b *testing.B) {
 	})
 }
 
-// BenchmarkLibraryRestore compares the restore of an empty library with restic, and measures the most memory that the
-// agent and its restic use together. It also compares the backup of a small volume with and without an unchanged project.
+// unverified declares a backup that no verification disturbs.
+const unverified = "backup: {secret: backups, every: 24h, verifyEvery: never}"
+
+// BenchmarkLibraryRestore compares the restore of an empty library of 1,000 MiB with restic, and measures the most
+// memory that Keel's processes use together meanwhile. Both times include writing the files to the disk.
 //
-// The aims are 1.1 times restic's time, 300 MiB, and 1.1 times the backup without a project.
+// The aims are 1.1 times restic's time, and 300 MiB beside restic's own memory.
 func BenchmarkLibraryRestore(b *testing.B) {
 	onFileSystem(b, "default", func(b *testing.B, node host, repository *restServer) {
 		const (
-			rounds   = 3
-			backup   = "backup: {secret: backups, every: 24h, verifyEvery: never}"
-			watchRSS = `(while sleep 0.1; do ps -o rss= -p "$(systemctl show -P MainPID keel-jail-agent)" -C restic |
-				awk '{ sum += $1 } END { print sum }'; done >>rss) >/dev/null 2>&1 & trap "kill $!" EXIT` + "\n"
+			rounds = 5
+
+			// It runs during both restores, because it takes some time itself.
+			watchRSS = `(while sleep 0.5; do ps -o rss= -C keel,exe | awk '{ sum += $1 } END { print sum }'; done >>rss) >/dev/null 2>&1 &
+				trap "kill $!" EXIT` + "\n"
 		)
 
 		node.sh("keel image import base/busybox /images/busybox.tar.gz")
-		node.sh(node.declare("store", "exec sleep 1d", "volumes: [{name: data, mountPath: /data, library: true, "+backup+"}]") + " --wait")
+		node.sh(node.declare("store", "exec sleep 1d", "volumes: [{name: data, mountPath: /data, library: true, "+unverified+"}]") + " --wait")
 		node.sh("cd " + volumeDirectory + "; for i in $(seq 50); do mkdir $i; head -c 20M /dev/urandom | split -b 1M - $i/; done")
-		node.sh("keel volume backup data")
 
-		latest := node.sh("keel volume backups data | awk 'END { print $1 }'")
-		plain := repository.variables("keel") + "restic restore " + latest + " --target /var/db/keel/plain; sync -f /var/db/keel"
+		latest := node.sh("keel volume backup data | awk '{ print $3 }'")
+		plain := repository.variables("keel") + "restic restore " + latest + " --target " + volumeDirectory
 
-		var keel, restic, with, without []float64
+		node.sh(awaitRestic)
+
+		restore := func(script string) float64 {
+			node.sh("rm -r " + volumeDirectory + "/*; sync -f /var/db/keel")
+			defer node.prints("find "+volumeDirectory+" -type f -size 1048576c | wc -l", "^1000$")
+
+			return node.seconds(watchRSS + script + "; sync -f /var/db/keel")
+		}
+
+		var keel, restic []float64
 
 		for range rounds {
-			node.sh("rm -rf /var/db/keel/plain " + volumeDirectory + "/*; sync -f /var/db/keel")
-			restic = append(restic, node.seconds(watchRSS+plain))
-
-			node.sh("rm -r rss /var/db/keel/plain; sync -f /var/db/keel")
-			keel = append(keel, node.seconds(watchRSS+"keel volume restore data --yes "+latest))
+			restic = append(restic, restore(plain))
+			keel = append(keel, restore("keel volume restore data --yes "+latest))
 		}
 
 		b.Logf("Keel %.2f s, restic %.2f s", keel, restic)
 		b.ReportMetric(median(keel)/median(restic), "restore-s/restic")
-		b.ReportMetric(node.number("sort -n rss | tail -1")/1024, "restore-MiB")
-
-		node.write("/srv/app/compose.yaml", "services: {web: {image: '"+registry+"/library/busybox:1', command: [sleep, 1d], volumes: [data:/data]}}\n"+
-			"volumes: {data: {x-keel: {"+backup+"}}}")
-		node.sh("cd /srv/app; keel compose up -d --wait; keel volume backup app-data")
-		node.sh(node.declare("plain", "exec sleep 1d", "volumes: [{name: plain, mountPath: /data, "+backup+"}]") + " --wait")
-
-		for range rounds {
-			node.sh(awaitRestic)
-			with = append(with, node.seconds("keel volume backup app-data"))
-
-			node.sh(awaitRestic)
-			without = append(without, node.seconds("keel volume backup plain"))
-		}
-
-		b.Logf("with a project %.2f s, without %.2f s", with, without)
-		b.ReportMetric(median(with)/median(without), "backup-s/without-project")
+		b.ReportMetric(node.number("sort -n rss | tail -1")/1024, "keel-MiB")
 	})
+}
+
+// BenchmarkProjectBackup compares the backups of two empty volumes, of which one belongs to an unchanged Compose project.
+//
+// The aim is 1.1 times the backup without a project.
+func BenchmarkProjectBackup(b *testing.B) {
+	const rounds = 7
+
+	l := startLoss(b)
+	node := l.boot()
+	l.declareGallery(node)
+
+	node.write("/srv/app/compose.yaml", `services: {web: {image: localhost/gallery:1, command: [sleep, 1d], volumes: [data:/data, "./motd:/etc/motd:ro"]}}`)
+	node.write("/srv/app/compose.override.yaml", l.restSecret()+"volumes: {data: {x-keel: {"+unverified+"}}}")
+	node.sh(inProject + "keel compose up -d --wait; keel volume backup app-data")
+	node.sh(l.rest.variables("keel") + "restic snapshots | grep keel-key=project-")
+
+	node.sh("echo '" + l.rest.secret("keel") + "' | keel apply -f -; keel image import base/busybox /images/busybox.tar.gz")
+	node.sh(node.declare("plain", "exec sleep 1d", "volumes: [{name: plain, mountPath: /data, "+unverified+"}]") + " --wait")
+	node.sh("keel volume backup plain")
+
+	var with, without []float64
+
+	for range rounds {
+		node.sh(awaitRestic)
+		with = append(with, node.seconds("keel volume backup app-data"))
+
+		node.sh(awaitRestic)
+		without = append(without, node.seconds("keel volume backup plain"))
+	}
+
+	b.Logf("with a project %.2f s, without %.2f s", with, without)
+	b.ReportMetric(median(with)/median(without), "backup-s/without-project")
 }
