@@ -2,7 +2,10 @@ package manager
 
 import (
 	"context"
+	"net/netip"
+	"strings"
 	"testing"
+	"time"
 
 	apijail "github.com/tlspu/keel/api/jail"
 	"github.com/tlspu/keel/backends/jail/record"
@@ -22,5 +25,23 @@ func TestTemporaryCopy_getsNeitherTheLiveDirectoryNorAResolver(t *testing.T) {
 
 	if dns, err := copied.dns(); dns.Resolver != nil || err != nil {
 		t.Errorf("it has the resolver %v, %v", dns.Resolver, err)
+	}
+}
+
+func TestDrill_leavesOutAServiceThatNeedsTheHost(t *testing.T) {
+	options, rec := withDatabase(t)
+	options.Now = time.Now
+	options.Driver.ConnectCopies = func(context.Context, map[string]netip.Prefix) error { return nil }
+
+	for name, spec := range map[string]apijail.Spec{
+		"network":    {HostNetwork: true},
+		"privileges": {SecurityContext: apijail.SecurityContext{Privileged: true}},
+		"devices":    {Devices: []apijail.Device{{}}},
+	} {
+		rec.Spec.Spec = spec
+
+		if reason := (jailCopies{options: options}).whyNotInDrill(&entry{record: rec}, true); !strings.Contains(reason, "of the host") {
+			t.Errorf("%s: got the reason %q", name, reason)
+		}
 	}
 }
