@@ -197,7 +197,7 @@ func repeats(triggers string) bool {
 // ActiveUnits returns the full names of the services, sockets, timers and paths that are up. It is about ten times
 // faster than Show with a pattern.
 func (c Client) ActiveUnits(ctx context.Context) (units []string, _ error) {
-	out, err := c.query(ctx, "list-units", "--type=service,socket,timer,path", "--state=active,reloading",
+	out, err := c.query(ctx, "list-units", "--type=service,socket,timer,path", "--state=active,reloading,refreshing",
 		"--plain", "--full", "--no-legend")
 
 	for line := range strings.Lines(out) {
