@@ -15,7 +15,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/lazy/regexp"
@@ -35,7 +34,6 @@ const (
 
 	// maxBackends bounds the addresses that one change may add or remove. A larger change gets no verdict.
 	maxBackends = 64
-	maxConfig   = 32 << 20 // bytes
 
 	backendsSuffix = "#backends"
 )
@@ -49,7 +47,6 @@ type proxy struct {
 }
 
 var (
-	comment        = regexp.MustCompile(`(?m)(^|\s)#.*$`)
 	nginxBackend   = regexp.MustCompile(`\b(?:(?:proxy|fastcgi|uwsgi|scgi|grpc)_pass|server)\s+["']?([^\s;{"']+)`)
 	apacheBackend  = regexp.MustCompile(`(?mi)^\s*(?:ProxyPass|ProxyPassMatch|BalancerMember|SetHandler)\s.*?(unix:/[^\s"|]+|\w+://[^\s"/]+)`)
 	haproxyBackend = regexp.MustCompile(`(?m)^\s*server\s+\S+\s+(\S+)`)
@@ -61,7 +58,7 @@ type Backends map[string]int
 func (p proxy) parse(config string) Backends {
 	found := Backends{}
 
-	for _, match := range p.backend.FindAllStringSubmatch(comment.ReplaceAllString(config, ""), -1) {
+	for _, match := range p.backend.FindAllStringSubmatch(config, -1) {
 		found[addressOf(match[1])]++
 	}
 
@@ -102,17 +99,12 @@ func (h Host) BackendCheck(of ProgramCheck, before map[string]Backends) (_ Progr
 	name := of.Name + backendsSuffix
 
 	run := func(ctx context.Context) error {
-		config, err := h.Run.Run(ctx, command.Cmd{
-			Argv:      []string{"sh", "-c", of.proxy.config},
-			Query:     true,
-			MaxOutput: maxConfig,
-			Timeout:   programTimeout,
-		})
+		config, err := h.configuration(ctx, of.proxy.config)
 		if err != nil {
 			return NoVerdict(err)
 		}
 
-		now := of.proxy.parse(string(config))
+		now := of.proxy.parse(config)
 
 		if before[name] != nil {
 			return h.compareBackends(ctx, before[name], now)

@@ -47,7 +47,7 @@ func TestProxy_parse(t *testing.T) {
 	} {
 		check, _ := Host{}.ForFile(tt.file)
 
-		if diff := cmp.Diff(tt.want, check.proxy.parse(tt.config)); diff != "" {
+		if diff := cmp.Diff(tt.want, check.proxy.parse(comment.ReplaceAllString(tt.config, ""))); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", tt.file, diff)
 		}
 	}

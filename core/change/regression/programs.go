@@ -15,8 +15,11 @@ import (
 	"github.com/tlspu/keel/core/service/systemd"
 )
 
-// programTimeout bounds one run of a program's test.
-const programTimeout = 20 * time.Second
+const (
+	// programTimeout bounds one run of a program's test.
+	programTimeout = 20 * time.Second
+	maxConfig      = 32 << 20 // bytes
+)
 
 // A program describes how a program tests its own configuration.
 type program struct {
@@ -41,30 +44,52 @@ type program struct {
 var (
 	nothing         = regexp.MustCompile(`^$`)
 	postgresCluster = regexp.MustCompile(`^([\d.]+)/(\w[\w.-]*)/`)
+	comment         = regexp.MustCompile(`(?m)(^|\s)#.*$`)
+	aptSource       = regexp.MustCompile(`^(\.d/[\w.-]+\.(?:list|sources)|)$`)
 	serviceFile     = regexp.MustCompile(`^(\w[\w@.:-]*\.service)\b`)
 )
 
-// programs returns the table of the tests. To add a program, add a row.
+// programs returns the table of the tests. To add a program, add a row. If the paths of two rows overlap, the
+// narrower one must come first.
 func programs() []program {
-	nginx := &proxy{config: `nginx -T -q`, backend: nginxBackend}
+	nginx := &proxy{config: printNginx, backend: nginxBackend}
 
 	return []program{
 		{name: "nginx", prefix: "/etc/nginx/", unit: "nginx.service", label: "nginx -t", script: `nginx -t -q`, proxy: nginx},
 		{name: "nginx", prefix: "/usr/local/etc/nginx/", unit: "nginx.service", label: "nginx -t", script: `nginx -t -q`, proxy: nginx},
 		{name: "Apache", prefix: "/etc/apache2/", unit: "apache2.service", label: "apache2ctl -t", script: `apache2ctl -t`,
-			proxy: &proxy{config: `find -L /etc/apache2/apache2.conf /etc/apache2/*-enabled -name '*.conf' -type f -exec awk 1 {} +`, backend: apacheBackend}},
+			proxy: &proxy{config: printApache, backend: apacheBackend}},
 		{name: "HAProxy", prefix: "/etc/haproxy/", unit: "haproxy.service", label: "haproxy -c", script: testHAProxy,
-			proxy: &proxy{config: `find -L /etc/haproxy -name '*.cfg' -type f -exec awk 1 {} +`, backend: haproxyBackend}},
+			proxy: &proxy{config: printHAProxy, backend: haproxyBackend}},
 		{name: "PostgreSQL", prefix: "/etc/postgresql/", rest: postgresCluster, unit: "postgresql@${1}-${2}.service",
 			label: "postgres -C, pg_hba_file_rules", script: testPostgreSQL},
 		{name: "nftables", prefix: "/etc/nftables", unit: "nftables.service",
 			label: "nft -c", script: `test -e /etc/debian_version || exit 127; nft -c -f /etc/nftables.conf`},
+		{name: "the web server", prefix: "/var/www", test: Host.testDocumentRoots},
+		{name: "the web server", prefix: "/srv", test: Host.testDocumentRoots},
+		{name: "apt", prefix: "/etc/apt/sources.list", rest: aptSource, label: "apt-get update", script: testAptSource},
 		{name: "apt", prefix: "/etc/apt/", label: "apt-get indextargets", script: `apt-get indextargets --no-release-info`},
 		{name: "systemd", prefix: "/etc/systemd/system/", rest: serviceFile, unit: "${1}", predictsStart: true,
 			label: "systemd-analyze verify", script: testService},
 		{name: "fstab", prefix: host.FstabPath, rest: nothing, test: Host.testFstab},
 	}
 }
+
+// These scripts print the whole configuration of a program.
+const (
+	printNginx   = `nginx -T -q`
+	printApache  = `find -L /etc/apache2/apache2.conf /etc/apache2/*-enabled -name '*.conf' -type f -exec awk 1 {} +`
+	printHAProxy = `find -L /etc/haproxy -name '*.cfg' -type f -exec awk 1 {} +`
+)
+
+// testAptSource fetches only the Release files of one file's sources, into a directory of its own and without hooks. It
+// fails only if a server says that it has none, because an outage or a key that comes later is no fault of the file.
+const testAptSource = `test -e "/etc/apt/sources.list$1" || exit 0
+dir=$(mktemp -d) && trap 'rm -rf "$dir"' EXIT && chmod 755 "$dir" && mkdir "$dir/lists" || exit 127
+echo '#clear APT::Update; #clear Acquire::IndexTargets; Acquire::Retries 0; Acquire::http::Timeout 5;' >"$dir/conf"
+apt-get -q update -c "$dir/conf" -o Dir::State::lists="$dir/lists" -o Dir::Cache="$dir" \
+	-o Dir::Etc::sourcelist="/etc/apt/sources.list$1" -o Dir::Etc::sourceparts=- >"$dir/log" 2>&1
+! { grep -q '^  404 ' "$dir/log" && grep '^E: .*http.* does not have a Release file' "$dir/log" >&2; }`
 
 // testHAProxy passes the same files as the unit, which may read more than haproxy.cfg.
 const testHAProxy = `if test -e /etc/debian_version; then
@@ -112,9 +137,8 @@ type ProgramCheck struct {
 	proxy *proxy
 }
 
-// ForFile returns the check of the program that reads a file. The check's Name is a path for which ForFile returns the
-// same check.
-func (h Host) ForFile(path string) (_ ProgramCheck, found bool) {
+// AllForFile returns the checks of the programs that read a file.
+func (h Host) AllForFile(path string) (checks []ProgramCheck) {
 	for _, p := range programs() {
 		rest, hasPrefix := strings.CutPrefix(path, p.prefix)
 		if !hasPrefix {
@@ -122,12 +146,19 @@ func (h Host) ForFile(path string) (_ ProgramCheck, found bool) {
 		}
 
 		if p.rest == nil {
-			return h.check(p, p.prefix, nil), true
+			checks = append(checks, h.check(p, p.prefix, nil))
+		} else if match := p.rest.FindStringSubmatch(rest); match != nil {
+			checks = append(checks, h.check(p, p.prefix+match[0], match[1:]))
 		}
+	}
 
-		if match := p.rest.FindStringSubmatch(rest); match != nil {
-			return h.check(p, p.prefix+match[0], match[1:]), true
-		}
+	return checks
+}
+
+// ForFile returns the first of those checks. The Name of any check is a path for which ForFile returns that check.
+func (h Host) ForFile(path string) (_ ProgramCheck, found bool) {
+	if checks := h.AllForFile(path); len(checks) > 0 {
+		return checks[0], true
 	}
 
 	return ProgramCheck{}, false
@@ -219,4 +250,11 @@ func (h Host) checkInUse(ctx context.Context, unit string) error {
 	}
 
 	return err
+}
+
+// configuration runs a script that prints the configuration of a program, and returns that without its comments.
+func (h Host) configuration(ctx context.Context, script string) (string, error) {
+	text, err := h.Run.Run(ctx, command.Cmd{Argv: []string{"sh", "-c", script}, Query: true, MaxOutput: maxConfig, Timeout: programTimeout})
+
+	return comment.ReplaceAllString(string(text), ""), err
 }

@@ -90,7 +90,7 @@ func TestHost_ForFile(t *testing.T) {
 		"/etc/fstab":                           "",
 		"/etc/fstab.old":                       "none",
 		"/etc/postgresql-common/user_clusters": "none",
-		"/srv/chroot/etc/nginx/nginx.conf":     "none",
+		"/opt/chroot/etc/nginx/nginx.conf":     "none",
 	} {
 		check, found := Host{}.ForFile(path)
 		if !found {
@@ -200,4 +200,54 @@ func TestStore(t *testing.T) {
 	_, err := Open(h.Tree).Load(name)
 	statetest.ExpectNewer(t, err)
 	statetest.ExpectNewer(t, Open(h.Tree).Remove(name))
+}
+
+func TestHost_findsAMissingDevice(t *testing.T) {
+	h := hosttest.New(t)
+	h.Write("/etc/fstab", "/dev/sdx1 /data ext4 defaults 0 2\n")
+
+	run := command.RunnerFunc(func(context.Context, command.Cmd) ([]byte, error) { return nil, &command.ExitError{Code: 1} })
+	check, _ := Host{Run: run, Files: &h.Tree.View}.ForFile("/etc/fstab")
+
+	h.ExpectError(check.Run(t.Context()), "/dev/sdx1 does not exist")
+}
+
+func TestHost_AllForFile(t *testing.T) {
+	for path, want := range map[string][]string{
+		"/etc/apt/sources.list":             {"/etc/apt/sources.list", "/etc/apt/"},
+		"/etc/apt/sources.list.d/a.sources": {"/etc/apt/sources.list.d/a.sources", "/etc/apt/"},
+		"/etc/apt/sources.list.d/a.bak":     {"/etc/apt/"},
+		"/var/www/html/index.html":          {"/var/www"},
+	} {
+		var got []string
+		for _, check := range (Host{}).AllForFile(path) {
+			got = append(got, check.Name)
+		}
+
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, want %q", path, got, want)
+		}
+	}
+}
+
+func TestHost_readsTheRootsAsTheWebServer(t *testing.T) {
+	var got []string
+
+	run := command.RunnerFunc(func(_ context.Context, c command.Cmd) ([]byte, error) {
+		switch {
+		case c.Argv[0] == "systemctl":
+			return []byte("Id=-.slice\n\nId=nginx.service\nActiveState=active\n"), nil
+		case c.Argv[2] == printNginx:
+			return []byte("user www web;\nserver { root /srv/b; } # root /srv/old;\nserver { root '/srv/a'; root /srv/$host; root /srv/b; }"), nil
+		default:
+			got = c.Argv[4:]
+			return nil, &command.ExitError{Code: 1}
+		}
+	})
+
+	check, _ := Host{Run: run}.ForFile("/srv/a")
+
+	if err := check.Run(t.Context()); err == nil || errors.Is(err, ErrNoVerdict) || !slices.Equal(got, []string{"www", "web", "/srv/a", "/srv/b"}) {
+		t.Errorf("got %v for %q", err, got)
+	}
 }

@@ -314,6 +314,22 @@ func TestDecide_onlyPruningKeepsARevocation(t *testing.T) {
 	}
 }
 
+func TestDecide_onlyPruningKeepsARestrictionOfSSHD(t *testing.T) {
+	f := newFixture(t)
+	f.Write("/etc/ssh/sshd_config", "Include /etc/ssh/sshd_config.d/*.conf\n")
+	f.Write("/etc/ssh/sshd_config.d/other.conf", "")
+	f.Must(f.Put(f, "/etc/ssh/sshd_config.d/users.conf", "AllowUsers admin\n"))
+
+	records, err := f.log.Records()
+	f.Must(err)
+
+	for mode, want := range map[Mode]Verb{KeepLater: Remove, Prune: Keep} {
+		if d, err := Decide(mode, host.NewDraft(&f.Tree.View), Change{Record: records[0]}); d.Verb != want || err != nil {
+			t.Errorf("mode %d: got %+v, %v", mode, d, err)
+		}
+	}
+}
+
 func TestUnits_leaveDownWhatTheChangeHadStarted(t *testing.T) {
 	for started, want := range map[string]string{"app": "failed", "other": "active"} {
 		f := newFixture(t)

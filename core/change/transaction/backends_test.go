@@ -59,8 +59,16 @@ func TestProxy_agent(t *testing.T) {
 func TestProxy_killed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newProxyHost(t, Options{})
+		answers := h.OnCommand
 
-		h.ExpectError(h.apply(webDocument{path: site, content: deadBackend, then: interrupted}), "canceled")
+		h.ExpectError(h.apply(webDocument{path: site, content: deadBackend, then: func() error {
+			h.OnCommand = func(command.Cmd) ([]byte, error) { return nil, interrupted() }
+			return interrupted()
+		}}), "canceled")
+
+		h.Expect(site, deadBackend)
+		h.OnCommand = answers
+
 		h.ExpectError(h.apply(webDocument{path: site, content: deadBackend}), "rolled back: the new backend")
 		h.Expect(site, liveBackend)
 	})

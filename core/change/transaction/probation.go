@@ -137,8 +137,10 @@ func (t *Transaction) takeBaseline(ctx context.Context, c *change, change host.C
 	checks := t.checksOfUnits(c)
 	restarted := restart.Units{Restart: c.Units.Restart}
 
-	if check, found := t.programs().ForFile(change.Path()); found && (!check.PredictsStart || !restarted.Has(check.Unit)) {
-		checks = append(checks, heldCheck{ProgramCheck: check})
+	for _, check := range t.programs().AllForFile(change.Path()) {
+		if !check.PredictsStart || !restarted.Has(check.Unit) {
+			checks = append(checks, heldCheck{ProgramCheck: check})
+		}
 	}
 
 	t.hold(ctx, c, checks...)
@@ -435,8 +437,9 @@ func (t *Transaction) explain(b *breakage, blamed attempts, sensitive bool, fail
 func (t *Transaction) readsSecrets(check string) bool {
 	paths, err := t.store.SecretPaths()
 
+	isCheck := func(reader regression.ProgramCheck) bool { return reader.Name == regression.ProgramOf(check) }
+
 	return err != nil || slices.ContainsFunc(paths, func(path string) bool {
-		reader, _ := t.programs().ForFile(path)
-		return reader.Name == regression.ProgramOf(check)
+		return slices.ContainsFunc(t.programs().AllForFile(path), isCheck)
 	})
 }
