@@ -110,6 +110,8 @@ func remainingDrift(f Finding, outcomes []Outcome) error {
 	switch {
 	case f.Verdict == Unreadable:
 		return unknownError(f)
+	case lastWrite == nil && len(outcomes) == 1 && outcomes[0].Failed(): // the only step has uncovered this drift
+		return nil
 	case lastWrite == nil:
 		return fmt.Errorf("%s differs and cannot be corrected automatically: declared %s, observed %s",
 			f.Path, Text(f.Declared), Text(f.Observed))

@@ -6,7 +6,7 @@ set -eu
 command -v systemctl >/dev/null || exit 0
 
 set -- keel-node-agent.service keel-jail-agent.service keel-controlplane.service keel-spec-apply.service keel-spec-check.timer \
-	keel-alert.timer
+	keel-alert.timer keel-upgrade.timer
 systemctl disable "$@" keel-update@.timer || true
 if [ -d /run/systemd/system ]; then
 	systemctl stop 'keel-update@*.timer' "$@" || true

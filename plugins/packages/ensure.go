@@ -12,6 +12,7 @@ import (
 	"github.com/tlspu/keel/core/command"
 	"github.com/tlspu/keel/core/drift"
 	"github.com/tlspu/keel/core/handler"
+	"github.com/tlspu/keel/core/host"
 	"github.com/tlspu/keel/core/lazy/regexp"
 	"github.com/tlspu/keel/core/wait"
 )
@@ -64,9 +65,10 @@ type job struct {
 	found        []packageState // never empty
 	stateUnknown bool           // the state after the last action is unknown
 	refreshed    bool
-	restored     bool   // a failed transaction was taken back, and may have restarted services
-	unreachable  string // a repository that an upgrade could not refresh
-	marked       bool   // change has already been repeated to mark packages as manually installed
+	restored     bool             // a failed transaction was taken back, and may have restarted services
+	unreachable  string           // a repository that an upgrade could not refresh
+	fixes        host.Transaction // the security updates that an upgrade has set out to install
+	marked       bool             // change has already been repeated to mark packages as manually installed
 }
 
 func (j *job) run(ctx context.Context) error {

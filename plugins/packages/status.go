@@ -31,7 +31,7 @@ func (Handler) Status(ctx context.Context, files *host.View, run command.Runner)
 		for _, m := range r.Missed {
 			if missed.Index(m.Name) < 0 {
 				missed = append(missed, host.PackageChange{Name: m.Name, From: m.From, To: m.To})
-				reasons[m.Name] = r.LeftOut[m.Name]
+				reasons[m.Name] = cmp.Or(r.LeftOut[m.Name], "its upgrade has failed, or was undone")
 			}
 		}
 	}
@@ -60,7 +60,13 @@ func (Handler) Status(ctx context.Context, files *host.View, run command.Runner)
 
 // latestUpgrades returns the latest upgrade of the whole host, and the latest of each list of names, oldest first.
 func latestUpgrades(files *host.View) (latest []upgradeRecord, _ error) {
-	records, err := loadUpgrades(files, "")
+	records, err := loadUpgrades(files, upgradesDir, "")
+	if err != nil {
+		return nil, err
+	}
+
+	tries, err := loadUpgrades(files, triesDir, "")
+	maps.Copy(records, tries) // a released Keel has stored none
 
 	all := new(upgrade).scope()
 	security := (&upgrade{Selection: dpkg.Selection{Security: true}}).scope()

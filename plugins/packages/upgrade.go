@@ -57,6 +57,14 @@ func (j *job) ensureUpgrade(ctx context.Context) (changed bool, _ error) {
 	before := j.found[0].All
 
 	installed, left, err := j.installUpdates(ctx)
+	if !mustWait(err) && ctx.Err() == nil {
+		_ = j.saveTry(ctx, left) // a full disk must not hide the first cause
+	}
+
+	if errors.Is(err, handler.ErrRestored) {
+		err = fmt.Errorf("%w; to install the other updates, add the package that has failed to exclude", err)
+	}
+
 	if err != nil {
 		return j.restored || !j.isAt(before), err
 	}
@@ -86,6 +94,7 @@ func (j *job) installUpdates(ctx context.Context) (installed host.Transaction, u
 
 	updates, err = r.Pending(ctx, selection)
 	if err == nil {
+		j.fixes = updates.Fixes
 		installed = updates.First.Transaction
 		err = j.installStep(ctx, updates.First)
 	}
@@ -121,6 +130,10 @@ func (j *job) prepareUpgrade(ctx context.Context, selection dpkg.Selection) erro
 	if partial, ok := errors.AsType[*partialRefreshError](err); ok {
 		j.unreachable = partial.repository
 		return j.observe(ctx)
+	}
+
+	if err != nil {
+		j.unreachable = "a security suite, or of all repositories,"
 	}
 
 	return err

@@ -15,8 +15,13 @@ import (
 	"github.com/tlspu/keel/plugins/packages/dpkg"
 )
 
-// upgradesDir has an upgradeRecord for each upgrade that the host has made.
-const upgradesDir = "/var/lib/keel/packages/upgrades"
+const (
+	// upgradesDir has an upgradeRecord for each upgrade that the host has made.
+	upgradesDir = "/var/lib/keel/packages/upgrades"
+	// triesDir has one for the latest try of each scope, which stays after a failure, a rollback or an undo. Its Missed
+	// has all security updates that the try has seen, because any of them may be missing by now.
+	triesDir = "/var/lib/keel/packages/tries"
+)
 
 // An upgradeRecord says that the host has made an upgrade. An undo or a rollback deletes the record.
 type upgradeRecord struct {
@@ -57,9 +62,9 @@ func (u *upgrade) file() string { return path.Join(upgradesDir, u.scope()+"-"+di
 
 func digest(text string) string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(text))) }
 
-// loadUpgrades returns the records whose scope starts with a prefix, by their scope, oldest first.
-func loadUpgrades(files *host.View, prefix string) (map[string][]upgradeRecord, error) {
-	names, err := files.List(upgradesDir)
+// loadUpgrades returns the records in a directory whose scope starts with a prefix, by their scope, oldest first.
+func loadUpgrades(files *host.View, dir, prefix string) (map[string][]upgradeRecord, error) {
+	names, err := files.List(dir)
 	if err != nil && !host.IsMissing(err) {
 		return nil, err
 	}
@@ -72,7 +77,7 @@ func loadUpgrades(files *host.View, prefix string) (map[string][]upgradeRecord, 
 		}
 
 		var r upgradeRecord
-		if err := recordFormat().Load(files, path.Join(upgradesDir, name), &r); statefile.IsCorrupt(err) {
+		if err := recordFormat().Load(files, path.Join(dir, name), &r); statefile.IsCorrupt(err) {
 			return nil, fmt.Errorf("%w: remove that file, which lets its upgrade run again", err)
 		} else if err != nil {
 			return nil, err
@@ -94,7 +99,7 @@ func byTime(a, b upgradeRecord) int { return a.Time.Compare(b.Time) }
 // recorded reports whether the host has made this upgrade, and returns the text of its latest upgrade with the same
 // scope, or "".
 func (u *upgrade) recorded(files *host.View) (isDone bool, latestText string, _ error) {
-	records, err := loadUpgrades(files, u.scope())
+	records, err := loadUpgrades(files, upgradesDir, u.scope())
 
 	for _, r := range records[u.scope()] {
 		isFurther := func(pattern string) bool { return !slices.Contains(r.NewSeries, pattern) }
@@ -141,6 +146,14 @@ func (j *job) saveRecord(ctx context.Context, r upgradeRecord) error {
 	}
 
 	return recordFormat().Save(ctx, j.call.Tree.Own(), u.file(), r, host.Attr{Parents: 0o755})
+}
+
+// saveTry lets keel status know what a try has seen, whatever becomes of it.
+func (j *job) saveTry(ctx context.Context, left dpkg.Updates) error {
+	left.Missed = slices.Concat(left.Missed, j.fixes)
+	file := path.Join(triesDir, j.want.upgrade.scope()+"-latest.json")
+
+	return recordFormat().Save(ctx, j.call.Tree.Own(), file, j.newRecord(nil, left), host.Attr{Parents: 0o755})
 }
 
 // describeLeftOut returns a sentence about the updates that were left out, or "".

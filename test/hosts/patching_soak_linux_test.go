@@ -44,10 +44,10 @@ func patchDays() []patchDay {
 			fixed:  database,
 		},
 		{fixed: library + "; suite=test-security offer sync %[1]d.0.0; offer sync 99.0.0"},
-		{broken: "suite=test-security library 1.%[1]d /etc/hostname", fixed: "suite=test-security library 1.%[1]d.1"},
-		{broken: "suite=test-security engine 1.%[1]d 'sleep 2; exit 1'", fixed: "suite=test-security engine 1.%[1]d.1; " + library},
+		{broken: "suite=test-security library 1.0.%[1]d0 /etc/hostname", fixed: "suite=test-security library 1.0.%[1]d1"},
+		{broken: "suite=test-security engine 1.0.%[1]d0 'sleep 2; exit 1'", fixed: "suite=test-security engine 1.0.%[1]d1; " + library},
 		{fixed: "offer tool 1.%[1]d"},
-		{broken: "postinst='systemctl stop db' engine 1.%[1]d", fixed: "suite=test-security engine 1.%[1]d.1; " + database},
+		{broken: "postinst='systemctl stop db' engine 1.0.%[1]d0", fixed: "suite=test-security engine 1.0.%[1]d1; " + database},
 	}
 }
 
@@ -73,7 +73,7 @@ func TestSoakPatching(t *testing.T) {
 
 	for _, each := range []*host{h, twin} {
 		each.patching(functions + `echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/fast
-			engine 1.0; library 1.0; offer tool 1.0; offer sync 0.1.0; suite=test-security kernel 0
+			engine 1.0.0; library 1.0.0; offer tool 1.0; offer sync 0.1.0; suite=test-security kernel 0
 			install_now engine libdemo tool sync linux-image-test; unit db ExecStart=engine; client site
 			echo '# edited' >>/etc/nginx/nginx.conf`)
 		each.await(`su postgres -c "psql -c \"create table orders as select 'boat' item\""`)

@@ -53,6 +53,8 @@ type Updates struct {
 	LeftOut map[string]string
 	// Missed lists the security updates of those packages, unless the user has held or excluded them.
 	Missed host.Transaction
+	// Fixes lists the security updates of First and Second.
+	Fixes host.Transaction
 }
 
 // A selector holds the state of one call of Pending.
@@ -96,6 +98,12 @@ func (r Reader) Pending(ctx context.Context, selection Selection) (u Updates, er
 
 	u.Second = s.secondStep(ctx, wanted)
 	u.LeftOut, u.Missed = s.remaining(slices.Concat(u.First.Transaction, u.Second.Transaction))
+
+	for _, c := range u.First.Transaction.Then(u.Second.Transaction) {
+		if c.From != "" && (mentionsSecurity(possible.origins[c.Name]) || s.policies[c.Name].security != "") {
+			u.Fixes = append(u.Fixes, c)
+		}
+	}
 
 	return u, ctx.Err()
 }
