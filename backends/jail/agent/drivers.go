@@ -70,6 +70,8 @@ func drivers() *plugin.Registry[driverFactory] {
 			Runs:       h.Runs,
 			Console:    []string{self, "jail-agent", "console"},
 			ServeLocal: local.ServeLocal,
+
+			TestCommand: testJailArgv(self),
 		})
 	})
 

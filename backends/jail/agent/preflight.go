@@ -86,24 +86,26 @@ func linuxPrerequisites(stateDir string, subnet netip.Prefix) []driver.Prerequis
 		stateDir = absolute
 	}
 
-	return linux.Prerequisites(stateDir, subnet, []string{self, "jail-agent", "test-jail"})
+	return linux.Prerequisites(stateDir, subnet, testJailArgv(self))
 }
+
+func testJailArgv(self string) []string { return []string{self, "jail-agent", "test-jail"} }
 
 func testJailCommand() plugin.Command {
 	return plugin.Command{
 		Name:    "jail-agent test-jail",
 		Hidden:  true,
-		Args:    "DIR",
+		Args:    "RUNTIME DIR",
 		Summary: "start a throw-away jail, and print the reason if it fails",
-		Long:    "keel jail-agent preflight runs this command internally, in separate namespaces.",
+		Long:    "The agent and its preflight run this command internally, in separate namespaces.",
 		Example: `  # As root on Linux, in the namespaces that preflight creates, start a jail
-  keel jail-agent test-jail /var/db/keel/.keel-preflight`,
+  keel jail-agent test-jail crun /var/db/keel/.keel-preflight`,
 		Run: func(ctx context.Context, env plugin.Env, _ any) error {
-			if len(env.Args) != 1 {
-				return report.Exitf(report.ExitUsage, "specify one directory")
+			if len(env.Args) != 2 {
+				return report.Exitf(report.ExitUsage, "specify a runtime and a directory")
 			}
 
-			_, err := fmt.Fprintln(env.Out, report.OneLine(linux.RunTestJail(ctx, env.Args[0])))
+			_, err := fmt.Fprintln(env.Out, report.OneLine(linux.RunTestJail(ctx, env.Args[0], env.Args[1])))
 
 			return err
 		},

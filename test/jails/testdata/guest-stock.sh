@@ -20,6 +20,7 @@ confined() { test "$("$@" /opt/cat /proc/self/attr/current)" = 'keel-default (en
 first_boot() {
 	test "$(stat -f -c %T /sys/fs/cgroup)" = cgroup2fs
 	apt-get install -y ./keel-*.deb
+	mv /usr/bin/crun .
 
 	echo 'install cls_bpf /bin/false' >/etc/modprobe.d/test.conf
 	refused 'missing test jail: .*cls_bpf' keel jail-agent preflight
@@ -60,6 +61,7 @@ END
 
 	# The second boot has only crun.
 	touch rebooted
+	mv crun /usr/bin
 	rm /usr/bin/runc /usr/sbin/runc
 	systemctl reboot
 	exec sleep infinity

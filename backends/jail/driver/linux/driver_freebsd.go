@@ -31,4 +31,4 @@ func DescribeHost(context.Context) (clusterapi.NodeInfo, error) {
 }
 
 // RunTestJail fails on FreeBSD.
-func RunTestJail(context.Context, string) error { return errors.ErrUnsupported }
+func RunTestJail(context.Context, string, string) error { return errors.ErrUnsupported }

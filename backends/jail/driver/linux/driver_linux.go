@@ -82,8 +82,12 @@ func New(o Options) (driver.Driver, error) {
 	s := &system{Options: o, cgroups: detectCgroups(), sessions: newSessions(), leftovers: leftovers}
 	s.firewall = newFirewall(o.RunDir, s.run)
 	s.local = &localServer{system: s}
-	s.cgroups.thawAll()
 	layers{s}.removeViews()
+
+	// A test jail shares the cgroups with the agent, which may have paused a jail for a snapshot.
+	if o.testedRuntime == "" {
+		s.cgroups.thawAll()
+	}
 
 	return driver.Driver{
 		OS:                 "linux",

@@ -32,11 +32,11 @@ func shell(t *testing.T, script string) string {
 	return strings.TrimSpace(string(out))
 }
 
-func open(t *testing.T) driver.Driver {
+func open(t *testing.T, testCommand ...string) driver.Driver {
 	must.NoError(t, os.MkdirAll("/var/db/keel/run", 0o700))
 	runs, err := supervisor.Open(t.Context(), "/var/db/keel/run")
 	must.NoError(t, err)
-	d, err := linux.New(linux.Options{DataDir: dataDir, RunDir: linux.RunDir, Runs: runs})
+	d, err := linux.New(linux.Options{DataDir: dataDir, RunDir: linux.RunDir, Runs: runs, TestCommand: testCommand})
 	must.NoError(t, err)
 	return d
 }

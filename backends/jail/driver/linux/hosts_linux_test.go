@@ -1,10 +1,12 @@
 package linux_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver"
 	"github.com/tlspu/keel/core/command"
@@ -97,6 +99,49 @@ func TestDriver_whileRuntimesComeAndGo(t *testing.T) {
 
 		shell(t, "rm /usr/sbin/runc")
 		expectRefusal(t, d, "install the package runc or crun")
+	})
+}
+
+func TestDriver_prefersACrunThatWorks(t *testing.T) {
+	machine.OnHost(t, machine.Options{Root: "jails-root", Containers: true}, func(t *testing.T) {
+		importBusybox(t)
+
+		runsWith := func(jail, runtime string) {
+			t.Helper()
+			shell(t, fmt.Sprintf("%s --root /run/keel-jails/jails/%s/%[1]s state main | grep running", runtime, jail))
+		}
+
+		start(t, openClean(t), "ka")
+		runsWith("ka", "runc")
+
+		d := open(t, testCommand()...)
+
+		t.Log("as in Debian 12 with hybrid cgroups, crun has all options, but starts nothing")
+		shell(t, `printf '#!/bin/sh\ncase "$*" in *--help) exec /usr/bin/crun "$@"; esac\n' >/usr/local/bin/crun
+			echo 'echo cgroups in hybrid mode not supported >&2; exit 1' >>/usr/local/bin/crun; chmod +x /usr/local/bin/crun`)
+
+		expectPreflight(t, "test jail", "")
+		start(t, d, "kb")
+		runsWith("kb", "runc")
+
+		t.Log("crun is upgraded, and its test resumes no paused jail")
+		shell(t, "rm /usr/local/bin/crun")
+
+		const isFrozen = "cd /sys/fs/cgroup; grep -rx 'FROZEN\\|frozen 1' --include=freezer.state --include=cgroup.events . | grep /ka/"
+
+		must.NoError(t, d.Pause(t.Context(), []string{"ka"}, time.Minute, func(context.Context) error {
+			start(t, d, "ka-b")
+			shell(t, isFrozen)
+
+			return nil
+		}))
+		runsWith("ka-b", "crun")
+
+		t.Log("a jail stays with its runtime, also one whose record names none")
+		shell(t, `sed -i 's/"runtime":"runc",//; s/,"runtime":"runc"//' /run/keel-jails/jails/ka/jail.json; ! grep runc /run/keel-jails/jails/ka/jail.json`)
+		must.NoError(t, runScript(t, d, "true"))
+		must.NoError(t, d.Jails.Start(t.Context(), "ka", driver.Command{Argv: sleep}))
+		runsWith("ka", "runc")
 	})
 }
 

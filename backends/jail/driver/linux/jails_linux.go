@@ -157,7 +157,7 @@ func (j jails) Create(ctx context.Context, c driver.Config) (err error) {
 		return err
 	}
 
-	runtime, err := j.prepareHost(ctx)
+	runtime, err := j.prepareHost(ctx, "")
 	if err != nil {
 		return err
 	}

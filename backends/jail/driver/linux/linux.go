@@ -30,4 +30,10 @@ type Options struct {
 	// ServeLocal runs the jails' DNS resolvers and port relays. If it is nil, jails have no resolver, and no published
 	// ports on loopback or IPv6.
 	ServeLocal driver.ServeLocal
+
+	// TestCommand starts a test jail; see [Prerequisites]. If both runtimes are installed, new jails get crun, which is
+	// faster, provided that it passes this test. If TestCommand is nil, they get runc.
+	TestCommand []string
+
+	testedRuntime string // only set in the driver of a test jail
 }

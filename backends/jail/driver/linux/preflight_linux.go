@@ -34,15 +34,16 @@ func findProgram(name, pkg string) (string, error) {
 }
 
 // Prerequisites returns the preflight checks for a host. It takes the absolute path of the agent's state directory, and
-// the subnet from which jails get their addresses. The test command must pass its last argument to [RunTestJail], and
-// print the error.
+// the subnet from which jails get their addresses. The test command must pass its last two arguments to [RunTestJail],
+// and print the error.
 func Prerequisites(stateDir string, subnet netip.Prefix, testCommand []string) []driver.Prerequisite {
 	all := []driver.Prerequisite{
 		{
 			Name: "runtime",
 			Check: func(ctx context.Context) (string, error) {
-				_, err := new(runtimeFinder).find(ctx)
-				return report.OneLine(err), nil
+				return checkRuntimes(func(runtime string) (string, error) {
+					return report.OneLine(new(runtimeFinder).checkAge(ctx, runtime)), nil
+				})
 			},
 		},
 		{Name: "catatonit", Check: checkInit},
@@ -63,7 +64,9 @@ func Prerequisites(stateDir string, subnet netip.Prefix, testCommand []string) [
 		{
 			Name: "test jail",
 			Check: func(ctx context.Context) (string, error) {
-				return checkTestJail(ctx, stateDir, testCommand)
+				s := &system{Options: Options{RunDir: RunDir, TestCommand: testCommand}, cgroups: detectCgroups()}
+
+				return checkRuntimes(func(runtime string) (string, error) { return s.checkTestJail(ctx, stateDir, runtime) })
 			},
 		},
 		{

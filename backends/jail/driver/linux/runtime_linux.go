@@ -6,9 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"slices"
 	"sync"
+	"time"
 
 	"github.com/tlspu/keel/backends/jail/driver/linux/apparmor"
+	"github.com/tlspu/keel/backends/jail/internal/task"
 	"github.com/tlspu/keel/core/command"
 )
 
@@ -18,33 +22,109 @@ const (
 	crun = "crun"
 )
 
-// A runtimeFinder chooses the OCI runtime. It is safe for concurrent use.
+// A runtimeFinder remembers what is known about the installed runtimes. It is safe for concurrent use.
 type runtimeFinder struct {
 	checked sync.Map // the modification time of each program that passed checkAge, by path
+
+	testing    task.Locks
+	crunTested time.Time // the modification time of the crun that a test jail has tried; guarded by testing
+	crunWorks  bool
 }
 
-// find returns the name of the first installed runtime. It tries the preferred runtimes, then runc, then crun. It fails
-// if the runtime that it finds is too old.
-func (f *runtimeFinder) find(ctx context.Context, preferred ...string) (string, error) {
-	for _, name := range append(preferred, runc, crun) {
-		if path, err := findProgram(name, name); err == nil {
-			return name, f.checkAge(ctx, path)
+var errNoRuntime = errors.New("no container runtime is installed: install the package runc or crun")
+
+// installedRuntimes returns the names of the installed runtimes, the faster one first.
+func installedRuntimes() []string {
+	return slices.DeleteFunc([]string{crun, runc}, func(name string) bool { return !isInstalled(name) })
+}
+
+// chooseRuntime returns the runtime for a jail. A jail keeps its own for as long as that is installed, because neither
+// runtime sees the containers of the other. chooseRuntime fails if the chosen one is too old.
+func (s *system) chooseRuntime(ctx context.Context, own string) (string, error) {
+	installed := installedRuntimes()
+	chosen := runc
+
+	switch {
+	case len(installed) == 0:
+		return "", errNoRuntime
+	case slices.Contains(installed, own):
+		chosen = own
+	case len(installed) == 1:
+		chosen = installed[0]
+	case s.crunPasses(ctx):
+		chosen = crun
+	}
+
+	return chosen, s.runtimes.checkAge(ctx, chosen)
+}
+
+// crunPasses reports whether crun can run the test jail of the preflight. Its version does not tell: that of Debian 12
+// only fails on a host with hybrid cgroups. The answer is kept until the program changes.
+func (s *system) crunPasses(ctx context.Context) (passes bool) {
+	_, modified, err := statRuntime(crun)
+	if err != nil || s.TestCommand == nil {
+		return false
+	}
+
+	f := &s.runtimes
+
+	// If the test cannot run, this jail gets runc, and the next one tries again.
+	_ = f.testing.With(ctx, crun, func() error {
+		if !f.crunTested.Equal(modified) {
+			problem, err := s.checkTestJail(ctx, filepath.Dir(s.DataDir), crun)
+			if err != nil || ctx.Err() != nil {
+				return err
+			}
+
+			f.crunTested = modified
+			f.crunWorks = problem == ""
+		}
+
+		passes = f.crunWorks
+
+		return nil
+	})
+
+	return passes
+}
+
+func statRuntime(name string) (path string, modified time.Time, err error) {
+	path, err = findProgram(name, name)
+	if err != nil {
+		return "", modified, err
+	}
+
+	info, err := os.Stat(path)
+	if err != nil {
+		return "", modified, err
+	}
+
+	return path, info.ModTime(), nil
+}
+
+// checkRuntimes returns no problem if one of the installed runtimes passes a check, and otherwise that of the last one.
+func checkRuntimes(check func(runtime string) (problem string, err error)) (problem string, err error) {
+	problem = errNoRuntime.Error()
+
+	for _, runtime := range installedRuntimes() {
+		problem, err = check(runtime)
+		if problem == "" {
+			break
 		}
 	}
 
-	return "", errors.New("no container runtime is installed: install the package runc or crun")
+	return problem, err
 }
 
 // checkAge returns an error if a runtime is too old. It searches the runtime's help text for run --keep, which is the
 // newest option that the driver uses.
-func (f *runtimeFinder) checkAge(ctx context.Context, path string) error {
-	info, err := os.Stat(path)
+func (f *runtimeFinder) checkAge(ctx context.Context, name string) error {
+	path, modified, err := statRuntime(name)
 	if err != nil {
 		return err
 	}
 
-	modified := info.ModTime().UnixNano()
-	if known, _ := f.checked.Load(path); known == modified {
+	if known, _ := f.checked.Load(path); known == modified.UnixNano() {
 		return nil
 	}
 
@@ -57,7 +137,7 @@ func (f *runtimeFinder) checkAge(ctx context.Context, path string) error {
 		return fmt.Errorf("%s is too old, because it lacks run --keep: upgrade it, or install runc 1.1 or later", path)
 	}
 
-	f.checked.Store(path, modified)
+	f.checked.Store(path, modified.UnixNano())
 
 	return nil
 }

@@ -1,6 +1,7 @@
 package linux
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,7 @@ import (
 
 // admit returns an error if a jail with this sandbox could not start on this host.
 func (s *system) admit(ctx context.Context, sandbox driver.Sandbox) error {
-	if _, err := s.prepareHost(ctx); err != nil {
+	if _, err := s.prepareHost(ctx, ""); err != nil {
 		return err
 	}
 
@@ -29,8 +30,8 @@ func (s *system) admit(ctx context.Context, sandbox driver.Sandbox) error {
 }
 
 // prepareHost checks that the host has what every jail needs, loads the AppArmor profile, and returns the name of the
-// OCI runtime. It does not change any jail.
-func (s *system) prepareHost(ctx context.Context, preferredRuntime ...string) (runtime string, err error) {
+// OCI runtime. A jail that exists passes its own runtime, and a new one "". It does not change any jail.
+func (s *system) prepareHost(ctx context.Context, own string) (runtime string, err error) {
 	if _, err := findProgram("catatonit", "catatonit"); err != nil {
 		return "", err
 	}
@@ -43,7 +44,7 @@ func (s *system) prepareHost(ctx context.Context, preferredRuntime ...string) (r
 		return "", err
 	}
 
-	return s.runtimes.find(ctx, preferredRuntime...)
+	return s.chooseRuntime(ctx, cmp.Or(own, s.testedRuntime))
 }
 
 // checkSandbox rejects a sandbox with a tmpfs in /proc or /sys, with a device that the host lacks, or with a user

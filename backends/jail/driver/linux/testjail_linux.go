@@ -27,12 +27,12 @@ import (
 // testJail is the name of the throw-away jail. The name of every other jail begins with "keel-".
 const testJail = "preflight"
 
-// checkTestJail runs the command argv, which must call [RunTestJail], and returns the problem that the command prints.
+// checkTestJail runs Options.TestCommand for a runtime, and returns the problem that the command prints.
 //
 // The command runs in its own mount, network and PID namespaces. It therefore cannot disturb other jails, and the
 // kernel removes its mounts, interfaces and processes even after a SIGKILL. In that case only a directory and a cgroup
 // remain, and the next run removes them.
-func checkTestJail(ctx context.Context, stateDir string, argv []string) (problem string, err error) {
+func (s *system) checkTestJail(ctx context.Context, stateDir, runtime string) (problem string, err error) {
 	if os.Geteuid() != 0 {
 		return "", unix.EPERM
 	}
@@ -48,11 +48,14 @@ func checkTestJail(ctx context.Context, stateDir string, argv []string) (problem
 		return "", fmt.Errorf("wait for another preflight: %w", err)
 	}
 
-	if err := removeTestJail(ctx, stateDir); err != nil {
+	if err := s.removeTestJail(ctx, stateDir); err != nil {
 		return "", err
 	}
 
-	defer func() { err = errors.Join(err, removeTestJail(context.WithoutCancel(ctx), stateDir)) }()
+	defer func() { err = errors.Join(err, s.removeTestJail(context.WithoutCancel(ctx), stateDir)) }()
+
+	release := s.cgroupParent.use()
+	defer release()
 
 	isolated := []string{
 		"setpriv", "--pdeathsig", "KILL",
@@ -60,7 +63,7 @@ func checkTestJail(ctx context.Context, stateDir string, argv []string) (problem
 	}
 
 	output, err := command.Exec{}.Run(ctx, command.Cmd{
-		Argv:    slices.Concat(isolated, argv, []string{testJailDir(rootfs.ExistingPart(stateDir))}),
+		Argv:    slices.Concat(isolated, s.TestCommand, []string{runtime, testJailDir(rootfs.ExistingPart(stateDir))}),
 		Timeout: 2 * time.Minute,
 	})
 	if _, hasFailed := errors.AsType[*command.ExitError](err); hasFailed {
@@ -74,8 +77,8 @@ func checkTestJail(ctx context.Context, stateDir string, argv []string) (problem
 // because the test checks that this file system supports overlayfs.
 func testJailDir(parent string) string { return filepath.Join(parent, ".keel-preflight") }
 
-func removeTestJail(ctx context.Context, stateDir string) error {
-	err := jails{&system{Options: Options{RunDir: RunDir}, cgroups: detectCgroups()}}.RemoveLimits(ctx, testJail)
+func (s *system) removeTestJail(ctx context.Context, stateDir string) error {
+	err := jails{s}.RemoveLimits(ctx, testJail)
 
 	// Check all parents too. A killed run may have used a parent, because the state directory did not exist yet.
 	for dir := stateDir; ; dir = filepath.Dir(dir) {
@@ -89,9 +92,9 @@ func removeTestJail(ctx context.Context, stateDir string) error {
 	}
 }
 
-// RunTestJail starts a jail with an empty image in the new directory dir, and connects to the jail's published port. It
-// does not clean up, so it refuses to run unless it is PID 1 of a PID namespace. See checkTestJail.
-func RunTestJail(ctx context.Context, dir string) error {
+// RunTestJail makes a runtime start a jail with an empty image in the new directory dir, and connects to the jail's
+// published port. It does not clean up, so it refuses to run unless it is PID 1 of a PID namespace. See checkTestJail.
+func RunTestJail(ctx context.Context, runtime, dir string) error {
 	if os.Getpid() != 1 {
 		return errors.New("this command is internal: run keel jail-agent preflight instead")
 	}
@@ -107,7 +110,7 @@ func RunTestJail(ctx context.Context, dir string) error {
 		return err
 	}
 
-	o := Options{DataDir: dir + "/data", RunDir: dir + "/run", Runs: runs}
+	o := Options{DataDir: dir + "/data", RunDir: dir + "/run", Runs: runs, testedRuntime: runtime}
 
 	d, err := New(o)
 	if err != nil {

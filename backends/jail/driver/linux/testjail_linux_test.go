@@ -17,15 +17,17 @@ import (
 	"github.com/tlspu/keel/test/support/machine"
 )
 
+func testCommand() []string { return []string{os.Args[0], "-test.run=^TestTestJail$"} }
+
 func prerequisite(name, stateDir string) driver.Prerequisite {
-	all := linux.Prerequisites(stateDir, netip.MustParsePrefix("10.77.0.0/22"), []string{os.Args[0], "-test.run=^TestTestJail$"})
+	all := linux.Prerequisites(stateDir, netip.MustParsePrefix("10.77.0.0/22"), testCommand())
 
 	return all[slices.IndexFunc(all, func(p driver.Prerequisite) bool { return p.Name == name })]
 }
 
 func TestTestJail(t *testing.T) {
 	if os.Getpid() == 1 {
-		fmt.Println(report.OneLine(linux.RunTestJail(t.Context(), flag.Arg(0))))
+		fmt.Println(report.OneLine(linux.RunTestJail(t.Context(), flag.Arg(0), flag.Arg(1))))
 		os.Exit(0)
 	}
 
@@ -44,7 +46,7 @@ func TestTestJail(t *testing.T) {
 
 		before := shell(t, state)
 
-		if linux.RunTestJail(t.Context(), "/var/db/preflight") == nil {
+		if linux.RunTestJail(t.Context(), "runc", "/var/db/preflight") == nil {
 			t.Error("it has run in the namespaces of the host")
 		}
 
@@ -53,6 +55,9 @@ func TestTestJail(t *testing.T) {
 		expect("/srv/on-overlayfs", "put --state-dir on")
 
 		beforeRunc(t, "run --keep", "echo unknown flag --keep >&2; exit 1")
+		expect("/var/db/keel", "")
+
+		shell(t, "rm /usr/bin/crun")
 		expect("/var/db/keel", "unknown flag --keep")
 
 		if diff := cmp.Diff(before, shell(t, state)); diff != "" {
