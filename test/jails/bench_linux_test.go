@@ -2,15 +2,19 @@ package jails
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/tlspu/keel/test/support/released"
 )
 
-// BenchmarkAgent compares a start with a bare runc run, and measures an idle agent.
+// BenchmarkAgent compares a start with a bare crun run, and measures an idle agent.
 //
-// The aim is at most twice the time of runc.
+// The aim is at most twice the time of crun.
 func BenchmarkAgent(b *testing.B) {
 	node := boot(b)
 	node.tutorial("Start the agent")
@@ -28,16 +32,16 @@ func BenchmarkAgent(b *testing.B) {
 	apply()
 	// The peer gets the same root and configuration, with a network namespace of its own.
 	node.sh(`sed -e 's#/keel-jails/keel-j1/main#/bare#' -e 's#,"path":"[^"]*netns"##' /run/keel-jails/jails/keel-j1/config.json >config.json`)
-	var keel, runc []float64
+	var keel, crun []float64
 	for jails < 10 {
-		keel, runc = append(keel, apply()), append(runc, millis("runc run -d bare"))
-		node.sh("runc delete -f bare")
+		keel, crun = append(keel, apply()), append(crun, millis("crun run -d bare"))
+		node.sh("crun delete -f bare")
 	}
 	slices.Sort(keel)
-	slices.Sort(runc)
+	slices.Sort(crun)
 	b.ReportMetric(keel[4], "apply-ms")
-	b.ReportMetric(runc[4], "runc-ms")
-	b.ReportMetric(keel[4]/runc[4], "apply/runc")
+	b.ReportMetric(crun[4], "crun-ms")
+	b.ReportMetric(keel[4]/crun[4], "apply/crun")
 
 	proc := "/proc/" + node.sh("systemctl show --value -p MainPID keel-jail-agent")
 	for _, n := range []int{10, 200} {
@@ -55,4 +59,56 @@ func BenchmarkAgent(b *testing.B) {
 	}
 	b.ReportMetric(number("awk '/RssAnon/ {print $2 / 1024}' "+proc+"/status"), "anon-MiB")
 	b.ReportMetric(number("awk '/VmRSS/ {print $2 / 1024}' "+proc+"/status"), "rss-MiB")
+}
+
+// BenchmarkAgentMemory compares the memory of an idle agent with 100 jails with that of the newest released commit.
+//
+// The aim is at most 1.1 times the anonymous memory.
+func BenchmarkAgentMemory(b *testing.B) {
+	commits := released.All(b)
+	previous := commits[len(commits)-1].Binary(b)
+
+	beforeAnon, beforeRSS := measureAgentMemory(b, previous)
+	anon, rss := measureAgentMemory(b, nil)
+
+	b.ReportMetric(anon, "anon-MiB")
+	b.ReportMetric(anon/beforeAnon, "anon/released")
+	b.ReportMetric(rss, "rss-MiB")
+	b.ReportMetric(rss/beforeRSS, "rss/released")
+}
+
+// measureAgentMemory returns medians in MiB. If binary is not nil, it replaces the installed one.
+func measureAgentMemory(b *testing.B, binary []byte) (anon, rss float64) {
+	const (
+		jails   = 100
+		batch   = 20
+		samples = 31 // one each second, which spans several passes and garbage collections
+	)
+
+	node := boot(b)
+	defer node.Off()
+
+	if binary != nil {
+		node.must(os.WriteFile(node.Root()+installed, binary, 0o755))
+	}
+
+	node.sh("systemctl start keel-jail-agent; keel image import base/busybox /images/busybox.tar.gz")
+
+	var files []string
+	for i := range jails {
+		files = append(files, strings.TrimPrefix(node.declare(fmt.Sprint("j", i), "exec sleep 1d"), "keel apply"))
+	}
+
+	for some := range slices.Chunk(files, batch) {
+		node.sh("keel apply" + strings.Join(some, ""))
+	}
+
+	node.eventually(fmt.Sprintf("[ $(pgrep -cxf 'sleep 1d') = %d ]; ! keel get | grep -q false", jails))
+	node.sh(fmt.Sprintf("for i in $(seq %d); do sleep 1; cat /proc/$(systemctl show -P MainPID keel-jail-agent)/status; done >status", samples))
+
+	medianOf := func(key string) float64 {
+		return node.number(fmt.Sprintf("awk '/^%s/ { print $2 / 1024 }' status | sort -n | sed -n %dp", key, samples/2+1))
+	}
+
+	return medianOf("RssAnon"), medianOf("VmRSS")
 }

@@ -2,12 +2,16 @@ package jails
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/tlspu/keel/test/support/machine"
+	"github.com/tlspu/keel/test/support/must"
+	"github.com/tlspu/keel/test/support/parts"
 )
 
 // number returns what a script prints.
@@ -23,12 +27,19 @@ func (h host) number(script string) float64 {
 func median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
 // BenchmarkFirstRequest measures the time from keel apply, and from podman run, to a page on a published
-// port. Both have the image already, and take turns on one host.
+// port. Both have the image already, and take turns on one host. Both use crun.
 func BenchmarkFirstRequest(b *testing.B) {
 	const rounds = 11
 
 	node := bootWithPodman(b)
 	machine.NewSwitch(b, "192.0.2.254/24").Attach(b, node.Host, "192.0.2.1/24")
+
+	parts.Need(b, "jails-root")
+	node.install(parts.Dir("jails-root") + "/usr/bin/crun")
+
+	library := must.Get(filepath.Glob(parts.Dir("jails-root") + "/usr/lib/*/libyajl.so.2"))[0]
+	node.must(os.WriteFile(node.Root()+"/usr/lib/libyajl.so.2", must.Get(os.ReadFile(library)), 0o644))
+	node.sh("sed -i s/runc/crun/ /etc/containers/containers.conf")
 
 	node.sh(`podman import /images/busybox.tar.gz localhost/busybox:1
 		podman save -o busybox.tar localhost/busybox:1
@@ -52,6 +63,8 @@ func BenchmarkFirstRequest(b *testing.B) {
 		keel = append(keel, untilServed(apply, 8000+i))
 		podman = append(podman, untilServed(run, 9000+i))
 	}
+
+	node.sh("test -d /run/keel-jails/jails/keel-web0/crun; test -n \"$(ls /run/crun)\"")
 
 	b.ReportMetric(median(keel), "keel-ms")
 	b.ReportMetric(median(podman), "podman-ms")
