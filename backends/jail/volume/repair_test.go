@@ -128,7 +128,7 @@ func TestRepair(t *testing.T) {
 			repository := f.damageAfterABackup()
 
 			f.runFor(58 * time.Minute)
-			f.equal("repairs and backups", []int{repository.repairs, len(repository.archives)}, []int{0, 1})
+			f.equal("repairs, backups and drills", []int{repository.repairs, len(repository.archives), f.copies.drills}, []int{0, 1, 1})
 			f.equal("has failed", f.Backups.Statuses()["data"].VerifyError != "", true)
 
 			f.runFor(2 * time.Minute)

@@ -157,12 +157,13 @@ func (v *Verifier) isDue(plan backupPlan) bool {
 
 	failure := v.backups.verifications.failureOf(plan.Volume)
 
-	// The first backup after a repair should be verified at once.
+	// After damage, only a new backup is worth a verification, which would otherwise keep the repair waiting.
+	isDamaged := errors.Is(failure.err, errDamaged)
 	failedAt := failure.retry.Add(-failure.pause).Truncate(time.Second)
-	isRepaired := errors.Is(failure.err, errDamaged) && !plan.meta.History.Last.Before(failedAt) &&
-		plan.meta.History.Damage.Repository == ""
+	awaitsBackup := isDamaged && plan.meta.History.Last.Before(failedAt) && !failedAt.After(now)
+	isRepaired := isDamaged && plan.meta.History.Damage.Repository == ""
 
-	if due.IsZero() || (failure.isPausing(now) && !isRepaired) {
+	if due.IsZero() || awaitsBackup || (failure.isPausing(now) && !isRepaired) {
 		return false
 	}
 
